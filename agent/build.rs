@@ -1,5 +1,5 @@
-//! Embeds the Python SDK, so that a node needs nothing but this binary: every workload finds
-//! `engineersofai_platform` on its PYTHONPATH, in the version that fits this agent.
+//! Embeds the Python SDK, so that a node needs only this binary. Every workload finds `engineersofai_platform` on its
+//! PYTHONPATH, in the version that matches the agent.
 
 use std::fmt::Write;
 use std::fs;

@@ -1,4 +1,4 @@
-//! What an agent is told at its start, and why it cannot go on.
+//! Agent configuration and fatal errors.
 
 use crate::launcher;
 use crate::membership::Membership;
@@ -16,7 +16,7 @@ use std::time::Duration;
 /// How an agent authenticates to the coordinator.
 #[derive(Debug, Clone)]
 pub enum AgentAuth {
-    /// A bearer token with the agent's role, to a coordinator on the same machine.
+    /// A bearer token with the agent role, for a coordinator on the same machine.
     Token(String),
     /// The certificate of a node that has joined a cluster.
     Certificate(Arc<Membership>),
@@ -28,90 +28,87 @@ impl From<&str> for AgentAuth {
     }
 }
 
-/// All that an agent is told at its start.
+/// Agent configuration.
 #[derive(Debug, Clone)]
 pub struct AgentConfig {
-    /// `http://127.0.0.1:7477`. Ignored with a certificate, which names the coordinators itself.
+    /// E.g. `http://127.0.0.1:7477`. Ignored with a certificate, whose membership lists the coordinators.
     pub coordinator_url: String,
-    /// How it authenticates to the coordinator.
+    /// Credentials for the coordinator.
     pub auth: AgentAuth,
     /// This node's name, unique among nodes.
     pub node: String,
-    /// The pool it serves.
+    /// The node's pool.
     pub pool: String,
-    /// The rack it stands in, when known.
+    /// The node's rack, if known.
     pub rack: Option<String>,
-    /// The agent keeps all its files here.
+    /// Root of all the agent's files.
     pub data_folder: PathBuf,
-    /// Where its devices come from.
+    /// Device discovery method.
     pub devices: DeviceSource,
-    /// Makes virtual environments; also the `python` of runs that have none.
+    /// Interpreter that creates virtual environments, and the `python` of runs without one.
     pub python: PathBuf,
     /// The binary that has the launcher subcommand.
     pub launcher: PathBuf,
-    /// Its arguments before `--socket PATH`.
+    /// Launcher arguments that precede `--socket PATH`.
     pub launcher_arguments: Vec<String>,
     /// Size limit of the blob cache.
     pub blob_limit_bytes: u64,
-    /// Most cached environments: so many for processes, and so many images for containers.
+    /// Maximum number of cached environments, applied separately to virtual environments and images.
     pub environment_limit: usize,
-    /// Registry through which nodes share images with environments, as `registry.example/team`. Absent: not shared.
+    /// Registry for sharing environment images between nodes, e.g. `registry.example/team`. `None` disables sharing.
     pub registry: Option<String>,
-    /// A longer log loses its middle.
+    /// Maximum log size. Longer logs are truncated in the middle.
     pub log_limit_bytes: u64,
-    /// CPUs to offer, in thousandths; absent: all.
+    /// Allocatable CPU in millicores. Defaults to all CPUs.
     pub cpu_milli: Option<u64>,
-    /// Memory to offer; absent: all.
+    /// Allocatable memory. Defaults to all memory.
     pub memory_mib: Option<u64>,
-    /// Whether NVIDIA's MPS limits runs that share a device to their part of it.
+    /// Whether to use NVIDIA MPS to limit runs that share a device.
     pub mps: bool,
     /// Whether runs without a container are denied the files of the platform and of other runs.
     pub confined: bool,
-    /// The platform's user who owns the agent's account on this machine: their runs may open its home folder.
+    /// Platform user who owns the agent's OS account. Their runs may access its home folder.
     pub owner: Option<String>,
-    /// Whether to look for a container engine.
+    /// Whether to detect and use Docker.
     pub containers: bool,
-    /// Whether to refuse runs without a container.
+    /// Whether to reject runs without a container.
     pub containers_only: bool,
-    /// Folders of this node that containers may see, and those they must not.
+    /// Bind mounts for containers.
     pub binds: Binds,
-    /// Where gateways on other machines reach this node's replicas, once it has joined a cluster. Absent: on the address
-    /// from which it connects to the coordinators.
+    /// Listen address for remote gateways in a cluster. Defaults to the IP used to reach the coordinators.
     pub serve_address: Option<SocketAddr>,
-    /// Where this node's metrics are served. Absent: nowhere.
+    /// Prometheus endpoint; `None` disables it.
     pub metrics: Option<MetricsEndpoint>,
-    /// Called once the agent has taken over the node's runs, and then every second while its loop is not blocked: the
-    /// watchdog of a service manager.
+    /// Service manager watchdog ping. Called after runs are adopted, then every second while the loop is responsive.
     pub notify_alive: fn(),
-    /// Restarts the process in place when devices or the network appear after the start. Absent: it cannot.
+    /// Restarts the process in place when devices or the network appear late. `None` if unsupported.
     pub restart: Option<fn()>,
-    /// Set where this process is the only coordinator as well.
+    /// Set if this process also hosts the cluster's only coordinator.
     pub embedded_coordinator: Option<EmbeddedCoordinator>,
-    /// Proves that it is the same agent that took the node's name. [`crate::run`] reads it from the data folder.
+    /// Proof that this agent owns the node name. [`crate::run`] reads it from the data folder.
     pub(crate) agent_key: String,
 }
 
-/// Where Prometheus reads this node's devices and what its process counts.
+/// Prometheus endpoint for device and process metrics.
 #[derive(Debug, Clone, Copy)]
 pub struct MetricsEndpoint {
-    /// Loopback: it asks for no token.
+    /// Listen address. Should be loopback, because the endpoint is unauthenticated.
     pub address: SocketAddr,
-    /// What the process counts of itself, as text of Prometheus.
+    /// Renders the process's own metrics in Prometheus text format.
     pub process: fn() -> String,
 }
 
-/// The cluster's only coordinator, in the agent's own process: `platform up`.
+/// The cluster's only coordinator, running in the agent's process (`platform up`).
 ///
-/// While the process is down nobody can start its runs elsewhere, so they continue without a watchdog. After a restart
-/// the coordinator waits one whole lease before it declares a node lost, so the agent's lease begins with the
-/// coordinator.
+/// While the process is down its runs cannot be rescheduled, so they need no watchdog. A restarted coordinator waits a
+/// full lease before declaring a node lost, so the agent's lease starts when the coordinator does.
 #[derive(Debug, Clone, Copy)]
 pub struct EmbeddedCoordinator {
     pub(crate) lease: agent_core::Lease,
 }
 
 impl EmbeddedCoordinator {
-    /// For a coordinator that starts now and grants leases of this length.
+    /// Describes a coordinator that starts now and grants leases of this length.
     pub fn starting_now(lease: Duration) -> Self {
         let length_us = u64::try_from(lease.as_micros()).unwrap_or(u64::MAX);
         let end_us = clock::now().boottime_us.saturating_add(length_us);
@@ -122,7 +119,7 @@ impl EmbeddedCoordinator {
 }
 
 impl AgentConfig {
-    /// The defaults: this binary as launcher, `python3`, 20 GiB of packages, 20 environments, 1 GiB of log.
+    /// Uses the defaults: this binary as launcher, `python3`, 20 GiB of blobs, 20 environments, 1 GiB per log.
     pub fn new(
         coordinator_url: impl Into<String>,
         auth: impl Into<AgentAuth>,
@@ -178,29 +175,29 @@ impl Coordinators for AgentConfig {
     }
 }
 
-/// Why an agent cannot go on.
+/// A fatal agent error.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
-    /// Its folder cannot be used.
+    /// An I/O error in the data folder.
     #[error("{}: {error}", path.display())]
     Storage {
-        /// Where.
+        /// Path being accessed.
         path: PathBuf,
-        /// What the disk said.
+        /// Underlying error.
         error: io::Error,
     },
-    /// Another agent works in the folder.
+    /// Another agent has locked the data folder.
     #[error("another agent uses {}; stop it, or give this one another data folder", .0.display())]
     InUse(PathBuf),
     /// The coordinator's address or the token is malformed.
     #[error("coordinator {url:?}: {reason}")]
     Coordinator {
-        /// As given.
+        /// The configured URL.
         url: String,
-        /// What is wrong.
+        /// Description of the problem.
         reason: String,
     },
-    /// The runs of the previous agent cannot be taken over.
+    /// The previous agent's runs cannot be adopted.
     #[error("failed to adopt the runs on this node: {0}")]
     Adoption(LaunchFailure),
 }

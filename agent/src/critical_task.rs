@@ -1,21 +1,19 @@
-//! What the agent cannot live without: a loop whose panic ends the process, in one place.
+//! Exits the process when a critical task panics.
 //!
-//! An agent that renews its lease and relays nothing, or supervises and hears nobody, looks healthy and
-//! is not. It stops with its reason, so that whatever started it starts it anew; what it owes is on
-//! disk, and its workloads go on in the launcher meanwhile.
+//! An agent that has lost a task could keep renewing its lease and appear healthy. Exiting lets the service manager
+//! restart it. Pending work is on disk, and workloads keep running under the launcher.
 
 use futures::FutureExt as _;
 use std::panic::AssertUnwindSafe;
 
-/// EX_SOFTWARE of sysexits.h, as the coordinator's loops use it.
+/// `EX_SOFTWARE` from sysexits.h, as in the coordinator.
 const EXIT_CODE: i32 = 70;
 
-/// The work, or the end of the process when it panics.
 pub(crate) async fn exit_on_panic<T>(name: &str, work: impl Future<Output = T>) -> T {
     match AssertUnwindSafe(work).catch_unwind().await {
         Ok(output) => output,
         Err(_) => {
-            // What panicked, and where, the panic itself has said on standard error.
+            // The panic hook has already printed the message and location.
             tracing::error!("{name} panicked; stopping the agent");
             eprintln!(
                 "error: the agent is stopping because its {name} panicked; runs are not affected"
@@ -60,7 +58,6 @@ mod tests {
         assert_eq!(output.status.code(), Some(EXIT_CODE), "{stderr}");
     }
 
-    /// This test in a process of its own, which may end.
     fn run_in_subprocess(test: &str) -> std::process::Output {
         Command::new(std::env::current_exe().unwrap())
             .args(["--exact", test, "--nocapture"])

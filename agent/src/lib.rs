@@ -1,8 +1,8 @@
-//! The agent: supervisor, session with the coordinator, uploads, launcher and process runtime.
+//! The node agent: supervisor, coordinator session, uploads, launcher and process runtime.
 //!
-//! One agent runs on each node. It is told what should run there and makes it so; it reports what is until
-//! the coordinator has heard it. Workloads outlive it. Architecture invariant: decisions are `agent-core`'s;
-//! protocol types stop at `session`; this crate and the coordinator never import each other.
+//! The agent reconciles its node with the coordinator's assignments, and resends its status until acknowledged.
+//! Workloads outlive it. Architecture invariant: `agent-core` makes all decisions; protocol types stay in `session`;
+//! this crate and the coordinator never import each other.
 
 mod checkpoints;
 mod config;
@@ -22,7 +22,7 @@ mod system_metrics;
 
 pub use start::run;
 
-/// The agent's side of the protocol's messages, for the simulator of whole clusters.
+/// The agent's protocol conversions, exported for the cluster simulator.
 pub mod wire {
     pub use crate::session::convert::{desired, report};
 }

@@ -1,4 +1,4 @@
-//! The Python SDK that this binary carries, unpacked once for each content.
+//! The Python SDK embedded in this binary, unpacked once per content hash.
 
 use agent_host::subprocess;
 use sha2::{Digest, Sha256};
@@ -9,12 +9,12 @@ mod embedded {
     include!(concat!(env!("OUT_DIR"), "/sdk_files.rs"));
 }
 
-/// The embedded files: path within the SDK, content.
+/// Returns the embedded files as (relative path, content).
 pub fn files() -> &'static [(&'static str, &'static [u8])] {
     embedded::FILES
 }
 
-/// Unpacks the SDK beneath `folder` unless it is there; the folder to put on PYTHONPATH.
+/// Unpacks the SDK under `folder` if needed, and returns the path to put on PYTHONPATH.
 pub fn unpack(folder: &Path) -> io::Result<PathBuf> {
     let mut hasher = Sha256::new();
     for (name, content) in files() {
@@ -32,11 +32,11 @@ pub fn unpack(folder: &Path) -> io::Result<PathBuf> {
         if files().iter().all(is_intact) {
             return Ok(target);
         }
-        // A power cut has left it so. To wait for the disk when it is made would not do: a busy one may take longer
-        // than the node's lease.
+        // Corrupted by a power loss. We verify instead of syncing, because an fsync on a busy disk can outlast the
+        // node's lease.
         fs::remove_dir_all(&target)?;
     }
-    // By rename, so that others see it whole.
+    // Publish atomically by rename.
     let temporary = folder.join(format!("{}.{}", &hash[..16], std::process::id()));
     for (name, content) in files() {
         let path = temporary.join(name);
@@ -48,7 +48,7 @@ pub fn unpack(folder: &Path) -> io::Result<PathBuf> {
     fs::create_dir_all(&temporary)?;
     match fs::rename(&temporary, &target) {
         Ok(()) => Ok(target),
-        // Another process of this machine was faster.
+        // Another process won the race.
         Err(_) if target.is_dir() => {
             fs::remove_dir_all(&temporary)?;
             Ok(target)
@@ -57,8 +57,7 @@ pub fn unpack(folder: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Writes the bytecode of the start-up hook and of the modules that workloads import. Runs may not write into the
-/// SDK's folder, and compiling them takes longer than all else in the start of a short step.
+/// Precompiles the SDK. Runs cannot write bytecode there, and compiling would dominate a short step's start-up.
 pub async fn compile(folder: &Path, python: &Path) {
     let mut command = tokio::process::Command::new(python);
     command.args(["-I", "-S", "-m", "compileall", "-q"]);

@@ -1,4 +1,4 @@
-//! Starts the parts of an agent in their order, and runs them until the agent is to stop.
+//! Starts the agent's components in order and runs them until shutdown.
 
 use crate::checkpoints::SnapshotCache;
 use crate::config::{AgentAuth, AgentConfig, AgentError, MetricsEndpoint};
@@ -35,12 +35,13 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Networks that come late mostly come soon, and each start costs a new session.
+/// Delay before looking up the node's address again. A late network usually comes up soon, and each agent restart costs
+/// a new session.
 const ADDRESS_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// A container engine that is not back by then, after an upgrade for instance, may never be.
+/// How long to wait for the Docker daemon, e.g. after an upgrade, before assuming that it will not return.
 const DOCKER_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Runs an agent until `shutdown`. Its workloads go on, and the next agent in the same folder adopts them.
+/// Runs an agent until `shutdown`. Workloads keep running, and the next agent in the same folder adopts them.
 pub async fn run(config: AgentConfig, shutdown: CancellationToken) -> Result<(), AgentError> {
     let (config, _lock) = acquire_data_folder(config)?;
     let folder = &config.data_folder;
@@ -124,7 +125,7 @@ pub async fn run(config: AgentConfig, shutdown: CancellationToken) -> Result<(),
         exporter,
     })
     .await?;
-    // Only now: the supervisor has found out without the engine what there is in containers.
+    // Connect only after the supervisor has adopted the existing containers without the daemon.
     let _docker_task = pending_docker.map(|images| {
         let waiting = wait_for_docker(Arc::clone(&config), context, images, events.clone());
         AbortOnDropHandle::new(tokio::spawn(waiting))
@@ -136,7 +137,7 @@ pub async fn run(config: AgentConfig, shutdown: CancellationToken) -> Result<(),
     let _draining = AbortOnDropHandle::new(tokio::spawn(async move {
         shutdown.cancelled().await;
         if let Some(listener) = listener {
-            // It has a timeout of its own.
+            // The listener has its own drain timeout.
             let _ = listener.await;
         }
         drained.cancel();
@@ -152,14 +153,13 @@ fn storage_error(path: &Path) -> impl FnOnce(io::Error) -> AgentError {
     move |error| AgentError::Storage { path, error }
 }
 
-/// Makes the agent's folder and takes it for this process, for as long as the returned lock lives. The settings then
-/// name the folder in full and have the agent's own key.
+/// Creates and locks the data folder. The returned config has the canonical folder path and the agent key.
 fn acquire_data_folder(config: AgentConfig) -> Result<(Arc<AgentConfig>, FileLock), AgentError> {
     let folder = &config.data_folder;
     fs::create_dir_all(folder).map_err(storage_error(folder))?;
-    // Canonical, because workloads see these paths from other folders.
+    // Workloads use these paths from other working directories, so they must be absolute.
     let folder = folder.canonicalize().map_err(storage_error(folder))?;
-    // Logs and packages are other people's: only this user may look into it.
+    // The folder holds users' logs and code, so only the agent's user may access it.
     fs::set_permissions(&folder, Permissions::from_mode(0o700)).map_err(storage_error(&folder))?;
     let lock = lock(&folder)?;
     let own_key = match (&config.auth, &config.embedded_coordinator) {
@@ -181,7 +181,6 @@ fn lock(folder: &Path) -> Result<FileLock, AgentError> {
     lock.ok_or_else(|| AgentError::InUse(folder.to_owned()))
 }
 
-/// What this machine is, and its devices.
 async fn inspect_machine(
     config: &Arc<AgentConfig>,
 ) -> Result<(Arc<dyn Telemetry>, Host), AgentError> {
@@ -218,18 +217,17 @@ fn real_device_count(telemetry: &dyn Telemetry) -> u32 {
     u32::try_from(devices).unwrap_or(u32::MAX)
 }
 
-/// Addresses of this machine.
 struct NodeAddresses {
-    /// From which it reaches the coordinators; absent: they are on this machine, or no way to them is known.
+    /// Source address towards the coordinators, or `None` if they are local or there is no route.
     local: Option<IpAddr>,
-    /// At which other nodes reach it; absent: they do not yet.
+    /// Address at which other nodes can reach this one, if known.
     advertised: Option<IpAddr>,
 }
 
 impl NodeAddresses {
     async fn find(config: &AgentConfig) -> Self {
         match &config.auth {
-            // Who has a token alone is on the coordinators' own machine, as are all nodes that it may meet.
+            // With token authentication, the coordinator and all nodes are on this machine.
             AgentAuth::Token(_) => Self {
                 local: None,
                 advertised: Some(Ipv4Addr::LOCALHOST.into()),
@@ -247,14 +245,14 @@ impl NodeAddresses {
         }
     }
 
-    /// At which members of a gang on other machines reach those here.
+    /// Returns the address that a gang's ranks on other machines connect to.
     fn gang_address(&self) -> Option<IpAddr> {
         self.local.filter(|address| !address.is_loopback())
     }
 }
 
-/// An agent that was there before the network knows no address for its gangs, and opens no door for gateways: it starts
-/// anew when there is one.
+/// Restarts the agent once the node has an address. An agent that started before the network was up has no gang address
+/// and no gateway listener.
 fn restart_when_reachable(config: &AgentConfig) -> Option<AbortOnDropHandle<()>> {
     let AgentAuth::Certificate(member) = &config.auth else {
         return None;
@@ -298,7 +296,7 @@ fn process_runtime(
         .map_err(storage_error(folder))
 }
 
-/// Lets gateways on other machines in, where there are any.
+/// Opens the listener for gateways on other machines. Only nodes with a certificate need one.
 async fn open_gateway_listener(
     config: &AgentConfig,
     local_address: Option<IpAddr>,
@@ -322,14 +320,14 @@ async fn open_gateway_listener(
     listener.ok()
 }
 
-/// What the supervisor writes metrics on, and who hands them out.
+/// Starts the Prometheus endpoint. Returns the exporter that the supervisor updates, and the server task.
 fn serve_metrics(endpoint: MetricsEndpoint) -> (MetricsExporter, AbortOnDropHandle<()>) {
     let exporter = MetricsExporter::default();
     let serving = prometheus::serve_at(endpoint.address, exporter.clone(), endpoint.process);
     (exporter, AbortOnDropHandle::new(tokio::spawn(serving)))
 }
 
-/// Tells the supervisor of a container engine that was away when the agent started.
+/// Notifies the supervisor when a Docker daemon that was down at start-up becomes available.
 async fn wait_for_docker(
     config: Arc<AgentConfig>,
     context: Arc<NodeContext>,

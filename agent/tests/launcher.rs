@@ -1,4 +1,4 @@
-//! The launcher as a real process: exactly once, exit codes and signals kept, nothing left behind.
+//! Tests of the launcher process: exactly-once starts, exit statuses, fencing and cleanup.
 
 use agent::launcher::{
     Event, Request, Response, RunningProcess, StartRequest, WatchdogUpdate, decode, encode,
@@ -30,7 +30,7 @@ impl Launcher {
         Self { folder, process }
     }
 
-    /// As a service manager does.
+    /// Starts the launcher as a service manager would.
     fn start_service() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let process = Self::spawn_as(&["launcher", "--service"], folder.path());
@@ -50,7 +50,7 @@ impl Launcher {
             .unwrap()
     }
 
-    /// As soon as it can be reached.
+    /// Connects to the launcher's socket, retrying until it is available.
     fn connect_socket(&self) -> UnixStream {
         let socket = self.folder.path().join("launcher.sock");
         let deadline = Instant::now() + Duration::from_secs(60);
@@ -102,14 +102,13 @@ impl Launcher {
     }
 }
 
-/// CLOCK_BOOTTIME.
 fn boottime_us() -> u64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
     now.tv_sec.unsigned_abs() * 1_000_000 + now.tv_nsec.unsigned_abs() / 1_000
 }
 
 impl Launcher {
-    /// Tells it of a lease that ends in so many milliseconds.
+    /// Sends the launcher a lease that expires in `left_ms`.
     fn lease(&self, left_ms: u64) -> Lease {
         let lease = Lease {
             length_us: 2_000_000,
@@ -151,7 +150,7 @@ impl Connection {
         }
     }
 
-    /// Events until this many have come.
+    /// Reads until at least `count` events have arrived.
     fn events(&mut self, count: usize) -> Vec<Event> {
         let mut all = Vec::new();
         while all.len() < count {
@@ -353,7 +352,7 @@ fn expired_lease_kills_only_runs_with_fencing_enabled() {
     while fs::read(&log).unwrap_or_default().is_empty() {
         std::thread::yield_now();
     }
-    // The agent is gone. The second lease is in place of the first.
+    // Disconnect the agent. The second lease replaces the first.
     drop(connection);
     launcher.lease(1_200);
     let lease = launcher.lease(2_000);
@@ -371,7 +370,7 @@ fn expired_lease_kills_only_runs_with_fencing_enabled() {
     let (mut connection, table) = launcher.connect();
     assert_eq!(table.len(), 1, "{table:?}");
     assert_eq!(table[0].name, "run-3-1-0");
-    // What comes too late starts nothing, until there is a lease again.
+    // No run starts until the lease is renewed.
     let late = launcher.request("run-4-1-0", "true");
     connection.send(&Request::Start(vec![late]));
     assert!(ended(&connection.events(1)).unwrap().lost.is_some());
@@ -440,7 +439,7 @@ fn accepts_lease_as_soon_as_socket_is_reachable() {
 fn fencing_waits_until_kill_deadline_while_agent_is_connected() {
     let launcher = Launcher::start();
     let (mut connection, _) = launcher.connect();
-    // One that leaves its group is found all the same.
+    // A process that leaves its process group is killed too.
     let mut request = launcher.request("run-1-1-0", "setsid sleep 1000 & echo $!; wait");
     let spool = launcher.path("run-1-1-0", "spool").display().to_string();
     request.environment.push(("PLATFORM_SPOOL".into(), spool));

@@ -1,4 +1,4 @@
-//! One HTTP/2 connection with as many requests in flight as the caller likes.
+//! HTTP/2 API client with unlimited concurrent requests on one connection.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use serde_json::Value;
 use std::net::SocketAddr;
 use tokio::net::TcpStream;
 
-/// One connection; clones share it.
+/// An HTTP/2 connection, shared by its clones.
 #[derive(Clone)]
 pub struct Connection {
     sender: SendRequest<Full<Bytes>>,
@@ -28,7 +28,7 @@ impl Connection {
         let stream = TcpStream::connect(http.address).await?;
         stream.set_nodelay(true)?;
         let (sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
-        // If it breaks, each request under way fails with the cause.
+        // Connection errors surface through the requests in flight.
         tokio::spawn(connection);
         let token = http.token.context("no token")?;
         Ok(Connection {
@@ -38,7 +38,7 @@ impl Connection {
         })
     }
 
-    /// One request whose answer's head has come.
+    /// Sends a request and returns the response body as a stream.
     pub async fn request_stream(
         &self,
         method: Method,
@@ -65,7 +65,7 @@ impl Connection {
         Ok(response.into_body())
     }
 
-    /// One request and its whole answer.
+    /// Sends a request and parses the JSON response.
     pub async fn request_json(
         &self,
         method: Method,
@@ -82,7 +82,7 @@ impl Connection {
         Ok(serde_json::from_slice(&body)?)
     }
 
-    /// Submits a spec and answers the run's id.
+    /// Submits a spec and returns the run id.
     pub async fn submit(&self, key: &str, spec: &Value) -> Result<String> {
         let body = serde_json::to_vec(&serde_json::json!({ "spec": spec }))?;
         let response = self
@@ -96,7 +96,7 @@ impl Connection {
         Ok(id)
     }
 
-    /// Cordons or uncordons every node, so that a queue can be filled before it is let go.
+    /// Cordons or uncordons every node, so that a queue can be filled before scheduling starts.
     pub async fn update_all_nodes(&self, change: &str) -> Result<()> {
         let nodes = self
             .request_json(Method::GET, "/v1/nodes", None, Bytes::new())

@@ -1,4 +1,4 @@
-//! Three coordinators, asked by TLS as any client does, through whichever of them answers.
+//! A three-coordinator cluster and a TLS client that fails over between the coordinators.
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
@@ -15,10 +15,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// Connections that clients share.
 const CONNECTIONS: usize = 8;
 
-/// What a caller wants to know of the answer: reading more would be measured too.
+/// The only part of the submit response that is parsed, to keep client overhead out of the measurement.
 #[derive(Deserialize)]
 struct SubmitReply {
     run: RunRef,
@@ -31,7 +30,7 @@ struct RunRef {
 
 type Http = Client<Connector, Full<Bytes>>;
 
-/// The cluster, and connections to it.
+/// A running cluster and a pool of connections to it.
 #[derive(Clone)]
 pub struct Coordinators {
     cluster: Arc<Mutex<Cluster>>,
@@ -42,7 +41,7 @@ pub struct Coordinators {
 }
 
 impl Coordinators {
-    /// Starts them; no run can start, so that nothing else is measured.
+    /// Starts the cluster with its only node cordoned, so that no run starts.
     pub async fn start() -> Result<Self> {
         let cluster = tokio::task::spawn_blocking(|| {
             let mut cluster = Cluster::start(3);
@@ -61,7 +60,7 @@ impl Coordinators {
             urls.split(',').map(str::parse).collect::<Result<_, _>>()?;
         let leader = cluster.leader() as usize - 1;
         let connections = (0..CONNECTIONS).map(|_| {
-            // As a client does that has found the leader once.
+            // Try the leader first, like a client that has already discovered it.
             let mut addresses = addresses.clone();
             addresses.rotate_left(leader);
             let any = connector(tls_config.clone()).with_addresses(addresses);
@@ -77,12 +76,12 @@ impl Coordinators {
         })
     }
 
-    /// Submits that were acknowledged, each under a key of its own.
+    /// Returns the number of acknowledged submits, each with a unique idempotency key.
     pub fn writes(&self) -> u64 {
         self.writes.load(Ordering::Relaxed)
     }
 
-    /// Runs that the cluster holds.
+    /// Returns the number of runs in the cluster's state.
     pub async fn count_runs(&self) -> Result<u64> {
         let saved = self.with(|cluster| {
             let file = cluster.folder().join("counted");
@@ -96,7 +95,7 @@ impl Coordinators {
             .context("snapshot output has no run count")
     }
 
-    /// Does something with the cluster's processes, beside those who ask it.
+    /// Runs `action` on the cluster in a blocking thread, so that requests continue meanwhile.
     pub async fn with<T: Send + 'static>(
         &self,
         action: impl FnOnce(&mut Cluster) -> T + Send + 'static,
@@ -108,7 +107,7 @@ impl Coordinators {
         Ok(task.await?)
     }
 
-    /// Submits a run that will wait, as often as need be until it is acknowledged. Answers its id.
+    /// Submits a run that stays queued, retrying until it is acknowledged. Returns the run id.
     pub async fn submit(&self, client: usize, key: u64) -> Result<String> {
         let key = format!("key-{key}");
         let response = self.post_with_retry(client, "/v1/runs", &key, self.body.clone());

@@ -1,13 +1,13 @@
-//! What benches feed the state with: the smallest run, and nodes of eight GPUs.
+//! Benchmark fixtures: a minimal run spec and 8-GPU nodes.
 
 use coordinator_admission::NodeDescription;
 use platform_spec::WorkloadSpec;
 use serde_json::json;
 
-/// GPUs of each node.
+/// Number of GPUs on each fixture node.
 pub const GPUS_PER_NODE: u32 = 8;
 
-/// A run that asks for nothing yet.
+/// Returns a run spec without resource requests.
 pub fn spec() -> anyhow::Result<WorkloadSpec> {
     Ok(serde_json::from_value(json!({
         "name": "bench", "command": ["true"], "environment": {}, "nodes": 1,
@@ -15,7 +15,7 @@ pub fn spec() -> anyhow::Result<WorkloadSpec> {
     }))?)
 }
 
-/// A node, by its number.
+/// Returns the description of `node-{number}`.
 pub fn node(number: usize) -> anyhow::Result<NodeDescription> {
     let devices: Vec<_> = (0..GPUS_PER_NODE)
         .map(|index| {

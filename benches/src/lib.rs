@@ -1,5 +1,4 @@
-//! What every figure shares: one JSON line, a client that keeps many requests in flight, and raw peers
-//! of the same machine in the same minute, so that a figure can be read as a ratio.
+//! Shared benchmark code: JSON output, API clients, and machine baselines for reporting results as ratios.
 
 mod client;
 mod cluster;
@@ -16,21 +15,21 @@ use serde_json::{Map, Value};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// The same as in `platform`, for what is measured in this process.
+/// The allocator that the `platform` binary uses, so that in-process results are representative.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// A number that no call of this process has had, for keys that are used once.
+/// Returns a number that is unique within this process, for idempotency keys.
 pub fn next_key() -> u64 {
     static KEYS: AtomicU64 = AtomicU64::new(0);
     KEYS.fetch_add(1, Ordering::Relaxed)
 }
 
-/// Lets so many callers ask again and again while it goes on. Answers how long each call took, sorted.
+/// Runs `call` in a loop on `callers` tasks while `running` returns true. Returns the sorted latencies.
 ///
 /// # Errors
 ///
-/// The first that a caller had.
+/// Returns the first error of any call.
 pub async fn time_calls<Fut: Future<Output = Result<()>> + Send>(
     callers: usize,
     running: impl Fn() -> bool + Clone + Send + 'static,
@@ -57,19 +56,18 @@ pub async fn time_calls<Fut: Future<Output = Result<()>> + Send>(
     Ok(times)
 }
 
-/// The size that the first argument says, or this one, behind a hundredth and a tenth of it: so one sees
-/// how a cost grows.
+/// Returns 1 %, 10 % and 100 % of the size in the first command-line argument, which defaults to `max`.
 ///
 /// # Errors
 ///
-/// The argument is no number.
+/// Fails if the argument is not a number.
 pub fn three_sizes(max: u64) -> Result<[u64; 3]> {
     let argument = std::env::args().nth(1);
     let max = argument.map_or(Ok(max), |text| text.parse())?;
     Ok([max / 100, max / 10, max])
 }
 
-/// Prints the one line of a bench: the figure, its unit, its aim, and what else was seen.
+/// Prints a benchmark result as one JSON line, including the fields of `details`.
 pub fn print(bench: &str, value: f64, unit: &str, target: &str, details: Value) {
     let mut line = Map::new();
     line.insert("bench".to_owned(), bench.into());
@@ -89,11 +87,11 @@ pub fn print(bench: &str, value: f64, unit: &str, target: &str, details: Value) 
 }
 
 fn rounded(value: f64) -> Value {
-    // Three digits after the point: no figure here is known better than that.
+    // No measurement is more precise than three decimal places.
     Value::from((value * 1000.0).round() / 1000.0)
 }
 
-/// The value below which this part of the sorted times lies, in milliseconds.
+/// Returns the given quantile (0 to 1) of the sorted durations, in milliseconds.
 pub fn percentile_ms(sorted: &[Duration], quantile: f64) -> f64 {
     let index = ((sorted.len() as f64 - 1.0) * quantile).round() as usize;
     sorted

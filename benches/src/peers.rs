@@ -1,5 +1,4 @@
-//! Raw peers: what the machine itself does in the same minute, without any platform; and what it says that a
-//! process has cost.
+//! Machine baselines (process spawn and fdatasync rates) and per-process CPU time.
 
 use anyhow::{Context as _, Result};
 use std::fs::File;
@@ -8,11 +7,11 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// In which `/proc` counts CPU time, on every Linux.
+/// `USER_HZ`, the unit of CPU time in `/proc`.
 const TICKS_PER_SECOND: f64 = 100.0;
 const MEASURE_DURATION: Duration = Duration::from_secs(2);
 
-/// CPU time that a process has used: the same on a busy machine as on a quiet one, but for its caches.
+/// Returns the user and system CPU time of a process. Apart from cache effects, it is independent of machine load.
 pub fn cpu_seconds(process: u32) -> Result<f64> {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
     let after_name = stat
@@ -24,7 +23,7 @@ pub fn cpu_seconds(process: u32) -> Result<f64> {
     Ok(ticks / TICKS_PER_SECOND)
 }
 
-/// How often a second `/bin/true` can be started and waited for, by two threads that do nothing else.
+/// Measures how many times per second two threads can spawn and wait for `/bin/true`.
 pub fn spawn_per_second() -> Result<f64> {
     let started = Instant::now();
     let spawn_loop = || -> std::io::Result<u64> {
@@ -46,7 +45,7 @@ pub fn spawn_per_second() -> Result<f64> {
     Ok(sum as f64 / started.elapsed().as_secs_f64())
 }
 
-/// How often a second 512 bytes can be appended to a file in this folder and forced to the disk.
+/// Measures how many 512-byte appends per second can be synced to a file in `folder`.
 pub fn fdatasync_per_second(folder: &Path) -> Result<f64> {
     let mut file = File::create(folder.join("fdatasync"))?;
     let started = Instant::now();

@@ -1,4 +1,4 @@
-//! The templates are embedded: a change of one is a change of the program.
+//! Triggers a rebuild when the embedded templates change.
 
 fn main() {
     println!("cargo:rerun-if-changed=../../templates");

@@ -1,4 +1,4 @@
-//! The command line: what `platform` is told to do. The flags of each command stand with the command.
+//! Top-level command-line definition. Each command's flags are defined in its own module.
 
 use crate::help::Help;
 use crate::local::import::Import;
@@ -74,10 +74,10 @@ Run `platform COMMAND --help` for the options and examples of a command.";
     disable_help_subcommand = true
 )]
 pub struct Cli {
-    /// Flags of every command.
+    /// Global options.
     #[command(flatten)]
     pub global: Global,
-    /// What to do.
+    /// Subcommand to run.
     #[command(subcommand)]
     pub command: Command,
 }
@@ -87,7 +87,7 @@ pub fn definition() -> clap::Command {
     overview::with_groups(Cli::command())
 }
 
-/// What to do. Each visible command also needs a group in `overview/mod.rs`.
+/// Top-level subcommands. Each visible one also needs a group in `overview/mod.rs`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Train and deploy a first model, step by step
@@ -161,7 +161,7 @@ pub enum Command {
 
     /// Start the whole platform on this machine
     Up(Up),
-    /// Coordinator, agent or gateway alone.
+    /// A standalone coordinator, agent or gateway.
     #[command(flatten)]
     Service(Service),
     /// Supervise workloads while the agent restarts
@@ -242,7 +242,7 @@ Examples:
   platform completion zsh > ~/.zfunc/_platform
   platform completion fish > ~/.config/fish/completions/platform.fish";
 
-/// `platform completion`.
+/// Arguments of `platform completion`.
 #[derive(Debug, Args)]
 #[command(after_help = COMPLETION_EXAMPLES)]
 pub struct Completion {

@@ -1,4 +1,4 @@
-//! Which function does which command, and the runtime that it needs.
+//! Dispatches each command to its handler on a suitable Tokio runtime.
 
 use crate::args::{Command, definition};
 use crate::local::{dev, import, sync};
@@ -23,7 +23,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
-/// Does what the command line says.
+/// Runs the parsed command.
 pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome {
     let global = &global.with_token(printer)?;
     let client = || global.client();
@@ -105,12 +105,12 @@ pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome 
     }
 }
 
-/// Runs a command of a client: one conversation needs one thread.
+/// Runs a client command on a single-threaded runtime.
 fn run(future: impl Future<Output = Outcome>) -> Outcome {
     block_on(tokio::runtime::Builder::new_current_thread(), pin!(future))
 }
 
-/// Runs a server, which wants every core.
+/// Runs a server on a multi-threaded runtime.
 fn serve(future: impl Future<Output = Outcome>) -> Outcome {
     raise_open_file_limit();
     block_on(tokio::runtime::Builder::new_multi_thread(), pin!(future))
@@ -119,21 +119,21 @@ fn serve(future: impl Future<Output = Outcome>) -> Outcome {
 /// A stack overflow aborts the process. Tests run the request handlers on 2 MiB, so this leaves a wide margin.
 const STACK_BYTES: usize = 8 << 20;
 
-/// How long blocking threads may go on once the command has ended.
+/// Time to wait for blocking threads after the command finishes.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Raises the limit on open files: each connection is one, and the usual limit is too low for a hundred callers.
+/// Raises the soft limit on open files, because the usual default is too low for a hundred clients.
 fn raise_open_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
         current: limit.maximum,
         ..limit
     };
-    // Where that is refused it serves as many as it may.
+    // On failure, continue with the current limit.
     let _ = setrlimit(Resource::Nofile, raised);
 }
 
-/// Runs a future to its end. It comes by a pointer because the runtime's loop would else be compiled for each command.
+/// Runs a future to completion. Takes a trait object to avoid monomorphizing the runtime for each command.
 fn block_on(
     mut runtime: tokio::runtime::Builder,
     future: Pin<&mut dyn Future<Output = Outcome>>,
@@ -144,7 +144,7 @@ fn block_on(
         .build()
         .map_err(|error| Failure::error(format!("failed to start the async runtime: {error}")))?;
     let outcome = runtime.block_on(future);
-    // A thread that waits for a driver which hangs would never end.
+    // A thread that is blocked on a hung GPU driver would never exit.
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     outcome
 }

@@ -1,5 +1,4 @@
-//! The `platform` program: parses the command line, dispatches, exits. No runtime starts before a command needs one, so that
-//! `--version` and completion cost nothing.
+//! The `platform` CLI. The async runtime starts only when needed, so `--version` and completion are fast.
 
 pub mod args;
 mod completion;
@@ -18,7 +17,7 @@ use cli_daemon::settings;
 use cli_output::{Colour, Printer};
 use std::process::ExitCode;
 
-/// Runs the command that the arguments of this process name, and returns its exit code. `--version` prints `version`.
+/// Parses the process arguments, runs the command and returns its exit code. `--version` prints `version`.
 pub fn main(version: &'static str) -> ExitCode {
     let arguments = match settings::expand(std::env::args_os().collect()) {
         Ok(arguments) => arguments,
@@ -54,7 +53,7 @@ pub fn main(version: &'static str) -> ExitCode {
     });
     let global = &cli.global;
     let printer = Printer::new(global.json, global.quiet, global.color);
-    // The end of a service is no friction of a user.
+    // Service failures do not count as user friction.
     let records_friction = !matches!(
         cli.command,
         Command::Up(_) | Command::Service(_) | Command::Launcher(_) | Command::CheckSettings(_)

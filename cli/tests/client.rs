@@ -1,11 +1,10 @@
-//! The binary against a scripted server: what is retried, what is sent, and what it exits with.
+//! Tests the binary's requests, retries and exit codes against a mock server.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Output};
 use std::sync::mpsc;
 
-/// One request as the server saw it.
 struct RecordedRequest {
     head: String,
 }
@@ -19,7 +18,7 @@ impl RecordedRequest {
     }
 }
 
-/// Answers each connection with the next of `answers`; `None` cuts the connection after the request.
+/// Starts a mock server that sends one response per connection. `None` closes the connection without responding.
 fn server(
     responses: Vec<Option<(u16, &'static str)>>,
 ) -> (String, mpsc::Receiver<RecordedRequest>) {
@@ -65,7 +64,7 @@ fn platform(home: &std::path::Path, url: &str, arguments: &[&str]) -> Output {
         .env("PLATFORM_HOME", home)
         .env("PLATFORM_URL", url)
         .env("PLATFORM_TOKEN", "secret")
-        // The scripted server has no answer for it.
+        // The mock server does not expect friction uploads.
         .env("PLATFORM_FRICTION", "off")
         .current_dir(home)
         .output()

@@ -1,5 +1,4 @@
-//! What is left after a loss: backups of the replicated state, looked into or made the beginning of a new
-//! cluster, and the log of a coordinator that must go on without a majority.
+//! Disaster recovery: inspects and restores state backups, and recovers a coordinator that has lost quorum.
 
 use coordinator_core::commands::{self, Command, Entry};
 use coordinator_core::state::{Event, State};
@@ -13,22 +12,22 @@ use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What a backup holds.
+/// Summary of a backup's contents.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Summary {
     /// Log index.
     pub index: u64,
     /// Time of the last entry, in microseconds of the Unix epoch.
     pub time_us: u64,
-    /// Runs.
+    /// Number of runs.
     pub runs: usize,
-    /// Those that have not ended.
+    /// Number of runs that have not ended.
     pub live_runs: usize,
-    /// Nodes.
+    /// Number of nodes.
     pub nodes: usize,
-    /// Tenants.
+    /// Number of tenants.
     pub tenants: usize,
-    /// Tokens of people.
+    /// Number of user tokens.
     pub tokens: usize,
     /// Records that had not reached the tracking database.
     pub outbox: usize,
@@ -36,43 +35,42 @@ pub struct Summary {
     pub outbox_sequence: u64,
 }
 
-/// Why a backup cannot be used.
+/// Errors from inspecting or restoring a backup, or from quorum recovery.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The file or the folder.
+    /// Reading or writing the snapshot or log failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The new cluster.
+    /// Loading or creating the cluster membership failed.
     #[error(transparent)]
     Member(#[from] MemberError),
-    /// There is no majority to go on without.
+    /// Recovery does not apply, for example to a standalone coordinator.
     #[error("{0}")]
     Rejected(String),
-    /// Its folder.
+    /// Replacing the Raft folder failed.
     #[error("{}: {source}", path.display())]
     File {
-        /// Which.
+        /// Path of the folder.
         path: PathBuf,
-        /// Why.
+        /// Underlying I/O error.
         source: std::io::Error,
     },
 }
 
-/// What a coordinator would go on with alone.
+/// State that a coordinator would recover as the only cluster member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Survivor {
-    /// Its id.
+    /// Coordinator id.
     pub id: u64,
-    /// Its log ends here. What the others agreed on after it is lost.
+    /// Last local log index. Later entries committed by other members are lost.
     pub last_index: u64,
     /// When the last entry was made, in microseconds of the Unix epoch.
     pub time_us: u64,
-    /// Who is given up.
+    /// Ids of the coordinators that recovery removes.
     pub given_up: Vec<u64>,
 }
 
-/// What a stopped coordinator holds: its state with the whole log applied, also what it does not know
-/// to be agreed on, for nobody is left who would know.
+/// Applies a stopped coordinator's entire log, including uncommitted entries, which no peer is left to confirm.
 fn load_survivor(data_folder: &Path) -> Result<(Survivor, SnapshotMetadata, State), BackupError> {
     let member = Member::load(data_folder)?.ok_or_else(|| {
         BackupError::Rejected(format!("{} belongs to no cluster", data_folder.display()))
@@ -107,21 +105,13 @@ fn load_survivor(data_folder: &Path) -> Result<(Survivor, SnapshotMetadata, Stat
     Ok((survivor, snapshot, state))
 }
 
-/// What [`recover`] would go on with. The coordinator must not run.
-///
-/// # Errors
-///
-/// The folder belongs to no cluster, or cannot be read.
+/// Previews [`recover`]. The coordinator must be stopped, and its folder must belong to a cluster.
 pub fn preview_recovery(data_folder: &Path) -> Result<Survivor, BackupError> {
     Ok(load_survivor(data_folder)?.0)
 }
 
-/// Lets a stopped coordinator go on alone, with what its own log holds. The log of before stays beside
-/// it. That it was done, and why, is in the audit.
-///
-/// # Errors
-///
-/// The folder belongs to no cluster, or cannot be written.
+/// Turns a stopped cluster member into a single-member cluster, using its local log. Keeps the old log in
+/// `raft.before-*`, and records the recovery and `reason` in the audit log.
 pub fn recover(data_folder: &Path, reason: &str) -> Result<Survivor, BackupError> {
     let (survivor, mut metadata, mut state) = load_survivor(data_folder)?;
     metadata.index += 1;
@@ -152,11 +142,7 @@ pub fn recover(data_folder: &Path, reason: &str) -> Result<Survivor, BackupError
     Ok(survivor)
 }
 
-/// Reads and checks a backup.
-///
-/// # Errors
-///
-/// It is not whole, or of a version that this program does not know.
+/// Verifies and summarizes a backup. Fails if it is corrupt or has an unsupported version.
 pub fn inspect(file: &Path) -> Result<Summary, BackupError> {
     let (_, state) = load_snapshot(file)?;
     Ok(Summary {
@@ -172,12 +158,8 @@ pub fn inspect(file: &Path) -> Result<Summary, BackupError> {
     })
 }
 
-/// Makes a backup the beginning of a new cluster, with one coordinator and an authority of its own.
-/// Without an address the coordinator is standalone.
-///
-/// # Errors
-///
-/// The backup cannot be read, or the folder is in use.
+/// Restores a backup as a single-member cluster with a new CA, or as a standalone coordinator if `address` is `None`.
+/// Fails if the backup is unreadable or the folder is in use.
 pub fn restore(
     file: &Path,
     data_folder: &Path,
@@ -189,12 +171,12 @@ pub fn restore(
         None => check_unused(data_folder)?,
     }
     let (metadata, mut state) = load_snapshot(file)?;
-    // Whoever belonged to the old cluster is certified by another authority.
+    // Members of the old cluster have certificates from a different CA.
     state.leave_cluster();
     state.reset_after_restore(coordinator_driver::now_us());
     let folder = data_folder.join("raft");
     save_first_snapshot(&folder, 1, &metadata, &state)?;
-    // Opened once, so that what is wrong is said now and not at the first start.
+    // Open the store once, to report errors now instead of at the first start.
     Store::open(&folder, 1, StartMode::Bootstrap, Arc::new(RealDisk))?;
     Ok(summary)
 }

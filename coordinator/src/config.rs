@@ -8,30 +8,28 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How a coordinator runs.
+/// Start-up configuration of a coordinator.
 #[derive(Debug, Clone)]
 pub struct CoordinatorConfig {
-    /// Everything it keeps lies beneath.
+    /// Root folder for all persistent data.
     pub data_folder: PathBuf,
-    /// Where the tracking store stands, when not in an SQLite of its own beneath.
+    /// Database of the tracking store. Defaults to SQLite in the data folder.
     pub database: Option<Database>,
-    /// Where to listen; loopback only, but for a member of a cluster.
+    /// Listen address. Must be loopback unless the coordinator is a cluster member.
     pub listen: SocketAddr,
-    /// What browsers are shown by a member of a cluster.
+    /// Public TLS certificate that a cluster member presents to browsers.
     pub certificate: Option<Certificate>,
     /// Lease granted to agents.
     pub lease: Duration,
-    /// User that the local administrator's token speaks for.
+    /// User name for the local administrator's token.
     pub local_user: String,
-    /// Renders the process's metrics, when it records any.
+    /// Prometheus renderer, if metrics are enabled.
     pub metrics: Option<PrometheusHandle>,
 }
 
-/// Lease granted to agents unless told otherwise: an agent may be unheard for so long before its
-/// runs are stopped and started elsewhere.
+/// Default time without a heartbeat after which an agent's runs are stopped and rescheduled.
 pub const DEFAULT_LEASE: Duration = Duration::from_secs(30);
 
-/// Leases that may be granted: with less a busy node loses its runs to a hiccup, and with more a dead one
-/// keeps them for longer than anybody waits.
+/// Allowed lease durations. Shorter leases expire on briefly busy nodes, and longer ones delay failover too much.
 pub const LEASE_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(2)..=Duration::from_secs(3600);

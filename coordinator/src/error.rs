@@ -8,38 +8,38 @@ use std::net::SocketAddr;
 /// Why a coordinator could not start or had to stop.
 #[derive(Debug, thiserror::Error)]
 pub enum CoordinatorError {
-    /// It would have been reachable from other machines, in clear text.
+    /// A standalone coordinator would be reachable from other machines without TLS.
     #[error(
         "cannot listen on {address}: it is not a loopback address, and only cluster members use TLS"
     )]
     NotLoopback {
-        /// Asked for.
+        /// Requested address.
         address: SocketAddr,
     },
-    /// The port is taken, or may not be used.
+    /// Binding the listen address failed.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// Asked for.
+        /// Requested address.
         address: SocketAddr,
-        /// Why.
+        /// Underlying I/O error.
         source: std::io::Error,
     },
-    /// A file or folder of its own.
+    /// Accessing the data folder failed.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The replicated log.
+    /// Opening the Raft log failed.
     #[error("failed to open the Raft log: {0}")]
     Log(#[from] StoreError),
-    /// The tracking store.
+    /// Opening the tracking store failed.
     #[error("failed to open the tracking store: {0}")]
     Tracking(#[from] coordinator_tracking::TrackingError),
-    /// The artifact store.
+    /// Opening the artifact store failed.
     #[error("failed to open the artifact store: {0}")]
     Blobs(#[from] coordinator_tracking::BlobError),
-    /// Its standing in a cluster.
+    /// Loading the cluster membership failed.
     #[error(transparent)]
     Member(#[from] Box<member::MemberError>),
-    /// It could not become ready.
+    /// Another start-up step failed.
     #[error("failed to start the coordinator: {0}")]
     Start(String),
 }

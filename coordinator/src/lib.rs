@@ -1,7 +1,7 @@
-//! Start-up of a coordinator, and the duties of the leader.
+//! Coordinator start-up and leader tasks.
 //!
 //! [`start`] opens the log and the stores, creates the local secrets, and serves the APIs and the peer protocol on one
-//! port. Architecture invariant: this crate only performs effects. The rules are in the pure crates below it.
+//! port. Architecture invariant: this crate only performs I/O. The logic is in the pure crates below it.
 
 pub mod backup;
 mod config;
@@ -44,18 +44,18 @@ use tokio::net::TcpListener;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-/// Open requests may take so long to finish when the process is asked to stop.
+/// Time that in-flight requests get to finish at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A coordinator that is serving.
+/// Handle to a running coordinator.
 pub struct Coordinator {
-    /// Where it listens.
+    /// Bound listen address.
     pub address: SocketAddr,
-    /// Secret of the local administrator; of a cluster the first coordinator alone keeps one.
+    /// Local administrator's token. In a cluster, only the first coordinator has one.
     pub admin_token: Option<String>,
-    /// Secret with which agents on this machine call, where the coordinator serves alone.
+    /// Token for local agents, in standalone mode.
     pub agent_token: Option<String>,
-    /// The same for gateways.
+    /// Token for local gateways, in standalone mode.
     pub gateway_token: Option<String>,
     driver: DriverHandle,
     thread: Option<DriverThread>,
@@ -64,7 +64,7 @@ pub struct Coordinator {
     shutdown: CancellationToken,
 }
 
-/// Starts a coordinator; it answers when this returns.
+/// Starts a coordinator, and returns once it accepts requests.
 pub async fn start(
     config: CoordinatorConfig,
     shutdown: CancellationToken,
@@ -75,7 +75,7 @@ pub async fn start(
             address: config.listen,
         });
     }
-    // The port first: when it is taken, nothing else has been touched.
+    // Bind first, so that a port conflict leaves the data folder untouched.
     let listener =
         TcpListener::bind(config.listen)
             .await
@@ -203,7 +203,7 @@ pub async fn start(
             .acceptor(config.certificate.as_ref())
             .map_err(member_error)?;
         tls = Some(acceptor);
-        // Later it need not lead, nor know yet all that was agreed on.
+        // Only on the first start: after a restart, this member may be a follower with a stale log.
         if member.is_bootstrap_member() && !member.has_started(folder) {
             bootstrap(&app, &member)
                 .await
@@ -242,21 +242,21 @@ fn member_error(error: impl Into<member::MemberError>) -> CoordinatorError {
 }
 
 impl Coordinator {
-    /// Reads the replicated state and proposes commands, without going through the API.
+    /// Returns a handle for reading the state and proposing commands without the API.
     pub fn driver(&self) -> &DriverHandle {
         &self.driver
     }
 
-    /// Runs that have not ended: they go on when this process stops, and are adopted by the next.
+    /// Returns the number of unfinished runs. They continue across a coordinator restart.
     pub fn live_runs(&self) -> usize {
         self.driver.read(|state| state.live().len())
     }
 
-    /// Serves until `shutdown`, then lets open requests finish within a bound and closes the log.
+    /// Serves until shutdown, waits briefly for in-flight requests, and closes the log.
     pub async fn wait(mut self) -> Result<(), CoordinatorError> {
         self.shutdown.cancelled().await;
         while self.tasks.join_next().await.is_some() {}
-        // Sessions and watches never end by themselves, so the bound is the rule, not the exception.
+        // Sessions and watches never end on their own, so this timeout usually fires.
         if tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut self.server)
             .await
             .is_err()

@@ -13,7 +13,6 @@ use platform_spec::{LEADER, Role, TenantName, UserName};
 use std::io::ErrorKind;
 use std::path::Path;
 
-/// Secrets kept in files of this machine.
 pub(crate) struct LocalTokens {
     pub admin: Option<String>,
     pub agent: Option<String>,
@@ -21,8 +20,8 @@ pub(crate) struct LocalTokens {
 }
 
 impl LocalTokens {
-    /// A coordinator alone has both. Of a cluster the first has the administrator's, made when it
-    /// begins: later it may not lead, and only reads it.
+    /// Loads or creates all three tokens on a standalone coordinator. In a cluster, the founder creates only the admin
+    /// token, at bootstrap. Later starts just read it, since the coordinator may not be the leader.
     pub async fn load_or_create(
         driver: &DriverHandle,
         member: Option<&Member>,
@@ -61,8 +60,8 @@ impl LocalTokens {
     }
 }
 
-/// The secret kept in `path`, made and registered when there is none, or when the state does not
-/// know it (a folder whose log was lost). One that was revoked is replaced: without it nobody could ask for another.
+/// Returns the secret stored at `path`, creating and registering it if needed (for example after the log was lost). A
+/// revoked token is replaced, because creating a new one through the API would require it.
 async fn ensure_local_token(
     driver: &DriverHandle,
     path: &Path,

@@ -7,7 +7,7 @@ use coordinator_tracking::{Registration, TrackingError, VersionAllocator};
 use platform_spec::{ModelName, RESULTS_LEVEL, TenantName, UserName, user_actor};
 use std::sync::Arc;
 
-/// By this coordinator's log.
+/// Returns a callback that assigns model versions through this coordinator's log.
 pub fn version_allocator(driver: &DriverHandle) -> VersionAllocator {
     let driver = driver.clone();
     Arc::new(move |registration| Box::pin(assign_version(driver.clone(), registration)))

@@ -7,40 +7,39 @@ use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-/// How a gateway runs.
+/// Gateway settings.
 #[derive(Debug, Clone)]
 pub struct GatewayConfig {
-    /// Where to listen; loopback only, but with a certificate.
+    /// Listen address. Must be a loopback address unless `certificate` is set.
     pub listen: SocketAddr,
-    /// Where the coordinator answers; several of a cluster are separated by commas.
+    /// Coordinator URL, or a comma-separated list of URLs for a cluster.
     pub coordinator_url: String,
-    /// Certificate of the cluster's authority, PEM, where the coordinator answers by TLS.
+    /// The cluster's CA certificate in PEM, if the coordinator uses TLS.
     pub ca_pem: Option<String>,
-    /// Token of role `gateway`.
+    /// Token with the `gateway` role.
     pub token: String,
-    /// Where people reach it, when that is not the address that it listens on.
+    /// External URL, if it differs from the listen address.
     pub public_url: Option<String>,
-    /// What callers are shown, where they come by TLS.
+    /// TLS certificate presented to clients.
     pub certificate: Option<Certificate>,
-    /// Requests that each tenant may send a second; absent: as many as it likes.
+    /// Rate limit per tenant, or `None` for no limit.
     pub requests_per_second: Option<NonZeroU32>,
-    /// Largest body of a request.
+    /// Maximum request body size.
     pub max_body_bytes: u64,
-    /// Requests in progress at once; more are refused. By default as many as there can be connections, which only
-    /// HTTP/2 can exceed.
+    /// Maximum number of concurrent requests. Defaults to the connection limit, which only HTTP/2 can exceed.
     pub max_requests: u32,
-    /// A connection is closed when its caller has neither sent a request nor read an answer for so long.
+    /// Time after which a connection is closed if the client neither sends a request nor reads a response.
     pub idle_timeout: Duration,
-    /// A replica that says nothing for so long has failed.
+    /// Time without data from a replica after which the request fails.
     pub response_timeout: Duration,
-    /// How long to serve on after the stop signal, for whoever chooses gateways by `GET /healthz` to notice.
+    /// How long to keep serving after the shutdown signal, so that load balancers see `GET /healthz` fail.
     pub linger: Duration,
-    /// How long requests that are under way then may take to end.
+    /// Time allowed for in-flight requests to finish after `linger`.
     pub drain_timeout: Duration,
 }
 
 impl GatewayConfig {
-    /// With the usual bounds.
+    /// Creates a configuration with the default limits.
     pub fn new(listen: SocketAddr, coordinator_url: String, token: String) -> Self {
         Self {
             listen,
@@ -60,11 +59,7 @@ impl GatewayConfig {
     }
 }
 
-/// Whether a gateway may listen there.
-///
-/// # Errors
-///
-/// Others could read tokens on their way.
+/// Rejects a non-loopback address without a certificate, because tokens would be sent in plain text.
 pub fn check_address(address: SocketAddr, has_certificate: bool) -> Result<(), GatewayError> {
     if has_certificate || address.ip().is_loopback() {
         return Ok(());
@@ -72,17 +67,17 @@ pub fn check_address(address: SocketAddr, has_certificate: bool) -> Result<(), G
     Err(GatewayError::NotLoopback { address })
 }
 
-/// Files that are no connection of a caller or its replica.
+/// File descriptors reserved for uses other than client and replica connections.
 const RESERVED_FDS: u64 = 128;
 
-/// Files of a runtime: for polling, for being woken, for signals.
+/// File descriptors that each runtime needs for polling, wake-ups and signals.
 const FDS_PER_THREAD: u64 = 4;
 
-/// Each costs some 20 KiB.
+/// Each connection uses about 20 KiB of memory.
 const MAX_CONNECTIONS: u64 = 20_000;
 
-/// How many callers can be served at once: each may need a line to a replica, and without one the replica
-/// would be blamed.
+/// Returns the client connection limit. It leaves each client a file descriptor for a replica connection, since running
+/// out would be counted as a replica failure.
 pub fn max_connections() -> u32 {
     let fd_limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
     let fd_limit = fd_limit.current.unwrap_or(u64::MAX);

@@ -1,4 +1,4 @@
-//! What the gateway asks the coordinator: the table, who a token speaks for; and what it tells it.
+//! The gateway's coordinator client: routing table, token validation, certificates and traffic reports.
 
 use crate::core::{Caller, Validation};
 use crate::{GatewayConfig, GatewayError};
@@ -14,46 +14,42 @@ use platform_transport::{SERVER_NAME, anonymous_client_config};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// An unchanged table is answered after its wait; whoever says nothing for so much longer is dead.
+/// The long-poll duration plus a margin, after which the coordinator is considered down.
 const ROUTES_TIMEOUT: Duration = Duration::from_millis(ROUTES_WAIT_MS + 10_000);
-/// A caller waits for this answer, and a follower may have to find its leader first.
+/// Short because a client is waiting, but long enough for a follower to find the leader.
 const WHOAMI_TIMEOUT: Duration = Duration::from_secs(2);
 const REPLICA_END_TIMEOUT: Duration = Duration::from_millis(REPLICA_END_WAIT_MS + 1_000);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A hundred thousand replicas.
+/// Fits a routing table with 100,000 replicas.
 const MAX_RESPONSE_BYTES: usize = 32 << 20;
 
-/// The way to whichever coordinator serves.
+/// An HTTP client that fails over between coordinators.
 pub struct CoordinatorClient {
-    /// Of the cluster, where it is one.
+    /// The cluster's CA certificate, or `None` for a standalone coordinator.
     pub ca_pem: Option<String>,
     http: Mutex<HttpClient>,
     base: String,
     bearer: HeaderValue,
 }
 
-/// Why a call came to nothing.
+/// An error from a coordinator request.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// It said no.
+    /// The coordinator returned an error status.
     #[error("the coordinator returned {status}: {message}")]
     Rejected {
-        /// What.
+        /// HTTP status.
         status: StatusCode,
-        /// Why.
+        /// Start of the response body.
         message: String,
     },
-    /// Nobody answered, or not in a way that we know.
+    /// No response arrived, or it could not be parsed.
     #[error("{0}")]
     Unavailable(String),
 }
 
 impl CoordinatorClient {
-    /// Nothing is sent yet.
-    ///
-    /// # Errors
-    ///
-    /// A URL, the authority or the token is malformed.
+    /// Creates a client without connecting. Fails if a URL, the CA certificate or the token is malformed.
     pub fn new(config: &GatewayConfig) -> Result<Self, GatewayError> {
         let invalid = |reason: String| GatewayError::Coordinator {
             url: config.coordinator_url.clone(),
@@ -117,14 +113,14 @@ impl CoordinatorClient {
             Err(reason) => CallError::Unavailable(reason),
         };
         if !matches!(&failure, CallError::Rejected { status, .. } if status.is_client_error()) {
-            // One that is cut off from the others still answers, and can do nothing.
+            // Fail over on server errors too: a partitioned coordinator responds but cannot make progress.
             let mut http = self.http.lock().unwrap_or_else(PoisonError::into_inner);
             http.fail_over();
         }
         Err(failure)
     }
 
-    /// Who this `Authorization` speaks for.
+    /// Resolves an `Authorization` header to its caller.
     pub async fn whoami(&self, bearer: &HeaderValue) -> Validation {
         let response = self
             .send(
@@ -164,11 +160,7 @@ impl CoordinatorClient {
         serde_json::from_slice(&body).map_err(|error| CallError::Unavailable(error.to_string()))
     }
 
-    /// A certificate for this key, to be shown to nodes.
-    ///
-    /// # Errors
-    ///
-    /// Nobody answers, or the token does not let a gateway in.
+    /// Requests a client certificate for connecting to nodes. Requires a gateway token.
     pub async fn request_certificate(
         &self,
         certificate_request: String,
@@ -185,11 +177,7 @@ impl CoordinatorClient {
         Ok(response.certificate)
     }
 
-    /// What became of a replica that broke off an answer.
-    ///
-    /// # Errors
-    ///
-    /// Nobody can say.
+    /// Queries why a replica disconnected during a request.
     pub async fn replica_end(&self, replica: &str) -> Result<ReplicaEnd, CallError> {
         let path = format!("/v1/routes/replicas/{replica}");
         let response = self.send(

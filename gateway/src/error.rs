@@ -2,40 +2,40 @@
 
 use std::net::SocketAddr;
 
-/// Why a gateway does not start.
+/// An error that prevents the gateway from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum GatewayError {
-    /// Others could read tokens on their way.
+    /// The address is not loopback and TLS is off, which would expose tokens.
     #[error(
         "{address} is not a loopback address, and without a certificate tokens would be sent in the clear"
     )]
     NotLoopback {
-        /// Asked for.
+        /// Requested listen address.
         address: SocketAddr,
     },
-    /// The port is taken, or not ours.
+    /// The address could not be bound.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// Asked for.
+        /// Requested listen address.
         address: SocketAddr,
-        /// Why.
+        /// Underlying I/O error.
         source: std::io::Error,
     },
-    /// It cannot be asked at all.
+    /// The coordinator URL, CA certificate or token is malformed.
     #[error("invalid settings for the coordinator at {url}: {reason}")]
     Coordinator {
-        /// Given.
+        /// Configured coordinator URL.
         url: String,
-        /// Why.
+        /// Description of the problem.
         reason: String,
     },
-    /// It does not belong to its key, or is none.
+    /// The certificate is malformed or does not match its key.
     #[error("failed to load the TLS certificate: {0}")]
     Certificate(#[from] platform_transport::TransportError),
-    /// The process may have no more threads or files.
+    /// The process reached its thread or file descriptor limit.
     #[error("cannot start the gateway's threads: {0}")]
     Threads(std::io::Error),
-    /// The kernel gave no randomness.
+    /// The OS random number generator failed.
     #[error("failed to generate a random gateway id: {0}")]
     Randomness(getrandom::Error),
 }

@@ -1,12 +1,11 @@
 //! The gateway: an HTTP proxy in front of served models.
 //!
-//! `POST /NAME` asks the versions that take production traffic, by their weights; `/NAME/vN` asks one version.
-//! Replicas are where the coordinator's newest table says; while it is away, the last one holds. [`core`]
-//! decides, and knows neither time nor sockets; the rest moves bytes, on one thread for each processor.
+//! `POST /NAME` is routed by weight to the production versions, and `/NAME/vN` to one version. Routes come from the
+//! coordinator, and the last table stays in use during an outage. [`core`] holds the pure logic. The other modules do
+//! the I/O, on one thread per CPU.
 //!
-//! Callers speak HTTP/1.1, or HTTP/2 if they ask for it in the TLS handshake. Replicas always get HTTP/1.1.
-//!
-//! Deliberately lacks upgrades and HTTP/2 without TLS: a prediction is one request and one answer.
+//! Clients use HTTP/1.1, or HTTP/2 negotiated through ALPN. Replicas always get HTTP/1.1. Upgrades and HTTP/2 without
+//! TLS are deliberately unsupported: a prediction is one request and one response.
 
 mod config;
 mod control;
@@ -36,19 +35,16 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// A gateway that is serving.
+/// A running gateway.
 #[derive(Debug)]
 pub struct Gateway {
-    /// Where it listens.
+    /// Bound listen address.
     pub address: SocketAddr,
     server: JoinHandle<()>,
 }
 
-/// Starts a gateway; it takes connections when this returns, and requests wait until it knows what is served.
-///
-/// # Errors
-///
-/// It may not or cannot listen there, or was given something malformed.
+/// Starts a gateway. It accepts connections once this returns, and holds requests until the first routing table
+/// arrives. Fails if the configuration is invalid or the address cannot be bound.
 pub async fn start(
     config: GatewayConfig,
     shutdown: CancellationToken,
@@ -69,7 +65,7 @@ pub async fn start(
     let name = format!("{name:016x}");
     let shared = Arc::new(Shared::new(config, coordinator, name, url));
     let threads = WorkerPool::start().map_err(GatewayError::Threads)?;
-    // The loops outlive the door: the last report tells of the last request.
+    // Background tasks outlive the listener, so that the final report includes the last request.
     let stop_background = CancellationToken::new();
     let background = [
         tokio::spawn(certificate::renew(
@@ -86,7 +82,7 @@ pub async fn start(
     let server = tokio::spawn(async move {
         listener::serve(listener, tls, &threads, shared, shutdown).await;
         stop_background.cancel();
-        // The threads end last: a loop may use a connection to the coordinator that one of them has opened.
+        // Stop the threads last: a background task may use a coordinator connection that one of them opened.
         for task in background {
             let _ = task.await;
         }
@@ -96,7 +92,7 @@ pub async fn start(
 }
 
 impl Gateway {
-    /// Serves until `shutdown`, then lets requests that are under way end within their bound.
+    /// Waits until the gateway has shut down, and in-flight requests have drained or timed out.
     pub async fn wait(self) {
         let _ = self.server.await;
     }

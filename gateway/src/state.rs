@@ -1,4 +1,4 @@
-//! What every request of a gateway shares.
+//! State shared by all requests.
 
 use crate::GatewayConfig;
 use crate::coordinator::CoordinatorClient;
@@ -15,36 +15,36 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-/// Requests that wait at once for a first replica. More would only hold memory for models that are not there.
+/// Maximum number of requests waiting for a replica. Bounds the memory held for unavailable models.
 const MAX_WAITING_REQUESTS: usize = 1_024;
-/// Tokens that the coordinator is asked for at once. Whoever waits behind them mostly finds the answer there.
+/// Requests queued behind this limit usually find their token in the cache afterwards.
 const MAX_CONCURRENT_VALIDATIONS: usize = 8;
 
-/// Everything behind the door.
+/// The gateway's shared state.
 pub struct Shared {
-    /// How it was started.
+    /// Startup configuration.
     pub config: GatewayConfig,
-    /// Which gateway this is: made up at each start.
+    /// Random gateway id, generated at each start.
     pub name: String,
-    /// Where people reach it.
+    /// Public URL.
     pub url: String,
-    /// The way to the coordinator.
+    /// Client for the coordinator.
     pub coordinator: CoordinatorClient,
-    /// What nodes are shown, once there is a certificate.
+    /// TLS identity presented to nodes, once a certificate is issued.
     pub identity: OnceLock<Arc<Identity>>,
-    /// What each tenant may send, where there is a limit.
+    /// Per-tenant rate limiter, if a limit is configured.
     rate_limiter: Option<Mutex<RateLimiter>>,
-    /// Whether any version sees copies, which most gateways need not ask for with each request.
+    /// Whether any version receives shadow traffic. Cached to avoid a routing lookup per request.
     has_shadows: AtomicBool,
-    /// Turned at each new table.
+    /// Counter incremented for each new routing table.
     pub tables: watch::Sender<u64>,
-    /// Room for requests that wait for a replica.
+    /// Permits for requests waiting for a replica.
     pub waiting: Semaphore,
-    /// Room for questions about tokens.
+    /// Permits for token validation calls to the coordinator.
     pub validations: Semaphore,
-    /// Room for requests that wait to learn whether their token is good.
+    /// Permits for requests waiting for token validation.
     pub pending_auth: Semaphore,
-    /// Room for requests with a good token. Each may need a connection to a replica, and so a file.
+    /// Permits for authenticated requests. Each may need a file descriptor for a replica connection.
     admitted: Arc<Semaphore>,
     routing: Mutex<Routing<Arc<ConnectionPool>>>,
     token_cache: Mutex<TokenCache>,
@@ -54,7 +54,7 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// Nothing is known yet.
+    /// Creates the state with no routes and an empty token cache.
     pub fn new(
         config: GatewayConfig,
         coordinator: CoordinatorClient,
@@ -84,30 +84,30 @@ impl Shared {
         }
     }
 
-    /// The time by which the core decides.
+    /// Returns monotonic microseconds since startup.
     pub fn now_us(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// Where requests go. Held for as long as a choice takes, and never while anything is waited for.
+    /// Locks the routing state. Never hold the guard across an await.
     pub fn routing(&self) -> MutexGuard<'_, Routing<Arc<ConnectionPool>>> {
         self.routing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Who may call.
+    /// Locks the token cache.
     pub fn token_cache(&self) -> MutexGuard<'_, TokenCache> {
         self.token_cache
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends requests by this table from now on.
+    /// Applies a new routing table.
     pub fn update_routes(&self, table: RouteTable) {
         let mut routing = self.routing();
         routing.update(table, |replica| {
             let endpoint = Endpoint::parse(&replica.endpoint, self.identity.get());
             if endpoint.is_none() {
-                // A newer coordinator may know kinds that this gateway does not: the others go on.
+                // A newer coordinator may send unknown endpoint types. Keep using the other replicas.
                 tracing::warn!(
                     replica = replica.id,
                     endpoint = replica.endpoint,
@@ -122,17 +122,13 @@ impl Shared {
         self.tables.send_modify(|count| *count += 1);
     }
 
-    /// Who is to see a copy of this request, if anybody.
+    /// Selects a replica to mirror this request to, if any.
     pub fn shadow(&self, target: &RequestTarget<'_>) -> Option<Selection<Arc<ConnectionPool>>> {
         let has_any = self.has_shadows.load(Ordering::Relaxed);
         has_any.then(|| self.routing().shadow(target, self.now_us()))?
     }
 
-    /// Takes a request out of what its tenant may send.
-    ///
-    /// # Errors
-    ///
-    /// It sends too many.
+    /// Counts a request against the tenant's rate limit, and fails if the limit is exceeded.
     pub fn check_rate_limit(&self, tenant: &str) -> Result<(), Rejection> {
         let (Some(rate_limiter), Some(per_second)) =
             (&self.rate_limiter, self.config.requests_per_second)
@@ -146,11 +142,7 @@ impl Shared {
         })
     }
 
-    /// Counts a request as in progress until the permit is dropped.
-    ///
-    /// # Errors
-    ///
-    /// Too many are in progress.
+    /// Acquires a concurrency permit, and fails if too many requests are in flight.
     pub fn admit(&self) -> Result<OwnedSemaphorePermit, Rejection> {
         let permit = Arc::clone(&self.admitted).try_acquire_owned();
         permit.map_err(|_| Rejection::overloaded(self.config.max_requests))
@@ -161,18 +153,18 @@ impl Shared {
         let _ = self.admitted.acquire_many(self.config.max_requests).await;
     }
 
-    /// A name for a request that came without one.
+    /// Generates a request id.
     pub fn request_id(&self) -> HeaderValue {
         let number = self.requests.fetch_add(1, Ordering::Relaxed);
         numbered_request_id(&self.name, number)
     }
 
-    /// From now on connections end with their next answer, and whoever asks for its health hears so.
+    /// Starts draining: health checks fail, and connections close after their next response.
     pub fn start_draining(&self) {
         self.is_draining.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it is leaving.
+    /// Returns whether the gateway is draining.
     pub fn is_draining(&self) -> bool {
         self.is_draining.load(Ordering::Relaxed)
     }

@@ -1,23 +1,22 @@
-//! Messages one after the other in a stream of bytes, each behind its length, as
-//! <https://protobuf.dev/programming-guides/techniques/#streaming> has it.
+//! Length-prefixed protobuf framing: <https://protobuf.dev/programming-guides/techniques/#streaming>.
 
 use futures::{Stream, StreamExt};
 use prost::Message;
 use prost::bytes::{Buf, Bytes, BytesMut};
 
-/// A terminal is drawn anew with far less.
+/// Far more than a full terminal redraw needs.
 const MAX_FRAME_BYTES: usize = 1 << 20;
 
-/// A message behind its length.
+/// Encodes a message with a length prefix.
 pub fn encode(message: &impl Message) -> Bytes {
     message.encode_length_delimited_to_vec().into()
 }
 
-/// What has come of a stream and was not read yet.
+/// Buffers received bytes and decodes them into messages.
 #[derive(Debug, Default)]
 pub struct FrameDecoder(BytesMut);
 
-/// What came is not what was awaited, or the connection broke: why, in words.
+/// A malformed frame or a failed connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FrameError(String);
 
@@ -30,22 +29,22 @@ impl std::fmt::Display for FrameError {
 impl std::error::Error for FrameError {}
 
 impl FrameDecoder {
-    /// Takes over what has come.
+    /// Appends received bytes.
     pub fn push(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(bytes);
     }
 
-    /// The next message; `None` while it is not all there.
+    /// Decodes the next message, or returns `None` if it is incomplete.
     ///
     /// # Errors
     ///
-    /// What came is no message of this kind, or one of more than a megabyte.
+    /// Fails if the frame is not a valid `M` or exceeds 1 MiB.
     pub fn take<M: Message + Default>(&mut self) -> Result<Option<M>, FrameError> {
         let decode_error = |error: prost::DecodeError| FrameError(error.to_string());
         let mut rest = &self.0[..];
         let length = match prost::decode_length_delimiter(&mut rest) {
             Ok(length) => length,
-            // A length has ten bytes at most.
+            // The varint may be incomplete: it can take up to ten bytes.
             Err(_) if self.0.len() < 10 => return Ok(None),
             Err(error) => return Err(decode_error(error)),
         };
@@ -65,7 +64,7 @@ impl FrameDecoder {
     }
 }
 
-/// The messages of a body, as they come.
+/// Reads messages from a streaming body.
 #[derive(Debug)]
 pub struct MessageReader<S> {
     body: S,
@@ -77,7 +76,7 @@ where
     S: Stream<Item = Result<Bytes, E>> + Unpin,
     E: std::fmt::Display,
 {
-    /// Of this body.
+    /// Wraps `body`.
     pub fn new(body: S) -> Self {
         Self {
             body,
@@ -85,16 +84,16 @@ where
         }
     }
 
-    /// The body itself, for whoever wants no more messages of it.
+    /// Returns the underlying body, discarding any buffered bytes.
     pub fn into_body(self) -> S {
         self.body
     }
 
-    /// The next one; `None` at the end. Nothing is lost when it is not awaited to the end.
+    /// Returns the next message, or `None` at the end of the stream. Cancel safe.
     ///
     /// # Errors
     ///
-    /// The body broke off, or holds something else.
+    /// Fails if the body fails or contains a malformed frame.
     pub async fn next<M: Message + Default>(&mut self) -> Result<Option<M>, FrameError> {
         loop {
             if let Some(message) = self.decoder.take()? {

@@ -1,7 +1,7 @@
 //! Messages between processes: the agent protocol (gRPC) and the HTTP/JSON types.
 //!
-//! Types that the replicated state or the database also use are declared in `platform_spec`. The others stop at the
-//! edges: the API, the agent's session and the command line.
+//! Types that the replicated state or the database also use are declared in `platform_spec`. The types here are only
+//! used at process boundaries: the API, agent sessions and the CLI.
 
 pub mod frames;
 pub mod http;
@@ -12,7 +12,7 @@ pub mod agent {
     tonic::include_proto!("platform.agent.v1");
 }
 
-/// What coordinators say to each other, generated from `proto/platform/peer/v1/peer.proto`.
+/// The protocol between coordinators, generated from `proto/platform/peer/v1/peer.proto`.
 #[allow(missing_docs, clippy::all)]
 pub mod peer {
     tonic::include_proto!("platform.peer.v1");

@@ -1,4 +1,4 @@
-//! Values of the adoption report and of the buddy programme.
+//! Types for the adoption report and the buddy programme.
 
 use crate::UserName;
 use schemars::JsonSchema;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct OffPlatformTotal {
     /// Operating-system user.
     pub user: String,
-    /// Name of the command, which Linux cuts after 15 characters.
+    /// Command name, which Linux truncates to 15 characters.
     pub command: String,
     /// Number of nodes on which it ran.
     pub nodes: u64,
@@ -17,7 +17,7 @@ pub struct OffPlatformTotal {
     pub gpu_us: u64,
 }
 
-/// What a note counts.
+/// Kind of activity that a note records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "NoteSubject")]
@@ -37,9 +37,9 @@ pub struct Buddy {
     /// The user.
     #[schemars(with = "String")]
     pub user: UserName,
-    /// The colleague who helps them.
+    /// The colleague assigned to help the user.
     #[schemars(with = "String")]
     pub buddy: UserName,
-    /// When they were paired.
+    /// Time at which the buddy was assigned.
     pub since_us: u64,
 }

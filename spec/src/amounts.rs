@@ -1,4 +1,4 @@
-//! Amounts and the exact arithmetic of money: integers only, so that replicas and auditors agree.
+//! GPU time and cost arithmetic. Uses only integers, so that replicas and audits get identical results.
 
 /// A whole device, in thousandths.
 pub const WHOLE_DEVICE_MILLI: u32 = 1000;
@@ -6,12 +6,12 @@ pub const WHOLE_DEVICE_MILLI: u32 = 1000;
 /// Microseconds in an hour.
 pub const HOUR_US: u64 = 3_600_000_000;
 
-/// Thousandths of a device times microseconds it was held. Exact; the unit of the ledger.
+/// Returns exact usage in milli-GPU microseconds, the unit of the ledger.
 pub fn gpu_milli_us(share_milli: u32, start_us: u64, end_us: u64) -> u128 {
     u128::from(end_us.saturating_sub(start_us)) * u128::from(share_milli)
 }
 
-/// Cost of `gpu_milli_us` at a price for each GPU-hour, in millionths of the currency, rounded down.
+/// Returns the cost of `gpu_milli_us` in millionths of the currency, rounded down.
 pub fn cost_micro(gpu_milli_us: u128, price_per_gpu_hour_micro: u64) -> u64 {
     let exact = gpu_milli_us.saturating_mul(u128::from(price_per_gpu_hour_micro))
         / (u128::from(WHOLE_DEVICE_MILLI) * u128::from(HOUR_US));

@@ -58,7 +58,7 @@ macro_rules! dual_struct {
         }
 
         impl $Stored {
-            /// Converts what a client sent, or reports its first invalid value.
+            /// Converts from the wire type, failing on the first invalid value.
             pub fn from_wire($wire: $Wire $(, $arg: $Arg)*) -> Result<Self, $crate::InvalidValue> {
                 $($check?;)?
                 Ok(Self {$(

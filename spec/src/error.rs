@@ -2,18 +2,18 @@
 
 use crate::InvalidName;
 
-/// A value that a client sent and that cannot be stored.
+/// A request value that failed validation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct InvalidValue {
-    /// What is wrong, with the value.
+    /// Error message, including the offending value.
     pub message: String,
     /// The values that are accepted.
     pub allowed: Option<String>,
 }
 
 impl InvalidValue {
-    /// An error without a list of accepted values.
+    /// Creates an error without a list of accepted values.
     pub fn new(message: String) -> Self {
         Self {
             message,

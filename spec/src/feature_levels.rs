@@ -4,79 +4,78 @@
 //! every coordinator supports it and never falls, so an older program can no longer join. Each command declares the level it
 //! needs. A change to how commands are applied takes effect with the `AdoptRules` command.
 
-/// Models are deployed.
+/// Model deployments.
 pub const DEPLOYMENTS_LEVEL: u32 = 2;
 
-/// Faults of nodes and devices are recorded, drift of models, and who enters a run.
+/// Records of node and device faults, model drift and exec sessions.
 pub const HEALTH_LEVEL: u32 = 3;
 
-/// Tenants have secrets, and exceptions for their containers.
+/// Tenant secrets and container isolation exceptions.
 pub const SECRETS_LEVEL: u32 = 4;
 
-/// Gangs in containers have networks of their own.
+/// Private networks for containerized gangs.
 pub const GANG_NETWORKS_LEVEL: u32 = 5;
 
-/// A node whose launches fail gets no new runs for a while.
+/// Scheduling backoff for nodes whose launches fail.
 pub const BACK_OFF_LEVEL: u32 = 6;
 
-/// The ledger database has what used devices without the platform.
+/// Off-platform GPU usage in the accounting database.
 pub const OFF_PLATFORM_LEVEL: u32 = 7;
 
-/// A fault may say that its device needs a reset, and containers may have InfiniBand.
+/// Faults that require a device reset, and InfiniBand in containers.
 pub const HARDWARE_LEVEL: u32 = 8;
 
-/// It is known which images nodes hold, and at which address other nodes reach them.
+/// Tracking of each node's cached images and peer address.
 pub const LOCALITY_LEVEL: u32 = 9;
 
-/// The policy may name an image for runs that name none.
+/// Default container image in the policy.
 pub const DEFAULT_IMAGE_LEVEL: u32 = 10;
 
-/// The actor of an entry names the tenant of a user: `user:ana@nlp`.
+/// Tenant-qualified actors in log entries, such as `user:ana@nlp`.
 pub const ACTORS_LEVEL: u32 = 11;
 
-/// The policy may bind packages to an index.
+/// Pinning of packages to a package index in the policy.
 pub const PACKAGE_INDEXES_LEVEL: u32 = 11;
 
-/// A node's name belongs to one agent.
+/// Binding of each node name to one agent key.
 pub const AGENT_KEYS_LEVEL: u32 = 11;
 
-/// A run is charged until it ended, also where that was learned later.
+/// Billing up to a run's actual end time, even if the end is reported late.
 pub const ACTUAL_END_TIME_LEVEL: u32 = 11;
 
-/// Replicas reserve the memory that the model used when it was validated.
+/// Replica memory reservations based on the usage measured during validation.
 pub const MEASURED_MEMORY_LEVEL: u32 = 11;
 
-/// The log records what silent nodes have not sent, and gives versions of models their numbers.
+/// Log records for the unsent data of unreachable nodes, and for assigning model versions.
 pub const RESULTS_LEVEL: u32 = 11;
 
-/// An entry of the log says by which rules those that follow are applied.
+/// The `AdoptRules` entry, which selects the rules for applying later entries.
 pub const RULES_LEVEL: u32 = 11;
 
 /// Audit entries hold a record of the command, as JSON.
 pub const AUDIT_RECORDS_LEVEL: u32 = 11;
 
-/// People join by invitation, and logins are in the audit.
+/// Invitations and audited logins.
 pub const INVITATIONS_LEVEL: u32 = 11;
 
 /// Runs may be submitted before the first node has joined.
 pub const FIRST_NODE_LEVEL: u32 = 11;
 
-/// Pipelines, schedules, and alerts of live accuracy.
+/// Pipelines, schedules and live accuracy alerts.
 pub const PIPELINES_LEVEL: u32 = 12;
 
-/// Notifications, sign-on, the time zone of the calendar, cost centres, and what reports of adoption count.
+/// Notifications, SSO, the platform time zone, cost centres and adoption report data.
 pub const PEOPLE_LEVEL: u32 = 13;
 
-/// In a pool that shares time, levels decide between tenants that borrow, small runs move to make room, and overdue runs
-/// take turns.
+/// In time-sharing pools: level-based preemption between borrowing tenants, migration of small runs to make room, and
+/// round-robin among overdue runs.
 pub const TIME_SHARING_LEVEL: u32 = 14;
 
-/// The feature level of this program. A coordinator and an agent tell it each other, so that neither asks for what the other
-/// does not know.
+/// This build's feature level. Coordinators and agents exchange it to avoid using unsupported features.
 pub const FEATURE_LEVEL: u32 = 16;
 
-/// Checkpoints are restored, outputs are stored, stalls are detected, and only runs that can resume are time-sliced.
+/// Checkpoint restore, stored outputs, stall detection, and time slicing limited to resumable runs.
 pub const CHECKPOINTS_LEVEL: u32 = 15;
 
-/// Stored files are repaired, replicas are spread, users manage their own tokens, and people can be removed.
+/// File repair, replica spreading, self-service tokens and user removal.
 pub const INTEGRITY_LEVEL: u32 = 16;

@@ -1,10 +1,9 @@
 //! Limits on stored files, which clients check before they upload.
 
-/// Largest blob that may be stored: a model's weights, not a disk image of everything.
+/// Maximum blob size, chosen to fit model weights.
 pub const MAX_BLOB_BYTES: u64 = 64 * 1024 * 1024 * 1024;
 
-/// Checks the path of an artifact, or of a model's file: relative, `/` between parts, and it never leaves its folder on any
-/// operating system that may one day read it.
+/// Checks that an artifact or model file path is relative, `/`-separated and cannot escape its folder on any OS.
 pub fn check_path(path: &str) -> Result<(), String> {
     let truncated = || path.chars().take(80).collect::<String>();
     if path.is_empty() || path.len() > 1024 {
@@ -28,7 +27,7 @@ pub fn check_path(path: &str) -> Result<(), String> {
             truncated()
         ));
     }
-    // `C:x` is a drive elsewhere.
+    // On Windows, `C:x` refers to a drive.
     if path.as_bytes().get(1) == Some(&b':') {
         return Err(format!(
             "path {:?} must not start with a drive letter",

@@ -1,5 +1,4 @@
-//! Ids and names. A name is checked where it enters, and is then known to be harmless in a path, a
-//! URL, a label and a terminal.
+//! Ids and names. Names are validated on construction, so they are safe in paths, URLs, labels and terminals.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::cmp::Ordering;
@@ -8,15 +7,15 @@ use std::hash::{Hash, Hasher};
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// A name or id outside its grammar.
+/// A malformed name or id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{kind} {given:?} is not valid")]
 pub struct InvalidName {
-    /// What was being named.
+    /// Kind of name, such as `tenant`.
     pub kind: &'static str,
-    /// What was given.
+    /// The rejected input.
     pub given: String,
-    /// The grammar, in words.
+    /// Description of the accepted format.
     pub allowed: &'static str,
 }
 
@@ -33,8 +32,8 @@ pub fn is_name(text: &str) -> bool {
             .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_.".contains(byte))
 }
 
-/// The text of a name. Names are the keys of the state's maps, and comparing them as strings took a third of a plan's time.
-/// So the first bytes are kept as numbers too, which order as the text does and are compared without following a pointer.
+/// A name with its first bytes stored inline as integers, which sort like the text without a pointer dereference. Names
+/// key the state's maps, and plain string comparison took a third of planning time.
 #[derive(Clone)]
 struct Text {
     head: (u64, u64),
@@ -45,7 +44,7 @@ impl Text {
     const HEAD_BYTES: usize = 16;
 
     fn new(text: &str) -> Self {
-        // No name has a zero byte, so a shorter name goes before a longer one that begins with it.
+        // Names contain no zero bytes, so zero padding sorts a prefix before the longer name.
         let mut bytes = text.bytes().chain(std::iter::repeat(0));
         let mut word = || {
             bytes
@@ -92,7 +91,7 @@ impl Hash for Text {
     }
 }
 
-/// As a string: audit entries of earlier releases hash this text.
+/// Must format as a plain string, because audit entries from earlier releases hash this output.
 impl fmt::Debug for Text {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.whole.fmt(formatter)
@@ -113,7 +112,7 @@ macro_rules! name_type {
         pub struct $name(Text);
 
         impl $name {
-            /// Checks the grammar. Errors name the value and what is allowed.
+            /// Validates `text` as a name.
             pub fn new(text: &str) -> Result<Self, InvalidName> {
                 if is_name(text) {
                     Ok(Self(Text::new(text)))
@@ -122,7 +121,7 @@ macro_rules! name_type {
                 }
             }
 
-            /// The text.
+            /// Returns the name as a string slice.
             pub fn as_str(&self) -> &str {
                 &self.0.whole
             }
@@ -157,52 +156,52 @@ macro_rules! name_type {
 }
 
 name_type!(
-    /// Owner of quota.
+    /// Name of a tenant.
     TenantName, "tenant"
 );
 name_type!(
-    /// Set of like nodes.
+    /// Name of a node pool.
     PoolName, "pool"
 );
 name_type!(
-    /// Machine with one agent.
+    /// Name of a node.
     NodeName, "node"
 );
 name_type!(
-    /// A person or a service.
+    /// Name of a user or service account.
     UserName, "user"
 );
 name_type!(
-    /// A registered model, and where it is served: `/NAME`.
+    /// Name of a registered model, which is served at `/NAME`.
     ModelName, "model"
 );
 name_type!(
-    /// A schedule, within its tenant.
+    /// Name of a schedule, unique within its tenant.
     ScheduleName, "schedule"
 );
 
 impl TenantName {
-    /// The tenant that exists from the first day.
+    /// Returns the name of the built-in tenant.
     pub fn default_tenant() -> Self {
         Self(Text::new("default"))
     }
 }
 
 impl PoolName {
-    /// The pool that exists from the first day.
+    /// Returns the name of the built-in pool.
     pub fn default_pool() -> Self {
         Self(Text::new("default"))
     }
 }
 
 impl NodeName {
-    /// Stands where no one node is meant.
+    /// Returns a placeholder for an unspecified node.
     pub fn any() -> Self {
         Self(Text::new("any"))
     }
 }
 
-/// One run, `run-17`. The number is drawn from replicated state, so it is never used twice.
+/// Id of a run, such as `run-17`. Allocated from the replicated state and never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RunId(pub u64);
@@ -228,13 +227,13 @@ impl FromStr for RunId {
     }
 }
 
-/// One array, `array-17`: named after the first of its runs.
+/// Id of an array, such as `array-17`. It has the same number as the array's first run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ArrayId(pub u64);
 
 impl ArrayId {
-    /// The run of its first element.
+    /// Returns the id of the array's first run.
     pub fn first_run(self) -> RunId {
         RunId(self.0)
     }
@@ -261,14 +260,14 @@ impl FromStr for ArrayId {
     }
 }
 
-/// Fences older holders: grows with every attempt placed, never used twice.
+/// Fencing token that increases with every placed attempt and is never reused.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 #[serde(transparent)]
 pub struct Epoch(pub u64);
 
-/// A device as its driver names it (an NVML UUID), or the made-up id of a simulated one.
+/// A device's NVML UUID, or a generated id for a simulated device.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct DeviceId(pub std::sync::Arc<str>);
@@ -279,14 +278,14 @@ impl fmt::Display for DeviceId {
     }
 }
 
-/// One member of one attempt of a run.
+/// Identifies one rank of one attempt of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RankKey {
-    /// The run.
+    /// Id of the run.
     pub run: RunId,
-    /// From 1.
+    /// Attempt number, starting at 1.
     pub attempt: u32,
-    /// Rank, from 0.
+    /// Rank, starting at 0.
     pub member: u32,
 }
 

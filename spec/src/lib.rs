@@ -1,7 +1,7 @@
-//! Plain types that the command line, the HTTP API, the replicated state and the agents share.
+//! Plain types shared by the CLI, the HTTP API, the replicated state and the agents.
 //!
-//! Clients send these types, the log and its snapshots store them, and agents receive them, all under the same names. So
-//! a field is never renamed or removed, and a new one has a default with which nothing is written.
+//! The same field names are used on the wire, in the log and in snapshots. Never rename or remove a field. A new field
+//! needs a default value that is skipped during serialization.
 
 mod adoption;
 mod amounts;

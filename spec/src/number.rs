@@ -16,7 +16,7 @@ pub fn serialize<S: Serializer>(value: &f64, serializer: S) -> Result<S::Ok, S::
     }
 }
 
-/// Describes what [`serialize`] writes.
+/// Returns the JSON schema for the output of [`serialize`].
 pub fn schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({"anyOf": [
         {"type": "number", "format": "double"},
@@ -31,7 +31,7 @@ enum NumberOrString {
     Word(String),
 }
 
-/// Reads what [`serialize`] writes.
+/// Reads a number, or one of the strings that [`serialize`] writes.
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
     match NumberOrString::deserialize(deserializer)? {
         NumberOrString::Number(number) => Ok(number),

@@ -7,21 +7,21 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CalendarEntry {
-    /// What kind of event it is.
+    /// Kind of event.
     pub kind: CalendarKind,
-    /// Its title, or the text of a tip.
+    /// Event title, or the text of a tip.
     pub title: String,
-    /// Where it takes place: a room or a link.
+    /// Location: a room or a link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub place: Option<String>,
-    /// Its first start in the platform's time zone, for example `2027-01-12T14:00`.
+    /// Start of the first occurrence in the platform's time zone, for example `2027-01-12T14:00`.
     pub start: String,
-    /// How long it lasts. A tip is shown for this long.
+    /// Duration of the event, or display time of a tip.
     pub duration_ms: u64,
-    /// How often it repeats. Absent: it takes place once.
+    /// Recurrence. Absent for a one-off event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repeat: Option<Repeat>,
-    /// Last day on which it may start, for example `2027-06-30`. Absent: it repeats until it is removed.
+    /// Last day on which an occurrence may start, for example `2027-06-30`. Absent: no end date.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
 }
@@ -34,16 +34,16 @@ pub enum CalendarKind {
     OfficeHours,
     /// A piece of advice, which is shown for some days.
     Tip,
-    /// A training.
+    /// A training session.
     Workshop,
-    /// The platform team shows what it plans.
+    /// The platform team presents its roadmap.
     RoadmapPreview,
     /// The platform team asks users about their work.
     UserInterview,
 }
 
 impl CalendarKind {
-    /// Every kind.
+    /// All event kinds.
     pub const ALL: [Self; 5] = [
         Self::OfficeHours,
         Self::Tip,
@@ -52,7 +52,7 @@ impl CalendarKind {
         Self::UserInterview,
     ];
 
-    /// As written in the API.
+    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::OfficeHours => "office-hours",
@@ -64,7 +64,7 @@ impl CalendarKind {
     }
 }
 
-/// How often an event repeats. It keeps its local time when the clocks change.
+/// Recurrence of an event. The local time is preserved across daylight saving changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Repeat {
@@ -77,10 +77,10 @@ pub enum Repeat {
 }
 
 impl Repeat {
-    /// Every interval.
+    /// All recurrence intervals.
     pub const ALL: [Self; 3] = [Self::Weekly, Self::Fortnightly, Self::Monthly];
 
-    /// As written in the API.
+    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Weekly => "weekly",

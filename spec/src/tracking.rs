@@ -20,9 +20,9 @@ pub struct Point {
 /// Progress that a program has reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Progress {
-    /// Steps that are done.
+    /// Number of completed steps.
     pub done: u64,
-    /// Steps in total.
+    /// Total number of steps.
     pub total: u64,
 }
 
@@ -46,13 +46,13 @@ pub struct ModelVersion {
     pub name: String,
     /// Number of the version, from 1.
     pub version: u64,
-    /// Id of the run that has registered it.
+    /// Id of the run that registered the version.
     pub run: String,
     /// Framework of the model, for example `sklearn`.
     pub framework: String,
     /// When it was registered.
     pub created_us: u64,
-    /// Description that the SDK has saved with the model.
+    /// Manifest that the SDK saved with the model.
     pub manifest: serde_json::Value,
     /// Files of the model.
     pub files: Vec<Artifact>,

@@ -37,12 +37,12 @@ impl<B> HttpClient<B>
 where
     B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>> + Send + Unpin + 'static,
 {
-    /// A client for the coordinators that `connector` trusts.
+    /// Creates a client for the coordinators that `connector` trusts.
     pub fn new(connector: Connector) -> Self {
         Self::build(connector, |settings| settings)
     }
 
-    /// Also pings each HTTP/2 connection every `interval`, and closes it if the reply takes as long.
+    /// Creates a client that pings each HTTP/2 connection every `interval`, which is also the ping timeout.
     pub fn with_keep_alive(connector: Connector, interval: Duration) -> Self {
         Self::build(connector, |settings| {
             settings
@@ -53,8 +53,8 @@ where
         })
     }
 
-    /// A client for servers outside the cluster, which trusts the machine's certificate authorities. It reuses no
-    /// connection: a request with a single-use token must not be lost on one that the server has closed.
+    /// Creates a client for servers outside the cluster, which trusts the system CAs. It never reuses connections, so
+    /// that a request with a single-use token is not lost on a stale one.
     pub fn external() -> Self {
         Self::build(Connector::external(), |settings| {
             settings.pool_max_idle_per_host(0)
@@ -70,7 +70,7 @@ where
         }
     }
 
-    /// A client with the same settings and its own connections.
+    /// Returns a client with the same settings and a separate connection pool.
     pub fn with_new_pool(&self) -> Self {
         Self {
             pool: self.settings.build(self.connector.clone()),
@@ -89,11 +89,7 @@ where
         self.pool.request(request)
     }
 
-    /// Sends a request and reads the complete response.
-    ///
-    /// # Errors
-    ///
-    /// The cause as text, if the connection fails or the response exceeds `max_bytes` or `timeout`.
+    /// Sends a request and reads the complete response. Fails if it exceeds `max_bytes` or `timeout`.
     pub async fn fetch(
         &self,
         request: Request<B>,

@@ -18,8 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tower_service::Service;
 
-/// Connects by TLS to `https://` and in clear text to `http://`. One that knows several addresses
-/// connects to whichever answers, and stays with it.
+/// Connects to `https://` and `http://` URLs. Given several addresses, it sticks to the first that responds.
 #[derive(Debug, Clone)]
 pub struct Connector {
     https: HttpsConnector<HttpConnector>,
@@ -30,8 +29,7 @@ pub struct Connector {
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Of several servers one may stand still: its machine takes connections, and nobody speaks. So the next one is asked as
-/// well after this, and whoever answers first is taken.
+/// Delay before also trying the next address, because a hung server may accept connections and never respond.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
 
 impl Connector {
@@ -46,7 +44,7 @@ impl Connector {
         }
     }
 
-    /// The same trust, for any of these servers, whatever address is asked for.
+    /// Returns a connector that connects to any of `addresses`, ignoring the request URI.
     pub fn with_addresses(&self, addresses: Vec<Uri>) -> Self {
         Self {
             addresses: addresses.into(),
@@ -55,7 +53,7 @@ impl Connector {
         }
     }
 
-    /// The same for whoever has something better to do than to wait for a server that says nothing.
+    /// Returns a connector with a different connect timeout.
     pub fn with_timeout(&self, connect_timeout: Duration) -> Self {
         Self {
             connect_timeout,
@@ -63,7 +61,7 @@ impl Connector {
         }
     }
 
-    /// The next connection goes elsewhere first.
+    /// Makes the next connection start with the next address.
     pub fn rotate(&self) {
         self.current.fetch_add(1, Ordering::Relaxed);
     }
@@ -88,7 +86,7 @@ impl Service<Uri> for Connector {
             let first = connector.current.load(Ordering::Relaxed);
             let connect_timeout = connector.connect_timeout;
             let mut indices = first..first + addresses.len();
-            // Those that are still on their way when one has answered end with this.
+            // Dropping the set cancels the remaining attempts once one succeeds.
             let mut attempts = JoinSet::new();
             let mut last_error: Self::Error = "no address to connect to".into();
             loop {
@@ -118,7 +116,7 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// A connector with this trust. Small messages do not wait for more to send.
+/// Creates a connector with the given TLS configuration and `TCP_NODELAY`.
 pub fn connector(config: ClientConfig) -> Connector {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
@@ -154,7 +152,7 @@ mod tests {
             let address = listener.local_addr().unwrap();
             format!("{scheme}://{address}").parse::<Uri>().unwrap()
         };
-        // It takes the connection and says nothing to the handshake.
+        // The hung server accepts the connection but never completes the handshake.
         let addresses = [(&closed, "http"), (&hung, "https"), (&open, "http")];
         let addresses = addresses.map(|(listener, scheme)| at(listener, scheme));
         drop(closed);

@@ -2,21 +2,21 @@
 
 use std::error::Error;
 
-/// Why a certificate, key or connection could not be made.
+/// An error creating a certificate, key or TLS configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum TransportError {
-    /// Making or signing a certificate.
+    /// Generating or signing a certificate failed.
     #[error("certificate: {0}")]
     Certificate(#[from] rcgen::Error),
-    /// A certificate, key or name that TLS does not take.
+    /// rustls rejected a certificate, key or name.
     #[error("TLS: {0}")]
     Tls(#[from] rustls::Error),
-    /// Something that is no certificate of ours.
+    /// A certificate, key or name is malformed.
     #[error("{0}")]
     Malformed(String),
 }
 
-/// An error and what caused it, the last cause last.
+/// Iterates over an error and its sources, outermost first.
 pub fn causes<'a>(
     error: &'a (dyn Error + 'static),
 ) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
@@ -28,7 +28,7 @@ pub fn causes<'a>(
     })
 }
 
-/// The last cause of an error, which says most: those before it often only say that there is one.
+/// Returns the innermost source of an error, which is usually the most specific.
 pub fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
     causes(error).last().unwrap_or(error)
 }

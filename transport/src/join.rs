@@ -1,4 +1,4 @@
-//! How a newcomer gets its certificate: by a join token, which names the cluster's authority.
+//! Joins a cluster by exchanging a join token, which pins the cluster's CA, for a certificate.
 
 use crate::HttpClient;
 use crate::error::TransportError;
@@ -15,20 +15,19 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// An answer that takes longer is not coming; elections end within a few seconds.
+/// Long enough to outlast a leader election, which takes a few seconds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
 const MAX_ATTEMPTS: u32 = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 const PREFIX: &str = "plj_";
 
-/// A join token as people pass it on: the secret, and the fingerprint of the authority, so that the
-/// newcomer knows whom to trust.
+/// A join token: a secret, and the fingerprint of the CA that the joining machine should trust.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinToken {
-    /// 256 random bits, hex.
+    /// 256 random bits, hex-encoded.
     pub secret: String,
-    /// SHA-256 of the authority's certificate, hex.
+    /// Hex-encoded SHA-256 of the CA certificate.
     pub ca_fingerprint: String,
 }
 
@@ -57,30 +56,26 @@ impl FromStr for JoinToken {
     }
 }
 
-/// Why a call came to nothing.
+/// An error from a coordinator request.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// The other end said no, and why.
+    /// The coordinator returned an error response.
     #[error("{}", .0.message)]
     Rejected(Box<ErrorBody>),
-    /// Nobody answered, or not in a way that we know.
+    /// No response arrived, or it could not be parsed.
     #[error("request to {address} failed: {reason}")]
     Unavailable {
-        /// Asked.
+        /// Coordinator address.
         address: String,
-        /// Why.
+        /// Cause of the failure.
         reason: String,
     },
-    /// Our own side.
+    /// Local key or TLS setup failed.
     #[error(transparent)]
     Transport(#[from] TransportError),
 }
 
-/// One call with a JSON body to the coordinator at `HOST:PORT`, and its JSON answer.
-///
-/// # Errors
-///
-/// A refusal with its reason, or silence.
+/// Sends a JSON request to the coordinator at `address` (`HOST:PORT`) and parses the JSON response.
 pub async fn call<T: DeserializeOwned>(
     connector: Connector,
     address: &str,
@@ -123,12 +118,10 @@ async fn call_with_headers<T: DeserializeOwned>(
     }
 }
 
-/// Joins the cluster of which `address` is a coordinator, and answers the key that was certified. A
-/// coordinator says where it will be reached itself, and an agent shows its key.
+/// Joins the cluster through the coordinator at `address`, and returns the new private key and the response. A joining
+/// coordinator passes `own_address`, and an agent passes `agent_key`.
 ///
-/// # Errors
-///
-/// The token does not let this party in, or the server is of another cluster.
+/// Fails if the token is rejected or the server belongs to another cluster.
 pub async fn join(
     address: &str,
     token: &JoinToken,
@@ -147,14 +140,14 @@ pub async fn join(
         address: own_address,
         feature_level,
     };
-    // Not in the body: a coordinator of an earlier version refuses fields that it does not know.
+    // Sent as a header, because older coordinators reject unknown body fields.
     let key = agent_key.and_then(|key| HeaderValue::from_str(key).ok());
     let key = key.map(|key| (HeaderName::from_static(AGENT_KEY), key));
     let headers: HeaderMap = key.into_iter().collect();
     let mut attempts = 0;
     loop {
         attempts += 1;
-        // An answer that was lost is given again, to the same key.
+        // Retrying is safe, because joining is idempotent for the same key.
         let (connector, headers) = (connector.clone(), headers.clone());
         match call_with_headers(connector, address, Method::POST, "/v1/join", headers, &body).await
         {

@@ -1,8 +1,7 @@
-//! Connections whose other end has not said yet who it is.
+//! Limits connections that have not authenticated yet.
 //!
-//! Each costs a server an open file, and whoever opens many of them and says nothing could keep everybody out. So they are
-//! closed after a while, and there is a number of them from which on the oldest makes room for the newest: whoever has
-//! something to say says it at once. Connections of known callers do not count.
+//! Each uses a file descriptor, so an attacker could lock others out by opening many. They are closed after a timeout,
+//! and the oldest is evicted at the limit, since legitimate clients authenticate promptly.
 
 use rustix::process::{Resource, getrlimit};
 use std::collections::BTreeMap;
@@ -12,14 +11,13 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-/// For how long most servers wait for a caller to be known.
 const AUTH_TIMEOUT: Duration = Duration::from_secs(30);
-/// The part of a process's open files that they may take.
+/// Unauthenticated connections may use a quarter of the process's file descriptors.
 const FD_LIMIT_DIVISOR: u64 = 4;
-/// A few kilobytes of memory each.
+/// Each connection uses a few kilobytes of memory.
 const MAX_CONNECTIONS: u64 = 4_096;
 
-/// Those of one server.
+/// Tracks and limits one server's unauthenticated connections.
 #[derive(Debug)]
 pub struct PreAuthLimiter {
     limit: usize,
@@ -30,11 +28,11 @@ pub struct PreAuthLimiter {
 #[derive(Debug, Default)]
 struct PendingConnections {
     next: u64,
-    /// By the order in which they came, with what tells each that it has to leave.
+    /// Eviction signal of each connection, in arrival order.
     connections: BTreeMap<u64, Arc<Notify>>,
 }
 
-/// One of them.
+/// Counts a connection as unauthenticated until it authenticates or the guard is dropped.
 #[derive(Debug)]
 pub struct PreAuthGuard {
     id: u64,
@@ -45,7 +43,7 @@ pub struct PreAuthGuard {
 }
 
 impl PreAuthLimiter {
-    /// So many at once, each for so long.
+    /// Allows up to `limit` unauthenticated connections, each for at most `timeout`.
     pub fn new(limit: usize, timeout: Duration) -> Arc<Self> {
         Arc::new(Self {
             limit,
@@ -54,7 +52,7 @@ impl PreAuthLimiter {
         })
     }
 
-    /// As many as this process can have beside its callers.
+    /// Derives the limit from the process's file descriptor limit.
     pub fn from_fd_limit() -> Arc<Self> {
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let limit = (files / FD_LIMIT_DIVISOR).clamp(1, MAX_CONNECTIONS);
@@ -65,7 +63,7 @@ impl PreAuthLimiter {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A connection has come in; the oldest is told to leave where there are too many now.
+    /// Registers a new connection, and evicts the oldest one if the limit is exceeded.
     pub fn admit(self: &Arc<Self>) -> Arc<PreAuthGuard> {
         let evict = Arc::new(Notify::new());
         let mut waiting = self.waiting();
@@ -89,19 +87,19 @@ impl PreAuthLimiter {
 }
 
 impl PreAuthGuard {
-    /// Its caller has said who it is.
+    /// Marks the connection as authenticated, which exempts it from eviction.
     pub fn mark_authenticated(&self) {
         if !self.is_authenticated.swap(true, Ordering::Relaxed) {
             self.limiter.waiting().connections.remove(&self.id);
         }
     }
 
-    /// Whether its caller has.
+    /// Returns whether the connection has authenticated.
     pub fn is_authenticated(&self) -> bool {
         self.is_authenticated.load(Ordering::Relaxed)
     }
 
-    /// Ends when the connection has to be closed, which is never once its caller is known.
+    /// Completes when the connection must be closed. Never completes once it has authenticated.
     pub async fn evicted(self: Arc<Self>) {
         tokio::select! {
             () = self.evict.notified() => {}
@@ -134,7 +132,7 @@ mod tests {
     async fn evicts_oldest_unauthenticated_connection_at_limit() {
         let limiter = PreAuthLimiter::new(2, Duration::from_secs(3_600));
         let [authenticated, oldest, closed] = [(); 3].map(|()| limiter.admit());
-        // There was one too many, and it has said who it is at the last moment.
+        // This connection was chosen for eviction, but authenticates just in time.
         authenticated.mark_authenticated();
         assert!(!is_evicted(&authenticated));
         drop(closed);

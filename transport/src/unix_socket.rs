@@ -1,8 +1,8 @@
-//! Connects to the socket that a workload has made, and to nothing else.
+//! Connects to a workload's Unix socket without following symlinks.
 //!
-//! A workload owns the folder of its socket. It could put a link in the socket's place, to one that it may not
-//! use itself (a container engine's, say), and have whoever calls it speak there with its own rights. So the
-//! path is looked at first, and what was looked at is what is connected to.
+//! A workload owns its socket's folder. It could replace the socket with a symlink to a privileged one, such as the
+//! Docker daemon's, and abuse the caller's permissions. The path is therefore opened and checked first, and the
+//! connection goes through that file descriptor.
 
 use crate::error::causes;
 use rustix::fs::{FileType, Mode, OFlags, fstat, open};
@@ -12,11 +12,7 @@ use std::os::fd::AsRawFd as _;
 use std::path::Path;
 use tokio::net::UnixStream;
 
-/// A connection to the socket at `path`, which may be longer than a socket's address.
-///
-/// # Errors
-///
-/// Nobody listens there, or what is there is no socket.
+/// Connects to the socket at `path`, which may exceed the socket address length limit. Rejects other file types.
 pub async fn connect_unix_socket(path: &Path) -> io::Result<UnixStream> {
     let fd = open(
         path,
@@ -30,8 +26,8 @@ pub async fn connect_unix_socket(path: &Path) -> io::Result<UnixStream> {
     UnixStream::connect(format!("/proc/self/fd/{}", fd.as_raw_fd())).await
 }
 
-/// Whether a request to such a socket surely was not begun: the kernel says so of one whose other end closed before
-/// it had read everything. Of a connection between machines the same words mean nothing.
+/// Returns whether the peer closed the socket before reading the entire request, so it cannot have processed it. Only
+/// valid for Unix sockets: over TCP, the same errors give no such guarantee.
 pub fn was_left_unread(error: &(dyn Error + 'static)) -> bool {
     causes(error).any(|cause| {
         cause.downcast_ref::<io::Error>().is_some_and(|cause| {

@@ -1,39 +1,39 @@
-//! What the core has the agent's shell do.
+//! Side effects that the core requests from the agent's I/O shell.
 
 use crate::model::{Key, Signal, StopCause};
 use platform_spec::WarningSignal;
 
-/// What the shell owes.
+/// A side effect that the shell must perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Record the assignment, then prepare it; answer with `Prepared` or `LaunchFailed`.
+    /// Record the assignment and prepare the rank, then report `Prepared` or `LaunchFailed`.
     Prepare(Key),
-    /// Give up a preparation; no answer is awaited.
+    /// Cancel a preparation. No response is expected.
     CancelPreparation(Key),
-    /// Start what was prepared; answer with `Running` or `LaunchFailed`.
+    /// Start a prepared rank, then report `Running` or `LaunchFailed`.
     Start(Key),
-    /// Record the cause, then signal.
+    /// Record the stop cause, then send the signal.
     Signal {
-        /// Whom.
+        /// Target rank.
         key: Key,
-        /// Which.
+        /// Signal to send.
         signal: Signal,
-        /// Why.
+        /// Reason for the stop.
         cause: StopCause,
     },
-    /// Record that it is warned, then signal: once for each attempt, also across a restart of the agent.
+    /// Record the time limit warning, then send it. Happens once per attempt, even across agent restarts.
     Warn {
-        /// Whom.
+        /// Target rank.
         key: Key,
-        /// Which.
+        /// Signal to send.
         signal: WarningSignal,
     },
-    /// Write the notice of its assignment into its log, unless an agent before us has.
+    /// Write the assignment's notice to the rank's log, unless a previous agent already did.
     WriteNotice(Key),
-    /// SIGKILL does not end it: see whether it hangs in the kernel, and answer then that it is lost.
+    /// The rank survived SIGKILL. Report it as lost if it is stuck in the kernel.
     CheckHung(Key),
-    /// It ended just now, or was found ended: its log can be stored.
+    /// The rank has ended, so its log can be uploaded.
     Ended(Key),
-    /// It ended and the coordinator knows: clean up all that is left of it.
+    /// The coordinator has recorded the rank's end. Clean up its remaining resources.
     Retire(Key),
 }

@@ -1,35 +1,33 @@
-//! When a node must stop what is fenced: the one place that says so, for the agent and for the watchdog
-//! that does the same when the agent cannot.
+//! Deadlines for stopping fenced ranks, shared by the agent and the watchdog.
 
 use serde::{Deserialize, Serialize};
 
-/// The margin before the lease's end is a quarter of it, and never more than this.
+/// Upper bound of the safety margin before expiry, which is otherwise a quarter of the lease.
 const MAX_MARGIN_US: u64 = 5_000_000;
 
-/// The right to hold what is fenced, by CLOCK_BOOTTIME: that clock goes on while a machine sleeps.
+/// Permission to run fenced ranks. Uses CLOCK_BOOTTIME, which keeps counting during suspend.
 ///
-/// On disk it is a pair, as agents before this type have written it.
+/// Serialized as a pair for compatibility with older agents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "(u64, u64)", into = "(u64, u64)")]
 pub struct Lease {
-    /// How long it is.
+    /// Lease duration.
     pub length_us: u64,
-    /// When it ends.
+    /// Expiry time.
     pub end_us: u64,
 }
 
 impl Lease {
-    /// When what is fenced is asked to end.
+    /// Returns the time at which fenced ranks get SIGTERM.
     pub fn stop_at_us(self) -> u64 {
         self.end_us.saturating_sub(self.margin_us())
     }
 
-    /// When what has not ended by then is killed: half of the margin is left for it to be gone.
+    /// Returns the time at which fenced ranks get SIGKILL, leaving half of the margin for them to exit.
     pub fn kill_at_us(self) -> u64 {
         self.stop_at_us().saturating_add(self.grace_us())
     }
 
-    /// The longest from the one to the other.
     fn grace_us(self) -> u64 {
         self.margin_us() / 2
     }

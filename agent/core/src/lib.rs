@@ -1,7 +1,7 @@
-//! The agent's pure core: desired, observed and now become actions.
+//! The agent's pure core: turns desired state, observations and time into actions.
 //!
-//! Architecture invariant: no I/O, no clock, no randomness, no tokio, none of our other crates. Time is
-//! a number the shell passes in (CLOCK_BOOTTIME in microseconds), so every test can say when it is.
+//! Architecture invariant: no I/O, clock, randomness, tokio or other workspace crates. The shell passes in the time
+//! (CLOCK_BOOTTIME in microseconds), so tests control it.
 
 mod action;
 mod lease;

@@ -1,4 +1,4 @@
-//! One member's life: preparing, starting, running, ended. Transitions only; no deadlines of others.
+//! State machine of one rank: preparing, starting, running, ended.
 
 use crate::action::Action;
 use crate::model::{
@@ -7,37 +7,35 @@ use crate::model::{
 use core::time::Duration;
 use platform_spec::RankPhase;
 
-/// SIGKILL is sent again after this long: a process in an uninterruptible wait dies only afterwards,
-/// and a signal lost with a connection to the launcher must not be the last.
+/// SIGKILL is repeated because uninterruptible sleep delays it and a broken launcher connection can lose it.
 const KILL_RETRY_INTERVAL_US: u64 = 5_000_000;
-/// What SIGKILL has not ended for so long may hang in the kernel for ever. A terabyte of memory is given back sooner.
+/// Time after SIGKILL at which a process may be stuck in the kernel. Even freeing 1 TB of memory is faster.
 pub const HANG_TIMEOUT: Duration = Duration::from_secs(120);
-/// Checkpoints told of are at least so far apart: one that is made every second must not fill the
-/// coordinator's log, and half a minute of work is not worth choosing by.
+/// Keeps frequent checkpoints from flooding the coordinator's log. Preemption needs no finer resolution.
 const MIN_CHECKPOINT_REPORT_INTERVAL_US: u64 = 30_000_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Phase {
-    /// Recorded, waiting for the runtime to have everything.
+    /// Waiting for the runtime to finish preparation.
     Preparing { detail: Option<String> },
-    /// Start was asked for; it may live already.
+    /// The start was requested, so a process may already exist.
     Starting,
-    /// It lives.
+    /// The workload is running.
     Running { since_us: u64 },
-    /// It never will again.
+    /// The final state.
     Ended { end: End, message: String },
 }
 
 #[derive(Debug, Clone)]
 struct StopState {
     cause: StopCause,
-    /// When SIGTERM is due.
+    /// Deadline for SIGTERM.
     terminate_at_us: u64,
-    /// When SIGKILL is due.
+    /// Deadline for SIGKILL.
     kill_at_us: u64,
-    /// When it was told to save its work before SIGTERM, by the wall clock.
+    /// Wall-clock time of the warning signal that precedes SIGTERM.
     warned_us: Option<u64>,
-    /// It was told to end; false while it is still starting.
+    /// Whether SIGTERM or SIGKILL was sent. False while the rank is still starting.
     signaled: bool,
     /// When SIGKILL was first sent.
     killed_us: Option<u64>,
@@ -57,31 +55,30 @@ impl StopState {
     }
 }
 
-/// A member and all the core knows of it.
 #[derive(Debug, Clone)]
 pub(crate) struct Rank {
     pub(crate) assignment: Assignment,
     phase: Phase,
     stopping: Option<StopState>,
-    /// The end of the lease bounds its grace, whatever it is being stopped for.
+    /// Whether lease expiry caps the grace period, regardless of the stop cause.
     fenced: bool,
-    /// The warning before its time limit has been sent, or it is too late for it.
+    /// Whether the time limit warning was sent or is no longer needed.
     warned: bool,
     at_us: u64,
-    /// From when it was taken until it ended.
+    /// Time from receiving the assignment until the rank ended.
     held_us: Option<u64>,
     checkpointed_us: Option<u64>,
-    /// The last of them that was worth a report of its own.
+    /// Time of the last checkpoint that triggered a report.
     checkpoint_reported_us: Option<u64>,
-    /// Where it answers, by the last word of whoever asks it; empty: it is not ready.
+    /// Serving endpoint from the latest readiness probe. Empty if not ready.
     endpoint: String,
-    /// The coordinator has let go of it; forget it once ended.
+    /// Whether the coordinator has released the rank, so that it is removed once it ends.
     pub(crate) retire: bool,
-    /// Adopted, and it surely never started: nothing is done until the coordinator asks for it again.
+    /// Set for an adopted rank that never started. It stays idle until the coordinator assigns it again.
     pub(crate) dormant: bool,
-    /// The shell was told that it ended.
+    /// Whether [`Action::Ended`] was emitted.
     pub(crate) end_emitted: bool,
-    /// The deadline registered for it.
+    /// Currently registered wake-up time.
     pub(crate) wake_us: Option<u64>,
 }
 
@@ -109,7 +106,6 @@ impl Rank {
         matches!(self.phase, Phase::Ended { .. })
     }
 
-    /// A process of it may live.
     pub(crate) fn may_be_alive(&self) -> bool {
         matches!(self.phase, Phase::Starting | Phase::Running { .. })
     }
@@ -149,16 +145,15 @@ impl Rank {
         report
     }
 
-    /// The workload says that all its work until then is saved; whether that is worth a report now. Any
-    /// report tells of the last one.
+    /// Records a checkpoint and returns whether to report it now. Every report includes the latest checkpoint.
     pub(crate) fn record_checkpoint(&mut self, at_us: u64, now: Now) -> bool {
-        // What is not yet is not saved.
+        // Clamp timestamps from the future.
         let at_us = at_us.min(now.wall_us);
         self.checkpointed_us = self.checkpointed_us.max(Some(at_us));
         if let Some(stopping) = &mut self.stopping
             && stopping.warned_us.is_some_and(|warned| warned <= at_us)
         {
-            // That was what it had the time for, and somebody waits.
+            // The workload saved after the warning, so terminate it now: a preemptor is waiting.
             stopping.terminate_at_us = now.boottime_us;
             let grace_us = self.assignment.grace_ms.saturating_mul(1000);
             let kill_at_us = now.boottime_us.saturating_add(grace_us);
@@ -173,7 +168,7 @@ impl Rank {
         is_due && !self.ended()
     }
 
-    /// Where it may be asked: nowhere once a stop has begun, whatever it answers while it drains.
+    /// Returns the endpoint to route to. Empty once a stop has begun, even if probes succeed while draining.
     fn open_endpoint(&self) -> &str {
         match (&self.phase, &self.stopping) {
             (Phase::Running { .. }, None) => &self.endpoint,
@@ -181,14 +176,14 @@ impl Rank {
         }
     }
 
-    /// It answers there from now on, or nowhere when empty. True when the report changed.
+    /// Sets the serving endpoint (empty if not ready). Returns whether the report changed.
     pub(crate) fn set_endpoint(&mut self, endpoint: String) -> bool {
         let before = self.open_endpoint().to_owned();
         self.endpoint = endpoint;
         self.open_endpoint() != before
     }
 
-    /// What the runtime found of it after a restart of the agent; `cause` is the stop already begun.
+    /// Applies the state that the runtime found after an agent restart. `cause` is set if a stop had begun.
     pub(crate) fn adopt(
         &mut self,
         observation: Option<Observation>,
@@ -197,7 +192,7 @@ impl Rank {
         actions: &mut Vec<Action>,
     ) {
         match (observation, cause) {
-            // It surely never started. It may have been given up since, so wait for the word.
+            // The rank never started and may have been cancelled since, so wait for the coordinator.
             (None, None) => self.dormant = true,
             (None, Some(cause)) => self.end(cause.end(), cause.message(), now),
             (Some(observation), cause) => {
@@ -209,7 +204,7 @@ impl Rank {
         }
     }
 
-    /// Takes what the runtime saw. True when the report changed.
+    /// Applies a runtime observation. Returns whether the report changed.
     pub(crate) fn observe(
         &mut self,
         observation: Observation,
@@ -228,7 +223,7 @@ impl Rank {
             (Observation::Prepared, Phase::Preparing { .. }) if !self.dormant => {
                 self.phase = Phase::Starting;
                 actions.push(Action::Start(key));
-                // Short preparations are not worth a message; "running" follows at once.
+                // Skip this report, because "running" follows immediately.
                 false
             }
             (
@@ -264,14 +259,13 @@ impl Rank {
                 self.apply_exit(exit, at);
                 true
             }
-            // A late word about a member that is past it: the latest state stands.
+            // Ignore stale observations.
             _ => false,
         }
     }
 
     fn apply_exit(&mut self, exit: Exit, at: Now) {
-        // However it died after our signal, it died of our signal. Vanishing is told as such: nobody
-        // can say that the signal arrived.
+        // Once a stop has begun, any exit is attributed to that stop.
         let cause = self.stopping.take().map(|stopping| stopping.cause);
         let (end, message) = match (exit, cause) {
             (Exit::Lost { message }, None) => (End::Lost, message),
@@ -292,8 +286,8 @@ impl Rank {
         self.held_us = taken_us.map(|taken_us| at.boottime_us.saturating_sub(taken_us));
     }
 
-    /// Stops it for `cause` with this grace. A stop already begun keeps its cause; the earlier kill wins.
-    /// True when the report changed.
+    /// Stops the rank and returns whether the report changed. A stop in progress keeps its cause, and the earlier
+    /// deadline wins.
     pub(crate) fn stop(
         &mut self,
         cause: StopCause,
@@ -322,14 +316,13 @@ impl Rank {
                 stopping.terminate_at_us = stopping.terminate_at_us.min(new.terminate_at_us);
                 stopping.kill_at_us = stopping.kill_at_us.min(new.kill_at_us);
                 self.signal_when_due(now, actions);
-                // From now on nobody is to send it requests.
+                // The endpoint is now closed, which changes the report if it was open.
                 was_serving
             }
         }
     }
 
-    /// Sends the signals that are due: the first as soon as it lives, SIGTERM once it has had its time to save, SIGKILL
-    /// after the grace.
+    /// Sends the signal that is due: the warning, SIGTERM after the time to save, or SIGKILL after the grace period.
     fn signal_when_due(&mut self, now: Now, actions: &mut Vec<Action>) {
         let Phase::Running { .. } = self.phase else {
             return;
@@ -370,7 +363,7 @@ impl Rank {
         });
     }
 
-    /// A deadline of it has come, or may have. True when the report changed.
+    /// Handles expired deadlines. Returns whether the report changed.
     pub(crate) fn tick(&mut self, now: Now, actions: &mut Vec<Action>) -> bool {
         if self.stopping.is_none()
             && let Some(limit_ms) = self.time_limit_ms()
@@ -387,7 +380,6 @@ impl Rank {
         }
     }
 
-    /// When the workload wants to know that its time is nearly over.
     fn warn_at_us(&self) -> Option<u64> {
         let limit_us = self.time_limit_at_us().filter(|_| !self.warned)?;
         let warning = self.assignment.workload.warning?;
@@ -407,7 +399,6 @@ impl Rank {
         }
     }
 
-    /// When its time limit passes.
     fn time_limit_at_us(&self) -> Option<u64> {
         let Phase::Running { since_us } = self.phase else {
             return None;
@@ -420,7 +411,7 @@ impl Rank {
         Some(self.assignment.workload.time_limit_ms).filter(|limit| *limit > 0)
     }
 
-    /// When [`Member::tick`] has something to do next.
+    /// Returns the next deadline for [`Self::tick`].
     pub(crate) fn next_wake_us(&self) -> Option<u64> {
         let Phase::Running { .. } = self.phase else {
             return None;
@@ -435,12 +426,10 @@ impl Rank {
         }
     }
 
-    /// The end of the lease has been held against it.
     pub(crate) fn is_fenced(&self) -> bool {
         self.fenced
     }
 
-    /// Whether the coordinator's word asks for a stop that has not begun.
     pub(crate) fn is_stop_requested(&self) -> bool {
         self.assignment.intent == Intent::Stop && !self.ended()
     }

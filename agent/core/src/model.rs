@@ -1,6 +1,6 @@
-//! What the core and the shell speak about: assignments, observations and reports.
+//! Types shared by the core and the shell: assignments, observations and reports.
 //!
-//! Serialisable because an assignment is also the agent's durable record (`assignment.json`).
+//! They are serializable because the agent persists each assignment as `assignment.json`.
 
 use core::net::IpAddr;
 use platform_spec::{LaunchOptions, RankPhase, Warning, WarningSignal};
@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-/// One member of one attempt of a run: the name of everything an agent holds.
+/// Identifies one rank of one attempt of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Key {
-    /// Number of the run.
+    /// Run number.
     pub run: u64,
-    /// From 1.
+    /// Attempt number, starting at 1.
     pub attempt: u32,
     /// Rank within the gang, from 0.
     pub member: u32,
@@ -40,7 +40,7 @@ impl FromStr for Key {
             attempt: parts.next().ok_or(())?.parse().map_err(|_| ())?,
             member: parts.next().ok_or(())?.parse().map_err(|_| ())?,
         };
-        // Only the canonical spelling names a member, or two folders could claim one key.
+        // Accept only the canonical spelling, so that two folders cannot map to the same key.
         if parts.next().is_some() || key.to_string() != text {
             return Err(());
         }
@@ -48,88 +48,85 @@ impl FromStr for Key {
     }
 }
 
-/// Whether a member should run.
+/// Whether a rank should run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Intent {
-    /// It should run to its end.
+    /// Run to completion.
     Run,
-    /// It should stop.
+    /// Stop the rank.
     Stop,
 }
 
-/// What the coordinator wants of one member.
+/// The coordinator's desired state for one rank.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Assignment {
-    /// Which member.
+    /// Rank identifier.
     pub key: Key,
-    /// Epoch of the allocation; an older one may change nothing.
+    /// Allocation epoch. Assignments with an older epoch are ignored.
     pub epoch: u64,
     /// Run or stop.
     pub intent: Intent,
-    /// Why to stop, for the user.
+    /// User-facing reason for the stop.
     #[serde(default)]
     pub stop_reason: String,
-    /// From the stop signal to SIGKILL.
+    /// Time between SIGTERM and SIGKILL.
     pub grace_ms: u64,
-    /// Of a stop: so long before its signal the workload is sent the one that it asked for, to save its work; 0: it
-    /// is not.
+    /// Time between the workload's warning signal and SIGTERM, for saving a checkpoint. 0 disables the warning.
     #[serde(default)]
     pub stop_warning_ms: u64,
-    /// What to run.
+    /// Workload to run.
     pub workload: Workload,
-    /// What it may use.
+    /// Devices granted to the rank.
     #[serde(default)]
     pub devices: Vec<GrantedDevice>,
-    /// Members of the gang.
+    /// Number of ranks in the gang.
     pub member_count: u32,
-    /// Node of each member, in rank order.
+    /// Node names in rank order.
     #[serde(default)]
     pub member_nodes: Vec<String>,
-    /// Stop when the lease is lost.
+    /// Whether to stop the rank when the lease is lost.
     pub fence: bool,
-    /// 0: no limit asked for.
+    /// CPU limit in millicores, or 0 if none was requested.
     #[serde(default)]
     pub cpu_milli: u64,
-    /// 0: no limit asked for.
+    /// Memory limit, or 0 if none was requested.
     #[serde(default)]
     pub memory_mib: u64,
-    /// A word of the platform's own for whoever reads its log; may be empty.
+    /// Platform message to write to the run's log. May be empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub notice: String,
-    /// Where the node of each member takes part in a network for them alone, in rank order; empty: they share their
-    /// nodes' networks.
+    /// Node addresses for the gang's overlay network, in rank order. Empty if the gang uses host networking.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gang_addresses: Vec<IpAddr>,
-    /// Where the node of a gang's first member is reached; absent: not known.
+    /// Address of the node of rank 0, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub master_address: Option<IpAddr>,
-    /// CLOCK_BOOTTIME when this node first heard of it: what it is charged counts from here. Absent until then, and in
-    /// records of earlier versions.
+    /// CLOCK_BOOTTIME when this node received the assignment and billing began. Missing in older records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken_us: Option<u64>,
 }
 
-/// What to run.
+/// The program to run and its environment.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Workload {
-    /// Name for people.
+    /// Display name.
     pub name: String,
     /// Program and arguments.
     pub command: Vec<String>,
-    /// The user's own variables.
+    /// User-defined environment variables.
     #[serde(default)]
     pub environment: BTreeMap<String, String>,
-    /// Address of the packed folder; empty: none.
+    /// SHA-256 of the source package. Empty if there is none.
     #[serde(default)]
     pub source_sha256: String,
-    /// Requirements file within the package; empty: none.
+    /// Path of the requirements file in the package. Empty if there is none.
     #[serde(default)]
     pub requirements_path: String,
-    /// Container image; empty: the process runtime.
+    /// Container image. Empty selects the process runtime.
     #[serde(default)]
     pub image: String,
-    /// 0: none.
+    /// Time limit, or 0 for unlimited.
     #[serde(default)]
     pub time_limit_ms: u64,
     /// Cost tags.
@@ -138,278 +135,276 @@ pub struct Workload {
     /// Name of the model; may be empty.
     #[serde(default)]
     pub model: String,
-    /// Tenant that pays.
+    /// Tenant that is charged.
     #[serde(default)]
     pub tenant: String,
-    /// User that submitted.
+    /// User who submitted the run.
     #[serde(default)]
     pub user: String,
-    /// `run-17`.
+    /// Run id as shown to users, such as `run-17`.
     #[serde(default)]
     pub display_id: String,
     /// Folder within the package where the command starts.
     #[serde(default)]
     pub working_folder: String,
-    /// A signal before the time limit.
+    /// Signal to send before the time limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<Warning>,
-    /// Address of a list of further files; empty: none.
+    /// SHA-256 of a manifest of additional files. Empty if there is none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub files_sha256: String,
-    /// It answers requests on a socket.
+    /// Whether the workload serves requests on a socket.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub serves: bool,
-    /// Names of the secrets that it reads. Their values are in no record.
+    /// Names of the secrets to provide. Their values are never recorded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub secrets: Vec<String>,
-    /// What its container may do beyond the default: `writable-root`.
+    /// Exceptions to the container sandbox, such as `writable-root`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub exceptions: Vec<String>,
-    /// By this its programs ask the platform, as the user who submitted it; empty: they do not.
+    /// API token that acts as the submitting user. Empty if the run has no API access.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub token: String,
-    /// Names of packages, or `prefix*`, to the URL of the index from which alone they are installed.
+    /// Maps a package name or `prefix*` to the only index URL that it may be installed from.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub package_indexes: BTreeMap<String, String>,
-    /// How this node starts it.
+    /// Options for launching the workload.
     #[serde(default, skip_serializing_if = "LaunchOptions::is_default")]
     pub launch: LaunchOptions,
-    /// Limit of the outputs to upload. Absent: the coordinator takes no outputs, checkpoints or activity of this workload.
+    /// Size limit for uploaded outputs. If `None`, the coordinator accepts no outputs, checkpoints or activity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outputs_limit_bytes: Option<u64>,
 }
 
-/// A share of a device granted to a member.
+/// A share of a device granted to a rank.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GrantedDevice {
-    /// UUID.
+    /// Device UUID.
     pub id: String,
     /// Index on the node.
     pub index: u32,
     /// Thousandths of the device.
     pub share_milli: u32,
-    /// Cap in force; 0: the whole device.
+    /// Memory cap, or 0 for the entire device.
     pub memory_mib: u64,
     /// Short model name.
     pub model: String,
-    /// There is no such hardware.
+    /// Whether the device is simulated.
     pub simulated: bool,
 }
 
 impl GrantedDevice {
-    /// The share that is all of a device.
+    /// The `share_milli` of an entire device.
     pub const WHOLE_MILLI: u32 = 1_000;
 }
 
 /// A device of this node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Device {
-    /// UUID, or a stable made-up one.
+    /// Device UUID, or a stable synthetic id.
     pub id: String,
     /// Index on the node.
     pub index: u32,
-    /// Short model name, "A100-80G".
+    /// Short model name, such as "A100-80G".
     pub model: String,
-    /// Memory.
+    /// Total device memory.
     pub memory_mib: u64,
-    /// There is no such hardware.
+    /// Whether the device is simulated.
     pub simulated: bool,
-    /// What it shares with others of the node.
+    /// Position in the node's interconnect topology.
     #[serde(default)]
     pub wiring: DeviceTopology,
 }
 
-/// What a device shares with others of its node. Equal numbers share the thing; absent: not known.
+/// Interconnect topology of a device. Devices with equal ids share that component; `None` means unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DeviceTopology {
-    /// Devices that reach each other over NVLink.
+    /// Id of the group of devices connected by NVLink.
     pub nvlink_island: Option<u32>,
-    /// Devices behind one PCIe switch.
+    /// Id of the upstream PCIe switch.
     pub pcie_switch: Option<u32>,
-    /// Devices at one NUMA node.
+    /// Id of the NUMA node.
     pub numa_node: Option<u32>,
 }
 
-/// The signals a member may be sent.
+/// A signal that can be sent to a rank.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Signal {
-    /// SIGTERM: please end.
+    /// SIGTERM.
     Terminate,
-    /// SIGKILL: end.
+    /// SIGKILL.
     Kill,
-    /// What the workload asked for: its time is nearly over.
+    /// The signal that the workload requested as a warning before it is stopped.
     Warn(WarningSignal),
 }
 
-/// How a workload that had started ended, as its runtime saw it.
+/// Exit status of a started workload, as observed by its runtime.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "kind")]
 pub enum Exit {
-    /// By itself.
-    Exited {
-        /// Its exit code.
-        code: i32,
-    },
-    /// By a signal.
-    Signaled {
-        /// Its number.
-        signal: i32,
-    },
-    /// The kernel ended it for its memory limit.
-    OutOfMemory {
-        /// For the user.
-        message: String,
-    },
-    /// The watchdog ended it at the lease's end, for its agent did not.
-    Fenced,
-    /// Nobody saw how: the node rebooted, or what watched it died.
-    Lost {
-        /// For the user.
-        message: String,
-    },
-}
-
-/// What a runtime observes of one member.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Observation {
-    /// Preparation goes on.
-    Progress {
-        /// "installing requirements".
-        detail: String,
-    },
-    /// All that a start needs is there.
-    Prepared,
-    /// It could not be prepared or started.
-    LaunchFailed {
-        /// For the user.
-        message: String,
-        /// The node's fault, not the user's.
-        node_fault: bool,
-    },
-    /// It lives.
-    Running {
-        /// CLOCK_BOOTTIME at the start: a time limit counts from here, also after adoption.
-        started_boottime_us: u64,
-        /// Wall clock, for people.
-        at_us: u64,
-    },
-    /// It has ended.
-    Ended {
-        /// How.
-        exit: Exit,
-        /// When.
-        at: Now,
-    },
-}
-
-/// Why a member ended, as reported.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", tag = "kind")]
-pub enum End {
-    /// By itself.
+    /// Exited on its own.
     Exited {
         /// Exit code.
         code: i32,
     },
-    /// By a signal nobody here sent.
+    /// Terminated by a signal.
     Signaled {
-        /// Its number.
+        /// Signal number.
         signal: i32,
     },
-    /// Because the coordinator said so.
-    Stopped,
-    /// Its time limit passed.
-    TimeLimit,
-    /// It never started.
+    /// Killed by the kernel for exceeding its memory limit.
+    OutOfMemory {
+        /// User-facing explanation.
+        message: String,
+    },
+    /// Stopped by the watchdog at lease expiry, because the agent did not stop it.
+    Fenced,
+    /// The status is unknown because the node rebooted or the supervising process died.
+    Lost {
+        /// User-facing explanation.
+        message: String,
+    },
+}
+
+/// A state change of a rank, reported by its runtime.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Observation {
+    /// Preparation is in progress.
+    Progress {
+        /// Current step, such as "installing requirements".
+        detail: String,
+    },
+    /// The rank is ready to start.
+    Prepared,
+    /// The rank failed to prepare or start.
     LaunchFailed {
-        /// The node's fault, not the user's.
+        /// User-facing explanation.
+        message: String,
+        /// Whether the node, rather than the user, is at fault.
+        node_fault: bool,
+    },
+    /// The workload is running.
+    Running {
+        /// Start time on CLOCK_BOOTTIME. The time limit counts from here, even after adoption.
+        started_boottime_us: u64,
+        /// Wall-clock start time, for display.
+        at_us: u64,
+    },
+    /// The workload has ended.
+    Ended {
+        /// Exit status.
+        exit: Exit,
+        /// Time of the exit.
+        at: Now,
+    },
+}
+
+/// The reason a rank ended, as reported to the coordinator.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", tag = "kind")]
+pub enum End {
+    /// Exited on its own.
+    Exited {
+        /// Exit code.
+        code: i32,
+    },
+    /// Terminated by a signal that the agent did not send.
+    Signaled {
+        /// Signal number.
+        signal: i32,
+    },
+    /// Stopped at the coordinator's request.
+    Stopped,
+    /// Exceeded its time limit.
+    TimeLimit,
+    /// Failed to start.
+    LaunchFailed {
+        /// Whether the node, rather than the user, is at fault.
         node_fault: bool,
     },
     /// The lease was lost.
     Fenced,
-    /// It vanished.
+    /// Disappeared without an exit status.
     Lost,
-    /// It was ended for the memory that it held, of the machine or of a device.
+    /// Killed for using too much host or device memory.
     OutOfMemory,
 }
 
-/// The latest word about one member.
+/// The latest status of one rank.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RankReport {
-    /// Which.
+    /// Rank identifier.
     pub key: Key,
-    /// Epoch of its allocation.
+    /// Allocation epoch.
     pub epoch: u64,
-    /// Where it stands.
+    /// Current state.
     pub state: RankPhase,
-    /// What the node does while preparing.
+    /// Current preparation step.
     pub detail: String,
     /// With [`RankPhase::Ended`].
     pub end: Option<End>,
-    /// For the user.
+    /// User-facing explanation.
     pub message: String,
-    /// Wall clock, for people.
+    /// Wall-clock time of the last state change, for display.
     pub at_us: u64,
-    /// Wall clock when the workload last said that all its work is saved.
+    /// Wall-clock time of the workload's latest checkpoint.
     pub checkpointed_us: Option<u64>,
-    /// Where it is to be asked, while it serves and is ready; else empty.
+    /// Serving endpoint. Empty unless the workload is ready for requests.
     pub endpoint: String,
     /// With [`RankPhase::Ended`]: how long this node held it; absent where nobody measured that.
     pub held_us: Option<u64>,
 }
 
-/// The time, as the shell read it.
+/// A reading of both clocks, supplied by the shell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Now {
-    /// CLOCK_BOOTTIME: deadlines and leases; it never jumps.
+    /// CLOCK_BOOTTIME. Monotonic, so it is used for deadlines and leases.
     pub boottime_us: u64,
-    /// Wall clock: for people only, it may jump.
+    /// Wall-clock time. It may jump, so it is for display only.
     pub wall_us: u64,
 }
 
-/// Why the agent stops a live member. Written down before the first signal, so that an agent that
-/// starts in between still tells a stop from a crash.
+/// The reason for stopping a rank. Persisted before signalling, so a restarted agent does not report a crash.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "kind")]
 pub enum StopCause {
-    /// The coordinator said so.
+    /// The coordinator requested the stop.
     Desired {
-        /// Its words.
+        /// The coordinator's reason.
         reason: String,
-        /// Until then (CLOCK_BOOTTIME) the workload may save its work; only then it is told to end. 0: at once.
+        /// CLOCK_BOOTTIME until which the workload may save before SIGTERM. 0 sends SIGTERM immediately.
         #[serde(default)]
         save_until_us: u64,
     },
     /// The time limit of the workload passed.
     TimeLimit {
-        /// It.
+        /// The exceeded limit.
         limit_ms: u64,
     },
-    /// The lease was about to end.
+    /// The lease was about to expire.
     Lease,
-    /// The coordinator does not know this member.
+    /// The coordinator does not know this rank.
     Orphan,
-    /// It held more of a device's memory than its cap.
+    /// The rank exceeded its device memory cap.
     DeviceMemory {
         /// Index of the device on the node.
         device: u32,
-        /// What it held.
+        /// Memory in use.
         used_mib: u64,
-        /// What it may.
+        /// Memory cap.
         allowed_mib: u64,
     },
 }
 
 impl StopCause {
-    /// The same once the stop signal goes out: nobody grants it time to save again.
+    /// Clears the time to save once SIGTERM is sent, so that a restarted agent does not grant it again.
     pub(crate) fn clear_save_deadline(&mut self) {
         if let StopCause::Desired { save_until_us, .. } = self {
             *save_until_us = 0;
         }
     }
 
-    /// When the stop signal is due.
     pub(crate) fn terminate_at_us(&self, now: Now) -> u64 {
         match self {
             StopCause::Desired { save_until_us, .. } => now.boottime_us.max(*save_until_us),

@@ -1,17 +1,15 @@
-//! What must still be said: the latest state of each member, until acknowledged.
+//! Queues the latest state of each rank until the coordinator acknowledges it.
 //!
-//! States coalesce: a member that prepared, ran and ended since the last batch is told of once, as
-//! ended. An end is never replaced by anything, so it is never lost.
+//! States coalesce: a rank that prepared, ran and ended since the last batch is reported once, as ended. That state is
+//! final, so it is never lost.
 
 use crate::model::{Key, RankReport};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Batches under way at once. Two keep the line busy while the first is being committed; more would
-/// only grow what is sent again after a break.
+/// Keeps the connection busy during a commit. More would only add to the resends after a disconnect.
 const MAX_BATCHES_IN_FLIGHT: usize = 4;
-/// Members in a batch: about 100 KiB at most, well below the message limit of 4 MiB.
+/// Limits a batch to about 100 KiB, well below the 4 MiB message limit.
 const MAX_BATCH_RANKS: usize = 1024;
-/// A batch is sent again when it has not been acknowledged for this long.
 const RESEND_TIMEOUT_US: u64 = 3_000_000;
 
 #[derive(Debug, Default)]
@@ -39,7 +37,7 @@ impl Outbox {
         }
     }
 
-    /// The next batch to send, new or again.
+    /// Returns the next batch to send or resend.
     pub(crate) fn next(
         &mut self,
         now_us: u64,
@@ -51,7 +49,7 @@ impl Outbox {
             .find(|(_, batch)| now_us >= batch.sent_us.saturating_add(RESEND_TIMEOUT_US));
         if let Some((sequence, batch)) = overdue {
             batch.sent_us = now_us;
-            // Told again as it is now: a batch sent since may have told an end, which nothing overtakes.
+            // Resend the current state, so that a stale one cannot follow an end reported by a later batch.
             batch.reports = batch
                 .reports
                 .iter()
@@ -86,7 +84,7 @@ impl Outbox {
         self.in_flight.remove(&sequence);
     }
 
-    /// A new session: what flew on the old one may be lost, and Hello tells the latest of everything.
+    /// Discards pending reports, because a new session's Hello carries the latest state of every rank.
     pub(crate) fn new_session(&mut self) {
         self.in_flight.clear();
         self.changed.clear();

@@ -1,7 +1,7 @@
-//! The state machine of one node: every member it holds, its lease, and what must be done now.
+//! State machine of one node: its ranks, its lease and the actions that are due.
 //!
-//! Incremental on purpose: one event touches one member (and the lease touches the fenced ones), so a
-//! thousand starts a second cost a thousand small steps, never a thousand scans.
+//! Updates are incremental: an event touches one rank (lease expiry touches the fenced ones), so its cost does not
+//! depend on scanning all ranks.
 
 mod caps;
 
@@ -14,29 +14,28 @@ use crate::model::{Assignment, Intent, Key, Now, Observation, RankReport, StopCa
 use crate::outbox::Outbox;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Retired members that are remembered, so that a late word cannot start them anew. At 1,000 runs
-/// a second this is the last minute.
+/// Retired keys are remembered so that a late assignment cannot restart them. Covers a minute at 1,000 runs/s.
 const MAX_TOMBSTONES: usize = 65_536;
 
-/// What the coordinator wants of this node.
+/// The coordinator's desired state for this node.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct DesiredState {
-    /// Everything, in place of changes.
+    /// Whether this is a full snapshot rather than a delta.
     pub full: bool,
-    /// New or changed.
+    /// New or changed assignments.
     pub upsert: Vec<Assignment>,
-    /// Known to have ended.
+    /// Ranks whose end the coordinator has recorded.
     pub retire: Vec<Key>,
-    /// Epoch of the session that says so.
+    /// Epoch of the sending session.
     pub session_epoch: u64,
 }
 
-/// The coordinator that speaks is not the newest one this agent has met.
+/// Error for a message from a session older than the newest one seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StaleSession {
-    /// Its epoch.
+    /// Epoch of the stale session.
     pub given: u64,
-    /// The newest met.
+    /// Newest epoch seen.
     pub newest: u64,
 }
 
@@ -54,8 +53,7 @@ pub struct Core {
 }
 
 impl Core {
-    /// An empty node that has met coordinators up to `session_epoch`, with the lease that an agent
-    /// before it held. A restart lengthens nothing: where that is over, what is fenced stops at once.
+    /// Creates an empty core from the persisted epoch and lease. If the lease has expired, fenced ranks stop at once.
     pub fn new(session_epoch: u64, lease: Option<Lease>) -> Self {
         Self {
             session_epoch,
@@ -64,7 +62,7 @@ impl Core {
         }
     }
 
-    /// Takes in a member that an agent before us recorded.
+    /// Adopts a rank recorded by a previous agent.
     pub fn adopt(
         &mut self,
         assignment: Assignment,
@@ -82,7 +80,7 @@ impl Core {
         actions
     }
 
-    /// A session was welcomed: Hello, sent at `hello_us`, asked for a lease as a heartbeat does.
+    /// Handles Welcome. The granted lease counts from `hello_us`, when Hello was sent.
     pub fn on_welcome(
         &mut self,
         session_epoch: u64,
@@ -90,7 +88,7 @@ impl Core {
         hello_us: u64,
     ) -> Result<(), StaleSession> {
         self.check_session(session_epoch)?;
-        // In place of what another granted, even where that was longer: this one counts by its own.
+        // Replace even a longer lease: this coordinator only honours the one that it granted.
         let length_us = lease_ms.saturating_mul(1000);
         self.lease = Some(Lease {
             length_us,
@@ -99,7 +97,7 @@ impl Core {
         Ok(())
     }
 
-    /// The lease was renewed by a heartbeat sent at `sent_us`: it counts from the asking.
+    /// Extends the lease, counting from `sent_us`, when the heartbeat was sent.
     pub fn renew_lease(&mut self, sent_us: u64) {
         if let Some(lease) = &mut self.lease {
             let end_us = sent_us.saturating_add(lease.length_us);
@@ -107,12 +105,12 @@ impl Core {
         }
     }
 
-    /// The lease, to be kept on disk and told to the watchdog.
+    /// Returns the lease, which the shell persists and passes to the watchdog.
     pub fn lease(&self) -> Option<Lease> {
         self.lease
     }
 
-    /// Newest session met, to be kept on disk.
+    /// Returns the newest session epoch seen, which the shell persists.
     pub fn session_epoch(&self) -> u64 {
         self.session_epoch
     }
@@ -128,7 +126,7 @@ impl Core {
         Ok(())
     }
 
-    /// Takes what the coordinator wants.
+    /// Applies the coordinator's desired state.
     pub fn apply_desired(
         &mut self,
         desired: DesiredState,
@@ -188,7 +186,7 @@ impl Core {
 
     fn upsert(&mut self, assignment: Assignment, now: Now, actions: &mut Vec<Action>) {
         let key = assignment.key;
-        // Its life is over: another try would be another attempt, with another key.
+        // A retired rank never restarts. A retry is a new attempt with a new key.
         if self.retired.contains(&key) {
             return;
         }
@@ -196,7 +194,7 @@ impl Core {
             Some(rank) if assignment.epoch < rank.assignment.epoch => return,
             Some(rank) => {
                 let is_new_epoch = rank.assignment.epoch < assignment.epoch;
-                // What runs cannot change under it: of a known member only these words count.
+                // Only these fields of an existing assignment may change.
                 rank.assignment.epoch = assignment.epoch;
                 rank.assignment.intent = assignment.intent;
                 rank.assignment.stop_reason = assignment.stop_reason;
@@ -205,17 +203,17 @@ impl Core {
                 rank.assignment.fence = assignment.fence;
                 let notice_changed = rank.assignment.notice != assignment.notice;
                 rank.assignment.notice = assignment.notice;
-                // Before a stop that comes with it: the log is whole once the workload has ended.
+                // Write the notice before any stop, because the log is final once the workload ends.
                 if notice_changed && !rank.assignment.notice.is_empty() && rank.may_be_alive() {
                     actions.push(Action::WriteNotice(key));
                 }
                 if rank.dormant && rank.assignment.intent == Intent::Run {
                     rank.dormant = false;
-                    // While no agent was there nothing of it could start, and it is not charged for that.
+                    // Do not charge for the time when no agent was running to start the rank.
                     rank.assignment.taken_us = Some(now.boottime_us);
                     actions.push(Action::Prepare(key));
                 }
-                // It asks about what it has not heard yet, or would not hear under an older epoch.
+                // Report again: the coordinator has missed the end, or ignored reports with the older epoch.
                 if rank.ended() || is_new_epoch {
                     self.outbox.mark_changed(key);
                 }
@@ -255,10 +253,10 @@ impl Core {
         self.ranks.insert(key, rank);
     }
 
-    /// Takes what a runtime saw of one member.
+    /// Applies a runtime's observation of one rank.
     pub fn observe(&mut self, key: Key, observation: Observation, now: Now) -> Vec<Action> {
         let mut actions = Vec::new();
-        // First: what was prepared while the lease ended must not start after it.
+        // Fence first, so that a rank prepared after lease expiry does not start.
         self.fence_when_due(now, &mut actions);
         if let Some(rank) = self.ranks.get_mut(&key) {
             if rank.observe(observation, now, &mut actions) {
@@ -269,7 +267,7 @@ impl Core {
         actions
     }
 
-    /// Takes a workload's word that all its work until `at_us` (wall clock) is saved.
+    /// Records a checkpoint that the workload saved at wall-clock time `at_us`.
     pub fn record_checkpoint(&mut self, key: Key, at_us: u64, now: Now) -> Vec<Action> {
         let mut actions = Vec::new();
         if let Some(rank) = self.ranks.get_mut(&key) {
@@ -281,7 +279,7 @@ impl Core {
         actions
     }
 
-    /// Takes the word of whoever asks a workload that serves: it answers there, or nowhere when empty.
+    /// Records the result of a readiness probe. An empty endpoint means not ready.
     pub fn set_endpoint(&mut self, key: Key, endpoint: String) {
         if let Some(rank) = self.ranks.get_mut(&key)
             && rank.set_endpoint(endpoint)
@@ -290,7 +288,7 @@ impl Core {
         }
     }
 
-    /// Takes the passing of time; the shell calls it when [`Core::next_wake_us`] has come.
+    /// Handles expired deadlines. The shell calls this at [`Core::next_wake_us`].
     pub fn tick(&mut self, now: Now) -> Vec<Action> {
         let mut actions = Vec::new();
         while let Some((due_us, key)) = self.wakes.first().copied()
@@ -314,8 +312,7 @@ impl Core {
         let Some(lease) = self.lease.filter(is_expiring) else {
             return;
         };
-        // A fenced member must be gone before the lease's end: its grace may not pass that, and who is found late has
-        // none.
+        // Fenced ranks must exit before the lease expires, so cap the grace period, down to zero if necessary.
         let grace_us = lease.kill_at_us().saturating_sub(now.boottime_us);
         for key in std::mem::take(&mut self.fenced) {
             if let Some(rank) = self.ranks.get_mut(&key) {
@@ -333,7 +330,7 @@ impl Core {
         Some(lease.stop_at_us())
     }
 
-    /// When [`Core::tick`] or [`Core::next_report`] has something to do next.
+    /// Returns the next deadline for [`Core::tick`] or [`Core::next_report`].
     pub fn next_wake_us(&self) -> Option<u64> {
         let rank = self.wakes.first().map(|(due_us, _)| *due_us);
         [rank, self.fence_at_us(), self.outbox.next_wake_us()]
@@ -342,7 +339,7 @@ impl Core {
             .min()
     }
 
-    /// After a member changed: its deadline, its fence, and whether it can go.
+    /// Updates a changed rank's deadline and fencing, and retires it if possible.
     fn after_change(&mut self, key: Key, actions: &mut Vec<Action>) {
         let Some(rank) = self.ranks.get_mut(&key) else {
             return;
@@ -368,8 +365,7 @@ impl Core {
         } else if !rank.assignment.fence {
             self.fenced.remove(&key);
         } else if !rank.is_fenced() {
-            // Also one that is being stopped already, and one that is found after the lease: the next tick bounds
-            // the grace of both.
+            // Includes ranks that are already stopping or adopted after expiry. The next tick caps their grace.
             self.fenced.insert(key);
         }
     }
@@ -390,20 +386,19 @@ impl Core {
         actions.push(Action::Retire(key));
     }
 
-    /// The next batch of reports to send on the open session, if any is due.
+    /// Returns the next batch of reports to send, if one is due.
     pub fn next_report(&mut self, now: Now) -> Option<(u64, Vec<RankReport>)> {
         let ranks = &self.ranks;
         self.outbox
             .next(now.boottime_us, |key| ranks.get(&key).map(Rank::report))
     }
 
-    /// The coordinator has recorded a batch.
+    /// Marks a batch as recorded by the coordinator.
     pub fn acknowledge(&mut self, sequence: u64) {
         self.outbox.acknowledge(sequence);
     }
 
-    /// For Hello: the latest of every member. Ends are reported once more on the new session, so that
-    /// they are acknowledged whatever became of the old one.
+    /// Returns all rank states for Hello. Ends are also requeued, so that the new session acknowledges them.
     pub fn hello(&mut self) -> Vec<RankReport> {
         self.outbox.new_session();
         for (key, rank) in &self.ranks {
@@ -414,17 +409,17 @@ impl Core {
         self.ranks.values().map(Rank::report).collect()
     }
 
-    /// What was asked for of a member.
+    /// Returns a rank's assignment.
     pub fn assignment(&self, key: Key) -> Option<&Assignment> {
         self.ranks.get(&key).map(|rank| &rank.assignment)
     }
 
-    /// Whether the core holds this member and it has ended.
+    /// Returns whether the rank is known and has ended.
     pub fn has_ended(&self, key: Key) -> bool {
         self.ranks.get(&key).is_some_and(Rank::ended)
     }
 
-    /// Members of which a process may live.
+    /// Counts the ranks that may have a live process.
     pub fn live_count(&self) -> usize {
         self.ranks
             .values()
@@ -432,7 +427,7 @@ impl Core {
             .count()
     }
 
-    /// Every member held.
+    /// Returns the keys of all ranks.
     pub fn keys(&self) -> impl Iterator<Item = Key> + '_ {
         self.ranks.keys().copied()
     }

@@ -1,4 +1,4 @@
-//! Stories of one node, told to the core step by step, and properties that hold in every story.
+//! Scenario and property tests of the node state machine.
 
 use agent_core::{
     Action, Assignment, Core, DesiredState, End, Exit, Intent, Key, Lease, Now, Observation,
@@ -82,7 +82,7 @@ fn signals(actions: &[Action]) -> Vec<Signal> {
         .collect()
 }
 
-/// A core with one member that runs since `us`.
+/// Returns a core with one rank that started at `us`.
 fn running(assignment: Assignment, us: u64) -> Core {
     let mut core = Core::default();
     core.on_welcome(1, 20_000, us).unwrap();
@@ -135,7 +135,7 @@ fn warns_once_before_time_limit_unless_stopping() {
         vec![Signal::Terminate]
     );
 
-    // Told to stop before the warning was due: the stop is the last word.
+    // A stop before the warning is due suppresses the warning.
     let mut core = running(requested.clone(), SECOND);
     let mut stop = requested.clone();
     stop.intent = Intent::Stop;
@@ -143,7 +143,7 @@ fn warns_once_before_time_limit_unless_stopping() {
         .unwrap();
     assert_eq!(warned(&core.tick(at(41 * SECOND))), 0);
 
-    // Nobody asked, or there is no limit to warn of.
+    // No warning was requested, or there is no time limit.
     let mut silent = requested.clone();
     silent.workload.warning = None;
     let mut unlimited = requested;
@@ -236,20 +236,19 @@ fn checkpoint_reports_are_rate_limited() {
     assert_eq!(batch(&mut core, 10 * SECOND), None);
     assert_eq!(batch(&mut core, 31 * SECOND), Some(Some(31 * SECOND)));
     assert_eq!(batch(&mut core, 40 * SECOND), None);
-    // One that an earlier journal tells of later changes nothing.
+    // An older checkpoint that arrives late is ignored.
     assert_eq!(batch(&mut core, 30 * SECOND), None);
     assert_eq!(core.hello()[0].checkpointed_us, Some(40 * SECOND));
     core.observe(key(1), exited(0), at(41 * SECOND));
     let ended = report(&mut core, 42 * SECOND).unwrap();
     assert_eq!(ended.checkpointed_us, Some(40 * SECOND));
-    // What is yet to come is not saved.
+    // A timestamp from the future is clamped.
     let mut core = running(assignment(1), 10);
     core.record_checkpoint(key(1), 90 * SECOND, at(50));
     assert_eq!(core.hello()[0].checkpointed_us, Some(50));
     core.record_checkpoint(key(7), 1, at(50));
 }
 
-/// The same before it had to stop.
 fn before_stop(stopping: &Assignment) -> Assignment {
     Assignment {
         intent: Intent::Run,
@@ -258,7 +257,7 @@ fn before_stop(stopping: &Assignment) -> Assignment {
     }
 }
 
-/// A run that asked for a warning, and has to give way now: a minute to save, then ten seconds of grace.
+/// Returns a preempted assignment with 60 s to save and a 10 s grace period.
 fn preempted() -> Assignment {
     let mut requested = assignment(1);
     requested.workload.warning = Some(Warning {
@@ -277,7 +276,7 @@ fn preemption_sends_warning_then_sigterm_then_sigkill() {
         .apply_desired(desired_state(vec![preempted()]), at(SECOND))
         .unwrap();
     assert_eq!(signals(&actions), [Signal::Warn(WarningSignal::User2)]);
-    // Told again, as with every session.
+    // Every new session repeats the assignment.
     let actions = core.apply_desired(desired_state(vec![preempted()]), at(30 * SECOND));
     assert_eq!(signals(&actions.unwrap()), []);
     for (seconds, sent) in [
@@ -316,7 +315,7 @@ fn checkpoint_or_cancellation_sends_sigterm_immediately() {
     let [Action::Signal { cause, .. }] = actions.as_slice() else {
         panic!("{actions:?}");
     };
-    // The next agent knows that it has had its time.
+    // A restarted agent does not grant the time to save again.
     let mut next = Core::new(1, None);
     let requested = before_stop(&preempted());
     let (observation, cause) = (Some(started(0)), Some(cause.clone()));
@@ -409,7 +408,7 @@ fn notice_is_written_once_and_before_stop() {
     let actions = core.apply_desired(stop, at(SECOND)).unwrap();
     assert_eq!(actions[0], Action::WriteNotice(key(1)));
     assert_eq!(signals(&actions), vec![Signal::Terminate]);
-    // The log of what has ended is stored already.
+    // The log of an ended rank is already uploaded.
     core.observe(key(1), exited(0), at(2 * SECOND));
     let late = desired_state(vec![with_notice("too late", Intent::Stop)]);
     assert_eq!(core.apply_desired(late, at(2 * SECOND)).unwrap(), vec![]);
@@ -428,7 +427,7 @@ fn stop_sends_sigterm_then_sigkill_after_grace_period() {
         .apply_desired(desired_state(vec![stop.clone()]), at(SECOND))
         .unwrap();
     assert_eq!(signals(&actions), vec![Signal::Terminate]);
-    // Said again, it is not signalled again.
+    // A repeated stop sends no second signal.
     let actions = core
         .apply_desired(desired_state(vec![stop]), at(SECOND + 1))
         .unwrap();
@@ -501,7 +500,7 @@ fn stop_cancels_preparation_but_waits_for_pending_start() {
             .unwrap(),
         vec![Action::CancelPreparation(key(1)), Action::Ended(key(1))]
     );
-    // The preparation's late answer starts nothing.
+    // A late `Prepared` does not start the rank.
     assert_eq!(core.observe(key(1), Observation::Prepared, at(3)), vec![]);
 
     let mut core = Core::default();
@@ -549,14 +548,14 @@ fn only_fenced_ranks_stop_before_lease_expiry() {
         .unwrap();
     core.observe(key(2), Observation::Prepared, at(1));
     core.observe(key(2), started(1), at(1));
-    // A lease of 20 s, asked for at 0, with a margin of 5 s.
+    // The 20 s lease was requested at 0 and has a 5 s margin.
     assert_eq!(core.tick(at(14 * SECOND)), vec![]);
     let actions = core.tick(at(15 * SECOND));
     assert!(matches!(
         actions.as_slice(),
         [Action::Signal { key: one, signal: Signal::Terminate, cause: StopCause::Lease }] if *one == key(1)
     ));
-    // Its own grace of 10 s would pass the lease's end: it is cut.
+    // The 10 s grace period would outlast the lease, so it is shortened.
     let due = core.next_wake_us().unwrap();
     assert!(due < 20 * SECOND);
     assert_eq!(signals(&core.tick(at(due))), vec![Signal::Kill]);
@@ -604,13 +603,13 @@ fn lease_expired_during_downtime_fences_immediately() {
         ..assignment(1)
     };
     core.adopt(fenced, Some(started(SECOND)), None, at(40 * SECOND));
-    // By now it should long be gone: there is no time to ask it.
+    // The deadline has passed, so SIGTERM is skipped.
     assert_eq!(signals(&core.tick(at(40 * SECOND))), vec![Signal::Kill]);
 }
 
 #[test]
 fn agent_restart_does_not_extend_grace_past_lease() {
-    // It ends at 30 s; what is fenced is asked to end at 25 s, and killed at 27.5 s.
+    // The lease expires at 30 s: SIGTERM is due at 25 s and SIGKILL at 27.5 s.
     let lease = Lease::from((20 * SECOND, 30 * SECOND));
     let stopping = Assignment {
         fence: true,
@@ -647,7 +646,7 @@ fn rank_prepared_after_lease_expiry_never_starts() {
     core.on_welcome(1, 20_000, 0).unwrap();
     core.apply_desired(desired_state(vec![fenced]), at(1))
         .unwrap();
-    // The agent was at a standstill: this is the first that it hears.
+    // The agent was stalled, and this is its first event afterwards.
     let actions = core.observe(key(1), Observation::Prepared, at(60 * SECOND));
     assert!(!actions.contains(&Action::Start(key(1))), "{actions:?}");
     let ended = report(&mut core, 60 * SECOND).unwrap();
@@ -747,7 +746,7 @@ fn held_time_excludes_reporting_delay() {
     let mut core = running(assignment(1), 0);
     core.observe(key(1), exited(0), at(9_000));
     assert_eq!(report(&mut core, 9_000).unwrap().held_us, Some(9));
-    // Another agent finds the record, and how it ended: it counts from when the first one heard of it.
+    // After a restart, the time still counts from when the first agent received the assignment.
     for (taken_us, held_us) in [(Some(2), Some(7)), (None, None)] {
         let mut core = Core::default();
         let recorded = Assignment {
@@ -757,7 +756,7 @@ fn held_time_excludes_reporting_delay() {
         core.adopt(recorded, Some(exited(0)), None, at(9_000));
         assert_eq!(core.hello()[0].held_us, held_us);
     }
-    // One that had not started begins anew, and is not charged for the time without an agent.
+    // A rank that had not started is not charged for the agent's downtime.
     let mut core = Core::default();
     let recorded = Assignment {
         taken_us: Some(2),
@@ -835,7 +834,7 @@ proptest! {
         let mut core = Core::default();
         let mut now = SECOND;
         core.on_welcome(1, 20_000, now).unwrap();
-        // The world: what was started and may live, and what the coordinator has heard of.
+        // Reference model: started and live ranks, and the ends reported to the coordinator.
         let mut starts: BTreeMap<Key, u32> = BTreeMap::new();
         let mut alive: BTreeSet<Key> = BTreeSet::new();
         let mut ended: BTreeMap<Key, End> = BTreeMap::new();
@@ -870,7 +869,7 @@ proptest! {
                     let observation = match what {
                         0 => Observation::Prepared,
                         1 => Observation::Progress { detail: "x".into() },
-                        // Only what was started can live, fail to start, or end.
+                        // Only a started rank can run, fail to launch or exit.
                         2 if alive.contains(&key) => started(now),
                         3 if alive.remove(&key) => exited(0),
                         4 if alive.remove(&key) => Observation::LaunchFailed { message: String::new(), node_fault: true },
@@ -919,7 +918,7 @@ proptest! {
                 match action {
                     Action::Start(key) => {
                         *starts.entry(key).or_default() += 1;
-                        // One life for each key and epoch: a later epoch of a retired key is another allocation.
+                        // A key never has two live processes.
                         prop_assert!(alive.insert(key), "started while still alive");
                     }
                     Action::Retire(key) => {
@@ -934,7 +933,7 @@ proptest! {
             }
             prop_assert!(starts.values().all(|count| *count <= 1), "a rank started twice");
         }
-        // Heal: everything ends and a session opens; every end held must be said on it.
+        // End all ranks and open a new session, on which every end must be reported.
         for key in std::mem::take(&mut alive) {
             core.observe(key, started(now), at(now));
             core.observe(key, exited(0), at(now));

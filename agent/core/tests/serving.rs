@@ -1,4 +1,4 @@
-//! Where a workload that serves is to be asked, from its first good answer to its end.
+//! Tests of endpoint reporting for serving workloads.
 
 use agent_core::{
     Action, Assignment, Core, DesiredState, Exit, Intent, Key, Now, Observation, Signal, StopCause,
@@ -69,7 +69,7 @@ const EXITED: Observation = Observation::Ended {
     },
 };
 
-/// A core whose only member runs, and has been reported as running.
+/// Returns a core whose only rank has been reported as running.
 fn running(assignment: Assignment) -> Core {
     let mut core = Core::default();
     core.on_welcome(1, 20_000, 0).unwrap();
@@ -81,7 +81,6 @@ fn running(assignment: Assignment) -> Core {
     core
 }
 
-/// The endpoint that is reported now, if anything is.
 fn reported_endpoint(core: &mut Core, us: u64) -> Option<String> {
     let (sequence, mut reports) = core.next_report(at(us))?;
     core.acknowledge(sequence);
@@ -103,7 +102,7 @@ fn endpoint_is_reported_only_when_it_changes() {
     assert_eq!(probe(&mut core, ENDPOINT), Some(ENDPOINT.to_owned()));
     core.observe(KEY, EXITED, at(2));
     assert_eq!(reported_endpoint(&mut core, 3), Some(String::new()));
-    // The last answer may come after the end.
+    // A probe result may arrive after the exit.
     assert_eq!(probe(&mut core, ENDPOINT), None);
 }
 
@@ -142,7 +141,7 @@ fn any_stop_closes_endpoint_permanently_at_first_signal() {
             )
         };
         assert!(actions.iter().any(terminates), "{actions:?}");
-        // At once, and not when it has ended: it drains until then.
+        // The endpoint closes before the exit, so that the workload can drain.
         assert_eq!(
             reported_endpoint(&mut core, 61 * SECOND),
             Some(String::new())
@@ -163,7 +162,7 @@ fn restarted_agent_reports_endpoint_in_hello() {
         (RankPhase::Running, ENDPOINT)
     );
 
-    // One that was being stopped drains: it is open to nobody.
+    // A rank that was stopping is draining, so its endpoint stays closed.
     let mut core = Core::new(1, None);
     core.adopt(assignment(), Some(STARTED), Some(StopCause::Lease), at(1));
     core.set_endpoint(KEY, ENDPOINT.to_owned());
@@ -186,7 +185,7 @@ fn endpoint_is_reported_again_for_new_epoch() {
         (reports[0].epoch, reports[0].endpoint.as_str()),
         (6, ENDPOINT)
     );
-    // A word of the past closes nothing.
+    // A stop with a stale epoch does not close the endpoint.
     let old = Assignment {
         intent: Intent::Stop,
         ..again(5)

@@ -1,5 +1,4 @@
-//! When runs last asked for images, and which of those that this agent has pulled go. An image for GPUs has ten gigabytes
-//! and more, and nobody else removes them.
+//! Tracks image use and evicts the images that this agent pulled. GPU images often exceed 10 GB.
 
 use crate::daemon::client::Daemon;
 use crate::daemon::images::evictable;
@@ -9,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
-/// A file for each image, which is as old as its last use.
+/// Stores one file per image, whose modification time is the image's last use.
 #[derive(Debug)]
 pub(crate) struct ImageUsage {
     folder: PathBuf,
@@ -24,7 +23,6 @@ impl ImageUsage {
         hex::encode(&Sha256::digest(image)[..16])
     }
 
-    /// Notes that a run asks for an image now.
     pub(crate) fn record_use(&self, image: &str) -> io::Result<()> {
         self.write(image, image)
     }
@@ -34,25 +32,24 @@ impl ImageUsage {
         replace(&self.folder, &Self::name(image), record.as_bytes())
     }
 
-    /// What was written down of an image, its name first.
+    /// Reads an image's record. The first line is its name.
     fn read(&self, image: &str) -> Option<String> {
         fs::read_to_string(self.folder.join(Self::name(image))).ok()
     }
 
-    /// How long no run has asked for an image; none: no run ever has.
+    /// Returns the time since an image was last used, or `None` if it never was.
     pub(crate) fn idle_time(&self, image: &str, now: SystemTime) -> Option<Duration> {
         let file = fs::metadata(self.folder.join(Self::name(image))).ok()?;
         let used = file.modified().ok()?;
         Some(now.duration_since(used).unwrap_or_default())
     }
 
-    /// Forgets an image that is gone.
     pub(crate) fn forget(&self, image: &str) {
         let _ = fs::remove_file(self.folder.join(Self::name(image)));
     }
 }
 
-/// Those that this agent has pulled.
+/// The images that this agent has pulled.
 #[derive(Debug)]
 pub(crate) struct PulledImages {
     usage: ImageUsage,
@@ -60,13 +57,12 @@ pub(crate) struct PulledImages {
 }
 
 impl PulledImages {
-    /// Those of the agent with this folder, of which so many are kept.
     pub(crate) fn of(agent: &Path, limit: usize) -> Self {
         let usage = ImageUsage::new(agent.join("images"));
         Self { usage, limit }
     }
 
-    /// Notes that a run asked for an image, if this agent has pulled it. One that was pulled just now is told with its id.
+    /// Records a use if this agent pulled the image. `new` is the id of an image that was just pulled.
     pub(crate) fn record_use(&self, image: &str, new: Option<&str>) -> io::Result<()> {
         let record = match new {
             Some(id) => Some(format!("{image}\n{id}")),
@@ -75,18 +71,18 @@ impl PulledImages {
         record.map_or(Ok(()), |record| self.usage.write(image, &record))
     }
 
-    /// Whether this agent has pulled the image with this id by this name.
+    /// Returns whether this agent pulled the image with this name and id.
     pub(crate) fn has(&self, image: &str, id: &str) -> bool {
         let record = self.usage.read(image);
         record.is_some_and(|record| record.lines().nth(1) == Some(id))
     }
 
-    /// Removes those past the limit that nobody asks for, the longest unused first. One that a container uses stays.
+    /// Removes idle images beyond the limit, least recently used first.
     pub(crate) async fn evict(&self, daemon: &Daemon) {
         for image in self.evictable(SystemTime::now()).unwrap_or_default() {
             match daemon.remove_image(&image).await {
                 Ok(true) => self.usage.forget(&image),
-                // A run has it still.
+                // A container still uses the image.
                 Ok(false) => {}
                 Err(error) => tracing::warn!(image, %error, "failed to evict an image"),
             }
@@ -121,7 +117,7 @@ mod tests {
         for image in ["a:1", "b:1", "c:1"] {
             pulled.record_use(image, Some("sha256:1")).unwrap();
         }
-        // Somebody else's is left alone.
+        // An image that this agent did not pull is ignored.
         pulled.record_use("theirs:1", None).unwrap();
         let evictable = |hours: u64| {
             let now = SystemTime::now() + Duration::from_secs(hours * 3600);

@@ -5,17 +5,17 @@ use agent_runtime::cache::blobs::agent_id;
 use std::collections::HashMap;
 use std::path::Path;
 
-/// Tells this agent's containers from another's.
+/// Identifies the agent that owns a resource.
 pub(crate) const LABEL_AGENT: &str = "platform.agent";
-/// Length of the log at creation: where the container's output begins.
+/// Log offset at which the container's output begins.
 pub(crate) const LABEL_LOG_BASE: &str = "platform.log_base";
-/// In an environment image: where its packages are listed.
+/// Path of the software bill of materials in an environment image.
 pub(crate) const LABEL_SBOM: &str = "platform.bill_of_materials";
 
-/// Where containers belong: to which agent on which node.
+/// The agent and node that own a container.
 #[derive(Debug, Clone)]
 pub(crate) struct Owner {
-    /// From the agent's folder, so that two agents at one engine have containers of their own.
+    /// Derived from the agent's folder, so that several agents can share a daemon.
     pub(crate) agent: String,
     node: String,
 }
@@ -28,12 +28,10 @@ impl Owner {
         }
     }
 
-    /// The name of a member's container.
     pub(crate) fn container_name(&self, key: Key) -> String {
         format!("platform-{key}-{}", self.agent)
     }
 
-    /// By which an agent finds all that is its own.
     pub(crate) fn label(&self) -> (String, String) {
         (LABEL_AGENT.to_owned(), self.agent.clone())
     }

@@ -1,8 +1,7 @@
-//! The docker runtime, through bollard: containers where the spec names an image.
+//! The Docker runtime, built on bollard. It runs workloads whose spec names an image.
 //!
-//! A container is named after its member and this agent's folder, so that a start asked for twice finds
-//! the first one's container, and two agents at one engine never meet. The engine restarts nothing by
-//! itself: the coordinator alone decides on another attempt.
+//! Container names derive from the rank and the agent's folder, so starts are idempotent and agents can share a daemon.
+//! Docker never restarts a container: only the coordinator decides on retries.
 
 mod container;
 mod daemon;

@@ -1,5 +1,5 @@
-//! NVIDIA's container toolkit, which gives containers their devices. Its hooks run with the node's own rights, and
-//! before 1.17.8 an image could lead them to a library of its own (CVE-2025-23266).
+//! Checks the NVIDIA Container Toolkit. Its hooks run with host privileges, and before 1.17.8 an image could make them
+//! load its own library (CVE-2025-23266).
 
 use agent_host::subprocess;
 use agent_runtime::attempt::LaunchFailure;
@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use std::process::Stdio;
 use tokio::process::Command;
 
-/// The oldest that no image can take the node by.
+/// The oldest version without the container escape.
 pub const MIN_SAFE_VERSION: [u32; 3] = [1, 17, 8];
 
 const PROGRAM: &str = "nvidia-ctk";
 
-/// The first version that stands in what a program says of itself.
+/// Parses the first version number in a program's output.
 pub fn parse_version(text: &str) -> Option<[u32; 3]> {
     text.split(|letter: char| !letter.is_ascii_digit() && letter != '.')
         .find_map(|word| {
@@ -22,12 +22,12 @@ pub fn parse_version(text: &str) -> Option<[u32; 3]> {
         })
 }
 
-/// Whether a container may have devices on this node.
+/// Checks that the toolkit is safe for giving GPUs to containers.
 pub(crate) async fn check() -> Result<(), LaunchFailure> {
     check_version(run_toolkit(&["--version"]).await)
 }
 
-/// Why the one that is here is not safe. Where there is none, only containers with devices fail.
+/// Returns a warning if the installed toolkit is vulnerable. A missing toolkit only fails GPU containers.
 pub async fn outdated() -> Option<String> {
     let printed = run_toolkit(&["--version"]).await?;
     check_version(Some(printed))
@@ -35,7 +35,7 @@ pub async fn outdated() -> Option<String> {
         .map(|failure| failure.message)
 }
 
-/// Names under which engines find devices by CDI, as the toolkit sees them.
+/// Lists the CDI device names known to the toolkit.
 pub(crate) async fn cdi_devices() -> BTreeSet<String> {
     let printed = run_toolkit(&["cdi", "list"]).await.unwrap_or_default();
     let names = printed.lines().map(str::trim);

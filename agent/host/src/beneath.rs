@@ -1,8 +1,6 @@
-//! Files in folders that a workload may change at any moment: it can lay links, pipes and devices where the agent
-//! expects its own.
+//! Safe file access in folders where a workload can plant symlinks, FIFOs or devices at any time.
 //!
-//! Nothing is found by its path but beneath the open folder (cap-std), nothing but a file is read or written, and no
-//! pipe is waited for.
+//! Paths resolve only beneath an open folder (cap-std), only regular files are accessed, and opening never blocks.
 
 use cap_std::ambient_authority;
 use cap_std::fs::{Dir, OpenOptions, OpenOptionsExt as _};
@@ -11,12 +9,12 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
 
-/// The open folder, which stays the same one whatever is put in its place; none where there is none.
+/// Opens a folder if it exists. The handle is unaffected if the path is replaced later.
 pub fn root(path: &Path) -> io::Result<Option<Dir>> {
     if_exists(Dir::open_ambient_dir(path, ambient_authority()))
 }
 
-/// A folder within.
+/// Opens a subfolder if it exists.
 pub fn folder(parent: &Dir, name: &str) -> io::Result<Option<Dir>> {
     if_exists(parent.open_dir(name))
 }
@@ -28,12 +26,12 @@ fn if_exists(opened: io::Result<Dir>) -> io::Result<Option<Dir>> {
     }
 }
 
-/// Opens a file to be read.
+/// Opens a regular file for reading.
 pub fn open(folder: &Dir, name: &(impl AsRef<Path> + ?Sized)) -> io::Result<File> {
     open_regular(folder, name, OpenOptions::new().read(true))
 }
 
-/// Adds to the end of a file. What is there and is none gives way.
+/// Appends to a file, replacing any entry of that name that is not a regular file.
 pub fn append(folder: &Dir, name: &str, content: &[u8]) -> io::Result<()> {
     let _crash_point = crate::crash_points::around("add to", name);
     let mut options = OpenOptions::new();
@@ -50,7 +48,7 @@ pub fn append(folder: &Dir, name: &str, content: &[u8]) -> io::Result<()> {
     file?.write_all(content)
 }
 
-/// Writes a file so that a reader sees all of it or nothing.
+/// Replaces a file atomically.
 pub fn replace(folder: &Dir, name: &str, content: &[u8]) -> io::Result<()> {
     let _crash_point = crate::crash_points::around("persist", name);
     let temporary = format!("{name}.new");
@@ -68,13 +66,11 @@ pub fn replace(folder: &Dir, name: &str, content: &[u8]) -> io::Result<()> {
     }
 }
 
-/// Whether something is there, and no file.
 fn is_non_regular(folder: &Dir, name: &str) -> bool {
     let metadata = folder.symlink_metadata(name);
     metadata.is_ok_and(|metadata| !metadata.is_file())
 }
 
-/// Something is there that is no file and does not give way: what belongs there can never be written.
 fn not_regular_error(name: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
@@ -96,10 +92,9 @@ fn open_regular(
     }
 }
 
-/// Removes a folder with all that is in it, also where folders lie in each other by the ten thousand, or took away the
-/// right to change them as caches of packages do. Links are not followed.
+/// Removes a folder tree without following symlinks, even if it is very deep or has read-only folders.
 pub fn remove_folder(folder: &Path) -> io::Result<()> {
-    // A workload may have laid a link in its place.
+    // A workload may have replaced the folder with a symlink.
     if fs::symlink_metadata(folder).is_ok_and(|metadata| !metadata.is_dir()) {
         return fs::remove_file(folder);
     }
@@ -111,8 +106,7 @@ pub fn remove_folder(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// No call waits for another: what lies deeper is first laid beside what is being removed. `open` is called before a
-/// folder is changed.
+/// Removes a tree without recursion by moving nested folders to the top. Calls `open` before changing a folder.
 fn remove_tree(folder: &Path, open: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
     let mut moved = 0_u64;
     loop {
@@ -135,7 +129,7 @@ fn remove_tree(folder: &Path, open: impl Fn(&Path) -> io::Result<()>) -> io::Res
                     fs::remove_file(inner.path())?;
                     continue;
                 }
-                // One without the right to change it cannot be moved either.
+                // Moving a folder also requires write permission on it.
                 open(&inner.path())?;
                 while let Err(error) = fs::rename(inner.path(), folder.join(moved.to_string())) {
                     if !is_taken(&error) {
@@ -219,7 +213,7 @@ mod tests {
         fs::write(attempt.join("0/cache/package"), "x").unwrap();
         let read_only = fs::Permissions::from_mode(0o500);
         fs::set_permissions(attempt.join("0/cache"), read_only).unwrap();
-        // Deeper than any path and any stack: each is made in the last one.
+        // Deep enough to exceed PATH_MAX and overflow a recursive implementation.
         let mut deepest = Dir::open_ambient_dir(&attempt, ambient_authority()).unwrap();
         for _ in 0..10_000 {
             deepest.create_dir("1").unwrap();

@@ -1,4 +1,4 @@
-//! What is true until the node restarts, in files of the agent's folder.
+//! State files that survive an agent restart but not a reboot.
 
 use crate::disk::replace;
 use crate::info::boot_id;
@@ -11,18 +11,18 @@ use std::{fs, io};
 #[derive(Debug, Serialize, Deserialize)]
 struct BootRecord<T> {
     boot_id: String,
-    // As earlier versions called it in each of their files.
+    // Field names used by earlier versions.
     #[serde(alias = "inventory", alias = "faults")]
     value: T,
 }
 
-/// What an agent before us has written since the node started.
+/// Reads a value if it was written during the current boot.
 pub fn read<T: DeserializeOwned>(folder: &Path, name: &str) -> Option<T> {
     let record: BootRecord<T> = serde_json::from_slice(&fs::read(folder.join(name)).ok()?).ok()?;
     (record.boot_id == boot_id()).then_some(record.value)
 }
 
-/// Writes it for the next.
+/// Writes a value, tagged with the current boot id.
 pub fn write<T: Serialize>(folder: &Path, name: &str, value: &T) -> io::Result<()> {
     let boot_id = boot_id();
     replace(

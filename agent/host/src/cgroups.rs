@@ -1,24 +1,22 @@
-//! The one tree of control groups of version 2, used as the kernel and systemd ask for
-//! (<https://docs.kernel.org/admin-guide/cgroup-v2.html>, <https://systemd.io/CGROUP_DELEGATION/>).
+//! Helpers for the cgroup v2 hierarchy and systemd delegation (<https://docs.kernel.org/admin-guide/cgroup-v2.html>,
+//! <https://systemd.io/CGROUP_DELEGATION/>).
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-/// Where control groups are told of.
+/// Mount point of the cgroup file system.
 pub const CGROUP_ROOT: &str = "/sys/fs/cgroup";
-/// The file of a group that lists its processes.
+/// The file that lists a cgroup's processes.
 pub const PROCESSES: &str = "cgroup.procs";
-/// Controllers that a group may hand on to those below it, and those that it does.
 const CONTROLLERS: &str = "cgroup.controllers";
 const SUBTREE_CONTROL: &str = "cgroup.subtree_control";
-/// The controller of device memory, since Linux 6.14. NVIDIA's driver holds only groups that have it.
+/// The device memory controller (Linux 6.14+). NVIDIA's driver only limits cgroups that have it.
 pub const DEVICE_MEMORY: &str = "dmem";
-/// By these attributes systemd marks a group that it leaves to its service.
+/// Extended attributes with which systemd marks a delegated cgroup.
 const DELEGATED: [&str; 2] = ["user.delegate", "trusted.delegate"];
 
-/// Has every group between `top` and `group` hand these controllers on, so that `group` has them. One that the kernel
-/// lacks or refuses is left out.
+/// Enables controllers for `group` in each ancestor from `top` down, skipping those that are unavailable.
 pub fn enable_controllers(top: &Path, group: &Path, controllers: &[&str]) {
     let ancestors = group.ancestors().skip(1);
     let ancestors: Vec<&Path> = ancestors
@@ -30,7 +28,7 @@ pub fn enable_controllers(top: &Path, group: &Path, controllers: &[&str]) {
         let has = |list: &str, name: &str| list.split_whitespace().any(|one| one == name);
         for name in controllers {
             if has(&available, name) && !has(&enabled, name) {
-                // Each by itself: of several in one write all are refused with the first.
+                // Write one at a time, because a combined write fails if any controller is rejected.
                 let file = File::options()
                     .append(true)
                     .open(folder.join(SUBTREE_CONTROL));
@@ -43,7 +41,7 @@ pub fn enable_controllers(top: &Path, group: &Path, controllers: &[&str]) {
     }
 }
 
-/// The group of this process, if a service manager has left all below it to this service.
+/// Returns this process's cgroup if the service manager has delegated it.
 pub fn delegated() -> Option<PathBuf> {
     let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
     let folder = Path::new(CGROUP_ROOT).join(unified_path(&groups)?);
@@ -56,12 +54,12 @@ pub fn delegated() -> Option<PathBuf> {
     is_delegated.then_some(folder)
 }
 
-/// Where a process is in the tree, by its `/proc/PID/cgroup`.
+/// Extracts the cgroup v2 path from the content of `/proc/PID/cgroup`.
 pub fn unified_path(groups: &str) -> Option<&str> {
     groups.lines().find_map(|line| line.strip_prefix("0::/"))
 }
 
-/// Moves this process into a group of this name below `group`: one with processes hands no controllers on.
+/// Moves this process into a child of `group`. A cgroup with processes cannot enable controllers for children.
 pub fn move_to_child(group: &Path, name: &str) -> io::Result<()> {
     let child = group.join(name);
     fs::create_dir_all(&child)?;
@@ -72,7 +70,7 @@ pub fn move_to_child(group: &Path, name: &str) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// A group as the kernel shows it: what it was offered, and nothing handed on.
+    /// Creates a fake cgroup with the given controllers available and none enabled.
     fn group(folder: &Path, available: &str) {
         fs::create_dir_all(folder).unwrap();
         fs::write(folder.join(CONTROLLERS), available).unwrap();
@@ -89,7 +87,7 @@ mod tests {
         let run = unit.join("run-1");
         group(&run, "");
         let enabled = |folder: &Path| fs::read_to_string(folder.join(SUBTREE_CONTROL)).unwrap();
-        // What lies above a service's own group is its manager's.
+        // Cgroups above the service's own belong to the service manager.
         enable_controllers(&unit, &run, &["memory", "cpu", "hugetlb"]);
         assert_eq!(enabled(&unit), "+memory\n+cpu\n");
         assert_eq!(enabled(top), "");

@@ -1,10 +1,10 @@
-//! Reads the clocks, in the one place that does.
+//! The agent's single source of clock readings.
 
 use agent_core::Now;
 use rustix::time::{ClockId, clock_gettime};
 use std::time::SystemTime;
 
-/// Both clocks, now.
+/// Reads CLOCK_BOOTTIME and the wall clock.
 pub fn now() -> Now {
     let boottime = clock_gettime(ClockId::Boottime);
     Now {
@@ -18,7 +18,7 @@ pub fn now() -> Now {
     }
 }
 
-/// Both clocks as they were when the wall clock said so, unless it was set since.
+/// Converts a past wall-clock time to both clocks, assuming that the wall clock has not been stepped since.
 pub fn at(wall_us: u64) -> Now {
     let now = now();
     let ago_us = now.wall_us.saturating_sub(wall_us);

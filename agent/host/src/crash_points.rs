@@ -1,10 +1,9 @@
-//! Places at which an agent under test dies, so that one sees whether the next makes up for it: before and after each
-//! thing that it writes down, sends, or asks of the container engine.
+//! Crash injection for recovery tests, before and after each write, message and Docker request. Debug builds only.
 //!
-//! `PLATFORM_CRASH_AT` names one, as `after persist assignment.json#1` (the first time); `PLATFORM_CRASH_LIST` is a
-//! file that gets the name of each that is come to. Built in where assertions are, and absent from a release.
+//! `PLATFORM_CRASH_AT` selects a crash point, such as `after persist assignment.json#1` (its first hit).
+//! `PLATFORM_CRASH_LIST` names a file to which each crash point is appended when it is hit.
 
-/// From here to the end of its life something is done that the disk, the coordinator or the engine may see.
+/// Spans an operation that is visible to the disk, the coordinator or the Docker daemon.
 #[must_use]
 pub struct CrashPointGuard<'a> {
     #[cfg_attr(not(debug_assertions), allow(dead_code))]
@@ -13,7 +12,7 @@ pub struct CrashPointGuard<'a> {
     target: &'a str,
 }
 
-/// Comes to the place before it, and to the one after it when the answer is dropped.
+/// Hits the "before" crash point now, and the "after" one when the guard is dropped.
 pub fn around<'a>(kind: &'static str, target: &'a str) -> CrashPointGuard<'a> {
     #[cfg(debug_assertions)]
     watched::hit("before", kind, target);
@@ -27,7 +26,7 @@ impl Drop for CrashPointGuard<'_> {
     }
 }
 
-/// What a process is told that must not die with the agent.
+/// Variables that control crash injection. Child processes that must outlive the agent must not inherit them.
 pub const VARIABLES: [&str; 2] = ["PLATFORM_CRASH_AT", "PLATFORM_CRASH_LIST"];
 
 #[cfg(debug_assertions)]
@@ -39,7 +38,7 @@ mod watched {
     use std::io::Write;
     use std::sync::{Mutex, OnceLock, PoisonError};
 
-    /// Some things are done for as long as the agent lives: of each the first few times are places of their own.
+    /// Only the first hits of a recurring operation count as distinct crash points.
     const MAX_HITS: u32 = 3;
 
     struct CrashConfig {
@@ -63,7 +62,7 @@ mod watched {
 
     pub(crate) fn hit(when: &str, kind: &str, target: &str) {
         let Some(config) = config() else { return };
-        // Places are the same ones each time, and what lies under its content's hash is not.
+        // Crash point names must be stable across runs, and content hashes are not.
         let is_hash = target.len() >= 32 && target.bytes().all(|byte| byte.is_ascii_hexdigit());
         let target = if is_hash { "what a hash names" } else { target };
         let name = format!("{when} {kind} {target}");
@@ -80,7 +79,7 @@ mod watched {
             let _ = list.write_all(format!("{point}\n").as_bytes());
         }
         if config.at.as_ref().is_some_and(|at| *at == *point) {
-            // As `kill -9` does it: nothing of ours runs any more.
+            // Use SIGKILL, so that no cleanup runs.
             let _ = rustix::process::kill_process(
                 rustix::process::getpid(),
                 rustix::process::Signal::KILL,

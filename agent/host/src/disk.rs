@@ -1,12 +1,11 @@
-//! Writes files that others may read meanwhile.
+//! Atomic file writes.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-/// Writes a file so that a reader sees all of it or nothing. No fsync: a crash of the machine ends
-/// every workload anyway, and the boot id tells.
+/// Replaces a file atomically, without fsync: a machine crash ends all workloads and shows in the boot id.
 pub fn replace(folder: &Path, name: &str, content: &[u8]) -> io::Result<()> {
     let _crash_point = crate::crash_points::around("persist", name);
     let temporary = folder.join(format!("{name}.new"));

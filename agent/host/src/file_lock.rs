@@ -9,26 +9,26 @@ use std::fs::File;
 use std::io;
 use std::time::Duration;
 
-/// Together a second: longer than a child needs to reach `exec`, and short enough for a refusal.
+/// One second in total: enough for a child to reach `exec`, but short enough to fail promptly.
 const RETRIES: u32 = 20;
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A lock on a file. Dropping it releases the lock at once, whoever else has the file open.
+/// A file lock. Dropping it unlocks immediately, even if other processes have the file open.
 #[derive(Debug)]
 pub struct FileLock(File);
 
 impl FileLock {
-    /// A shared lock; `None` while an exclusive one is held.
+    /// Takes a shared lock. Returns `None` if an exclusive lock is held.
     pub fn try_shared(file: &File) -> io::Result<Option<Self>> {
         Self::try_take(file, FlockOperation::NonBlockingLockShared)
     }
 
-    /// An exclusive lock; `None` while any other is held.
+    /// Takes an exclusive lock. Returns `None` if any other lock is held.
     pub fn try_exclusive(file: &File) -> io::Result<Option<Self>> {
         Self::try_take(file, FlockOperation::NonBlockingLockExclusive)
     }
 
-    /// An exclusive lock whose last holder may just have been killed. Blocks for up to a second before it answers `None`.
+    /// Takes an exclusive lock whose holder may just have been killed. Returns `None` after blocking for a second.
     pub fn take_over(file: &File) -> io::Result<Option<Self>> {
         Self::retry(file, || std::thread::sleep(RETRY_INTERVAL))
     }
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
     use tempfile::NamedTempFile;
 
-    /// One file opened twice, as by two processes.
+    /// Opens one file twice, as two processes would.
     fn opened_twice() -> (File, File) {
         let file = NamedTempFile::new().unwrap();
         (file.reopen().unwrap(), file.reopen().unwrap())
@@ -75,7 +75,7 @@ mod tests {
     fn drop_unlocks_while_child_has_file_open() {
         let (first, second) = opened_twice();
         let lock = FileLock::try_exclusive(&first).unwrap().unwrap();
-        // What `fork` gives a child.
+        // Simulate a descriptor inherited through `fork`.
         let _inherited = first.try_clone().unwrap();
         drop(first);
         assert!(FileLock::try_shared(&second).unwrap().is_none());

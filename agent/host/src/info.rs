@@ -1,27 +1,27 @@
-//! What Hello says of the machine.
+//! Information about the host machine.
 
 use crate::cgroups::CGROUP_ROOT;
 use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
 
-/// The machine, as Hello tells it.
+/// Host information sent in Hello.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Host {
-    /// Changes with every boot.
+    /// Kernel id that changes with every boot.
     pub boot_id: String,
-    /// Thousandths of CPUs.
+    /// CPU capacity in millicores.
     pub cpu_milli: u64,
-    /// Memory in all.
+    /// Total memory.
     pub memory_mib: u64,
-    /// "Debian GNU/Linux 12 (bookworm)".
+    /// OS name, such as "Debian GNU/Linux 12 (bookworm)".
     pub operating_system: String,
 }
 
-/// Looks once.
+/// Collects the host information.
 pub fn detect() -> Host {
     let cpus = std::thread::available_parallelism().map_or(1, |count| count.get() as u64);
-    // A container's own limit is what we may give out, not the machine's memory.
+    // Inside a container, the cgroup limit caps the allocatable memory.
     let memory = sysinfo::System::new().map_or(0, |mut system| {
         system.refresh_memory();
         let total = system.total_memory();
@@ -37,13 +37,13 @@ pub fn detect() -> Host {
     }
 }
 
-/// Whether control groups are of version 2: one tree for all, of which the driver can hold some to their memory.
+/// Returns whether the host uses cgroup v2, which driver-enforced GPU memory caps require.
 pub fn has_cgroup_v2() -> bool {
     let controllers = Path::new(CGROUP_ROOT).join("cgroup.controllers");
     controllers.exists()
 }
 
-/// Whether runs can be held to their memory and processors here, as far as a look tells.
+/// Returns whether cgroups appear writable, which memory and CPU limits require.
 pub fn has_writable_cgroups() -> bool {
     let tree = Path::new(CGROUP_ROOT);
     let memory = tree.join("memory");
@@ -51,7 +51,7 @@ pub fn has_writable_cgroups() -> bool {
     rustix::fs::access(folder, rustix::fs::Access::WRITE_OK).is_ok()
 }
 
-/// The kernel's id of this boot.
+/// Returns the kernel's boot id.
 pub fn boot_id() -> String {
     fs::read_to_string(Path::new("/proc/sys/kernel/random/boot_id"))
         .unwrap_or_default()
@@ -59,7 +59,7 @@ pub fn boot_id() -> String {
         .to_owned()
 }
 
-/// The link that has an address of this machine.
+/// Returns the name of the network interface with this address.
 pub fn interface_of(address: IpAddr) -> Option<String> {
     let links = sysinfo::Networks::new_with_refreshed_list().ok()?;
     links.iter().find_map(|(name, link)| {

@@ -1,7 +1,6 @@
-//! Finds processes by what the kernel says of them, and signals those that were looked at and no others.
+//! Finds processes through `/proc` and signals them without PID reuse races.
 //!
-//! Process numbers are given out anew, so a number on disk proves nothing; what a process was started
-//! with, and the control group that it is in, does.
+//! PIDs are reused, so processes are identified by their environment or cgroup rather than by a stored PID.
 
 use crate::clock;
 use rustix::net::sockopt::socket_peercred;
@@ -13,22 +12,21 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-/// More than most environments have.
+/// Large enough to read most environments in one call.
 const READ_BYTES: usize = 128 << 10;
 const EXEC_WINDOW_US: u64 = 1_000_000;
-/// Whoever starts such as have no environment must not keep others from looking at all processes: so often one is looked at.
+/// Bounds the retries, so that processes with an empty environment cannot stall a scan.
 const MAX_EMPTY_READS: u32 = 4;
 const RETRY_INTERVAL: Duration = Duration::from_micros(200);
-/// `PF_KTHREAD` of the kernel's sched.h.
+/// Task flags from the kernel's sched.h.
 const PF_KTHREAD: u64 = 0x0020_0000;
-/// `PF_EXITING` of the same.
 const PF_EXITING: u64 = 0x4;
-/// The field of `/proc/PID/stat` with the number of a process' threads.
+/// The `num_threads` field of `/proc/PID/stat`.
 const THREADS_FIELD: usize = 20;
-/// The fields of the same that say where its environment begins and ends.
+/// The `env_start` and `env_end` fields of `/proc/PID/stat`.
 const ENVIRONMENT_FIELDS: [usize; 2] = [50, 51];
 
-/// Numbers of all processes, and their folders in `/proc`.
+/// Lists the PID and `/proc` folder of every process.
 pub fn all() -> impl Iterator<Item = (Pid, PathBuf)> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| {
@@ -37,23 +35,23 @@ pub fn all() -> impl Iterator<Item = (Pid, PathBuf)> {
     })
 }
 
-/// Whether a process lives of which `belongs` says so by its folder in `/proc`.
+/// Returns whether any process's `/proc` folder matches the predicate.
 pub fn any(predicate: impl Fn(&Path) -> bool) -> bool {
     first(predicate).is_some()
 }
 
-/// One of them.
+/// Returns the PID of the first process whose `/proc` folder matches the predicate.
 pub fn first(predicate: impl Fn(&Path) -> bool) -> Option<u32> {
     let first = all().find(|(_, folder)| predicate(folder));
     first.map(|(process, _)| process.as_raw_nonzero().get().cast_unsigned())
 }
 
-/// Whether a process is in the container with this id.
+/// Returns whether a process is in the container with this id.
 pub fn is_in_container(process: &Path, container: &str) -> bool {
     fs::read_to_string(process.join("cgroup")).is_ok_and(|groups| groups.contains(container))
 }
 
-/// Whether it is the one that ends its container with it.
+/// Returns whether a process is PID 1 of its namespace.
 pub fn is_namespace_init(process: &Path) -> bool {
     fs::read_to_string(process.join("status")).is_ok_and(|status| {
         status
@@ -63,16 +61,16 @@ pub fn is_namespace_init(process: &Path) -> bool {
     })
 }
 
-/// The first process of the container with this id, while it lives.
+/// Returns the PID of a container's init process if it is running.
 pub fn container_init(container: &str) -> Option<u32> {
     first(|folder| is_in_container(folder, container) && is_namespace_init(folder))
 }
 
-/// Signals every process that `belongs` says of its folder in `/proc`; how many there were.
+/// Signals every process whose `/proc` folder matches the predicate, and returns their count.
 pub fn signal(signal: Signal, predicate: impl Fn(&Path) -> bool) -> usize {
     let mut signalled = 0;
     for (process, folder) in all() {
-        // The handle first, then the look: what is signalled is what was looked at.
+        // Open the pidfd before checking, so that a reused PID is never signalled.
         let Ok(handle) = pidfd_open(process, PidfdFlags::empty()) else {
             continue;
         };
@@ -83,10 +81,9 @@ pub fn signal(signal: Signal, predicate: impl Fn(&Path) -> bool) -> usize {
     signalled
 }
 
-/// What a process has started, or what was left to it, the oldest first. Of one that is not halted some may be missing,
-/// as proc_pid_task_children(5) says.
+/// Lists a process's children, oldest first. May be incomplete unless it is stopped: proc_pid_task_children(5).
 pub fn children(parent: Pid) -> Vec<Pid> {
-    // Kernels are built without it, too.
+    // Some kernels are built without this file.
     if !Path::new("/proc/thread-self/children").exists() {
         let number = u64::from(parent.as_raw_nonzero().get().cast_unsigned());
         let is_match = |(_, folder): &(Pid, PathBuf)| {
@@ -110,21 +107,20 @@ pub fn children(parent: Pid) -> Vec<Pid> {
         .collect()
 }
 
-/// Whether there are such processes, and all of them have been killed and only hang in the kernel: none of them will ever
-/// do more than that.
+/// Returns whether matching processes exist and all of them are killed but stuck in the kernel.
 pub fn are_hung(predicate: impl Fn(&Path) -> bool) -> bool {
     let mut matching = all().filter(|(_, folder)| predicate(folder)).peekable();
     matching.peek().is_some() && matching.all(|(_, folder)| is_killed(&folder))
 }
 
-/// Whether it is on its way out, or will be before it does anything of its own.
+/// Returns whether a process is exiting or has a pending SIGKILL.
 fn is_killed(process: &Path) -> bool {
     let read = |file| fs::read_to_string(process.join(file)).unwrap_or_default();
     let is_exiting = field(&read("stat"), 9).is_none_or(|flags| flags & PF_EXITING != 0);
     is_exiting || has_signal(&read("status"), "SigPnd:", Signal::KILL)
 }
 
-/// Whether a signal is in a set of them that `/proc/PID/status` has.
+/// Returns whether a signal is set in the named mask of `/proc/PID/status`.
 pub(crate) fn has_signal(status: &str, set: &str, signal: Signal) -> bool {
     let mask = status
         .lines()
@@ -133,24 +129,24 @@ pub(crate) fn has_signal(status: &str, set: &str, signal: Signal) -> bool {
     mask.is_some_and(|mask| mask & (1 << (signal.as_raw() - 1)) != 0)
 }
 
-/// Whether it is in this process group, and not only its remains are. Its first thread may be over while another hangs.
+/// Returns whether a live process is in the process group. A zombie with remaining threads counts as live.
 pub fn is_in_process_group(process: &Path, group: u32) -> bool {
     let stat = fs::read_to_string(process.join("stat")).unwrap_or_default();
     let is_dead = matches!(parse_state(&stat), 'Z' | 'X') && field(&stat, THREADS_FIELD) <= Some(1);
     field(&stat, 5) == Some(group.into()) && !is_dead
 }
 
-/// The kernel spares the agent's service when memory runs out, and would spare what it starts before the runs of the node.
+/// Resets the negative OOM score adjustment that a child inherits, so that it is not protected over runs.
 pub fn reset_oom_score(process: Option<u32>) {
     let Some(process) = process else { return };
     let score = format!("/proc/{process}/oom_score_adj");
     if fs::read_to_string(&score).is_ok_and(|score| score.starts_with('-')) {
-        // It has ended, or is somebody else's: both are as well.
+        // A failure is harmless: the process has exited or belongs to another user.
         let _ = fs::write(&score, "0");
     }
 }
 
-/// What it does, in the letter that proc_pid_stat(5) has for it: `X` where it is gone.
+/// Returns the state letter from proc_pid_stat(5), or `X` if the process is gone.
 pub(crate) fn state(process: Pid) -> char {
     let stat = fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
     parse_state(&stat)
@@ -163,8 +159,7 @@ fn parse_state(stat: &str) -> char {
     state.unwrap_or('X')
 }
 
-/// When the process that listens at a socket was started, by CLOCK_BOOTTIME; `named` is its program, for where a
-/// service manager has opened the socket for it.
+/// Returns the CLOCK_BOOTTIME start of a socket's listener. With socket activation, finds it by program name.
 pub fn listener_started_us(socket: &Path, program: &str) -> Option<u64> {
     let stream = UnixStream::connect(socket).ok()?;
     let listener = socket_peercred(&stream).ok()?.pid;
@@ -180,38 +175,37 @@ pub fn listener_started_us(socket: &Path, program: &str) -> Option<u64> {
     started_us(&fs::read_to_string(folder.join("stat")).ok()?)
 }
 
-/// A field of `/proc/PID/stat`, by its number in proc_pid_stat(5).
+/// Returns a field of `/proc/PID/stat` by its number in proc_pid_stat(5).
 pub fn field(stat: &str, number: usize) -> Option<u64> {
-    // The second field is the program's name in brackets, and may hold anything.
+    // The second field is the program name in parentheses and may contain any character.
     let rest = stat.rsplit_once(')')?.1;
     rest.split_whitespace().nth(number - 3)?.parse().ok()
 }
 
-/// When it was started, in hundredths of a second on every Linux.
+/// Converts the start time from clock ticks, which are 10 ms on Linux.
 fn started_us(stat: &str) -> Option<u64> {
     Some(field(stat, 22)? * 10_000)
 }
 
-/// Whether it is so young that it may still become another program, which the kernel's own never do.
+/// Returns whether a user process is young enough that it may be in `exec`.
 fn may_be_in_exec(process: &Path) -> bool {
     let stat = fs::read_to_string(process.join("stat")).unwrap_or_default();
     let is_kernel_thread = field(&stat, 9).is_none_or(|flags| flags & PF_KTHREAD != 0);
-    // Zombies have none either.
+    // Zombies also have an empty environment.
     let is_dead = matches!(parse_state(&stat), 'Z' | 'X');
     let now_us = clock::now().boottime_us;
     let is_young = |at: u64| now_us.saturating_sub(at) < EXEC_WINDOW_US;
     !is_kernel_thread && !is_dead && started_us(&stat).is_some_and(is_young)
 }
 
-/// Whether it seems to have been started without an environment. Between programs it has no place for one in its memory; and
-/// for a moment, while that is filled, an empty one.
+/// Returns whether the environment range is set but empty. During `exec` it is first unset, then briefly empty.
 fn has_empty_environment(process: &Path) -> bool {
     let stat = fs::read_to_string(process.join("stat")).unwrap_or_default();
     let [begins, ends] = ENVIRONMENT_FIELDS.map(|number| field(&stat, number).unwrap_or(0));
     ends != 0 && begins == ends
 }
 
-/// In one piece: where another program takes over between two, the rest of the old one's is gone.
+/// Reads the environment in one call if possible, because an `exec` between reads would truncate it.
 fn read_environment(process: &Path) -> Option<Vec<u8>> {
     let mut file = File::open(process.join("environ")).ok()?;
     let mut environment = vec![0; READ_BYTES];
@@ -223,10 +217,10 @@ fn read_environment(process: &Path) -> Option<Vec<u8>> {
     Some(environment)
 }
 
-/// What a variable was when the process was started.
+/// Returns a variable from a process's initial environment.
 pub fn variable(process: &Path, name: &str) -> Option<Vec<u8>> {
     let mut environment = read_environment(process)?;
-    // For a moment, while one program takes the place of another, a process has none.
+    // The environment is briefly empty during `exec`.
     let mut empty_reads = 0;
     while environment.is_empty() && empty_reads < MAX_EMPTY_READS && may_be_in_exec(process) {
         empty_reads += u32::from(has_empty_environment(process));
@@ -236,7 +230,7 @@ pub fn variable(process: &Path, name: &str) -> Option<Vec<u8>> {
     find_variable(&environment, name)
 }
 
-/// The same of a process that may be asked again soon: one that is just becoming another program has none.
+/// Reads variables without retrying, for callers that poll. A process in `exec` appears to have none.
 pub fn variables_now<const N: usize>(
     process: &Path,
     names: [&str; N],
@@ -294,7 +288,7 @@ mod tests {
         let own = format!("/proc/{}", sleeping.id());
         let hangs = || are_hung(|process| process == Path::new(&own));
         assert!(!hangs(), "a sleeping process is not hung");
-        // What is frozen there dies of nothing, as in a driver that never answers.
+        // A frozen process survives SIGKILL, like one stuck in a driver.
         fs::write(group.join("cgroup.procs"), sleeping.id().to_string()).unwrap();
         fs::write(group.join("freezer.state"), "FROZEN").unwrap();
         assert!(!hangs(), "the process has not been killed yet");

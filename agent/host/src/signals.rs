@@ -1,5 +1,4 @@
-//! Who of a run hears of a stop or a warning: the programs that do its work, whatever shells stand before them, and not
-//! what those programs have started themselves.
+//! Delivers stop and warning signals to a run's main programs, through wrapper shells but not to their workers.
 
 use crate::processes::{children, has_signal, state};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
@@ -8,13 +7,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, thread};
 
-/// Programs that start others and wait for them.
 const SHELLS: [&str; 7] = ["ash", "bash", "busybox", "dash", "ksh", "sh", "zsh"];
-/// A shell is never long in the midst of something, unless a disk keeps it, or it reckons.
+/// Shells settle quickly unless they are blocked on disk or busy computing.
 const MAX_POLLS: u32 = 100;
 const POLL_INTERVAL: Duration = Duration::from_micros(100);
 
-/// A signal as the kernel has it.
+/// Converts a signal to its OS representation.
 pub fn to_os_signal(signal: agent_core::Signal) -> Signal {
     use agent_core::{Signal as Ours, WarningSignal};
     match signal {
@@ -27,9 +25,8 @@ pub fn to_os_signal(signal: agent_core::Signal) -> Signal {
     }
 }
 
-/// Has a program end and, where that is a shell, what it has started, down to the programs that do the work; whether it
-/// lived. What those have started is theirs to tell: PyTorch takes it for a failure when a process that loads its data is
-/// ended, and would not save.
+/// Sends SIGTERM to a program and, recursively, to the children of shells. Returns whether the program was alive. Other
+/// children are spared: PyTorch fails without saving if a data loader is terminated.
 pub fn terminate(program: Pid) -> bool {
     let mut targets = vec![program];
     let mut suspended = Vec::new();
@@ -40,8 +37,8 @@ pub fn terminate(program: Pid) -> bool {
             wait_for_exec(process);
         }
         if is_shell(process) {
-            // It neither goes on with its next command before all are found, nor starts what it has for its end: that is
-            // not to be ended. Should we die here, it is halted until it is killed, as all are some time after this.
+            // Suspend the shell, so that it starts neither its next command nor a trap, which must not be signalled.
+            // If the agent dies here, the later SIGKILL still ends the shell.
             suspended.extend(suspend(process));
             targets.extend(children(process));
         }
@@ -58,8 +55,8 @@ pub fn terminate(program: Pid) -> bool {
     was_alive
 }
 
-/// Tells of a run those who listen for this signal, wherever they are below its program: `torchrun` does not, and what it
-/// starts may. Where nobody does, the program itself hears it, and ends by it as any does. Whether it was heard.
+/// Signals the descendants that handle the signal, such as the workers of `torchrun`. If none does, signals the program
+/// itself, which terminates it. Returns whether a signal was sent.
 pub fn warn(program: Pid, signal: Signal) -> bool {
     let mut targets = vec![program];
     let mut next = 0;
@@ -68,7 +65,7 @@ pub fn warn(program: Pid, signal: Signal) -> bool {
         next += 1;
         let is_handled = has_handler(process, signal);
         is_delivered |= is_handled && send(process, signal);
-        // Who listens speaks for all that it has started, unless it is a shell.
+        // A process with a handler is responsible for its children, unless it is a shell.
         if !is_handled || is_shell(process) {
             targets.extend(children(process));
         }
@@ -81,23 +78,21 @@ fn send(process: Pid, signal: Signal) -> bool {
         .is_ok_and(|handle| pidfd_send_signal(&handle, signal).is_ok())
 }
 
-/// What a shell has just started is a shell itself for a moment, and has its ears: a stop that came then would be lost on the
-/// program that it becomes. One that listens by a trap of its own is waited for in vain, and not for long.
+/// Waits briefly for a shell's child to `exec`. Until then it has the shell's handlers and would swallow SIGTERM.
 fn wait_for_exec(started: Pid) {
     wait_briefly(|| !is_shell(started) || !has_handler(started, Signal::TERM));
 }
 
-/// Keeps a shell where it is; by what it is let go on.
+/// Stops a shell with SIGSTOP and returns the pidfd for resuming it.
 fn suspend(shell: Pid) -> Option<OwnedFd> {
     let handle = pidfd_open(shell, PidfdFlags::empty()).ok()?;
-    // Not amid a pipeline: it would start the rest of that before it hears of anything.
+    // Wait until the shell sleeps. Stopped midway through a pipeline, it would spawn the rest unsignalled.
     wait_briefly(|| state(shell) != 'R');
     pidfd_send_signal(&handle, Signal::STOP).ok()?;
     wait_briefly(|| matches!(state(shell), 'T' | 't' | 'Z' | 'X'));
     Some(handle)
 }
 
-/// Waits for something that happens at once, or may never.
 fn wait_briefly(condition: impl Fn() -> bool) {
     for _ in 0..MAX_POLLS {
         if condition() {
@@ -110,19 +105,17 @@ fn wait_briefly(condition: impl Fn() -> bool) {
 fn is_shell(process: Pid) -> bool {
     let program = fs::read_link(format!("/proc/{process}/exe")).unwrap_or_default();
     let name = program.file_name().and_then(|name| name.to_str());
-    // An update leaves one that runs as `bash (deleted)`, or as `bash.dpkg-tmp (deleted)`.
+    // After a package upgrade, a running shell appears as `bash (deleted)` or `bash.dpkg-tmp (deleted)`.
     let name = name.and_then(|name| name.split([' ', '.']).next());
     name.is_some_and(|name| SHELLS.contains(&name))
 }
 
-/// Whether it has something of its own to do at this signal.
 fn has_handler(process: Pid, signal: Signal) -> bool {
     let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
     has_signal(&status, "SigCgt:", signal)
 }
 
-/// Takes out what stands behind a program that has something left to do and to say, as `tee` does: without it, that could
-/// not say a word more. It ends with the other.
+/// Spares processes such as `tee` that read from a program with a SIGTERM handler, so that it can still write.
 fn spare_readers(targets: &mut Vec<Pid>) {
     let target = |process: Pid, number| {
         let target = fs::read_link(format!("/proc/{process}/fd/{number}"));
@@ -138,7 +131,7 @@ fn spare_readers(targets: &mut Vec<Pid>) {
     let (mut writers, mut others): (Vec<Pid>, Vec<Pid>) = targets
         .iter()
         .partition(|process| has_handler(**process, Signal::TERM));
-    // Who reads a speaker speaks itself to whoever comes next.
+    // Follow the pipeline transitively.
     loop {
         let pipes: Vec<PathBuf> = writers.iter().copied().flat_map(output_pipes).collect();
         let is_needed =
@@ -159,7 +152,7 @@ mod tests {
     use std::os::unix::process::ExitStatusExt as _;
     use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
 
-    /// A program that has said that it is ready.
+    /// A child process that has printed "ready".
     struct ReadyProcess {
         child: Child,
         output: BufReader<ChildStdout>,
@@ -191,7 +184,7 @@ mod tests {
             Pid::from_child(&self.child)
         }
 
-        /// Starts it and tells it to end; how it does, and what it says until then.
+        /// Starts and terminates a command, and returns its exit code and output.
         fn stop(command: &[&str]) -> (Option<i32>, String) {
             let ready = Self::start(command);
             assert!(terminate(ready.process()));
@@ -199,7 +192,7 @@ mod tests {
             (status.code(), output)
         }
 
-        /// What it says until its end.
+        /// Waits for the exit and returns the status and remaining output.
         fn end(mut self) -> (ExitStatus, String) {
             let mut rest = String::new();
             self.output.read_to_string(&mut rest).unwrap();
@@ -244,7 +237,7 @@ mod tests {
     fn pipe_reader_is_terminated_if_writer_has_no_handler() {
         let script = "trap 'wait; exit 143' TERM; echo ready; echo 1 | sleep 1000";
         let ready = ReadyProcess::start(&["sh", "-c", script]);
-        // Not before it has begun.
+        // Wait until the pipeline has started.
         while children(ready.process()).is_empty() {
             thread::yield_now();
         }
@@ -268,7 +261,7 @@ mod tests {
     fn detects_shell_whose_binary_was_deleted() {
         let folder = tempfile::tempdir().unwrap();
         let shell = folder.path().join("bash");
-        // By a program: a file that this process has open for writing may be so in a child that another test starts.
+        // Use `cp`: another test's child could inherit a write descriptor from this process, causing ETXTBSY.
         let copied = Command::new("cp").arg("/bin/sh").arg(&shell).status();
         assert!(copied.unwrap().success());
         let script = "echo ready; while :; do sleep 0.01; done";

@@ -1,4 +1,4 @@
-//! Programs of the system that answer at once.
+//! Runs short-lived system commands with a timeout.
 
 use std::io;
 use std::process::{Output, Stdio};
@@ -6,14 +6,14 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-/// Longer than any of them takes. One that hangs, as a driver may make it, must not keep the agent from its work.
+/// Keeps a command that hangs, for example in a driver, from blocking the agent.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Tells a program something and waits for its end.
+/// Runs a command with the given standard input and waits for it to exit.
 ///
 /// # Errors
 ///
-/// It cannot be started, or hangs ([`io::ErrorKind::TimedOut`]) and is killed.
+/// Fails if the command cannot be started, or times out ([`io::ErrorKind::TimedOut`]) and is killed.
 pub async fn run(command: &mut Command, stdin_text: &str) -> io::Result<Output> {
     run_with_timeout(TIMEOUT, command, stdin_text).await
 }
@@ -26,7 +26,7 @@ async fn run_with_timeout(
     let ended = async {
         let mut child = command.stdin(Stdio::piped()).kill_on_drop(true).spawn()?;
         if let Some(mut input) = child.stdin.take() {
-            // One that has ended already says why by how it ended.
+            // If the child has already exited, its status explains why.
             let _ = input.write_all(stdin_text.as_bytes()).await;
         }
         child.wait_with_output().await

@@ -1,31 +1,31 @@
-//! Reads text files as people save them: UTF-8 with or without a byte order mark, and UTF-16 as Windows PowerShell
-//! writes it. Anything else is refused with the cause, because a guess would change what the file says.
+//! Decodes text files: UTF-8 with or without a byte order mark, and UTF-16 as written by Windows PowerShell. Other
+//! encodings are rejected, because a wrong guess would change the content.
 
-/// Why a file's bytes are not read as text.
+/// An error decoding a text file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// The encoding is unknown: Latin-1 and its relatives cannot be told apart.
+    /// Unknown encoding. Latin-1 and similar encodings cannot be distinguished.
     #[error("line {line} is not UTF-8 text")]
     Encoding {
-        /// Counted from 1.
+        /// Line number, starting at 1.
         line: usize,
     },
     /// A binary file, or one to which PowerShell's `>>` has appended UTF-16.
     #[error("line {line} has zero bytes: it is a binary file, or text in two encodings")]
     NulBytes {
-        /// Counted from 1.
+        /// Line number, starting at 1.
         line: usize,
     },
-    /// It begins as UTF-16 and does not go on so, for instance because a shell has appended UTF-8.
+    /// UTF-16 followed by another encoding, for example after a shell appended UTF-8.
     #[error("the file starts as UTF-16 and continues in another encoding")]
     Mixed,
 }
 
-/// The text of a file, without its byte order mark.
+/// Decodes a file and strips its byte order mark.
 ///
 /// # Errors
 ///
-/// The encoding is unknown, or there are two.
+/// Fails if the encoding is unknown or mixed.
 pub fn decode(bytes: &[u8]) -> Result<String, DecodeError> {
     let decode_unit: fn([u8; 2]) -> u16 = match bytes {
         [0xff, 0xfe, ..] => u16::from_le_bytes,
@@ -33,7 +33,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, DecodeError> {
         _ => return decode_bytes(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes)),
     };
     let (pairs, rest) = bytes[2..].as_chunks::<2>();
-    // Two bytes of ASCII that end a line, read as one character.
+    // An appended ASCII line can also be valid UTF-16, so detect it by its last two bytes.
     let ends_in_ascii = pairs.last().is_some_and(|[first, last]| {
         *last == b'\n' && (first.is_ascii_graphic() || *first == b' ')
     });
@@ -44,12 +44,11 @@ pub fn decode(bytes: &[u8]) -> Result<String, DecodeError> {
     }
 }
 
-/// The same, where a comment may have any encoding: nothing depends on what it says. `comment` tells where it begins in a
-/// line.
+/// Like [`decode`], but allows any encoding in comments. `comment` returns the offset of a line's comment.
 ///
 /// # Errors
 ///
-/// The encoding of something else is unknown, or there are two.
+/// Fails if the encoding outside comments is unknown or mixed.
 pub fn decode_ignoring_comments(
     bytes: &[u8],
     comment: impl Fn(&[u8]) -> Option<usize>,
@@ -63,11 +62,11 @@ pub fn decode_ignoring_comments(
     decode(&lines.collect::<Vec<_>>().join(&b'\n'))
 }
 
-/// The text of a list of requirements. Pip's comments begin with a line or after a space.
+/// Decodes a requirements file, in which `#` starts a comment at the start of a line or after whitespace.
 ///
 /// # Errors
 ///
-/// The encoding of a requirement is unknown, or there are two.
+/// Fails if the encoding outside comments is unknown or mixed.
 pub fn decode_requirements(bytes: &[u8]) -> Result<String, DecodeError> {
     decode_ignoring_comments(bytes, |line| {
         let mut marks = (0..line.len()).filter(|at| line[*at] == b'#');

@@ -6,7 +6,7 @@ use sha2::{Digest as _, Sha256};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-/// The limit of an artifact's path, less room for a prefix. It also bounds the depth of a walk.
+/// The artifact path limit minus room for a prefix. It also bounds the depth of a walk.
 pub const MAX_PATH_BYTES: usize = 980;
 
 /// Identifies a version of a file without reading it.
@@ -16,7 +16,7 @@ pub struct Stamp {
     pub size_bytes: u64,
     /// Modification time, since the Unix epoch.
     pub modified_us: u64,
-    /// Changes when the file is replaced.
+    /// Inode number, which changes when the file is replaced.
     pub inode: u64,
 }
 

@@ -3,8 +3,7 @@
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
-/// A path to the socket that fits into the 108 bytes of a socket address, however deep the folder is.
-/// The returned file keeps it valid.
+/// Returns a path that fits the 108-byte socket address limit. It is valid while the returned file is open.
 pub fn short_path(socket: &Path) -> std::io::Result<(std::fs::File, PathBuf)> {
     let name = socket.file_name().ok_or_else(|| {
         std::io::Error::other(format!("invalid socket path {}", socket.display()))

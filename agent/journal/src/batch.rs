@@ -1,11 +1,10 @@
-//! Which lines of a journal can be sent: one judgement for every sender, the relay and `platform sync`.
+//! Validates journal lines before sending, for both the relay and `platform sync`.
 //!
-//! A line whose sequence can be read is the store's to answer, however bad the rest of it is. What the
-//! store can never take is kept from it here, because it would hold up every good line behind it for
-//! ever: a line without a sequence, one too long for a call, and a sequence that skips others. Skipped
-//! sequences are told to the store as a record of kind `lost`, so that the writer's numbers have no gap
-//! and the run's record says what is missing (docs/reference/journal.md). Whether a number skips others or
-//! is damaged itself only the line behind it tells: until that is there, the line waits.
+//! Any line with a readable sequence number is left for the store to validate. Lines that would block the journal
+//! forever are filtered out: those with no sequence number, a corrupt one, or excessive length. Missing sequence
+//! numbers are sent as a `lost` record, so the store sees no gap and the run shows what is missing
+//! (docs/reference/journal.md). Only the next line distinguishes a real gap from a corrupt number, so a line after a
+//! jump is deferred until then.
 
 use platform_spec::checkpoints::{CheckpointFile, Shard};
 use platform_spec::is_sha256;
@@ -13,52 +12,49 @@ use platform_spec::journal::{MAX_RECORD_BYTES, sequence_of, too_long_message};
 use serde::Deserialize;
 use std::borrow::Cow;
 
-/// A jump in the numbers past this is a damaged number, not lost records: no process logs so many.
+/// A larger jump is treated as corruption, because no process logs that many records.
 const MAX_GAP: u64 = 1 << 32;
 
-/// Lines that the store takes or answers, in order and without a gap, and what was kept from it.
+/// Ordered, gapless lines to send to the store, and the lines that were skipped.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct RecordBatch {
-    /// Whole lines.
+    /// Complete lines, each ending in a newline.
     pub lines: Vec<u8>,
-    /// How many of them.
+    /// Number of records in `lines`.
     pub records: u64,
-    /// Sequence of the last of them; where sifting began when there is none.
+    /// Sequence number of the last record, or the starting watermark if there is none.
     pub last_sequence: u64,
-    /// Byte from which lines were left for later, the first with a number that nothing behind it proves
-    /// yet; none when all were judged.
+    /// Byte offset of the first line that is deferred until its sequence jump is confirmed, if any.
     pub deferred_from: Option<usize>,
-    /// What can never be accepted.
+    /// Lines that the store can never accept.
     pub skipped: Vec<SkippedLine>,
     origins: Vec<usize>,
 }
 
-/// What stands behind the lines that are sifted.
+/// The journal content that follows a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lookahead {
-    /// Nothing yet, or it was not looked at.
+    /// Not written yet, or not read.
     Unknown,
-    /// Nothing, and nothing will: the writer has ended.
+    /// The writer has finished.
     End,
-    /// A line with this sequence, the first that has one.
+    /// The next readable sequence number.
     Sequence(u64),
 }
 
-/// A line that was kept back, or records that are not there.
+/// A skipped line or a range of missing records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SkippedLine {
-    /// Number of the line within what was sifted, from 0.
+    /// Zero-based line index in the input.
     pub line: usize,
-    /// Sequence of the record that stands for it, and that the store answers; none where no record is
-    /// missing by its numbers.
+    /// Sequence number of the `lost` record that replaces it, or `None` if no sequence number is missing.
     pub sequence: Option<u64>,
-    /// What is wrong with it.
+    /// Reason for skipping.
     pub reason: String,
 }
 
-/// Takes whole lines that follow the sequence `after`. Lines at or below it are left out: they are
-/// stored already. A number that jumps is believed once the next one goes on from it: where that is not
-/// known, its line waits, and so does all behind it.
+/// Builds a batch from the lines with sequence numbers above `after`. A jump is accepted once the next number continues
+/// from it. Until then, that line and all later ones are deferred.
 pub fn build_batch(lines: &[u8], after: u64, lookahead: Lookahead) -> RecordBatch {
     let mut begin = 0;
     let numbered: Vec<ParsedLine<'_>> = lines
@@ -97,7 +93,7 @@ pub fn build_batch(lines: &[u8], after: u64, lookahead: Lookahead) -> RecordBatc
             continue;
         };
         if sequence <= after {
-            // What stood before a stored line was told of when that line was sent.
+            // Lines before a stored line were already reported when it was sent.
             batch.skipped.clear();
             continue;
         }
@@ -106,7 +102,7 @@ pub fn build_batch(lines: &[u8], after: u64, lookahead: Lookahead) -> RecordBatc
         }
         let expected = batch.last_sequence + 1;
         if sequence > expected {
-            // A number that the lines behind it do not go on from is itself what is damaged.
+            // If the following lines do not continue from this number, the number itself is corrupt.
             let next = numbered[at + 1..].iter().find_map(|next| next.sequence);
             let next = next.map_or(lookahead, Lookahead::Sequence);
             let too_far = sequence - expected > MAX_GAP;
@@ -144,16 +140,16 @@ pub fn build_batch(lines: &[u8], after: u64, lookahead: Lookahead) -> RecordBatc
 
 #[derive(Clone, Copy)]
 struct ParsedLine<'a> {
-    /// From 0.
+    /// Zero-based line index.
     number: usize,
-    /// Its first byte.
+    /// Byte offset in the input.
     begin: usize,
     line: &'a [u8],
     sequence: Option<u64>,
 }
 
 impl RecordBatch {
-    /// Puts a record of kind `lost` in the place of each that refers to bytes which the store never takes.
+    /// Replaces each record that references a rejected file with a `lost` record.
     pub fn mark_file_rejected(&mut self, sha256: &str, reason: &str) {
         let reason = format!("the bytes of {sha256} were refused: {reason}");
         self.mark_lost(&reason, |line| {
@@ -186,7 +182,7 @@ impl RecordBatch {
         self.lines = lines;
     }
 
-    /// Number within what was sifted of the line that is now at this place.
+    /// Maps a line's index in the batch to its index in the input.
     pub fn origin(&self, at: usize) -> usize {
         self.origins.get(at).copied().unwrap_or(0)
     }
@@ -208,13 +204,12 @@ impl RecordBatch {
     }
 }
 
-/// The record that stands for those from `first` to `through`, without its newline.
+/// Formats a `lost` record for the range `first..=through`, without a newline.
 pub fn lost_record(first: u64, through: u64, reason: &str) -> String {
     serde_json::json!({"s": first, "through": through, "k": "lost", "why": reason}).to_string()
 }
 
-/// Content addresses of the bytes that a line refers to. Only a line that may refer to some is parsed
-/// whole: points are many.
+/// Returns the SHA-256 of each file that a line references. For speed, other lines are not parsed.
 pub fn referenced_files(line: &[u8]) -> Vec<String> {
     #[derive(Deserialize)]
     struct FileRefs {
@@ -236,7 +231,7 @@ pub fn referenced_files(line: &[u8]) -> Vec<String> {
         .collect()
 }
 
-/// The files of the checkpoints in these lines.
+/// Returns the files of the checkpoints in these lines.
 pub fn checkpoint_files(lines: &[u8]) -> Vec<CheckpointFile> {
     #[derive(Deserialize)]
     struct Record {
@@ -250,8 +245,7 @@ pub fn checkpoint_files(lines: &[u8]) -> Vec<CheckpointFile> {
         .collect()
 }
 
-/// When the last of the checkpoints that these lines tell of was made, in microseconds since the epoch.
-/// Only a line that may tell of one is parsed.
+/// Returns the time of the latest checkpoint in these lines, in microseconds since the Unix epoch.
 pub fn last_checkpoint_us(lines: &[u8]) -> Option<u64> {
     const KIND: &str = "checkpoint";
     #[derive(Deserialize)]
@@ -269,7 +263,7 @@ pub fn last_checkpoint_us(lines: &[u8]) -> Option<u64> {
         .max()
 }
 
-/// The beginning of a line, harmless in a terminal.
+/// Returns the start of a line, escaped for the terminal.
 fn preview(line: &[u8]) -> String {
     format!("{:?}", String::from_utf8_lossy(&line[..line.len().min(60)]))
 }
@@ -367,7 +361,7 @@ mod tests {
             [2, 400_000],
             "a final jump is accepted"
         );
-        // No line behind this one could prove it.
+        // This jump is too large for any later line to confirm.
         let absurd = build_batch(tags(u64::MAX).as_bytes(), 1, Lookahead::Unknown);
         assert_eq!((absurd.deferred_from, absurd.skipped.len()), (None, 1));
     }

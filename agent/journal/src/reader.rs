@@ -1,6 +1,6 @@
-//! Reads a writer's journal off the disk, piece by piece: for the relay and for `platform sync`.
+//! Reads a writer's journal from disk in chunks, for the relay and `platform sync`.
 //!
-//! The folder may be a workload's own, which can lay links and pipes there.
+//! The folder is untrusted: a workload can plant symlinks and FIFOs in it.
 
 use crate::batch::{Lookahead, RecordBatch, SkippedLine, build_batch, lost_record};
 use agent_host::beneath;
@@ -9,42 +9,42 @@ use platform_spec::journal::{MAX_RECORD_BYTES, sequence_of, too_long_message};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 
-/// Read and sent at once, unless one line is longer: the store takes 4 MiB a call, and answers small ones sooner.
+/// Chunk size, unless one line is longer. The store accepts 4 MiB per request, but smaller ones are faster.
 pub(crate) const READ_BYTES: u64 = 1 << 20;
-/// A line that does not end within so much has no end.
+/// Maximum bytes to scan for the end of an oversized line.
 const MAX_SCAN_BYTES: u64 = 256 << 20;
-/// In a writer's folder: it appends nothing more.
+/// Marker file in the folder of a finished writer.
 pub(crate) const CLOSED: &str = "closed";
 
-/// Up to where a writer's journal has been read.
+/// A read position in a writer's journal.
 #[derive(Debug, Default)]
 pub struct Cursor {
     segment: u64,
     offset: u64,
-    /// Lines with this sequence or a lower one are left out.
+    /// Lines up to and including this sequence number are skipped.
     pub watermark: u64,
 }
 
-/// Lines that follow each other, ready to be sent.
+/// Consecutive journal lines that are ready to send.
 #[derive(Debug)]
 pub struct JournalChunk {
-    /// Name of the segment that they stand in.
+    /// Segment file name.
     pub name: String,
-    /// The lines, and what was kept back.
+    /// The validated lines.
     pub batch: RecordBatch,
     segment: u64,
-    /// Where it begins in its segment, and where the next begins.
+    /// Byte range in the segment.
     begin: u64,
     end: u64,
 }
 
-/// Whether a folder of this name is a writer's.
+/// Returns whether a folder name is a writer id.
 pub fn is_writer(name: &str) -> bool {
     name.strip_prefix("w-")
         .is_some_and(|rest| rest.len() == 16 && rest.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-/// Number and name of each segment in a writer's folder, in their order.
+/// Lists the number and name of each segment in a writer's folder, in order.
 pub fn segments(folder: &Dir) -> io::Result<Vec<(u64, String)>> {
     let mut found: Vec<(u64, String)> = folder
         .entries()?
@@ -61,7 +61,7 @@ pub fn segments(folder: &Dir) -> io::Result<Vec<(u64, String)>> {
 }
 
 impl Cursor {
-    /// At the first line on the disk; what the store has, up to this sequence, is left out.
+    /// Creates a cursor at the start of the journal that skips lines up to `watermark`.
     pub fn after(watermark: u64) -> Self {
         Self {
             watermark,
@@ -69,9 +69,9 @@ impl Cursor {
         }
     }
 
-    /// The next lines that can be judged, if any. `ended` says that nothing more is written.
+    /// Reads the next chunk, if one is ready. `ended` means that the writer has finished.
     pub fn next(&self, folder: &Dir, ended: bool) -> io::Result<Option<JournalChunk>> {
-        // Asked first: what is found after this is then all there will be.
+        // Check before reading, so that a closed journal is read in full.
         let ended = ended || folder.exists(CLOSED);
         let Some(read) = read_lines(folder, self.segment, self.offset)? else {
             return Ok(None);
@@ -99,13 +99,13 @@ impl Cursor {
         }))
     }
 
-    /// Goes on behind a piece.
+    /// Advances past a chunk.
     pub fn advance(&mut self, chunk: &JournalChunk) {
         self.segment = chunk.segment;
         self.offset = chunk.end;
     }
 
-    /// Removes the segments that lie behind it; the newest stays, the writer may still append to it.
+    /// Removes the segments before the cursor. The newest one stays, because the writer may still append to it.
     pub fn remove_consumed(&self, folder: &Dir) -> io::Result<()> {
         for (number, name) in segments(folder)? {
             if number < self.segment {
@@ -117,7 +117,7 @@ impl Cursor {
 }
 
 impl JournalChunk {
-    /// Number in its segment of a line that was kept back, from 1.
+    /// Returns the one-based line number of a skipped line in its segment.
     pub fn line_number(&self, folder: &Dir, skipped: &SkippedLine) -> io::Result<u64> {
         let mut before = beneath::open(folder, &self.name)?.take(self.begin);
         let mut buffer = vec![0; 64 << 10];
@@ -131,15 +131,15 @@ impl JournalChunk {
     }
 }
 
-/// Whole lines of a journal as they lie on the disk.
+/// Complete, unvalidated lines read from a segment.
 struct RawLines {
-    /// Of the segment.
+    /// Segment file name.
     name: String,
     segment: u64,
     begin: u64,
     end: u64,
     content: Vec<u8>,
-    /// It is the beginning of one line that is longer than any call.
+    /// Whether `content` is only the start of one oversized line.
     too_long: bool,
 }
 
@@ -152,7 +152,6 @@ impl RawLines {
         }
     }
 
-    /// The first sequence in it.
     fn first_sequence(&self) -> Option<u64> {
         if self.too_long {
             return sequence_of(&self.content);
@@ -162,7 +161,6 @@ impl RawLines {
     }
 }
 
-/// The first sequence from this place on.
 fn next_sequence(folder: &Dir, segment: u64, offset: u64) -> io::Result<Option<u64>> {
     let (mut segment, mut offset) = (segment, offset);
     while let Some(read) = read_lines(folder, segment, offset)? {
@@ -174,7 +172,7 @@ fn next_sequence(folder: &Dir, segment: u64, offset: u64) -> io::Result<Option<u
     Ok(None)
 }
 
-/// The next whole lines from this place on, if any.
+/// Reads the next complete lines from the given position, if any.
 fn read_lines(folder: &Dir, segment: u64, offset: u64) -> io::Result<Option<RawLines>> {
     let segments = segments(folder)?;
     let newest = segments.last().map(|(number, _)| *number);
@@ -183,17 +181,17 @@ fn read_lines(folder: &Dir, segment: u64, offset: u64) -> io::Result<Option<RawL
             continue;
         }
         let mut file = match beneath::open(folder, &name) {
-            // Another sender has delivered and removed it.
+            // Another sender has delivered and removed the segment.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             opened => opened?,
         };
-        // A disk that has cut the file may have cut it before this place: what is written since would never be read.
+        // If the file was truncated below the offset, restart from 0, or new lines would never be read.
         let can_resume = number == segment && offset <= file.metadata()?.len();
         let begin = if can_resume { offset } else { 0 };
         file.seek(SeekFrom::Start(begin))?;
         let mut lines = Vec::new();
         (&file).take(READ_BYTES).read_to_end(&mut lines)?;
-        // A line longer than one read: go on to its end, as far as a call may carry.
+        // Keep reading a long line, up to the record size limit.
         while !lines.contains(&b'\n') && lines.len() < MAX_RECORD_BYTES {
             if (&file).take(READ_BYTES).read_to_end(&mut lines)? == 0 {
                 break;
@@ -208,7 +206,7 @@ fn read_lines(folder: &Dir, segment: u64, offset: u64) -> io::Result<Option<RawL
             }
             None if too_long => match to_line_end(&mut file)? {
                 Some(rest_bytes) => lines.len() as u64 + rest_bytes,
-                // Nobody writes into an earlier one again.
+                // Older segments are final, so this line will never be completed.
                 None if Some(number) != newest => return Err(unterminated_line()),
                 None => continue,
             },
@@ -226,7 +224,7 @@ fn read_lines(folder: &Dir, segment: u64, offset: u64) -> io::Result<Option<RawL
     Ok(None)
 }
 
-/// Bytes up to and with the next newline; none when the line is not whole yet.
+/// Counts the bytes through the next newline. Returns `None` if the line is incomplete.
 fn to_line_end(file: &mut File) -> io::Result<Option<u64>> {
     let mut buffer = vec![0; 64 << 10];
     let mut scanned = 0;
@@ -252,7 +250,7 @@ fn unterminated_line() -> io::Error {
     )
 }
 
-/// What stands for a line of which only the beginning was read.
+/// Builds the batch that replaces an oversized line.
 fn oversized_batch(beginning: &[u8], bytes: u64, after: u64, lookahead: Lookahead) -> RecordBatch {
     let reason = too_long_message(bytes - 1);
     let sequence = sequence_of(beginning);
@@ -293,7 +291,7 @@ mod tests {
         assert!(cursor.next(&open_dir(&folder), false).unwrap().is_none());
     }
 
-    /// The sequences that are sent, and how many lines are skipped, until nothing is left to judge.
+    /// Drains the cursor and returns the sent sequence numbers and the count of skipped lines.
     fn sent(folder: &TempDir, cursor: &mut Cursor, ended: bool) -> (Vec<u64>, usize) {
         let (mut sequences, mut skipped) = (Vec::new(), 0);
         while let Some(chunk) = cursor.next(&open_dir(folder), ended).unwrap() {
@@ -320,12 +318,12 @@ mod tests {
         fs::write(&path, tags(1..=3) + &damaged).unwrap();
         assert_eq!(sent(&folder, &mut cursor, false), (vec![1, 2, 3], 0));
         assert_eq!(cursor.offset, tags(1..=3).len() as u64);
-        // A line without a number proves nothing.
+        // A line without a sequence number does not confirm the jump.
         fs::write(&path, tags(1..=3) + &damaged + "garbage\n").unwrap();
         assert_eq!(sent(&folder, &mut cursor, false), (vec![], 0));
-        // Also where the writer goes on in its next segment.
+        // The lookahead continues into the next segment.
         fs::write(folder.path().join("00000002.ndjson"), tags(5..=6)).unwrap();
-        // The damaged line, the garbage, and what stood in its place, told as lost.
+        // Three skips: the corrupt line, the garbage and the missing record.
         assert_eq!(sent(&folder, &mut cursor, false), (vec![4, 5, 6], 3));
     }
 
@@ -339,7 +337,7 @@ mod tests {
             if closed {
                 fs::write(folder.path().join(CLOSED), b"").unwrap();
             }
-            // Those from 2 to 4 as one.
+            // One `lost` record covers 2 to 4.
             let rest = sent(&folder, &mut cursor, !closed);
             assert_eq!(rest, (vec![2, 5], 1), "closed: {closed}");
         }

@@ -11,9 +11,9 @@ use std::io::{self, Read, Seek, SeekFrom};
 const WATERMARK: &str = "watermark";
 const RESULTS: &str = "results.ndjson";
 
-/// The tracking store, as one writer's sender reaches it.
+/// One writer's interface to the tracking store.
 pub trait Destination {
-    /// Why a request failed.
+    /// The error of a failed request.
     type Error;
 
     /// Uploads the files that the records refer to. Marks a record as lost if the store will never accept its file.
@@ -28,7 +28,7 @@ pub trait Destination {
         batch: &mut RecordBatch,
     ) -> impl Future<Output = Result<Appended, SendError<Self::Error>>>;
 
-    /// Called once the records of a piece are stored, to report its skipped lines and clean up.
+    /// Reports a chunk's skipped lines and cleans up after its records are stored.
     fn finish(&mut self, folder: &Dir, chunk: &JournalChunk) -> io::Result<()>;
 }
 
@@ -41,7 +41,7 @@ pub struct Appended {
     pub results: Vec<String>,
 }
 
-/// Why sending stopped. Unacknowledged records stay on disk.
+/// An error that stopped sending. Unacknowledged records stay on disk.
 #[derive(Debug)]
 pub enum SendError<E> {
     /// The store has fewer records than expected. The next call of [`Sender::drain`] resends the missing ones.
@@ -115,7 +115,7 @@ async fn send<D: Destination>(
     let uploaded = destination.upload_files(batch).await;
     uploaded.map_err(SendError::Destination)?;
     let response = destination.append(batch).await?;
-    // Results before the watermark: after a crash in between, the same lines are sent and answered again.
+    // Write the results first: after a crash before the watermark is saved, the lines are simply resent.
     record_results(folder, cursor.watermark, &response.results)?;
     let watermark = cursor.watermark.max(response.watermark);
     cursor.watermark = watermark;
@@ -136,15 +136,14 @@ fn ignore_race(result: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// The content of the watermark file, if it is a number.
 pub(crate) fn read_watermark(folder: &Dir) -> Option<u64> {
-    // A number of 64 bits has 20 digits.
+    // A u64 has at most 20 digits.
     let file = beneath::open(folder, WATERMARK).ok()?.take(32);
     io::read_to_string(file).ok()?.trim().parse().ok()
 }
 
-/// How far the journal was sent, by the disk; none where that cannot be, so that the store has to be asked. By one that
-/// is too low, lines which were sent and removed would be told of as lost, and by one too high others never sent.
+/// Returns the saved watermark, or `None` if it is implausible and the store must be queried. A low one would report
+/// delivered lines as lost, and a high one would skip unsent lines.
 fn saved_watermark(folder: &Dir) -> io::Result<Option<u64>> {
     let segments = segments(folder)?;
     match read_watermark(folder) {
@@ -157,11 +156,11 @@ fn saved_watermark(folder: &Dir) -> io::Result<Option<u64>> {
     }
 }
 
-/// The last sequence on the disk, if it stands near the end.
+/// Returns the last sequence number on disk, searching only the tail of each segment.
 fn last_sequence(folder: &Dir, segments: &[(u64, String)]) -> io::Result<Option<u64>> {
     for (_, name) in segments.iter().rev() {
         let mut file = match beneath::open(folder, name) {
-            // Another sender has delivered and removed it.
+            // Another sender has delivered and removed the segment.
             Err(error) if error.kind() == NotFound => continue,
             opened => opened?,
         };
@@ -169,7 +168,7 @@ fn last_sequence(folder: &Dir, segments: &[(u64, String)]) -> io::Result<Option<
         file.seek(SeekFrom::Start(begin))?;
         let mut end = Vec::new();
         file.take(READ_BYTES).read_to_end(&mut end)?;
-        // What stands behind the last newline is no line yet.
+        // Skip the partial line after the last newline.
         let mut lines = end.rsplit(|byte| *byte == b'\n').skip(1);
         if let Some(sequence) = lines.find_map(sequence_of) {
             return Ok(Some(sequence));
@@ -185,7 +184,7 @@ fn record_results(folder: &Dir, watermark: u64, results: &[String]) -> io::Resul
     }
     let mut text = String::new();
     for result in results {
-        // An answer given again after a break is on disk already.
+        // Results up to the watermark were already saved before a resend.
         let new = serde_json::from_str::<RecordResult>(result)
             .is_ok_and(|parsed| parsed.sequence > watermark);
         if new {

@@ -1,6 +1,6 @@
-//! A user's own spool, outside any attempt: finds its writers, closes those whose process died, and deletes what is delivered.
+//! Manages a user's local spool: lists writers, closes those whose process died, and deletes delivered data.
 //!
-//! This follows links, so the agent must not use it on a workload's spool.
+//! This module follows symlinks, so the agent must not use it on a workload's spool.
 
 use crate::batch::RecordBatch;
 use crate::reader::{CLOSED, Cursor, is_writer, segments};
@@ -20,18 +20,18 @@ const UNCLOSED_RUN_ERROR: &str = "the process ended without closing the run";
 /// One writer of one run.
 #[derive(Debug)]
 pub struct Writer {
-    /// `SPOOL/RUN/WRITER`.
+    /// The writer's folder, `SPOOL/RUN/WRITER`.
     pub folder: PathBuf,
-    /// Run.
+    /// Run id.
     pub run: String,
-    /// Name.
+    /// Writer id.
     pub name: String,
 }
 
-/// One whole line.
+/// A parsed journal line.
 #[derive(Debug)]
 pub struct Record {
-    /// Sequence.
+    /// Sequence number.
     pub sequence: u64,
     value: serde_json::Value,
 }
@@ -40,12 +40,12 @@ impl Record {
     fn parse(line: &[u8]) -> Option<Record> {
         Some(Record {
             sequence: sequence_of(line)?,
-            // What cannot be read behind the sequence refers to nothing here; the store answers it.
+            // A malformed record references no files. The store reports the error.
             value: serde_json::from_slice(line).unwrap_or_default(),
         })
     }
 
-    /// The records in these lines that may refer to files. Other lines are not parsed, because points are many.
+    /// Parses only the records that may reference files, skipping the far more numerous metric points.
     pub fn with_files(lines: &[u8]) -> impl Iterator<Item = Record> {
         let lines = lines.split(|byte| *byte == b'\n');
         lines
@@ -64,7 +64,7 @@ impl Record {
             .unwrap_or_default()
     }
 
-    /// Addresses and paths of the bytes it refers to.
+    /// Returns the SHA-256 and path of each referenced file.
     pub fn files(&self) -> Vec<(String, String)> {
         let entries = match self.kind() {
             "artifact" => std::slice::from_ref(&self.value),
@@ -86,13 +86,13 @@ impl Record {
         entries
             .iter()
             .map(|entry| (text(entry, "sha256"), text(entry, "path")))
-            // The address names a file beneath `files/`: nothing but a hash may stand there.
+            // The hash is used as a file name under `files/`, so validate it.
             .filter(|(address, _)| is_sha256(address))
             .collect()
     }
 }
 
-/// Every writer in a spool, oldest first.
+/// Lists the writers in a spool, oldest first.
 pub fn writers(spool: &Path) -> io::Result<Vec<Writer>> {
     let mut found = Vec::new();
     for run in folders(spool)? {
@@ -135,7 +135,7 @@ fn file_name(path: &Path) -> Option<String> {
 }
 
 impl Writer {
-    /// Opens its folder, unless another sender has removed it.
+    /// Opens the writer's folder, unless another sender has removed it.
     pub fn open(&self) -> io::Result<Option<Dir>> {
         beneath::root(&self.folder)
     }
@@ -145,12 +145,11 @@ impl Writer {
         folder.as_ref().and_then(read_watermark).unwrap_or(0)
     }
 
-    /// Where its files lie.
+    /// Returns the folder of the files that the records reference.
     pub fn files(&self) -> PathBuf {
         self.folder.parent().unwrap_or(&self.folder).join("files")
     }
 
-    /// Its segments in their order, with their numbers.
     fn segments(&self) -> Vec<(u64, PathBuf)> {
         let folder = self.open().ok().flatten();
         let segments = folder.and_then(|folder| segments(&folder).ok());
@@ -159,7 +158,7 @@ impl Writer {
         segments.collect()
     }
 
-    /// About how much is left, for a bar.
+    /// Estimates the unsent size, for a progress bar.
     pub fn unsent_bytes(&self) -> u64 {
         self.segments()
             .iter()
@@ -168,14 +167,14 @@ impl Writer {
             .sum()
     }
 
-    /// How many records are left.
+    /// Counts the unsent records.
     pub fn unsent(&self) -> io::Result<u64> {
         let Some(folder) = self.open()? else {
             return Ok(0);
         };
         let mut cursor = Cursor::after(self.watermark());
         let mut count = 0;
-        // As if it wrote no more: what it adds meanwhile is counted nowhere.
+        // Treat the writer as finished, so that deferred lines are counted.
         while let Some(chunk) = cursor.next(&folder, true)? {
             count += chunk.batch.records;
             cursor.advance(&chunk);
@@ -191,8 +190,8 @@ impl Writer {
         }
     }
 
-    /// Whether this writer appends nothing more. One whose process died is ended here: a torn last
-    /// line is cut off, and a run it opened but never closed is closed as failed.
+    /// Returns whether the writer has finished. If its process died, truncates a partial last line and closes its open
+    /// run as failed.
     pub fn end_if_dead(&self) -> bool {
         let marker = self.folder.join(CLOSED);
         if marker.exists() {
@@ -206,7 +205,7 @@ impl Writer {
             return Ok(false);
         };
         let mut file = File::options().read(true).write(true).open(path)?;
-        // A living writer holds this lock on its newest segment.
+        // A live writer holds this lock on its newest segment.
         if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
             return Ok(false);
         }
@@ -224,7 +223,7 @@ impl Writer {
                 .map_or(0, |end| end as u64 + 1),
         )?;
         if let Some(last) = self.unclosed(segments)? {
-            // It lived at least until it last wrote.
+            // Use the last write as the end time.
             let close = serde_json::json!({"s": last + 1, "k": "close", "status": "failed", "error": UNCLOSED_RUN_ERROR, "ended_us": written_us});
             file.seek(SeekFrom::End(0))?;
             file.write_all(format!("{close}\n").as_bytes())?;
@@ -234,9 +233,9 @@ impl Writer {
         Ok(true)
     }
 
-    /// The last sequence, when this writer opened the run, never closed it, and nobody resumed it.
+    /// Returns the last sequence number if this writer left the run open and no other writer resumed it.
     fn unclosed(&self, segments: &[(u64, PathBuf)]) -> io::Result<Option<u64>> {
-        // Where the first segment is gone it was delivered, and with it the record of opening.
+        // If the first segment is gone, it was delivered along with the `open` record.
         let has_first_segment = segments.first().is_some_and(|(number, _)| *number == 1);
         let (mut last, mut opened, mut closed) = (self.watermark(), !has_first_segment, false);
         for (_, segment) in segments {
@@ -259,7 +258,7 @@ impl Writer {
     /// Removes a writer that is closed and delivered.
     pub fn clear(&self) {
         let _ = fs::remove_dir_all(&self.folder);
-        // Both go only when nothing of another writer is left in them.
+        // Both removals fail if another writer still has files there.
         if fs::remove_dir(self.files()).is_ok() || !self.files().exists() {
             let _ = fs::remove_dir(self.folder.parent().unwrap_or(&self.folder));
         }
@@ -287,7 +286,7 @@ mod tests {
         spool
     }
 
-    /// Records what it is sent.
+    /// A fake store that captures the records it receives.
     struct FakeStore<'a> {
         writer: &'a Writer,
         records: Vec<Record>,
@@ -470,7 +469,7 @@ mod tests {
         .unwrap();
         assert_eq!(store.drain(&mut sender).unwrap(), [2, 3, 4]);
         assert!(store.skipped[0].contains("400000"), "{:?}", store.skipped);
-        // The jump of one that is closed passes nothing.
+        // A trailing jump is accepted once the writer is closed.
         fs::write(writer.folder.join("00000003.ndjson"), tags(9)).unwrap();
         assert!(store.drain(&mut sender).unwrap().is_empty());
         fs::write(writer.folder.join(CLOSED), b"").unwrap();

@@ -1,8 +1,8 @@
-//! How the programs of a run reach the platform's API.
+//! Gives a run access to the platform API.
 //!
-//! A process reaches the coordinators as the agent does. A container may not: those of `platform up` listen on loopback
-//! alone. So the container of a pipeline gets a unix socket, from which the agent passes the bytes on. TLS and the check of
-//! the run's token remain between the run and the coordinator.
+//! A process connects to the coordinators directly. A container may be unable to, because `platform up` listens only on
+//! loopback, so a pipeline's container gets a unix socket that the agent proxies. TLS and token authentication remain
+//! end to end.
 
 use agent_host::unix_socket::short_path;
 use std::fs::{self, DirBuilder, OpenOptions};
@@ -15,26 +15,26 @@ use tokio::net::{TcpStream, UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
-/// In an attempt's folder: `PLATFORM_HOME` of its programs.
+/// Subfolder of an attempt that serves as its `PLATFORM_HOME`.
 pub const HOME: &str = "platform";
 /// Name of the socket in its folder.
 pub const SOCKET: &str = "socket";
-/// Connections that are passed on at once. Each takes two file descriptors of the agent.
+/// Each proxied connection uses two of the agent's file descriptors.
 const MAX_CONNECTIONS: usize = 256;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// How to reach the coordinators. It changes when the cluster's membership does.
+/// Connection details of the coordinators, which change with cluster membership.
 pub trait Coordinators: std::fmt::Debug + Send + Sync {
-    /// Their URLs, separated by commas.
+    /// Returns the coordinators' URLs, separated by commas.
     fn urls(&self) -> String;
 
-    /// The certificate authority that signs their certificates, if they use TLS.
+    /// Returns the cluster's CA certificate if TLS is enabled.
     fn ca_certificate(&self) -> Option<String>;
 }
 
-/// Makes [`HOME`] in the folder of an attempt, with what `platform login` would write: `client.json`, with the run's token.
-/// `socket` is the way to the coordinators as the run sees it, if it has no other. Safe to repeat.
+/// Writes `client.json` with the run's token to the attempt's [`HOME`], as `platform login` would. `socket` is the
+/// proxy's path as seen by the run, if it needs one. Idempotent.
 pub fn write_client_config(
     coordinators: &dyn Coordinators,
     attempt: &Path,
@@ -63,12 +63,12 @@ pub fn write_client_config(
         .write_all(client.to_string().as_bytes())
 }
 
-/// The socket that leads to the coordinators, for as long as this value lives.
+/// A unix socket that proxies to the coordinators until dropped.
 #[derive(Debug)]
 pub struct ApiSocket {
-    /// Containers mount the folder and not the socket, which the next agent makes anew.
+    /// The socket's folder. Containers mount the folder because a restarted agent recreates the socket.
     pub folder: PathBuf,
-    /// Where it forwards connections.
+    /// Targets of the proxied connections.
     pub coordinators: Arc<dyn Coordinators>,
     _serving: AbortOnDropHandle<()>,
 }
@@ -78,7 +78,7 @@ impl ApiSocket {
     ///
     /// # Errors
     ///
-    /// The socket cannot be made.
+    /// Fails if the socket cannot be created.
     pub fn open(agent_folder: &Path, coordinators: Arc<dyn Coordinators>) -> io::Result<Self> {
         let folder = agent_folder.join("api");
         DirBuilder::new()
@@ -86,7 +86,7 @@ impl ApiSocket {
             .mode(0o700)
             .create(&folder)?;
         let socket = folder.join(SOCKET);
-        // If one of an earlier agent cannot be removed, binding says so.
+        // If a stale socket cannot be removed, `bind` reports the error.
         let _ = fs::remove_file(&socket);
         let (_keeps_path_valid, path) = short_path(&socket)?;
         let serving = tokio::spawn(serve(UnixListener::bind(path)?, Arc::clone(&coordinators)));
@@ -100,7 +100,7 @@ impl ApiSocket {
 
 async fn serve(listener: UnixListener, coordinators: Arc<dyn Coordinators>) {
     let mut connections = JoinSet::new();
-    // A coordinator that takes connections may be cut off from the others, so each connection begins with the next one.
+    // Use round-robin, because a coordinator may accept connections while partitioned from the others.
     for start in 0.. {
         while connections.try_join_next().is_some() {}
         if connections.len() >= MAX_CONNECTIONS {
@@ -113,7 +113,7 @@ async fn serve(listener: UnixListener, coordinators: Arc<dyn Coordinators>) {
     }
 }
 
-/// If no coordinator answers, the run sees its connection closed and tries again.
+/// Proxies one connection. If no coordinator is reachable, closes it so that the client retries.
 async fn forward(mut run: UnixStream, urls: String, start: usize) {
     let addresses = urls.split(',').filter_map(|url| {
         let url: http::Uri = url.trim().parse().ok()?;

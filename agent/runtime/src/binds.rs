@@ -1,11 +1,11 @@
-//! Folders of the node that its containers see: those that the node's settings name, and no others.
+//! Validation of the host folders that the node's settings bind-mount into containers.
 
 use rustix::fs::StatVfsMountFlags;
 use std::fmt;
 use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
 
-/// What is the system's own, here or in a container, and what the platform puts there.
+/// Paths reserved by the operating system or the platform, on the host or in a container.
 const RESERVED: [&str; 18] = [
     "/bin",
     "/boot",
@@ -27,19 +27,19 @@ const RESERVED: [&str; 18] = [
     "/var/tmp",
 ];
 
-/// One such folder, at the same path inside.
+/// A host folder mounted at the same path in containers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bind {
-    /// Where it is.
+    /// Absolute host path.
     pub folder: PathBuf,
-    /// Whether containers may write there.
+    /// Whether the mount is read-write.
     pub is_writable: bool,
 }
 
 impl FromStr for Bind {
     type Err = String;
 
-    /// Of `/data` or `/scratch:rw`.
+    /// Parses `/data` or `/scratch:rw`.
     fn from_str(text: &str) -> Result<Self, String> {
         let (folder, is_writable) = match text.strip_suffix(":rw") {
             Some(folder) => (folder, true),
@@ -54,7 +54,7 @@ impl FromStr for Bind {
         }
         check_reserved(folder)?;
         Ok(Self {
-            // Without a slash at its end.
+            // Strips a trailing slash.
             folder: folder.components().collect(),
             is_writable,
         })
@@ -76,27 +76,27 @@ fn check_reserved(folder: &Path) -> Result<(), String> {
     }
 }
 
-/// Folders that containers see, and those that they never may.
+/// The node's bind mount configuration.
 #[derive(Debug, Clone, Default)]
 pub struct Binds {
-    /// At the same paths inside.
+    /// Folders mounted into containers.
     pub mounts: Vec<Bind>,
-    /// Tokens lie there, and what is other people's.
+    /// Folders that must never be mounted, because they hold tokens or other users' data.
     pub private: Vec<PathBuf>,
 }
 
 impl Binds {
-    /// Looks whether containers may see these on the machine as it is now.
+    /// Validates the mounts against the current file system.
     ///
     /// # Errors
     ///
-    /// Which they may not, and why.
+    /// Names the first forbidden mount and the reason.
     pub fn check(&self) -> Result<(), String> {
         self.check_with(&[], Path::new("/"))
     }
 
-    /// The same by an engine's own folders, where they are known, and the file systems as its process sees them: a service
-    /// has mounts of its own, and none of those obeys programs that make others root.
+    /// Like [`Self::check`], but also protects the Docker daemon's folders. Mount flags are read under `root`, the
+    /// daemon's view, because in the agent service's own mount namespace every mount is `nosuid`.
     pub fn check_with(&self, daemon_folders: &[PathBuf], root: &Path) -> Result<(), String> {
         let is_root = rustix::process::geteuid().is_root();
         let is_nosuid = |folder: &Path| {
@@ -129,7 +129,7 @@ impl Binds {
                     "it overlaps {protected}, which holds private data"
                 )));
             }
-            // Whoever may write into a folder says what lies beneath it.
+            // A container could replace anything under a writable mount with a symlink.
             let mut others = self.mounts.iter().zip(&folders).enumerate();
             let conflict = others.find(|(number, (other, ancestor))| {
                 *number != index
@@ -151,7 +151,6 @@ impl Binds {
     }
 }
 
-/// Where symbolic links lead.
 fn resolve_symlinks(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }
@@ -193,8 +192,7 @@ mod tests {
 
     #[test]
     fn validate_resolves_symlinks_and_rejects_unsafe_mounts() {
-        // Temporary folders are reserved, so only the links are there. Other paths need not exist, except
-        // for the targets of links.
+        // `/tmp` is reserved, so it only holds the symlinks. Of the other paths, only link targets must exist.
         let links = tempfile::tempdir().unwrap();
         let folder = |name: &str| match name {
             "settings" | "led-there" => links.path().join(name),

@@ -1,25 +1,23 @@
-//! The command of a workload as it is started.
+//! Rewrites shell commands so that their child processes can shut down gracefully.
 
 use agent_core::Workload;
 use std::borrow::Cow;
 use std::path::Path;
 
 const SHELLS: [&str; 2] = ["bash", "sh"];
-/// Options that such a shell takes without more words, and `o`, which takes one.
+/// Recognized shell options. Only `o` takes a value.
 const OPTIONS: &[u8] = b"acefhlouvx";
-/// What it is told to do before all else.
 const SH_TERM_TRAP: &str = "trap 'wait; exit 143' TERM; ";
-/// The same of bash, which would also wait for a `tee` that ends after itself, as in `exec > >(tee log)`.
+/// In bash, a bare `wait` would also block on process substitutions such as `exec > >(tee log)`.
 const BASH_TERM_TRAP: &str = "trap 'for job in $(jobs -p); do wait $job; done; exit 143' TERM; ";
-/// The script is named behind the text.
+/// The script path is passed as `$0`.
 const SOURCE_SCRIPT: &str = ". \"$0\"";
 
-/// The command, with a shell that lets what its script has started end well, where it is a shell with a script, in a file
-/// or behind `-c`. Its signals are then for what it has started, too.
+/// Returns the workload's command, with signal traps added if it runs a shell script (a file or `-c`). Signals for such
+/// a command also go to the shell's children.
 ///
-/// Such a shell ends with the first signal otherwise, and what it has started is killed instead of saving its work. This
-/// one runs the script itself, waits for all when it is to end, and hears nothing of a warning, for it would cut short
-/// what it waits for.
+/// By default the shell exits on the first signal, and its children are killed before they can checkpoint. With the
+/// traps it waits for them on SIGTERM, and ignores the warning signal, which would interrupt a `wait`.
 pub fn with_signal_traps(workload: &Workload) -> Cow<'_, [String]> {
     let unchanged = Cow::Borrowed(workload.command.as_slice());
     let Some((shell, rest)) = workload.command.split_first() else {
@@ -48,7 +46,7 @@ pub fn with_signal_traps(workload: &Workload) -> Cow<'_, [String]> {
     let script = match is_inline {
         true => vec![format!("{prelude}{script}")],
         false => {
-            // A name alone would be looked for in PATH.
+            // `.` would look up a bare name in PATH.
             let folder = if script.contains('/') { "" } else { "./" };
             let prelude = format!("{prelude}{SOURCE_SCRIPT}");
             vec!["-c".to_owned(), prelude, format!("{folder}{script}")]
@@ -63,7 +61,7 @@ pub fn with_signal_traps(workload: &Workload) -> Cow<'_, [String]> {
     )
 }
 
-/// How many of a shell's arguments are options, as `-e` or `-euo pipefail`, and whether the text of a script follows them.
+/// Returns the number of leading option arguments (e.g. `-euo pipefail`), and whether they include `-c`.
 fn parse_options(arguments: &[String]) -> (usize, bool) {
     let mut count = 0;
     let mut is_inline = false;

@@ -1,5 +1,4 @@
-//! What every runtime needs of its node: where blobs and the SDK lie, whom to tell, and the one
-//! environment that a workload gets, the same in a process and in a container.
+//! Node state shared by all runtimes, and the environment variables of a workload.
 
 use super::api::ApiSocket;
 use super::events::RuntimeEvents;
@@ -24,8 +23,8 @@ pub const SYSTEM_METRICS: &str = "PLATFORM_SYSTEM_METRICS";
 /// Default port of the rendezvous, spread by run so that two runs on a node do not collide.
 const FIRST_RENDEZVOUS_PORT: u64 = 29_500;
 const RENDEZVOUS_PORTS: u64 = 1_000;
-/// Has JAX and TensorFlow take memory as they need it
-/// (<https://docs.jax.dev/en/latest/gpu_memory_allocation.html>, <https://www.tensorflow.org/guide/gpu>).
+/// Makes JAX and TensorFlow allocate GPU memory on demand (<https://docs.jax.dev/en/latest/gpu_memory_allocation.html>,
+/// <https://www.tensorflow.org/guide/gpu>).
 const NO_PREALLOCATION: [(&str, &str); 2] = [
     ("XLA_PYTHON_CLIENT_PREALLOCATE", "false"),
     ("TF_FORCE_GPU_ALLOW_GROWTH", "true"),
@@ -33,57 +32,57 @@ const NO_PREALLOCATION: [(&str, &str); 2] = [
 /// Adapters that NCCL may use: <https://docs.nvidia.com/deeplearning/nccl/user-guide/docs/env.html#nccl-ib-hca>.
 const NCCL_IB_HCA: &str = "NCCL_IB_HCA";
 
-/// The node as runtimes see it; shared by all of them.
+/// Node state shared by all runtimes.
 #[derive(Debug)]
 pub struct NodeContext {
-    /// Where events go.
+    /// Event channel to the supervisor.
     pub events: RuntimeEvents,
-    /// Packages by content.
+    /// Content-addressed cache of packages and files.
     pub blobs: Arc<BlobCache>,
     /// Folder to put in front of PYTHONPATH: it holds `engineersofai_platform`.
     pub sdk: PathBuf,
     /// This node's name.
     pub node: String,
-    /// Where other machines reach it; absent: they do not, or it has joined no cluster.
+    /// Address at which other machines reach this node; `None` if unreachable or not in a cluster.
     pub address: Option<IpAddr>,
-    /// The link that has this address.
+    /// Network interface that has `address`.
     pub interface: Option<String>,
-    /// How many devices it has, simulated ones aside.
+    /// Number of devices, excluding simulated ones.
     pub devices: u32,
-    /// CUDA's index of each of them.
+    /// CUDA index of each device.
     pub cuda_indices: CudaIndices,
-    /// Folders of the node that containers see.
+    /// Host folders mounted into containers.
     pub binds: Binds,
-    /// Holds runs to their part of a device; absent: nobody asked for it.
+    /// MPS daemons that limit runs on shared devices; `None` if MPS is disabled.
     pub mps: Option<Arc<Mps>>,
-    /// Who knows secrets; absent: nobody that can be asked.
+    /// Source of secret values, if available.
     pub secrets: Option<Arc<dyn SecretSource>>,
-    /// Leads containers of pipelines to the coordinators; absent: there are none.
+    /// Socket that forwards pipeline containers' API requests to the coordinators, if any.
     pub api: Option<ApiSocket>,
 }
 
-/// Where a workload finds what is laid out for it, as it sees the paths.
+/// Paths and addresses as seen from inside a workload.
 #[derive(Debug, Clone, Copy)]
 pub struct WorkloadLayout<'a> {
-    /// Root of its unpacked package.
+    /// Root of the unpacked package.
     pub work: &'a Path,
-    /// Its journal is written there.
+    /// Folder for the journal.
     pub spool: &'a Path,
-    /// Put in front of PYTHONPATH.
+    /// SDK folder, prepended to PYTHONPATH.
     pub sdk: &'a Path,
-    /// Of one that serves.
+    /// Listening socket, for serving workloads.
     pub socket: Option<&'a Path>,
-    /// Of one that has asked for any.
+    /// Secrets folder, if the workload requested any.
     pub secrets: Option<&'a Path>,
-    /// The link that leads to the rest of its gang.
+    /// Network interface for gang traffic.
     pub interface: Option<&'a str>,
-    /// Where the first of its gang is; absent: by the name of the first one's node.
+    /// Host of rank 0. Defaults to the address or name of its node.
     pub master: Option<&'a str>,
     /// Comma-separated URLs of the coordinators; may be empty.
     pub coordinators: &'a str,
 }
 
-/// Whether others may have the rest of its memory. What the whole has stands in the name of its model: `A100-80G`.
+/// Whether other runs may share the device's memory. Total memory is parsed from the model, e.g. `A100-80G`.
 fn is_fractional(device: &GrantedDevice) -> bool {
     let total_gib = device.model.rsplit_once('-');
     let total_gib = total_gib.and_then(|(_, memory)| memory.strip_suffix('G')?.parse::<u64>().ok());
@@ -92,8 +91,7 @@ fn is_fractional(device: &GrantedDevice) -> bool {
 }
 
 impl NodeContext {
-    /// Makes the work folder of an attempt, with its package and the files of its list, and where it
-    /// serves the folder of its socket. Safe to repeat after a crash in between.
+    /// Sets up the attempt's package, files, secrets and socket folder. Idempotent, even after a crash.
     pub async fn materialize(
         &self,
         attempt: &Attempt,
@@ -130,8 +128,8 @@ impl NodeContext {
         files::materialize(files::read(list).await?, &work, &self.blobs).await
     }
 
-    /// The variables of a workload: the user's own, and those of the platform, which win so that no run can pass for
-    /// another. `inherited` are those that it also gets from its node or image; the result overrides them.
+    /// Builds a workload's environment. Platform variables override the user's, so that a run cannot impersonate
+    /// another. `inherited` holds the variables from the node or image, which the result overrides.
     pub fn environment(
         &self,
         attempt: &Attempt,
@@ -169,7 +167,7 @@ impl NodeContext {
         variables
     }
 
-    /// CUDA's indices of the attempt's devices; none if an index could select the GPU of another run.
+    /// Returns the CUDA indices of the attempt's devices, or `None` if one could select another run's GPU.
     fn device_indices(&self, attempt: &Attempt) -> Option<Vec<String>> {
         // An MPS daemon renumbers its GPU to 0, and a client that cannot reach it uses the node's GPU 0
         // (<https://docs.nvidia.com/deploy/mps/latest/appendix-environment-variables.html>).
@@ -193,7 +191,6 @@ impl NodeContext {
         (devices.all(|device| device.simulated) || is_bus_order()).then_some(indices)
     }
 
-    /// Which run it is, whose, and how it is told of its end.
     fn run_variables(&self, attempt: &Attempt) -> Variables {
         let workload = &attempt.assignment.workload;
         let key = attempt.key();
@@ -211,7 +208,7 @@ impl NodeContext {
             ("PLATFORM_USER", workload.user.clone()),
             ("PLATFORM_NODE", self.node.clone()),
             ("PYTHONUNBUFFERED", "1".to_owned()),
-            // Programs that give themselves a title write it over their environment, by which they are known.
+            // Stops setproctitle from overwriting the environment, by which we identify the run's processes.
             ("SPT_NOENV", "1".to_owned()),
         ];
         if !workload.model.is_empty() {
@@ -230,7 +227,7 @@ impl NodeContext {
 
 type Variables = Vec<(&'static str, String)>;
 
-/// What a workload has unless its user has set it otherwise.
+/// Returns the variables that the user may override.
 fn defaults(assignment: &Assignment, layout: WorkloadLayout<'_>) -> Variables {
     let processes = assignment.devices.len().max(1);
     let mut variables = vec![
@@ -241,15 +238,15 @@ fn defaults(assignment: &Assignment, layout: WorkloadLayout<'_>) -> Variables {
     if let Ok(interval) = std::env::var(SYSTEM_METRICS) {
         variables.push((SYSTEM_METRICS, interval));
     }
-    // Else they take most of a GPU before they need it, and are ended for it.
+    // Preallocating most of a shared GPU would get the run killed for exceeding its memory cap.
     if assignment.devices.iter().any(is_fractional) {
         variables.extend(NO_PREALLOCATION.map(|(name, value)| (name, value.to_owned())));
     }
     if !is_gang(assignment) {
         return variables;
     }
-    // Left to themselves, NCCL takes the first link that is up, which may be a bridge, and Gloo the one that the
-    // machine's name stands for, which may be loopback.
+    // By default NCCL picks the first interface that is up, which may be a bridge, and Gloo the one that the host name
+    // resolves to, which may be loopback.
     if let Some(interface) = layout.interface {
         variables.extend([
             ("NCCL_SOCKET_IFNAME", format!("={interface}")),
@@ -264,7 +261,6 @@ fn defaults(assignment: &Assignment, layout: WorkloadLayout<'_>) -> Variables {
     variables
 }
 
-/// Where it finds what is laid out for it.
 fn path_variables(layout: WorkloadLayout<'_>) -> Variables {
     let layout = [
         ("PLATFORM_WORK_DIR", Some(layout.work)),
@@ -277,8 +273,7 @@ fn path_variables(layout: WorkloadLayout<'_>) -> Variables {
     present.collect()
 }
 
-/// Its devices, by the names under which CUDA finds them. Indices are preferred because DeepSpeed and vLLM parse
-/// `CUDA_VISIBLE_DEVICES` as integers.
+/// Prefers indices to UUIDs, because DeepSpeed and vLLM parse `CUDA_VISIBLE_DEVICES` as integers.
 fn device_variables(devices: &[GrantedDevice], indices: Option<Vec<String>>) -> Variables {
     let descriptions = devices.iter().map(|device| {
         serde_json::json!({
@@ -313,7 +308,6 @@ fn is_gang(assignment: &Assignment) -> bool {
     assignment.member_count > 1
 }
 
-/// How the members of a gang find each other.
 fn gang_variables(assignment: &Assignment, layout: WorkloadLayout<'_>) -> Variables {
     if !is_gang(assignment) {
         return Variables::new();
@@ -326,7 +320,7 @@ fn gang_variables(assignment: &Assignment, layout: WorkloadLayout<'_>) -> Variab
     let rank = assignment.key.member.to_string();
     let count = assignment.member_count.to_string();
     let mut variables = vec![
-        // For `torchrun`, which reads its own flags so, and starts a program for each GPU.
+        // `torchrun` reads its flags from `PET_*` and starts one process per GPU.
         ("PET_NODE_RANK", rank.clone()),
         ("PET_NNODES", count.clone()),
         ("PET_MASTER_ADDR", master.clone()),
@@ -337,7 +331,7 @@ fn gang_variables(assignment: &Assignment, layout: WorkloadLayout<'_>) -> Variab
         ("MASTER_ADDR", master),
         ("MASTER_PORT", port.to_string()),
     ];
-    // For a program that is started once on each node.
+    // With at most one device there is a single process per node.
     if assignment.devices.len() <= 1 {
         variables.push(("LOCAL_RANK", "0".to_owned()));
     }

@@ -1,21 +1,21 @@
-//! What a runtime reports to the supervisor.
+//! Events that runtimes report to the supervisor.
 
 use agent_core::{Exit, Key, Observation};
 
-/// What a runtime tells the supervisor, in the order it happened for each key.
+/// A state change of a rank. Events are ordered per key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuntimeEvent {
-    /// About which member.
+    /// The affected rank.
     pub key: Key,
     /// `Progress`, `Running`, `LaunchFailed` or `Ended`.
     pub observation: Observation,
 }
 
-/// Where runtimes send their events. Unbounded, because a runtime must never wait for the supervisor
-/// while the supervisor waits for it; at most a handful of events exist for each live member.
+/// Event channel to the supervisor. Unbounded to avoid a deadlock while the supervisor waits for a runtime; each live
+/// rank produces only a few events.
 pub type RuntimeEvents = tokio::sync::mpsc::UnboundedSender<RuntimeEvent>;
 
-/// Tells what preparation is doing, in a few words for the user ("installing requirements").
+/// Reports preparation progress to the user, e.g. "installing requirements".
 #[derive(Clone, Debug)]
 pub struct Progress {
     key: Key,
@@ -23,14 +23,14 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// For one member.
+    /// Creates a reporter for one rank.
     pub fn new(key: Key, events: RuntimeEvents) -> Self {
         Self { key, events }
     }
 
-    /// Says what is being done now.
+    /// Reports the current step.
     pub fn report(&self, detail: impl Into<String>) {
-        // The supervisor is gone only when the agent ends; nobody is left to tell.
+        // Sending fails only during agent shutdown.
         let _ = self.events.send(RuntimeEvent {
             key: self.key,
             observation: Observation::Progress {
@@ -40,7 +40,7 @@ impl Progress {
     }
 }
 
-/// How an attempt that vanished without a trace is told.
+/// Returns the exit of an attempt that disappeared without an exit status.
 pub fn lost(message: impl Into<String>) -> Exit {
     Exit::Lost {
         message: message.into(),

@@ -14,24 +14,24 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::io::ReaderStream;
 use wire::outward::Part as Out;
 
-/// The variable that holds the mark.
+/// Environment variable that tags processes with their exec session ID.
 pub const SESSION_ID_VARIABLE: &str = "PLATFORM_VISIT";
 
-/// An open connection into a member.
+/// An open exec or port-forward session.
 pub struct ExecSession {
     /// The program's standard input, or the sending half of the connection.
     pub input: Pin<Box<dyn AsyncWrite + Send>>,
-    /// Output; of a program, with its exit code at the end.
+    /// Output stream. For a command, the last item is the exit code.
     pub output: BoxStream<'static, Out>,
     /// Resizes the terminal.
     pub resize: Box<dyn Fn(TerminalSize) + Send + Sync>,
-    /// First process of a program; absent for a port.
+    /// PID of the command; `None` for port forwarding.
     pub process: Option<u32>,
-    /// Cleans up when it is dropped.
+    /// Cleans up the session on drop.
     pub _cleanup: CleanupGuard,
 }
 
-/// Of a terminal, in characters.
+/// Terminal size in characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TerminalSize {
     /// Height.
@@ -50,11 +50,11 @@ impl From<&wire::Terminal> for TerminalSize {
     }
 }
 
-/// Runs a function when it is dropped, however the visit ends.
+/// Runs a cleanup function on drop.
 pub struct CleanupGuard(Option<Box<dyn FnOnce() + Send>>);
 
 impl CleanupGuard {
-    /// Runs `end` on drop.
+    /// Runs `cleanup` on drop.
     pub fn new(cleanup: impl FnOnce() + Send + 'static) -> Self {
         Self(Some(Box::new(cleanup)))
     }
@@ -73,40 +73,40 @@ impl Drop for CleanupGuard {
     }
 }
 
-/// The items of a stream until its end or first error.
+/// Yields a stream's items until it ends or fails.
 pub fn until_error<T, E>(read: impl Stream<Item = Result<T, E>>) -> impl Stream<Item = T> {
     read.scan((), |(), item| std::future::ready(item.ok()))
 }
 
-/// A piece of what a program wrote.
+/// Wraps a chunk of standard output in a message.
 pub fn output(bytes: Bytes) -> Out {
     Out::Output(bytes.into())
 }
 
-/// What to start.
+/// A command to run in an exec session.
 #[derive(Debug, Clone)]
 pub struct ExecCommand {
     /// The program and its arguments.
     pub command: Vec<String>,
-    /// Absent: it has pipes.
+    /// Terminal to allocate; `None` uses pipes.
     pub terminal: Option<Terminal>,
-    /// By this everything is known that it starts.
+    /// ID that tags every process of the session.
     pub session_id: String,
 }
 
-/// In the marks of this agent alone: one that takes its place may have its number.
+/// Identifies this agent process. Includes a timestamp because PIDs are reused.
 static AGENT_INSTANCE_ID: LazyLock<String> =
     LazyLock::new(|| format!("#{}-{}-", std::process::id(), clock::now().boottime_us));
 
-/// One that no other visit on this machine has, into the attempt with this folder.
+/// Returns a machine-unique session ID, prefixed with the attempt folder.
 pub fn new_session_id(attempt: &Path) -> String {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let next = NEXT.fetch_add(1, Ordering::Relaxed);
     format!("{}{}{next}", attempt.display(), *AGENT_INSTANCE_ID)
 }
 
-/// Kills what visitors of the attempts below this folder have left: the agent that led them in has ended. Nobody waits for
-/// that, for a process that hangs in a driver keeps whoever looks at it.
+/// Kills processes left by a previous agent's exec sessions. Runs in the background, because inspecting a process that
+/// is stuck in a driver blocks.
 pub fn kill_stale_sessions(attempts: &Path) {
     let prefix = format!("{}/", attempts.display());
     thread::spawn(move || {
@@ -125,14 +125,14 @@ fn kill(matches: impl Fn(&[u8]) -> bool) {
 }
 
 impl ExecCommand {
-    /// Kills all that it has started, once the visit is over.
+    /// Returns a guard that kills all of the session's processes on drop.
     pub fn kill_on_drop(&self) -> CleanupGuard {
         let own_id = self.session_id.clone();
         CleanupGuard::new(move || kill(|session_id| session_id == own_id.as_bytes()))
     }
 }
 
-/// What is read, until it ends; a terminal whose program has ended says so by an error.
+/// Streams chunks until EOF or an error, which is how a pty reports that its program has exited.
 pub fn read_chunks(reader: impl AsyncRead + Send + 'static) -> impl Stream<Item = Bytes> + Send {
     until_error(ReaderStream::with_capacity(reader, 16 * 1024))
 }

@@ -1,22 +1,22 @@
-//! What the driver tells of its GPUs beside NVML: a folder for each, named after its place on the bus.
+//! Reads GPU information from `/proc/driver/nvidia/gpus`, which has one folder per PCI address.
 
 use std::fs;
 use std::path::Path;
 
-/// Beside the GPUs themselves every program needs these.
+/// Device files that every CUDA program needs in addition to its GPUs.
 const CONTROL_DEVICES: [&str; 3] = ["nvidiactl", "nvidia-uvm", "nvidia-uvm-tools"];
 
-/// A GPU, as `/proc/driver/nvidia/gpus/PLACE/information` tells of it.
+/// A GPU as described by `/proc/driver/nvidia/gpus/ADDRESS/information`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Gpu {
     pub(super) uuid: String,
-    /// On the bus.
+    /// PCI address.
     pub(super) address: String,
-    /// Number of its device file.
+    /// Minor number of the device file.
     minor: u32,
 }
 
-/// All of the machine beneath this root.
+/// Lists the GPUs under the given file system root.
 pub(super) fn all(root: &Path) -> Vec<Gpu> {
     let folders = fs::read_dir(root.join("proc/driver/nvidia/gpus"));
     let folders = folders.into_iter().flatten().flatten();
@@ -41,8 +41,8 @@ pub(super) fn is_bus_order(mut gpus: Vec<Gpu>, index: impl Fn(&str) -> Option<u3
     gpus.iter().filter_map(|gpu| index(&gpu.uuid)).is_sorted()
 }
 
-/// The device files by which a program uses these GPUs, each an id and an index. None of an instance of one, which has
-/// files of its own that the driver's hook alone knows.
+/// Returns the device files for these (UUID, index) pairs. Empty for MIG instances, whose files only NVIDIA's container
+/// hook knows.
 pub fn device_files(devices: &[(String, u32)]) -> Vec<String> {
     let all = all(Path::new("/"));
     let minor =

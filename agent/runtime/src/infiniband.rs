@@ -1,14 +1,13 @@
-//! Which network adapters are near the GPUs of a gang's member, so that NCCL goes through those and leaves the others to
-//! others.
+//! Selects the RDMA adapters closest to a rank's GPUs for NCCL, leaving the rest to other runs.
 //!
-//! Read off the kernel's own tree, where the path of a device names every bridge and switch above it.
+//! The topology comes from sysfs, where a device's path lists every bridge and switch above it.
 
 use super::gpus;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Names of the adapters that are nearest to these GPUs by PCIe, or else at their NUMA node, and that are connected.
-/// Empty where there are none, or where the driver does not say where the GPUs are.
+/// Returns the active adapters closest to the GPUs, by PCIe distance and then NUMA node. Empty if there are none or the
+/// driver does not report the GPUs' locations.
 pub(super) fn nearest_adapters(devices: &[&str]) -> Vec<String> {
     nearest_adapters_in(Path::new("/"), devices)
 }
@@ -34,11 +33,10 @@ fn nearest_adapters_in(root: &Path, devices: &[&str]) -> Vec<String> {
     names
 }
 
-/// Where a device is.
 #[derive(Debug, PartialEq, Eq)]
 struct PciLocation {
     path: PathBuf,
-    /// -1 on machines that have one.
+    /// -1 on machines with a single NUMA node.
     numa_node: String,
 }
 
@@ -49,7 +47,7 @@ impl PciLocation {
         Some(Self { path, numa_node })
     }
 
-    /// How many bridges lie above both, and whether they are at one NUMA node. `above`: parts of a path that all have.
+    /// Returns the number of shared PCIe bridges, and whether both devices are on the same NUMA node.
     fn affinity(&self, other: &Self, root_depth: usize) -> (usize, bool) {
         let both = self.path.components().zip(other.path.components());
         let shared = both.take_while(|(one, other)| one == other).count();
@@ -69,8 +67,8 @@ fn gpu_locations(root: &Path, devices: &[&str]) -> Vec<PciLocation> {
         .collect()
 }
 
-/// Adapters for RDMA that are in use: of the kind that is faster in sum alone, for those of another do not reach each
-/// other, and the fastest of it, for beside the fabric there may be one for disks or for people.
+/// Returns the fastest active adapters of the link layer with the most total bandwidth. Different link layers cannot
+/// reach each other, and slower adapters may serve storage or management.
 fn active_adapters(root: &Path) -> Vec<(String, PciLocation)> {
     let adapters = fs::read_dir(root.join("sys/class/infiniband"));
     let adapters = adapters.into_iter().flatten().flatten();
@@ -102,7 +100,7 @@ fn active_adapters(root: &Path) -> Vec<(String, PciLocation)> {
         .collect()
 }
 
-/// What a port in use is connected to, the best last.
+/// Link layer and speed of an active port. Better links compare greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Link {
     is_infiniband: bool,
@@ -131,7 +129,7 @@ mod tests {
     use super::*;
     use std::os::unix::fs::symlink;
 
-    /// A machine with two NUMA nodes; at the first a switch with a GPU and an adapter.
+    /// Builds a machine with two NUMA nodes. On the first, a GPU and an adapter share a switch.
     fn fake_sysfs() -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         let at = |path: &str| root.path().join(path);
@@ -173,7 +171,7 @@ mod tests {
             ),
             ("mlx5_2", "pci0000:00/0000:02:00.0", "0\n", "4: ACTIVE\n"),
             ("mlx5_3", "pci0000:c0/0000:c1:00.0", "1\n", "4: ACTIVE\n"),
-            // For disks: nearer to the second GPU, and much slower.
+            // A storage adapter: closer to the second GPU, but much slower.
             ("mlx5_slow", "pci0000:80/0000:82:00.0", "1\n", "4: ACTIVE\n"),
         ] {
             let device = format!("sys/devices/{path}");
@@ -200,7 +198,7 @@ mod tests {
         assert_eq!(nearest_adapters(&["GPU-1"]), ["mlx5_0"]);
         assert_eq!(nearest_adapters(&["GPU-2"]), ["mlx5_3"]);
         assert_eq!(nearest_adapters(&["GPU-1", "GPU-2"]), ["mlx5_0", "mlx5_3"]);
-        // A slice of a GPU is in no folder of the driver's.
+        // The driver does not list MIG instances.
         assert_eq!(nearest_adapters(&["MIG-1"]), [""; 0]);
         let bare = tempfile::tempdir().unwrap();
         assert_eq!(nearest_adapters_in(bare.path(), &["GPU-1"]), [""; 0]);

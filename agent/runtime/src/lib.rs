@@ -1,8 +1,7 @@
-//! The [`Runtime`] trait, and what the process runtime and the Docker runtime share.
+//! The [`Runtime`] trait, and code shared by the process and Docker runtimes.
 //!
-//! A runtime keeps no durable record of its own: the attempt folder is the record. It never decides:
-//! the core says start, signal, forget; the runtime does it and tells what it sees as [`RuntimeEvent`]s.
-//! Architecture invariant: `start` is idempotent by name (the key), also across a restart of the agent.
+//! A runtime's only durable state is the attempt folder. It makes no decisions: it executes the core's commands and
+//! reports [`RuntimeEvent`]s. Architecture invariant: `start` is idempotent per key, even across agent restarts.
 
 pub mod api;
 pub mod attempt;
@@ -31,82 +30,77 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// One way to run workloads.
+/// A backend that runs workloads.
 pub trait Runtime: Send + Sync + 'static {
-    /// "process" or "docker", as Hello says it.
+    /// Returns the name sent in `Hello`: "process" or "docker".
     fn name(&self) -> &'static str;
 
-    /// After a start of the agent: what became of these attempts, which an agent before us recorded on
-    /// this same boot. Adopts what lives (its end will come as an event), finds out how the others
-    /// ended, and removes what is this agent's but belongs to none of them. An attempt that surely never
-    /// started is left out of the answer.
+    /// Recovers the attempts that a previous agent recorded during this boot. Adopts live ones (their exit arrives as
+    /// an event), determines how the others ended, and removes this agent's orphaned resources. Attempts that certainly
+    /// never started are omitted from the result.
     fn adopt(
         &self,
         attempts: Vec<Arc<Attempt>>,
     ) -> BoxFuture<'_, Result<Vec<(Key, Observation)>, LaunchFailure>>;
 
-    /// Brings all that a start needs: package, environment, image. May take minutes; dropping the future
-    /// gives up and leaves nothing running. Progress lines go through `progress`, long output into
-    /// the attempt's log.
+    /// Prepares the package, environment and image, which may take minutes. Dropping the future cancels the work and
+    /// leaves nothing running. Status goes to `progress`, verbose output to the attempt's log.
     fn prepare(
         self: Arc<Self>,
         attempt: Arc<Attempt>,
         progress: Progress,
     ) -> BoxFuture<'static, Result<(), LaunchFailure>>;
 
-    /// Starts a prepared attempt and returns at once; `Running` or `LaunchFailed` follows as an event,
-    /// later `Ended`. Starting a known name again starts nothing and answers with what is known.
+    /// Starts a prepared attempt without blocking. A `Running` or `LaunchFailed` event follows, and later `Ended`.
+    /// Starting the same key again only reports its current state.
     fn start(&self, attempt: Arc<Attempt>);
 
-    /// Signals the whole of a live attempt (process group, container). An unknown one is ignored.
+    /// Signals an attempt's process group or container. Unknown keys are ignored.
     fn signal(&self, key: Key, signal: Signal);
 
-    /// Starts a program that somebody wants beside a live attempt: what it sees and may do is what the workload does.
-    /// Refused in words for whoever asked.
+    /// Runs a command in a live attempt, with the workload's view and permissions. The error is user-facing.
     fn exec(
         &self,
         attempt: Arc<Attempt>,
         program: ExecCommand,
     ) -> BoxFuture<'static, Result<ExecSession, String>>;
 
-    /// Removes what is left of an ended attempt outside its folder (a container, a cgroup).
+    /// Releases an ended attempt's resources outside its folder, such as a container or cgroup.
     fn forget(&self, key: Key);
 
-    /// Whether `image` or its absence asks for this runtime is the supervisor's choice; this says how
-    /// devices and the memory limit of an assignment are enforced here, and what that does not cover.
+    /// Describes how this runtime enforces the assignment's device and memory limits, including any gaps.
     fn enforcement(&self, assignment: &Assignment) -> String;
 
-    /// Where it keeps much that is not beneath the agent's folder.
+    /// Returns the runtime's large data folders outside the agent's folder.
     fn storage_folders(&self) -> Vec<PathBuf> {
         Vec::new()
     }
 
-    /// Names of the images that it has here, by which runs may ask for them; absent: it has none, or does not know yet.
+    /// Returns the names of the local images, or `None` if unsupported or not yet known.
     fn images(&self) -> Option<Arc<BTreeSet<String>>> {
         None
     }
 
-    /// Whether a launch would go well, found out with nobody's workload. Asked after one that failed by the node's own
-    /// fault.
+    /// Checks that launching works, without a user workload. Called after a launch fails with a node fault.
     fn probe(&self) -> BoxFuture<'static, Result<(), LaunchFailure>> {
         Box::pin(async { Ok(()) })
     }
 
-    /// What is wrong with how it runs workloads here, for operators.
+    /// Describes the runtime's current problem for operators, if any.
     fn health_problem(&self) -> Option<String> {
         None
     }
 
-    /// Where the container engine listens that runs its workloads, if one does.
+    /// Returns the Docker daemon's socket, if this runtime uses one.
     fn daemon_socket(&self) -> Option<PathBuf> {
         None
     }
 
-    /// Where other nodes reach the networks that it lays for gangs; absent: their members share this node's.
+    /// Returns the address at which other nodes reach its gang networks; `None` if gangs use the host network.
     fn gang_address(&self) -> Option<IpAddr> {
         None
     }
 
-    /// Process ids (roots) of the live members, so that telemetry can tell ours from foreign ones.
+    /// Returns the root PID of each live rank, so that telemetry can identify foreign processes.
     fn processes(&self) -> Vec<(Key, u32)>;
 }

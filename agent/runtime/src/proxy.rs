@@ -2,7 +2,7 @@
 
 const PROXIES: [&str; 3] = ["http_proxy", "https_proxy", "all_proxy"];
 
-/// `NO_PROXY` and `no_proxy` with the hosts of the comma-separated `urls` added; nothing without a proxy.
+/// Returns `NO_PROXY` and `no_proxy` extended by the hosts of the comma-separated `urls`, if a proxy is set.
 pub(super) fn exemptions<'a>(
     urls: &str,
     variable: impl Fn(&str) -> Option<&'a str>,

@@ -4,16 +4,16 @@
 
 use agent_core::Assignment;
 
-/// `--nproc-per-node` of `torchrun`, which is 1 by itself.
+/// Sets `torchrun --nproc-per-node`, which defaults to 1.
 pub(super) const TORCHRUN_NPROC_VARIABLE: &str = "PET_NPROC_PER_NODE";
 const OPENMP: &str = "OMP_NUM_THREADS";
-/// These follow `OMP_NUM_THREADS`, also when the user has set it.
+/// Variables that default to `OMP_NUM_THREADS`, even if the user has set it.
 const BLAS: [&str; 3] = [
     "MKL_NUM_THREADS",
     "OPENBLAS_NUM_THREADS",
     "BLIS_NUM_THREADS",
 ];
-/// These follow the reservation only: users set `OMP_NUM_THREADS=1` in order to run a joblib worker on every CPU.
+/// Variables that ignore `OMP_NUM_THREADS`, which users set to 1 in order to run a joblib worker per CPU.
 const WORKER_POOLS: [&str; 3] = [
     "LOKY_MAX_CPU_COUNT",
     "RAYON_NUM_THREADS",
@@ -97,7 +97,7 @@ mod tests {
     use serde_json::json;
     use std::collections::BTreeMap;
 
-    /// Defaults on each of two nodes with four GPUs.
+    /// Returns the defaults for a run on two nodes with four GPUs each.
     fn variables(
         command: &str,
         cpu_milli: u64,

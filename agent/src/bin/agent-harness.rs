@@ -1,4 +1,4 @@
-//! For tests only: the launcher, or a whole agent, as a process that can be killed.
+//! Test binary that runs the launcher or the agent as a killable process.
 //!
 //! `agent-harness launcher [--service] --socket PATH`, or `agent-harness agent URL FOLDER [--containers]`.
 
@@ -22,7 +22,7 @@ fn main() -> ExitCode {
 fn run_agent(url: &str, folder: &str, containers: bool) -> ExitCode {
     let result = agent::AgentConfig::new(url, "secret", "node-a", folder).and_then(|mut config| {
         config.containers = containers;
-        // Its runs and the tests meet by files in this very folder, which is closed to other agents' runs.
+        // Tests synchronize with runs through files in this folder, which the sandbox would hide.
         config.confined = false;
         config.log_limit_bytes = 1 << 20;
         config.devices = agent_telemetry::DeviceSource::None;

@@ -18,12 +18,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 const FOLDER: &str = "snapshots";
-/// Smaller files are downloaded in no time.
+/// Smaller files download quickly and are not worth caching.
 const MIN_FILE_BYTES: u64 = 8 << 20;
 const MAX_AGE: Duration = Duration::from_secs(30 * 60);
 /// The ranks of a run write the shards of one checkpoint within this time. Older entries are superseded.
 const SAME_SAVE_WINDOW: Duration = Duration::from_secs(60);
-/// The disk stays this many times as free as the cache is large.
+/// Minimum ratio of free disk space to cache size.
 const FREE_FACTOR: u64 = 4;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -40,7 +40,7 @@ impl SnapshotCache {
         }
     }
 
-    /// Deletes what an earlier agent left, which a power loss may have damaged.
+    /// Deletes a previous agent's entries, which a power loss may have corrupted.
     pub(crate) fn clear(&self) -> io::Result<()> {
         beneath::remove_folder(&self.folder)
     }
@@ -89,7 +89,6 @@ impl SnapshotCache {
         opened
     }
 
-    /// Evicts entries until it is dropped.
     pub(crate) async fn sweep_periodically(self) {
         loop {
             let cache = self.clone();
@@ -124,7 +123,7 @@ impl SnapshotCache {
     }
 }
 
-/// The entries to delete, given the age, size and path of each.
+/// Returns the paths to evict, given each entry's age, size and path.
 fn select_evictions(
     mut entries: Vec<(Duration, u64, PathBuf)>,
     mut budget_bytes: u64,

@@ -1,24 +1,23 @@
-//! Decides whether a script that does not say so has finished writing its checkpoint folder. Pure.
+//! Heuristics that decide whether a script has finished writing its checkpoint folder. No I/O.
 //!
-//! While the script runs, a save is over when no file is open and the folder has been quiet for half the script's usual
-//! pause. After its exit neither can be observed, so the folder is compared with the previous save. In doubt that one counts.
+//! While the script runs, a save is complete once no file is open and the folder has been idle for half the usual
+//! pause. After it exits, the folder is compared with the previous save, which is used if in doubt.
 
 use agent_host::tree::Stamp;
 use platform_spec::checkpoints::series_of;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A file's time has the resolution of a kernel tick.
+/// File timestamps have the resolution of a kernel tick.
 const MIN_QUIET_US: u64 = 10_000;
 const MAX_QUIET_US: u64 = 10_000_000;
-/// How long an observed pause counts.
+/// How long an observed pause affects the estimate.
 const PAUSE_WINDOW_US: u64 = 60_000_000;
-/// The least that is assumed for the pause before the first save.
 const MIN_FIRST_PAUSE_US: u64 = 2_000_000;
 
 /// Files by path.
 pub(super) type Listing = BTreeMap<String, Stamp>;
 
-/// Whether a file is a log. Logs stay open and grow between saves, so they are copied as they are and prove nothing.
+/// Whether a file is a log. Logs stay open and grow between saves, so completeness checks ignore them.
 pub(super) fn is_log(path: &str) -> bool {
     let suffixes = [
         ".log",
@@ -32,14 +31,14 @@ pub(super) fn is_log(path: &str) -> bool {
     path.contains("tfevents") || suffixes.iter().any(|suffix| path.ends_with(suffix))
 }
 
-/// Whether a file is a log if the script keeps it open. Otherwise it may be part of the saved state.
+/// Whether a file is tabular. Such a file counts as a log if the script keeps it open.
 pub(super) fn is_table(path: &str) -> bool {
     [".csv", ".tsv", ".ndjson"]
         .iter()
         .any(|suffix| path.ends_with(suffix))
 }
 
-/// The files that are at most 1 % smaller than before, as compressed ones and text often are.
+/// Returns the files that shrank by at most 1 %, which is normal for compressed and text files.
 pub(super) fn files_of_similar_size(previous: &Listing, save: &Listing) -> BTreeSet<String> {
     let sizes: BTreeMap<String, u64> = previous
         .iter()
@@ -55,14 +54,14 @@ pub(super) fn files_of_similar_size(previous: &Listing, save: &Listing) -> BTree
     similar.map(|(path, _)| path.clone()).collect()
 }
 
-/// The rhythm in which a folder changes.
+/// Estimates the interval between writes to a folder.
 #[derive(Debug)]
 pub(super) struct SaveCadence {
     changed_us: u64,
     polled_us: u64,
     /// Expiry and length of recent pauses. `None` before the first change.
     pauses: Option<Vec<(u64, u64)>>,
-    /// The entry of `pauses` that stands for the start-up.
+    /// The entry of `pauses` that represents start-up.
     start_up: (u64, u64),
     /// The step of the first save, whose files the script may delete with the second.
     first_step: Option<i64>,
@@ -79,7 +78,7 @@ impl SaveCadence {
         }
     }
 
-    /// Takes a poll. `newest_us` is the time of the newest file if the folder has changed since the last one.
+    /// Records a poll. `newest_us` is the latest mtime if the folder changed since the previous poll.
     pub(super) fn observe(&mut self, now_us: u64, newest_us: Option<u64>) {
         if let Some(newest_us) = newest_us {
             let pause_us = self.polled_us.saturating_sub(self.changed_us);
@@ -90,14 +89,14 @@ impl SaveCadence {
                     });
                     pauses.push((now_us + PAUSE_WINDOW_US, pause_us));
                 }
-                // It includes the start-up, so it must not hold up a script that saves often.
+                // The first pause includes start-up. Expire it early, so that it does not delay frequent saves.
                 None => {
                     let pause_us = pause_us.max(MIN_FIRST_PAUSE_US);
                     self.start_up = (now_us + pause_us.min(2 * MAX_QUIET_US), pause_us);
                     self.pauses = Some(vec![self.start_up]);
                 }
             }
-            // A rename or a deletion leaves no new time.
+            // Renames and deletions do not update file mtimes.
             let is_fresh = (self.polled_us..=now_us).contains(&newest_us);
             self.changed_us = if is_fresh { newest_us } else { now_us };
         }
@@ -105,7 +104,7 @@ impl SaveCadence {
         self.polled_us = now_us;
     }
 
-    /// Once the files of two steps were seen, the real pause between saves has been observed.
+    /// Discards the start-up pause once two steps have been seen, because the real interval is then known.
     pub(super) fn observe_steps(&mut self, written: &Listing) {
         let steps: BTreeSet<i64> = written.keys().filter_map(|path| parse_step(path)).collect();
         self.first_step = self.first_step.or(steps.first().copied());
@@ -138,7 +137,7 @@ impl SaveCadence {
     }
 }
 
-/// The files that are new or changed.
+/// Returns the new and modified files.
 pub(super) fn changes(before: &Listing, now: &Listing) -> Listing {
     let changed = now
         .iter()
@@ -148,14 +147,13 @@ pub(super) fn changes(before: &Listing, now: &Listing) -> Listing {
         .collect()
 }
 
-/// Why a save looks like only a part of the previous one, if it does. `verified` are the files that their format shows to be
-/// complete.
+/// Explains why a save looks partial compared with the previous one. `verified` files are known to be complete.
 pub(super) fn incomplete_reason(
     previous: &Listing,
     save: &Listing,
     verified: &BTreeSet<String>,
 ) -> Option<String> {
-    // The digits of a name may number shards as well as steps. Those of its folder number steps.
+    // Digits in a file name may be a shard or a step. Digits in a folder name are a step.
     let in_series = |path: &str| match path.rsplit_once('/') {
         Some((folder, name)) => format!("{}/{name}", series_of(folder)),
         None => path.to_owned(),
@@ -192,7 +190,7 @@ pub(super) fn incomplete_reason(
     Some(format!("{path} is smaller than its previous version"))
 }
 
-/// The step in a path such as `checkpoint-500/model.pt`.
+/// Parses the step from a path such as `checkpoint-500/model.pt`.
 pub(super) fn parse_step(path: &str) -> Option<i64> {
     let after = |label: &str| {
         path.match_indices(label).find_map(|(at, _)| {
@@ -286,7 +284,7 @@ mod tests {
         ] {
             cadence.observe(at_us, None);
             cadence.observe(at_us, Some(at_us));
-            // As with the Trainer's `save_total_limit=1`.
+            // Only the latest save exists, as with the Trainer's `save_total_limit=1`.
             cadence.observe_steps(&Listing::from([(path.to_owned(), Stamp::default())]));
             tolerances.push(cadence.tolerance_us());
         }

@@ -1,4 +1,4 @@
-//! Recognises from a file's own structure whether it was written to its end.
+//! Detects truncated checkpoint files from their format.
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -7,12 +7,12 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 
-/// The most that is read of a JSON file or a safetensors header.
+/// Read limit for a JSON file or a safetensors header.
 const MAX_JSON_BYTES: u64 = 16 << 20;
-/// A ZIP file's end record, with the longest comment.
+/// Maximum size of ZIP's end-of-central-directory record.
 const ZIP_END_BYTES: u64 = 22 + 65_535;
 
-/// `None` if the format is unknown, or does not show it.
+/// Returns `None` if the format is unknown or does not reveal truncation.
 pub(super) fn is_complete(path: &str, file: &File) -> io::Result<Option<bool>> {
     let size = file.metadata()?.len();
     let read = |offset: u64, length: u64| {
@@ -53,7 +53,7 @@ pub(super) fn is_complete(path: &str, file: &File) -> io::Result<Option<bool>> {
             match serde_json::from_slice::<IgnoredAny>(&read(0, size)?) {
                 Ok(_) => Some(true),
                 Err(error) if error.is_eof() && size > 0 => Some(false),
-                // Python also writes NaN, and several documents.
+                // Inconclusive: Python may write NaN or several documents.
                 Err(_) => None,
             },
         );

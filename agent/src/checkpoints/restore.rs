@@ -1,5 +1,5 @@
-//! Puts a checkpoint's files back. The workload starts only after all of them are verified and in place, and an interrupted
-//! preparation begins again with an empty working directory, so it never sees a part of a checkpoint.
+//! Restores a checkpoint. A workload never sees a partial one: it starts only after all files are verified and in
+//! place, and an interrupted preparation restarts with an empty working directory.
 
 use super::SnapshotCache;
 use crate::session::transfer::{TransferClient, TransferError};
@@ -17,15 +17,15 @@ use std::io::{self, Cursor, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-/// In the spool: what the SDK needs to know. Files that are no newer than this one came with the code.
+/// Spool file with the SDK's checkpoint settings. Files no newer than it were uploaded with the code.
 const SETTINGS: &str = "checkpoints.json";
-/// In the spool: downloads, by their index in the plan. Those that belong outside the working directory stay here, and the
-/// SDK moves them with the run's own rights.
+/// Spool folder for downloads, named by plan index. Files that belong outside the working directory stay here, and the
+/// SDK moves them with the run's permissions.
 const STAGING: &str = "restored";
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const PARALLEL_DOWNLOADS: usize = 4;
 
-/// Whether it may have a checkpoint to start from.
+/// Whether the attempt may have a checkpoint to resume from.
 pub(crate) fn is_resumed(attempt: &Attempt) -> bool {
     attempt.saves_work()
         && (attempt.key().attempt > 1 || attempt.assignment.workload.launch.resume_from.is_some())
@@ -120,7 +120,7 @@ fn files_to_restore(attempt: &Attempt, work: &Dir, files: &[CheckpointFile]) -> 
     (0..files.len()).filter(is_wanted).collect()
 }
 
-/// A file in a restored folder that the checkpoint does not have. A script may take it for its newest save.
+/// Finds a file in a restored folder that is not in the checkpoint. A script could mistake it for its latest save.
 fn foreign_file(work: &Dir, plan: &RestorePlan) -> Option<PathBuf> {
     let restored: BTreeSet<&Path> = plan
         .files

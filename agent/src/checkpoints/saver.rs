@@ -16,9 +16,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 const DEFAULT_INTERVAL_MS: u64 = 300_000;
-/// Not a round number, so that polls do not fall into step with a script's own loop.
+/// Not a round number, so that polls do not synchronize with the script's loop.
 const POLL_INTERVAL: Duration = Duration::from_millis(97);
-/// Polling and copying rest this many times as long as they work, to leave the disk to the training.
+/// Ratio of sleep time to scan and copy time, which leaves disk bandwidth for training.
 const IDLE_FACTOR: u32 = 4;
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -38,7 +38,7 @@ struct SaverState {
 }
 
 impl FolderSaver {
-    /// `None` if the attempt has no such folder.
+    /// Returns `None` if the attempt has no checkpoint folder.
     pub(crate) fn new(attempt: &Arc<Attempt>, transfer: &TransferClient) -> Option<Self> {
         let snapshots = Arc::new(Mutex::new(Snapshots::open(attempt)?));
         let shared = SaverState {
@@ -59,7 +59,7 @@ impl FolderSaver {
         self.watcher = Some(AbortOnDropHandle::new(tokio::spawn(watching)));
     }
 
-    /// Uploads the newest complete state of an attempt that has ended. Safe to repeat.
+    /// Uploads the latest complete snapshot of an ended attempt. Idempotent.
     pub(crate) async fn finish(&mut self) -> Result<(), TransferError> {
         self.stop.cancel();
         if let Some(watcher) = self.watcher.take() {
@@ -84,7 +84,7 @@ impl FolderSaver {
 }
 
 impl SaverState {
-    /// Runs a step off the async threads, and returns the retained snapshots, oldest first.
+    /// Runs `step` on a blocking thread, and returns the retained snapshots, oldest first.
     async fn update(
         &self,
         step: impl FnOnce(&mut Snapshots) -> io::Result<()> + Send + 'static,
@@ -125,7 +125,7 @@ impl SaverState {
                 if std::mem::replace(&mut saved_us, shard.saved_us) != shard.saved_us {
                     on_save(saved_us);
                 }
-                // By the wall clock, so that the nodes of a run upload the same save.
+                // Slots use the wall clock, so that all nodes of a run upload the same save.
                 let slot = Some(clock::now().wall_us / 1000 / interval_ms);
                 if upload.is_none() && saved_us != uploaded_us && slot != uploaded_slot {
                     (uploaded_us, uploaded_slot) = (saved_us, slot);
@@ -148,7 +148,7 @@ impl SaverState {
         }
     }
 
-    /// Fails only if a retry may help. Other errors go to the run's log.
+    /// Returns only retryable errors. Others go to the run's log.
     async fn upload(&self, shard: &Shard) -> Result<(), TransferError> {
         let reason = match self.send(shard).await {
             Err(TransferError::Rejected(reason) | TransferError::HashMismatch(reason)) => reason,
@@ -171,7 +171,7 @@ impl SaverState {
             if stored.insert(file.sha256.clone()) {
                 let content = File::open(snapshots::store(attempt).join(&file.sha256))?;
                 self.transfer.put(file.sha256.clone(), content).await?;
-                // Without the entry it is only uploaded again.
+                // A failure here only causes a repeated upload.
                 let _ = uploads::add(attempt, std::slice::from_ref(file));
             }
         }

@@ -19,37 +19,37 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// Stands for the modification time of a checkpoint's file that was uploaded with the code and never changed.
+/// Sentinel mtime of a checkpoint file that was uploaded with the code and never changed.
 pub(crate) const SOURCE_FILE_MTIME_US: u64 = 0;
-/// Rewritten with each snapshot.
+/// State file, rewritten with each snapshot.
 pub(crate) const STATE: &str = "snapshot.json";
 const EXIT: &str = "workload-exit.json";
-/// A running script that leaves a doubtful save as it is for so long means it.
+/// A save that looks partial is accepted if the script keeps running this long.
 const ACCEPT_PARTIAL_AFTER_US: u64 = 30_000_000;
-/// A process that dies closes its half-written file too, a moment before its exit is known.
+/// Delay before a closed file is trusted: a dying process closes its files before its exit is observed.
 const CLOSED_AFTER_US: u64 = 2_000_000;
-/// The log says why no snapshot is taken once it has been so for this long.
+/// Warn in the run's log once snapshots have been blocked this long.
 const WARN_AFTER_US: u64 = 60_000_000;
 
 /// The last complete save.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct SaveState {
     started_us: u64,
-    /// The folder, without logs.
+    /// Folder contents, excluding logs.
     listing: Listing,
     /// The files that this save wrote.
     written: Listing,
-    /// The files that came with the code.
+    /// Files uploaded with the code.
     uploaded: Listing,
     /// Tables that the script keeps open, such as `progress.csv`.
     logs: BTreeSet<String>,
-    /// Its snapshot. `None` for what the attempt started with.
+    /// Snapshot of this save; `None` for the attempt's initial state.
     shard: Option<Shard>,
-    /// The snapshot before it, in a run on several nodes: another node may not finish the last save.
+    /// Previous snapshot, retained in multi-node runs because another node may not finish the last save.
     previous: Option<Shard>,
 }
 
-/// Records what the folder holds before the workload starts. That is no new checkpoint.
+/// Records the folder's initial contents, so that they are not treated as a new checkpoint.
 pub(crate) fn record_start(attempt: &Attempt, restored: &[CheckpointFile]) -> io::Result<()> {
     let Some((folder, work)) = attempt
         .assignment
@@ -83,7 +83,7 @@ pub(crate) fn record_exit(attempt: &Attempt, exit: &Exit) {
     }
 }
 
-/// Where snapshot files lie, named by their SHA-256.
+/// Returns the folder of snapshot files, which are named by SHA-256.
 pub(super) fn store(attempt: &Attempt) -> PathBuf {
     state::folder(&attempt.folder).join("snapshots")
 }
@@ -95,19 +95,19 @@ pub(super) struct Snapshots {
     folder: String,
     saved: SaveState,
     cadence: SaveCadence,
-    /// The folder at the last poll.
+    /// Folder contents at the last poll.
     polled: Listing,
     /// The files that were recently open for writing, and when.
     open: BTreeMap<String, (Stamp, u64)>,
-    /// Since when each file has been open at every poll.
+    /// Time since which each file has been continuously open.
     opened_us: BTreeMap<String, u64>,
-    /// Since when the folder differs from the last snapshot.
+    /// Time at which the folder first differed from the last snapshot.
     unsaved_since_us: Option<u64>,
     last_warning: String,
 }
 
 impl Snapshots {
-    /// `None` if the attempt has no checkpoint folder, or never got ready to start.
+    /// Returns `None` if the attempt has no checkpoint folder or was never prepared.
     pub(super) fn open(attempt: &Arc<Attempt>) -> Option<Self> {
         let folder = attempt.assignment.workload.launch.checkpoint_dir.clone()?;
         let saved: SaveState = state::load(attempt, STATE)?;
@@ -124,17 +124,16 @@ impl Snapshots {
         })
     }
 
-    /// The newest snapshot.
     fn latest(&self) -> Option<&Shard> {
         self.saved.shard.as_ref()
     }
 
-    /// The snapshots that the node has, oldest first.
+    /// Returns the local snapshots, oldest first.
     pub(super) fn retained(&self) -> impl Iterator<Item = &Shard> {
         self.saved.previous.iter().chain(self.latest())
     }
 
-    /// Writes to the run's log, unless it was the last warning too.
+    /// Writes a warning to the run's log, suppressing consecutive duplicates.
     pub(super) fn warn(&mut self, text: &str) {
         if self.last_warning != text {
             self.attempt
@@ -239,7 +238,7 @@ impl Snapshots {
         state::exists(&self.attempt, EXIT)
     }
 
-    /// Takes a snapshot of what the script left, unless it may have been interrupted.
+    /// Takes a final snapshot, unless the last save may have been interrupted.
     pub(super) fn finish(&mut self) -> io::Result<()> {
         let Some((work, scan, written)) = self.scan()? else {
             if self.saved.listing.is_empty() && self.attempt.key().member == 0 {
@@ -392,7 +391,7 @@ impl Snapshots {
         state::save(&self.attempt, STATE, &self.saved)
     }
 
-    /// Deletes the snapshot files that neither a retained snapshot nor `uploading` has.
+    /// Deletes snapshot files that are not referenced by a retained snapshot or by `uploading`.
     pub(super) fn prune(&self, uploading: Option<&Shard>) {
         let files = self
             .retained()
@@ -411,7 +410,7 @@ impl Snapshots {
     }
 }
 
-/// The files whose format shows that they are complete; an error if one is not.
+/// Returns the files whose format proves them complete. Fails if one is truncated or unreadable.
 fn verify(work: &Dir, files: &Listing) -> Result<BTreeSet<String>, String> {
     let mut verified = BTreeSet::new();
     for path in files.keys() {
@@ -425,7 +424,6 @@ fn verify(work: &Dir, files: &Listing) -> Result<BTreeSet<String>, String> {
     Ok(verified)
 }
 
-/// Those of the files that a process has open for writing.
 fn open_for_writing(files: &Listing) -> Listing {
     let names: BTreeSet<_> = files
         .keys()
@@ -439,7 +437,7 @@ fn open_for_writing(files: &Listing) -> Listing {
     });
     let inodes: BTreeSet<u64> = descriptors
         .filter_map(|descriptor| {
-            // By name first: following a descriptor into a hung network file system would block.
+            // Filter by name first: following a descriptor into a hung network file system would block.
             names.get(fs::read_link(descriptor.path()).ok()?.file_name()?)?;
             // The link's own mode shows how the file was opened.
             let is_writer = descriptor.metadata().ok()?.mode() & 0o200 != 0;

@@ -1,6 +1,5 @@
-//! The control group that a service manager leaves to the launcher (`Delegate=` of its unit). Those of workloads lie
-//! below it, and nowhere else in a tree that the service manager keeps
-//! (<https://systemd.io/CGROUP_DELEGATION/>).
+//! The cgroup that systemd delegates to the launcher (`Delegate=`). Workload cgroups must be created under it, not
+//! elsewhere in systemd's tree (<https://systemd.io/CGROUP_DELEGATION/>).
 
 use agent_host::cgroups::{delegated, move_to_child};
 use agent_host::disk::{ignore_missing, replace};
@@ -10,12 +9,12 @@ use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-/// Beside its socket: where it is.
+/// File next to the socket that holds the delegated cgroup's path.
 const CGROUP_PATH_FILE: &str = "launcher.group";
-/// Where the launcher itself lives below it, with workloads that have no limits.
+/// Child cgroup for the launcher itself and for workloads without limits.
 const LAUNCHER_CGROUP: &str = "launcher";
 
-/// Takes what was left to this service, and writes down where that is.
+/// Moves the launcher into a child of the delegated cgroup, and saves the delegated path.
 pub(super) fn init(socket: &Path, is_service: bool) -> io::Result<()> {
     let group = delegated().filter(|_| is_service);
     let group = group.filter(|group| match move_to_child(group, LAUNCHER_CGROUP) {
@@ -40,7 +39,7 @@ fn save_path(socket: &Path, group: Option<&Path>) -> io::Result<()> {
     }
 }
 
-/// Where workloads of the launcher with its socket in this folder have their groups; absent: nobody has left it one.
+/// Returns the cgroup delegated to the launcher in `folder`, if any.
 pub(crate) fn workload_cgroup_root(folder: &Path) -> Option<PathBuf> {
     let group = fs::read(folder.join(CGROUP_PATH_FILE)).ok()?;
     let group = PathBuf::from(OsStr::from_bytes(&group));

@@ -1,8 +1,8 @@
-//! Writes down how the agent's containers end, while no agent may be there to see it.
+//! Records how containers exit, even while the agent is down.
 //!
-//! A container engine that stops tells its containers to end. A program that saves its work then may exit with 0, half
-//! done, and the engine's own record of the container looks like a success. Only its events tell the difference, and it
-//! forgets them when it ends. An upgrade restarts agent and engine, but not the launcher.
+//! A stopping Docker daemon signals its containers. A program may then checkpoint and exit with 0, which Docker records
+//! as a success. Only the event stream shows the difference, and it is lost when the daemon exits. An upgrade restarts
+//! the agent and the daemon, but not the launcher.
 
 use agent_core::Key;
 use agent_host::disk::replace;
@@ -18,14 +18,13 @@ use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
-/// All events that the engine still remembers, then each new one, as one line of JSON each. HTTP 1.0 has no chunks.
+/// Requests buffered and future events as JSON lines. HTTP/1.0 avoids chunked encoding.
 const REQUEST: &[u8] = b"GET /events?since=1&filters=\
     %7B%22type%22%3A%5B%22container%22%5D%2C%22event%22%3A%5B%22kill%22%2C%22die%22%5D%7D HTTP/1.0\r\n\
     Host: docker\r\n\r\n";
-/// An event carries all labels of its image. A line that is longer is no event.
+/// Generous, because an event carries all of its image's labels.
 const MAX_EVENT_BYTES: usize = 1 << 20;
 
-/// An event, as far as it counts here.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct DockerEvent {
@@ -51,7 +50,7 @@ impl DockerEvent {
         }
     }
 
-    /// The attempt whose container it is about, if it is one of these.
+    /// Returns the folder under `attempts` of the attempt that owns this event's container.
     fn attempt(&self, attempts: &Path) -> Option<PathBuf> {
         let key = key_from_labels(&self.actor.attributes)?;
         let folder = attempts.join(key.to_string());
@@ -60,14 +59,13 @@ impl DockerEvent {
     }
 }
 
-/// The engine's events, as they come.
 pub(super) struct DockerEventStream {
     pub(super) stream: UnixStream,
     input: Vec<u8>,
 }
 
 impl DockerEventStream {
-    /// Never waits for the engine.
+    /// Subscribes without blocking.
     pub(super) fn subscribe(daemon: &Path) -> io::Result<Self> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
@@ -80,7 +78,7 @@ impl DockerEventStream {
         })
     }
 
-    /// Takes what has come. False once nothing more will.
+    /// Processes the available events. Returns false once the stream is closed.
     pub(super) fn read_events(&mut self, attempts: &Path) -> bool {
         let mut chunk = [0; 64 << 10];
         let is_open = loop {
@@ -107,7 +105,7 @@ impl DockerEventStream {
         };
         let rest = self.input.split_off(end + 1);
         let lines = std::mem::replace(&mut self.input, rest);
-        // The answer's own head is no JSON.
+        // Skips the HTTP response headers, which are not JSON.
         let events = lines.split(|byte| *byte == b'\n');
         let events = events.filter_map(|line| serde_json::from_slice::<DockerEvent>(line).ok());
         for event in events {
@@ -118,7 +116,7 @@ impl DockerEventStream {
     }
 }
 
-/// The first that is said of its end counts: who was told to end has not ended by itself.
+/// The first outcome wins, so a `die` after a `kill` is not recorded as a voluntary exit.
 fn record_outcome(attempt: &Path, outcome: ContainerEnd) {
     if matches!(
         read_container_end(attempt),
@@ -134,14 +132,14 @@ fn record_outcome(attempt: &Path, outcome: ContainerEnd) {
     }
 }
 
-/// Containers whose engine stops in order have been told to end by now.
+/// Called on disconnect. A daemon that shuts down gracefully has already signalled its containers by then.
 fn mark_left_running(attempts: &Path) {
     for attempt in container_attempts(attempts) {
         record_outcome(&attempt, ContainerEnd::LeftRunning);
     }
 }
 
-/// Folders of the attempts whose container was to be started.
+/// Returns the folders of attempts that have a container record.
 pub(super) fn container_attempts(attempts: &Path) -> impl Iterator<Item = PathBuf> {
     let entries = fs::read_dir(attempts).into_iter().flatten().flatten();
     let is_key = |name: &str| name.parse::<Key>().is_ok();
@@ -167,7 +165,7 @@ mod tests {
         format!("{event}\n")
     }
 
-    /// What is written down after an engine has said this and gone away.
+    /// Returns the recorded outcome after the daemon sends `lines` and disconnects.
     fn outcome_after(lines: &[String]) -> Option<ContainerEnd> {
         let attempts = tempfile::tempdir().unwrap();
         let attempt = attempts.path().join("run-17-1-0");

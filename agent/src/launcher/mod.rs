@@ -1,12 +1,10 @@
-//! The small process that starts workloads, waits for them and outlives the agent.
+//! The small process that spawns and reaps workloads, and outlives the agent.
 //!
-//! `platform launcher --socket PATH` execs itself fresh, so it is small and cheap to fork; it is one
-//! thread with one epoll loop. It exists so that a `kill -9` or an upgrade of the agent costs no run: the
-//! launcher keeps the process handles, the agent comes back and asks. For an agent that does not come back
-//! in time it is the watchdog, and ends what the node has no right to any more. What it lacks deliberately:
-//! any idea of retries, time limits or the network. If the launcher itself dies, its workloads are killed
-//! by the kernel (PR_SET_PDEATHSIG), so none runs on unwatched; one that is a service and is stopped, as before
-//! a reboot, has them save their work first.
+//! `platform launcher --socket PATH` is a freshly executed, single-threaded epoll loop, so it is cheap to fork. It
+//! holds the process handles, so runs survive a `kill -9` or an upgrade of the agent. If the agent does not return
+//! before the lease expires, the launcher fences the workloads. It knows nothing of retries, time limits or the
+//! network. If it dies, the kernel kills its workloads (`PR_SET_PDEATHSIG`), so none runs unsupervised. When stopped as
+//! a service, e.g. for a reboot, it lets them checkpoint first.
 
 mod cgroup;
 mod docker_events;
@@ -26,10 +24,10 @@ pub use watchdog::{WatchdogClient, WatchdogUpdate};
 
 use std::path::{Path, PathBuf};
 
-/// The word that makes any binary with this crate a launcher, as `platform launcher --socket PATH`.
+/// Subcommand that runs the launcher, as in `platform launcher --socket PATH`.
 pub const SUBCOMMAND: &str = "launcher";
 
-/// Where the launcher of the agent with this folder keeps its sockets and its log.
+/// Returns the folder for the launcher's sockets and log.
 pub fn folder(agent: &Path) -> PathBuf {
     agent.join("launcher")
 }

@@ -1,4 +1,4 @@
-//! Who may ask the launcher for something: the agent of its folder, and no run, though all are the same user's.
+//! Authenticates launcher clients. Runs share the agent's UID, so the agent is identified by its lock file.
 
 use rustix::net::sockopt::socket_peercred;
 use std::fs;
@@ -6,17 +6,16 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
-/// What the agent holds locked in its own folder, for as long as it lives.
+/// File in the data folder that the agent locks for its lifetime.
 pub(crate) const AGENT_LOCK_FILE: &str = "agent.lock";
 
-/// Where that is for the launcher with this socket, `AGENT/launcher/launcher.sock`.
+/// Derives the lock path from the socket path, `AGENT/launcher/launcher.sock`.
 pub(super) fn agent_lock_path(socket: &Path) -> PathBuf {
     let agent = socket.parent().and_then(Path::parent);
     agent.unwrap_or(Path::new("/")).join(AGENT_LOCK_FILE)
 }
 
-/// Whether whoever connects holds this lock. Where there is no such file, no agent of this version has been here, and
-/// nobody is turned away.
+/// Whether the peer holds `lock`. If the file is missing, as with older agents, every peer is accepted.
 pub(super) fn is_agent(stream: &UnixStream, lock: &Path) -> bool {
     let (Ok(lock), Ok(locks)) = (fs::metadata(lock), fs::read_to_string("/proc/locks")) else {
         return true;
@@ -25,8 +24,8 @@ pub(super) fn is_agent(stream: &UnixStream, lock: &Path) -> bool {
     peer.is_ok_and(|peer| holds_flock(&locks, lock.ino(), peer.pid.as_raw_nonzero().get()))
 }
 
-/// Whether a process has an exclusive `flock` on the file with this number: `1: FLOCK  ADVISORY  WRITE 712 fe:00:4711 0 EOF`.
-/// The device's number is no help, for some file systems show programs another.
+/// Whether a process has an exclusive `flock` on an inode: `1: FLOCK  ADVISORY  WRITE 712 fe:00:4711 0 EOF`. The device
+/// number is ignored, because `stat` reports a different one on some file systems.
 fn holds_flock(locks: &str, file: u64, process: i32) -> bool {
     locks.lines().any(|line| {
         let mut words = line.split_whitespace().skip(1);

@@ -1,7 +1,6 @@
-//! What the agent and the launcher say to each other: frames of JSON behind a length, on a unix socket.
+//! The agent-launcher protocol: length-prefixed JSON frames on a Unix socket.
 //!
-//! Both ends come from the same build in the common case, and from two builds after an upgrade: fields
-//! may be added, none may change its meaning.
+//! The two ends differ in version after an upgrade, so fields may be added but must never change meaning.
 
 use crate::sandbox::{FileRules, SandboxSupport};
 use agent_runtime::attempt::exit::ExitRecord;
@@ -9,23 +8,23 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Beside its socket: what a launcher can do that older ones cannot.
+/// File next to the socket that lists features which older launchers lack.
 pub(crate) const CAPABILITIES_FILE: &str = "launcher.knows";
 pub(crate) const FILE_RULES: &str = "file-rules";
-/// Largest frame. A start is a few kilobytes; the agent sends at most a few hundred at once.
+/// Maximum frame size. A start request is a few kilobytes, and a batch has at most a few hundred.
 pub const MAX_FRAME_BYTES: usize = 64 << 20;
 
-/// From the agent.
+/// A message from the agent to the launcher.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Request {
-    /// Start these, each at most once ever.
+    /// Starts workloads, each at most once.
     Start(Vec<StartRequest>),
-    /// Signal the process group of a live one.
+    /// Signals a running workload's process group.
     Signal {
-        /// Name.
+        /// Workload name.
         name: String,
-        /// Number.
+        /// Signal number.
         signal: i32,
     },
 }
@@ -33,70 +32,70 @@ pub enum Request {
 /// One workload to start.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StartRequest {
-    /// `run-17-1-0`.
+    /// Workload name, e.g. `run-17-1-0`.
     pub name: String,
     /// Attempt folder: `log`, `started.json` and `exit.json` go there.
     pub folder: PathBuf,
     /// Program and arguments.
     pub command: Vec<String>,
-    /// Where it starts.
+    /// Working directory.
     pub working_folder: PathBuf,
-    /// All of its environment.
+    /// The complete environment.
     pub environment: Vec<(String, String)>,
-    /// `cgroup.procs` files it must be in before it runs.
+    /// `cgroup.procs` files of the cgroups to join before exec.
     #[serde(default)]
     pub control_groups: Vec<PathBuf>,
-    /// What it may open of this machine's files; absent: all that its user may.
+    /// File access rules; `None` disables the sandbox.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files: Option<FileRules>,
 }
 
-/// From the launcher.
+/// A message from the launcher to the agent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Response {
-    /// First on every connection: what lives.
+    /// The running workloads. Always the first message on a connection.
     Table(Vec<RunningProcess>),
-    /// What happened, in order.
+    /// Workload events, in order.
     Events(Vec<Event>),
 }
 
-/// A live workload.
+/// A running workload.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RunningProcess {
-    /// Name.
+    /// Workload name.
     pub name: String,
-    /// Its process, leader of its group.
+    /// PID of the process group leader.
     pub process: u32,
-    /// CLOCK_BOOTTIME.
+    /// Start time on `CLOCK_BOOTTIME`.
     pub started_boottime_us: u64,
-    /// Wall clock.
+    /// Start time on the wall clock.
     pub at_us: u64,
-    /// What holds it to its [`FileRules`]; absent: it has none, or its launcher knows of none.
+    /// Mechanisms that enforce its [`FileRules`]; `None` if it has no rules or the launcher predates them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confined_by: Option<SandboxSupport>,
 }
 
-/// What happened to a workload.
+/// A workload lifecycle event.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Event {
-    /// It lives, or lived already when asked for again.
+    /// The workload has started, or was already running.
     Started(RunningProcess),
-    /// It could not be started and never will.
+    /// The workload failed to start and will not be retried.
     Failed {
-        /// Name.
+        /// Workload name.
         name: String,
-        /// For the user.
+        /// User-facing error message.
         message: String,
-        /// The node's fault.
+        /// Whether the node, rather than the workload, caused the failure.
         node_fault: bool,
     },
-    /// It has ended.
+    /// The workload has exited.
     Ended {
-        /// Name.
+        /// Workload name.
         name: String,
-        /// How; also in `exit.json`.
+        /// Exit status, also stored in `exit.json`.
         exit: ExitRecord,
     },
 }
@@ -117,7 +116,7 @@ pub fn encode(message: &impl Serialize, buffer: &mut Vec<u8>) -> io::Result<()> 
     Ok(())
 }
 
-/// Takes the first whole frame off a buffer, if there is one.
+/// Removes and decodes the buffer's first frame, if it is complete.
 pub fn decode<T: for<'a> Deserialize<'a>>(buffer: &mut Vec<u8>) -> io::Result<Option<T>> {
     let Some(head) = buffer.first_chunk::<4>() else {
         return Ok(None);
@@ -136,7 +135,6 @@ pub fn decode<T: for<'a> Deserialize<'a>>(buffer: &mut Vec<u8>) -> io::Result<Op
     Ok(Some(message))
 }
 
-/// Whether the launcher with its socket in this folder keeps its workloads from files.
 pub(crate) fn supports_file_rules(folder: &Path) -> bool {
     std::fs::read_to_string(folder.join(CAPABILITIES_FILE))
         .is_ok_and(|capabilities| capabilities == FILE_RULES)

@@ -1,4 +1,4 @@
-//! The launcher's one loop: starts asked for, ends of children, and who listens.
+//! The launcher's event loop: start requests, child exits and agent connections.
 
 use super::docker_events::DockerEventStream;
 use super::protocol::{
@@ -32,20 +32,18 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-/// With no child and no agent for this long, nothing needs a launcher.
+/// The launcher exits after this long without children or connections.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// A service manager gives up on a minute of silence.
+/// Well below the service manager's one-minute watchdog timeout.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(10);
-/// How often a service looks whether the launcher that an agent has started has ended.
+/// How often a launcher service retries the lock while an agent-started launcher holds it.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// Starts between two looks at ends and connections: a fork takes about a millisecond, so an end waits
-/// at most a few of them.
+/// A fork takes about a millisecond, so this delays exit handling by only a few milliseconds.
 const MAX_STARTS_PER_ITERATION: usize = 4;
-/// An agent that does not read is cut off here; it comes back and reads the table instead.
+/// An agent with a larger send backlog is disconnected. It resynchronizes from the table on reconnect.
 const MAX_BACKLOG_BYTES: usize = 64 << 20;
-/// What a stop grants, where the record does not say it.
 const DEFAULT_GRACE: Duration = Duration::from_secs(30);
-/// Open files of a workload, unless the machine's hard limit is lower.
+/// `RLIMIT_NOFILE` for workloads, capped by the hard limit.
 const MAX_OPEN_FILES: u64 = 65_536;
 
 const LISTENER: u64 = 0;
@@ -53,14 +51,14 @@ const DOCKER_EVENTS: u64 = u64::MAX - 3;
 const STOP_SIGNAL: u64 = u64::MAX - 2;
 const LEASE_UPDATE: u64 = u64::MAX - 1;
 const LEASE_TIMER: u64 = u64::MAX;
-/// Tokens above are connections, below are process ids of children.
+/// First epoll token for connections. Lower tokens are child PIDs.
 const FIRST_CONNECTION: u64 = 1 << 40;
 
-/// Runs the launcher until nothing needs it, or as a service until that is stopped, which tells by `alive` that it is,
-/// some times a minute. Call it on the main thread of a fresh process, before any other thread exists.
+/// Runs the launcher until it is idle. With `notify_alive` it runs as a service until stopped, and calls that function
+/// periodically. Must be called on the main thread of a fresh process, before any other thread exists.
 pub fn main(socket: &Path, notify_alive: Option<fn()>) -> ExitCode {
     match Launcher::open(socket, notify_alive) {
-        // Another launcher serves this folder: that one is as good.
+        // Another launcher already serves this folder.
         Ok(None) => ExitCode::SUCCESS,
         Ok(Some(mut launcher)) => match launcher.run(notify_alive) {
             Ok(()) => ExitCode::SUCCESS,
@@ -84,8 +82,7 @@ struct Child {
 }
 
 impl Child {
-    /// Ends its whole group, or tells its program what comes. The leader is not reaped yet, so the number cannot belong to
-    /// anyone else.
+    /// Stops the process group or warns its program. The leader is not reaped yet, so its PID cannot be reused.
     fn signal(&self, signal: Signal) {
         let Some(leader) = Pid::from_raw(self.running.process.cast_signed()) else {
             return;
@@ -103,7 +100,7 @@ impl Child {
         }
     }
 
-    /// The same, but asks it to end only once: a script that saves its work takes a second time for the last word.
+    /// Like `signal`, but sends SIGTERM only once: a second one makes scripts abort their checkpoint.
     fn signal_deduplicated(&mut self, signal: Signal) {
         if signal != Signal::TERM || !std::mem::replace(&mut self.sigterm_sent, true) {
             self.signal(signal);
@@ -116,14 +113,14 @@ struct Connection {
     input: Vec<u8>,
     output: Vec<u8>,
     wants_to_write: bool,
-    /// It has the table; events come after it.
+    /// Events are sent only after the process table.
     table_sent: bool,
 }
 
 struct Launcher {
     listener: UnixListener,
     poll: OwnedFd,
-    /// Held for life: one launcher for each folder.
+    /// Ensures one launcher per folder.
     _lock: File,
     pid: Pid,
     children: HashMap<u64, Child>,
@@ -134,20 +131,20 @@ struct Launcher {
     watchdog: Watchdog,
     docker_events: Option<DockerEventStream>,
     idle_since: Option<Instant>,
-    /// By this a service hears that it is to stop.
+    /// Receives SIGTERM when running as a service.
     stop_signal: Option<SignalFd>,
-    /// It is being stopped, and its children have until then.
+    /// Deadline for children to exit; set during shutdown.
     shutdown_deadline: Option<Instant>,
-    /// By what its children are kept from files.
+    /// Mechanisms available for sandboxing children.
     sandbox_support: SandboxSupport,
-    /// Locked by the agent, whom alone it obeys.
+    /// Only the holder of this lock may connect.
     agent_lock_path: PathBuf,
 }
 
 impl Launcher {
-    /// `None` where another one serves. A service would only be started again, and waits until that one has ended.
+    /// Returns `None` if another launcher is running. A service waits for it instead, to avoid a restart loop.
     fn open(socket: &Path, notify_alive: Option<fn()>) -> io::Result<Option<Self>> {
-        // Fails where we are a session leader already, which is what we want to be.
+        // Fails harmlessly if we already are a session leader.
         let _ = rustix::process::setsid();
         let (folder, short) = short_path(socket)?;
         let lock = File::create(short.with_extension("lock"))?;
@@ -155,14 +152,14 @@ impl Launcher {
             let Some(notify_alive) = notify_alive else {
                 return Ok(None);
             };
-            // The agent is not to be kept from starting: it is served as it was.
+            // Report readiness so that the agent can start; the existing launcher serves it meanwhile.
             notify_alive();
             std::thread::sleep(LOCK_RETRY_INTERVAL);
         }
-        // First: whoever reaches the launcher tells it of the lease at once, and then has it start things.
+        // Bind the watchdog first: an agent sends its lease right after connecting, before any start request.
         let watchdog = Watchdog::open(socket)?;
         ignore_missing(fs::remove_file(&short))?;
-        // Before the agent can reach it.
+        // Must be written before the agent can connect.
         fs::write(short.with_file_name(CAPABILITIES_FILE), FILE_RULES)?;
         cgroup::init(&short, notify_alive.is_some())?;
         let listener = UnixListener::bind(&short)?;
@@ -211,7 +208,7 @@ impl Launcher {
             if let Some(shutdown_deadline) = self.shutdown_deadline
                 && (self.children.is_empty() || Instant::now() >= shutdown_deadline)
             {
-                // The kernel would end them with this process, but not what they have started.
+                // PDEATHSIG would kill the children, but not their descendants.
                 for child in self.children.values() {
                     child.signal(Signal::KILL);
                 }
@@ -220,7 +217,7 @@ impl Launcher {
             let idle = self.children.is_empty()
                 && self.connections.is_empty()
                 && self.queue.is_empty()
-                // Containers may live of which it knows nothing yet.
+                // There may be containers to fence when the lease expires.
                 && !self.watchdog.is_armed();
             let wait = if !self.queue.is_empty() {
                 self.idle_since = None;
@@ -235,7 +232,7 @@ impl Launcher {
                 if !remaining.is_zero() {
                     Some(remaining)
                 } else if self.watchdog.has_containers() {
-                    // Who ends them has yet to be written down.
+                    // Stay up to record how the containers exit.
                     self.idle_since = None;
                     Some(IDLE_TIMEOUT)
                 } else {
@@ -272,7 +269,7 @@ impl Launcher {
                 }
             }
             if self.shutdown_deadline.is_some() {
-                // An agent that is still there asks whoever comes next.
+                // The agent resends these requests to the next launcher.
                 self.queue.clear();
             }
             for _ in 0..MAX_STARTS_PER_ITERATION {
@@ -290,7 +287,7 @@ impl Launcher {
         }
     }
 
-    /// Has the engine tell what it does to containers. One that is away is asked when the agent says again where it is.
+    /// Subscribes to Docker events. If the daemon is down, the next watchdog update triggers a retry.
     fn subscribe_to_docker(&mut self) {
         let Some(daemon_socket) = self
             .watchdog
@@ -316,8 +313,8 @@ impl Launcher {
         }
     }
 
-    /// Sends the table to those who have come. Only when nothing that an earlier agent asked for is still
-    /// to be started: what a table does not name and the disk says was started is taken for dead.
+    /// Sends the process table to new connections. The start queue must be empty, because the agent presumes a workload
+    /// dead if it is marked as started on disk but missing from the table.
     fn send_tables(&mut self) {
         let new: Vec<u64> = self
             .connections
@@ -347,7 +344,7 @@ impl Launcher {
                 );
                 continue;
             }
-            // A new agent comes after the old one has died: take all the old one had sent first.
+            // Drain the previous agent's requests before serving its successor.
             for token in self.connections.keys().copied().collect::<Vec<_>>() {
                 self.handle_connection(token, epoll::EventFlags::IN);
             }
@@ -390,7 +387,7 @@ impl Launcher {
                 Err(error) => break error.kind() == io::ErrorKind::WouldBlock,
             }
         };
-        // What arrived whole counts, also from an agent that has died since: it recorded its intent.
+        // Process complete frames even if the agent has died: it has already persisted its intent.
         loop {
             let Some(connection) = self.connections.get_mut(&token) else {
                 return;
@@ -411,7 +408,7 @@ impl Launcher {
         }
     }
 
-    /// Has its children end in order, as a stop of each would, before it ends itself.
+    /// Begins a graceful shutdown: sends SIGTERM to all children and allows the longest grace period.
     fn stop(&mut self) {
         if let Some(signal) = &self.stop_signal {
             let _ = signal.read_signal();
@@ -424,10 +421,10 @@ impl Launcher {
         }
     }
 
-    /// Does what the lease's end asks for and the agent has not done.
+    /// Stops or kills workloads when the lease expires, unless the agent has already done so.
     fn fence(&mut self) -> io::Result<()> {
         let signal = match self.watchdog.due(clock::now().boottime_us)? {
-            // An agent that is there asks them itself.
+            // A connected agent sends SIGTERM itself.
             Some(FenceAction::Stop) if !self.connections.is_empty() => return Ok(()),
             Some(FenceAction::Stop) => Signal::TERM,
             Some(FenceAction::Kill) => Signal::KILL,
@@ -499,7 +496,7 @@ impl Launcher {
                     node_fault,
                     ..empty_exit_record()
                 };
-                // A full disk cannot keep it; the answer still says so.
+                // If the disk is full, the event still reports the failure.
                 let _ = write_exit(&request.folder, &exit);
                 events.push(Event::Failed {
                     name: request.name,
@@ -534,7 +531,7 @@ impl Launcher {
                         events.push(Event::Started(running));
                     }
                     Err(error) => {
-                        // It cannot be waited for, so it must not live.
+                        // Never leave a process running unsupervised.
                         if let Some(group) = Pid::from_raw(process.cast_signed()) {
                             let _ = kill_process_group(group, Signal::KILL);
                             let _ = waitid(WaitId::Pid(group), WaitIdOptions::EXITED);
@@ -567,8 +564,7 @@ impl Launcher {
         let Some(child) = self.children.get(&token) else {
             return;
         };
-        // What the leader left behind in its group dies with it: an ended run holds nothing. Before the
-        // wait, while the dead leader still keeps the number from being given to another.
+        // Kill the rest of the group before reaping, while the zombie leader still prevents PID reuse.
         child.signal(Signal::KILL);
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG;
         let status = match waitid(WaitId::PidFd(child.handle.as_fd()), options) {
@@ -586,7 +582,7 @@ impl Launcher {
         let exit = ExitRecord {
             code: status.exit_status(),
             signal: status.terminating_signal(),
-            // Also with an exit code of 0: it may have saved its work, and is not done.
+            // Lost even with exit code 0: the workload may have checkpointed without finishing.
             lost: is_stopping.then(|| "its node was being stopped".to_owned()),
             ..empty_exit_record()
         };
@@ -604,7 +600,6 @@ impl Launcher {
         });
     }
 
-    /// Tells every agent that listens.
     fn broadcast(&mut self, response: &Response) {
         let mut frame = Vec::new();
         if encode(response, &mut frame).is_err() {
@@ -657,7 +652,6 @@ impl Launcher {
     }
 }
 
-/// The stop signal, as something that can be waited for beside all else.
 fn stop_signal_fd() -> io::Result<SignalFd> {
     let signal = stop_signal();
     signal.thread_block()?;
@@ -676,7 +670,7 @@ fn empty_exit_record() -> ExitRecord {
     }
 }
 
-/// A name that was started before and does not live: how it ended, as far as anyone knows.
+/// Returns the final event of a workload that was started earlier and is no longer running.
 fn recorded_exit_event(request: StartRequest) -> Event {
     match read_exit(&request.folder) {
         Some(ExitRecord {
@@ -702,7 +696,6 @@ fn recorded_exit_event(request: StartRequest) -> Event {
     }
 }
 
-/// Limits that every child inherits, set once here and not once a fork.
 fn set_inherited_rlimits() {
     let core = Rlimit {
         current: Some(0),

@@ -1,4 +1,4 @@
-//! One fork and exec.
+//! Spawns a workload process.
 
 use super::protocol::StartRequest;
 use crate::sandbox::{Sandbox, SandboxSupport};
@@ -11,23 +11,22 @@ use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
-/// What became of a start.
 pub(super) enum SpawnOutcome {
-    /// It lives as this process.
+    /// Running with this PID.
     Process(u32),
-    /// This name was started before.
+    /// A workload with this name was started before.
     AlreadyStarted,
-    /// It cannot be started.
+    /// The process could not be started.
     Failed { message: String, node_fault: bool },
 }
 
-/// Starts it, unless this name was ever started before.
+/// Spawns the workload, unless it has ever been started before.
 pub(super) fn spawn(
     request: &StartRequest,
     launcher: rustix::process::Pid,
     sandbox_support: SandboxSupport,
 ) -> (SpawnOutcome, Option<File>) {
-    // Creating this file is the right to start: O_EXCL decides, across restarts of both of us.
+    // O_EXCL guarantees at most one start, across restarts of both agent and launcher.
     let started = OpenOptions::new()
         .write(true)
         .create_new(true)
@@ -42,7 +41,7 @@ pub(super) fn spawn(
             return (node_failure(message), None);
         }
     };
-    // Without room now there may be some at the end.
+    // Best effort: disk space may be available again at exit.
     let _ = reserve_exit_space(&request.folder);
     (fork(request, launcher, sandbox_support), Some(started))
 }
@@ -111,7 +110,7 @@ fn fork(
     let pre_exec = move || {
         use rustix::process::{Signal, getppid, set_parent_process_death_signal};
         set_parent_process_death_signal(Some(Signal::KILL))?;
-        // The launcher may have died before that call: then nobody would ever kill us.
+        // If the launcher died before the prctl, the death signal would never arrive.
         if getppid() != Some(launcher) {
             return Err(io::Error::from_raw_os_error(
                 rustix::io::Errno::OWNERDEAD.raw_os_error(),
@@ -144,9 +143,8 @@ fn fork(
     }
 }
 
-/// The kernel spares a service when memory runs out, and would spare what it starts: every program of the machine would
-/// be killed before the run that took it all. One that is spared less than others stays so. Between fork and exec:
-/// system calls alone.
+/// Resets a negative `oom_score_adj` inherited from the service, which would make the OOM killer prefer every other
+/// process to the run. Runs between fork and exec, so it may only make system calls.
 fn reset_oom_protection() {
     let flags = OFlags::RDWR | OFlags::CLOEXEC;
     let Ok(score) = rustix::fs::open(c"/proc/self/oom_score_adj", flags, Mode::empty()) else {
@@ -158,7 +156,6 @@ fn reset_oom_protection() {
     }
 }
 
-/// Says whose fault a failed exec is, and what was looked for.
 fn classify_exec_error(request: &StartRequest, program: &str, error: &io::Error) -> SpawnOutcome {
     let path = request
         .environment
@@ -208,16 +205,15 @@ fn classify_exec_error(request: &StartRequest, program: &str, error: &io::Error)
     }
 }
 
-/// Fills in the started record, for people and for adoption after the launcher's death.
+/// Writes the start record, used for debugging and for adoption after the launcher dies.
 pub(super) fn record(mut started: File, running: &impl serde::Serialize) {
-    // Its existence is what counts; a full disk must not undo a start that happened.
+    // Only the file's existence is essential, so a full disk must not fail the start.
     if let Ok(content) = serde_json::to_vec(running) {
         let _ = started.write_all(&content);
     }
 }
 
-/// What a service manager sends to whom it stops. A launcher that is a service waits for it as for all else; its
-/// workloads are to end by it.
+/// The service manager's stop signal. A launcher service blocks it for its signalfd, so children must unblock it.
 pub(crate) fn stop_signal() -> SigSet {
     SigSet::from(nix::sys::signal::Signal::SIGTERM)
 }

@@ -1,13 +1,10 @@
-//! Ends what is fenced when the node's lease does, whether or not the agent is there to do it.
+//! Fences workloads when the node's lease expires, even if the agent is down.
 //!
-//! The agent tells each lease in a datagram and does the fencing itself. What it has not ended by the last
-//! moment for it, because it is dead, hangs or is late, the launcher kills: two attempts of a run must
-//! never live at once. It asks no container engine, which may hang as well: a container's processes are
-//! found by their control group. Architecture invariant: nothing here decides when; that is
-//! [`agent_core::Lease`]'s.
+//! The agent sends each lease in a datagram and normally does the fencing itself. If it is dead, hung or late, the
+//! launcher kills the workloads at the deadline: two attempts of a run must never overlap. Container processes are
+//! found by cgroup, because Docker may hang too. Architecture invariant: all deadlines come from [`agent_core::Lease`].
 //!
-//! The socket is one of its own, so that an agent finds out whether the launcher, which may be of an older
-//! version than itself, has a watchdog.
+//! The watchdog has its own socket, so that the agent can detect an older launcher without one.
 
 use super::docker_events;
 use agent_core::Lease;
@@ -32,25 +29,23 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 const SOCKET: &str = "lease.sock";
-/// In the folder of an attempt that the watchdog has ended.
 const FENCED_MARKER: &str = "fenced";
-/// A lease and a path.
 const MAX_MESSAGE_BYTES: usize = 8 * 1024;
 
-/// What the agent tells the watchdog.
+/// A message from the agent to the watchdog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchdogUpdate {
-    /// The newest lease; none where nobody could start elsewhere what runs here.
+    /// The latest lease; `None` if this node's runs cannot be rescheduled elsewhere.
     pub lease: Option<Lease>,
-    /// Where the attempts' folders lie.
+    /// Parent of the attempt folders.
     pub attempts: PathBuf,
-    /// Where the container engine listens that runs some of them.
+    /// The Docker daemon's socket, if any.
     #[serde(default)]
     pub engine: Option<PathBuf>,
 }
 
 impl WatchdogUpdate {
-    /// Tells the launcher that keeps its sockets in this folder.
+    /// Sends this update to the launcher in `folder`.
     pub fn send(&self, folder: &Path) -> io::Result<()> {
         let (_folder, path) = short_path(&folder.join(SOCKET))?;
         let socket = UnixDatagram::unbound()?;
@@ -60,50 +55,47 @@ impl WatchdogUpdate {
     }
 }
 
-/// The agent's newest word to the watchdog, kept to be said again: a launcher that has only just been started must not
-/// hold a run of whose lease it knows nothing.
+/// Sends watchdog updates. Caches the latest, because a new launcher must know the lease before it starts a run.
 #[derive(Debug, Default)]
 pub struct WatchdogClient(Mutex<Option<WatchdogUpdate>>);
 
 impl WatchdogClient {
-    /// Tells the launcher that keeps its sockets in this folder, and whichever comes after it.
+    /// Sends an update to the launcher in `folder`, and caches it for future launchers.
     pub fn update(&self, watch: WatchdogUpdate, folder: &Path) -> io::Result<()> {
         let result = watch.send(folder);
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(watch);
         result
     }
 
-    /// To a launcher that was just met, before anything is asked of it.
+    /// Resends the latest update. Call after connecting, before any request.
     pub(crate) fn resend(&self, folder: &Path) -> io::Result<()> {
         let message = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         message.as_ref().map_or(Ok(()), |watch| watch.send(folder))
     }
 }
 
-/// Whether the watchdog has ended the attempt with this folder.
 pub(crate) fn has_fenced(attempt: &Path) -> bool {
     attempt.join(FENCED_MARKER).exists()
 }
 
-/// What the lease's end asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FenceAction {
-    /// That they be asked to end, where there is no agent to ask them.
+    /// Send SIGTERM, unless an agent is connected.
     Stop,
-    /// That they end.
+    /// Send SIGKILL.
     Kill,
 }
 
 pub(super) struct Watchdog {
     pub(super) socket: UnixDatagram,
-    /// By CLOCK_BOOTTIME: a machine that slept past its lease fences as soon as it wakes.
+    /// Uses `CLOCK_BOOTTIME`, so a machine suspended past its lease fences as soon as it resumes.
     pub(super) timer: OwnedFd,
     watch: Option<WatchdogUpdate>,
     last_action: Option<FenceAction>,
 }
 
 impl Watchdog {
-    /// Listens beside the launcher's own socket.
+    /// Binds the watchdog socket next to the launcher's.
     pub(super) fn open(launcher_socket: &Path) -> io::Result<Self> {
         let (_folder, path) = short_path(&launcher_socket.with_file_name(SOCKET))?;
         ignore_missing(fs::remove_file(&path))?;
@@ -118,12 +110,12 @@ impl Watchdog {
         })
     }
 
-    /// What the agent said last.
+    /// Returns the agent's latest update.
     pub(super) fn watch(&self) -> Option<&WatchdogUpdate> {
         self.watch.as_ref()
     }
 
-    /// Whether a container of the agent lives.
+    /// Whether any of the agent's containers is running.
     pub(super) fn has_containers(&self) -> bool {
         let Some(watch) = &self.watch else {
             return false;
@@ -143,7 +135,6 @@ impl Watchdog {
         self.watch.as_ref()?.lease
     }
 
-    /// Takes the agent's newest word.
     pub(super) fn receive_updates(&mut self) -> io::Result<()> {
         let mut message = [0; MAX_MESSAGE_BYTES];
         while let Ok(length) = self.socket.recv(&mut message) {
@@ -154,7 +145,7 @@ impl Watchdog {
                     }
                     self.watch = Some(watch);
                 }
-                // The lease before stands, and its end: a word that is not understood renews nothing.
+                // An invalid message leaves the previous lease in force.
                 Err(error) => {
                     let _ = writeln!(io::stderr(), "launcher: invalid lease message: {error}");
                 }
@@ -163,7 +154,7 @@ impl Watchdog {
         self.arm()
     }
 
-    /// What is due now and was not done yet.
+    /// Returns the action that is due now, at most once per lease.
     pub(super) fn due(&mut self, now_us: u64) -> io::Result<Option<FenceAction>> {
         let due = match (self.lease(), self.last_action) {
             (Some(lease), None) if now_us >= lease.stop_at_us() => Some(FenceAction::Stop),
@@ -177,7 +168,6 @@ impl Watchdog {
         Ok(due)
     }
 
-    /// Whether there is still something to come.
     pub(super) fn is_armed(&self) -> bool {
         self.next_us().is_some()
     }
@@ -192,7 +182,7 @@ impl Watchdog {
     }
 
     fn arm(&self) -> io::Result<()> {
-        // Zero would disarm it; a moment that has passed fires at once.
+        // Zero would disarm the timer; a time in the past fires immediately.
         let at_us = self.next_us().map_or(0, |at_us| at_us.max(1));
         let to_i64 = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
         let at = Timespec {
@@ -207,14 +197,13 @@ impl Watchdog {
         Ok(())
     }
 
-    /// Whether an attempt comes too late to be started.
+    /// Whether the lease is too close to expiry to start this attempt.
     pub(super) fn rejects_start(&self, attempt: &Path, now_us: u64) -> bool {
         let is_expired = |lease: Lease| now_us >= lease.stop_at_us();
         self.lease().is_some_and(is_expired) && records::is_fenced(attempt)
     }
 
-    /// Signals what is fenced and does not belong to a child of the launcher: containers, and processes
-    /// that have left their group.
+    /// Signals fenced containers, and fenced processes that have left their process group.
     pub(super) fn signal_others(&self, signal: Signal) {
         let Some(watch) = &self.watch else { return };
         let fenced: Vec<FencedAttempt> = fs::read_dir(&watch.attempts)
@@ -242,11 +231,11 @@ impl Watchdog {
     }
 }
 
-/// Writes down that the watchdog ends it, so that nobody takes it for a failure of the run.
+/// Marks the attempt as fenced, so that its exit does not count as a failure of the run.
 pub(super) fn mark_fenced(attempt: &Path) {
-    // What is left of one that had ended by itself changes nothing about how.
+    // Killing the leftovers of an exited attempt must not change its outcome.
     if read_exit(attempt).is_none() {
-        // A full disk must not keep it alive; only the words of its end suffer.
+        // A full disk must not prevent fencing; only the reported reason is affected.
         let _ = replace(attempt, FENCED_MARKER, b"");
     }
 }
@@ -261,11 +250,11 @@ impl FencedAttempt {
     fn owns(&self, process: &Path, signal: Signal) -> bool {
         match &self.container {
             Some(container) => {
-                // As the engine does: only the first process is asked, and passes it on.
+                // Like Docker, send SIGTERM only to the init process, which forwards it.
                 processes::is_in_container(process, container)
                     && (signal == Signal::KILL || processes::is_namespace_init(process))
             }
-            // Its group is asked by the launcher; here are those that have left it.
+            // The launcher sends SIGTERM to the process group. Escaped processes only get SIGKILL.
             None if signal != Signal::KILL => false,
             None => processes::variable(process, "PLATFORM_SPOOL")
                 .is_some_and(|spool| spool == self.spool.as_os_str().as_bytes()),

@@ -1,7 +1,7 @@
-//! What tells this agent from every other: a random key in its data folder.
+//! The agent's identity: a random key in its data folder.
 //!
-//! A node's name belongs to the agent that joined with it, and several agents may hold the same token. The key stays
-//! when the agent is restarted or upgraded, when its machine reboots, and when the node joins again.
+//! Several agents may share a token, so this key proves ownership of a node name. It survives restarts, upgrades,
+//! reboots and rejoins.
 
 use agent_host::crash_points::around;
 use agent_host::disk::replace_private;
@@ -11,21 +11,20 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 const FILE: &str = "agent.key";
-/// In hexadecimal digits.
 const KEY_HEX_DIGITS: usize = 64;
 
-/// The key in this folder, made where there is none.
+/// Loads the key, creating it if missing.
 ///
 /// # Errors
 ///
-/// The folder cannot be written, or the file holds something else: a new key would shut the node out.
+/// The folder is not writable, or the file is corrupt. It is not replaced, as that would lock the node out.
 pub(crate) fn load(folder: &Path) -> io::Result<String> {
     let key = read_or_generate(folder)?;
     persist(folder, &key)?;
     Ok(key)
 }
 
-/// The key in this folder, or one that [`keep`] is to write there.
+/// Reads the key, or generates one that the caller must [`persist`].
 pub(crate) fn read_or_generate(folder: &Path) -> io::Result<String> {
     let path = folder.join(FILE);
     let text = match fs::read_to_string(&path) {
@@ -48,19 +47,18 @@ pub(crate) fn read_or_generate(folder: &Path) -> io::Result<String> {
     Ok(text.to_owned())
 }
 
-/// The key of an agent that has its coordinator in its own process: it follows from their common token, so that the node
-/// stays what it is when only the agent's folder is removed.
+/// Derives the key from an embedded coordinator's token, so that it survives removal of the agent's folder.
 pub(crate) fn from_token(token: &str) -> String {
     hex::encode(Sha256::digest(format!("the agent of {token}")))
 }
 
-/// Writes down the key of a folder that has none.
+/// Stores the key unless one exists.
 pub(crate) fn persist(folder: &Path, key: &str) -> io::Result<()> {
     if folder.join(FILE).exists() {
         return Ok(());
     }
     let _crash_point = around("persist", FILE);
-    // On the disk before any coordinator hears of it: a power cut must not take it back.
+    // The key must be durable before any coordinator learns it.
     replace_private(folder, FILE, key.as_bytes())
 }
 

@@ -1,7 +1,7 @@
-//! This node's standing in a cluster: its key, its certificate, and where the coordinators are.
+//! This node's cluster membership: its key, its certificate and the coordinators' addresses.
 //!
-//! It lies in `member/` beneath the agent's folder, readable by its owner alone. A certificate holds for
-//! a day and is renewed at half of it; a node that was off for longer joins again.
+//! Stored in `member/` under the agent's folder, readable only by its owner. Certificates are valid for a day and
+//! renewed halfway through. A node whose certificate has expired must rejoin.
 
 pub(crate) mod agent_key;
 
@@ -24,28 +24,27 @@ use tokio::net::UdpSocket;
 use tokio_util::sync::CancellationToken;
 
 const FILE: &str = "member.json";
-/// So often it is looked whether the certificate is due: the clock of a node that slept has moved on.
+/// Renewal polls the wall clock, because timers do not advance while the node is suspended.
 const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(300);
-/// A network that is still away after minutes is not asked for each second.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// Of an agent no more is asked than that it speaks the protocol.
+/// Agents only need the base protocol.
 const FEATURE_LEVEL: u32 = 1;
 
-/// Why a node is no member.
+/// An error joining a cluster, or loading or renewing the membership.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// The cluster said no, and why.
+    /// The coordinator rejected the request.
     #[error("{}", .0.message)]
     Rejected(Box<platform_proto::http::ErrorBody>),
-    /// Nobody answered, or with something else.
+    /// The coordinator was unreachable or sent an invalid response.
     #[error("{0}")]
     Failed(String),
-    /// Its own files.
+    /// A local I/O error.
     #[error("{}: {error}", path.display())]
     Storage {
-        /// Where.
+        /// Path being accessed.
         path: PathBuf,
-        /// What the disk said.
+        /// Underlying error.
         error: io::Error,
     },
 }
@@ -65,7 +64,7 @@ impl From<TransportError> for JoinError {
     }
 }
 
-/// What is kept, whole or not at all.
+/// Content of `member.json`, written atomically.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct MembershipRecord {
     authority: String,
@@ -75,7 +74,7 @@ struct MembershipRecord {
     coordinators: BTreeMap<u64, String>,
 }
 
-/// A node that has joined.
+/// The credentials of a node that has joined a cluster.
 #[derive(Debug)]
 pub struct Membership {
     folder: PathBuf,
@@ -83,11 +82,11 @@ pub struct Membership {
     record: RwLock<MembershipRecord>,
 }
 
-/// Joins the cluster of which `address` is a coordinator.
+/// Joins a cluster through the coordinator at `address`.
 ///
 /// # Errors
 ///
-/// The token does not let this node in, or nobody answers.
+/// The token is rejected, or the coordinator is unreachable.
 pub async fn join(folder: &Path, address: &str, token: &JoinToken) -> Result<(), JoinError> {
     let storage = |error| JoinError::Storage {
         path: folder.to_owned(),
@@ -96,7 +95,7 @@ pub async fn join(folder: &Path, address: &str, token: &JoinToken) -> Result<(),
     let own_key = agent_key::read_or_generate(folder).map_err(storage)?;
     let joined = platform_transport::join(address, token, None, Some(&own_key), FEATURE_LEVEL);
     let (key, response) = joined.await?;
-    // Whoever is not let in leaves nothing behind.
+    // Persist only after success, so that a rejected join leaves no files.
     agent_key::persist(folder, &own_key).map_err(storage)?;
     let record = MembershipRecord {
         authority: response.authority,
@@ -108,11 +107,11 @@ pub async fn join(folder: &Path, address: &str, token: &JoinToken) -> Result<(),
     save(folder, &record)
 }
 
-/// The membership that a folder holds, if any.
+/// Loads the membership stored in `folder`, if any.
 ///
 /// # Errors
 ///
-/// It is spoilt.
+/// The file is unreadable or corrupt.
 pub fn load(folder: &Path) -> Result<Option<Arc<Membership>>, JoinError> {
     let path = folder.join("member").join(FILE);
     let storage = |error| JoinError::Storage {
@@ -163,12 +162,12 @@ impl Membership {
         Duration::from_micros(now_us.saturating_sub(self.record().certified_us))
     }
 
-    /// Whether its certificate has ended, as after a day without power: the node has to join again.
+    /// Whether the certificate has expired, in which case the node must rejoin.
     pub fn is_expired(&self) -> bool {
         self.certificate_age() >= CERTIFICATE_LIFETIME
     }
 
-    /// The name by which it has joined: no coordinator listens to the node under another.
+    /// Returns the node name in the certificate. Coordinators accept no other.
     pub fn node(&self) -> Option<String> {
         match self.identity.subject()?.party {
             Party::Agent(node) => Some(node),
@@ -176,40 +175,39 @@ impl Membership {
         }
     }
 
-    /// Where the coordinators answer, with commas between.
+    /// Returns the comma-separated coordinator URLs.
     pub fn urls(&self) -> String {
         let coordinators = self.record().coordinators.into_values();
         let urls: Vec<String> = coordinators.map(|one| format!("https://{one}")).collect();
         urls.join(",")
     }
 
-    /// Certificate of the cluster's authority, PEM.
+    /// Returns the cluster's CA certificate in PEM format.
     pub(crate) fn ca_certificate(&self) -> String {
         self.record().authority
     }
 
-    /// The address to ask for, whichever coordinator answers.
+    /// Returns a URL that is valid for every coordinator.
     pub(crate) fn base_url(&self) -> String {
         format!("https://{SERVER_NAME}")
     }
 
-    /// Connects to whichever coordinator answers, and proves which node this is.
+    /// Returns a mutual TLS connector to any reachable coordinator.
     ///
     /// # Errors
     ///
-    /// The authority is spoilt.
+    /// The CA certificate is invalid.
     pub(crate) fn connector(&self) -> Result<Connector, TransportError> {
         let coordinators = self.record().coordinators.into_values();
         let addresses = coordinators.filter_map(|one| format!("https://{one}").parse().ok());
         Ok(connector(client_config(&self.identity)?).with_addresses(addresses.collect()))
     }
 
-    /// What this node proves itself with.
     pub(crate) fn identity(&self) -> &Arc<Identity> {
         &self.identity
     }
 
-    /// Whether the cluster is on this one machine, by the addresses at which it is known.
+    /// Whether all coordinators have loopback addresses.
     pub(crate) fn is_on_one_machine(&self) -> bool {
         let coordinators = self.record().coordinators.into_values();
         let mut hosts = coordinators.map(|one| match one.rsplit_once(':') {
@@ -222,11 +220,11 @@ impl Membership {
         })
     }
 
-    /// This machine's address on the network of the coordinators: there others reach it, too.
+    /// Returns the local address that routes to the coordinators, which other nodes also use.
     ///
     /// # Errors
     ///
-    /// None of them can be reached from here.
+    /// No coordinator is routable.
     pub(crate) async fn local_address(&self) -> io::Result<IpAddr> {
         let mut failure = io::Error::other("no coordinator address is configured");
         let mut local = None;
@@ -238,13 +236,13 @@ impl Membership {
                     SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
                     SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
                 };
-                // Nothing is sent: the kernel only chooses the way.
+                // Connecting a UDP socket selects a route without sending anything.
                 let socket = UdpSocket::bind((any, 0)).await?;
                 socket.connect(address).await?;
                 Ok(socket.local_addr()?.ip())
             };
             match found.await {
-                // A coordinator on this very machine says nothing of how others reach it.
+                // Loopback is only a fallback: other machines cannot reach it.
                 Ok(address) if address.is_loopback() => local = Some(address),
                 Ok(address) => return Ok(address),
                 Err(error) => failure = error,
@@ -253,13 +251,12 @@ impl Membership {
         local.ok_or(failure)
     }
 
-    /// Whether others reach this node there: who knows a way within its own machine alone is reached by nobody else.
+    /// Whether the cluster can reach this address. Loopback suffices only in a single-machine cluster.
     pub(crate) fn is_reachable_at(&self, local: IpAddr) -> bool {
         !local.is_loopback() || self.is_on_one_machine()
     }
 
-    /// Asks on for an address at which others reach this node, less and less often, and says each time that there is
-    /// one.
+    /// Polls with backoff, and calls `on_found` whenever the node has a reachable address.
     pub(crate) async fn poll_for_address(&self, initial_delay: Duration, on_found: impl Fn()) {
         let backoff = Backoff::new(initial_delay, MAX_RETRY_DELAY);
         for retries in 0.. {
@@ -271,7 +268,7 @@ impl Membership {
         }
     }
 
-    /// Renews the certificate when half of its life is over, until `shutdown`.
+    /// Renews the certificate halfway through its lifetime, until `shutdown`.
     pub(crate) async fn renew_periodically(&self, shutdown: CancellationToken) {
         let mut ticks = tokio::time::interval(RENEWAL_CHECK_INTERVAL);
         loop {

@@ -1,4 +1,4 @@
-//! One output, its name as an artifact, and the summary of many.
+//! Output files, their artifact names, and per-status summaries.
 
 use agent_host::tree::Stamp;
 use platform_spec::outputs::{OutputGroup, OutputStatus};
@@ -7,7 +7,6 @@ use std::cmp::Reverse;
 use std::ffi::OsString;
 use std::path::Path;
 
-/// Paths that a report lists for each status.
 const MAX_PATHS_PER_STATUS: usize = 20;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -16,7 +15,7 @@ pub(super) struct Output {
     pub(super) path: OsString,
     pub(super) stamp: Stamp,
     pub(super) status: OutputStatus,
-    /// It does not count against the limit: `--keep` names it, or it was uploaded while the run was alive.
+    /// Whether the file is exempt from the limit: listed in `--keep`, or already uploaded during the run.
     pub(super) is_exempt: bool,
     /// Set once the coordinator has the content.
     pub(super) sha256: Option<String>,
@@ -37,7 +36,7 @@ impl Output {
         artifact_name(Path::new(&self.path))
     }
 
-    /// Whether it stays on the node.
+    /// Whether the file stays on the node instead of being uploaded.
     pub(super) fn is_retained(&self) -> bool {
         matches!(
             self.status,
@@ -46,7 +45,7 @@ impl Output {
     }
 }
 
-/// Percent-encodes what an artifact's path may not contain.
+/// Percent-encodes the characters that are invalid in an artifact path.
 pub(super) fn artifact_name(path: &Path) -> String {
     let mut name = String::new();
     for chunk in path.as_os_str().as_encoded_bytes().utf8_chunks() {

@@ -1,4 +1,4 @@
-//! Turns the files that an attempt wrote into artifacts, and reports every one that does not become one.
+//! Uploads the files that an attempt wrote as artifacts, and reports those that were skipped.
 
 mod file;
 mod parent;
@@ -30,7 +30,7 @@ pub(crate) struct Outputs {
     report: Option<OutputReport>,
 }
 
-/// Finds the outputs, or loads what an earlier agent found.
+/// Scans for outputs, or loads a previous agent's scan result.
 pub(crate) async fn collect(
     attempt: &Arc<Attempt>,
     secrets: Option<secrets::SecretValues>,
@@ -53,7 +53,7 @@ pub(crate) async fn collect(
 }
 
 impl Outputs {
-    /// Uploads what is within the limit, moves the rest out of the working directory, and reports both. Safe to repeat.
+    /// Uploads files within the limit, retains the rest on the node, and reports both. Idempotent.
     pub(crate) async fn store(
         &mut self,
         attempt: &Arc<Attempt>,

@@ -1,4 +1,4 @@
-//! Scripts write to paths such as `../outputs`. Outside containers that is the attempt's folder, which is about to be deleted.
+//! Rescues files written to paths like `../outputs`, which without a container are in the attempt folder.
 
 use agent_host::beneath;
 use agent_runtime::attempt::Attempt;
@@ -6,15 +6,15 @@ use cap_std::fs::Dir;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Where such files are moved, below the working directory.
+/// Destination of rescued files, within the working directory.
 const FOLDER: &str = "_parent";
-/// What the agent keeps in an attempt's folder, each possibly with `.new` or `.part`. A name that is missing here shows up as
+/// The agent's own files in an attempt folder, optionally suffixed `.new` or `.part`. A name missing here shows up as
 /// an artifact in the end-to-end tests.
 const AGENT_FILES: &str = "assignment.json constraints.txt container-end container.json environment exit.json fenced lists \
     log log.cuts log.first log.kept log.last log.noted log.stored mps notice options.txt pip.log platform python ready \
     retired reuse.log serve spool started.json stop.json tmp told-to-end warned work";
 
-/// Moves what the script wrote next to its working directory into it, and returns what cannot be moved. Safe to repeat.
+/// Moves the script's files from the parent folder into `work`, and returns those that failed. Idempotent.
 pub(super) fn move_into(work: &Dir, attempt: &Attempt) -> io::Result<Vec<PathBuf>> {
     let mut unmoved = Vec::new();
     let Some(parent) = beneath::root(&attempt.folder)? else {

@@ -1,5 +1,4 @@
-//! Outputs that stay on the node for three days: `outputs/run-17-1-0/` in the agent's folder has the files below `work/`,
-//! and their manifest.
+//! Outputs retained on the node for three days, in `outputs/run-17-1-0/work/` with a manifest next to it.
 
 use super::file::{self, Output};
 use super::upload::Uploader;
@@ -30,12 +29,12 @@ struct Manifest {
     report: OutputReport,
 }
 
-/// When files that are held now are deleted.
+/// Returns the expiry time of files retained now.
 pub(super) fn expiry_us() -> u64 {
     clock::now().wall_us + RETENTION.as_micros() as u64
 }
 
-/// Takes the working directory out of the attempt's folder, and deletes all in it but the held files. Safe to repeat.
+/// Moves the working directory out of the attempt folder, keeping only the retained files. Idempotent.
 pub(super) fn retain(
     attempt: &Attempt,
     files: Vec<Output>,
@@ -44,7 +43,7 @@ pub(super) fn retain(
     let Some(work) = attempt.open_work()? else {
         return Ok(());
     };
-    // First, because it frees space on a disk that the run may have filled.
+    // Delete first, in case the run has filled the disk.
     let retained: BTreeSet<&Path> = files
         .iter()
         .filter(|file| file.is_retained())
@@ -71,7 +70,7 @@ pub(super) fn retain(
     fs::rename(attempt.work(), folder.join(FILES))
 }
 
-/// Uploads held outputs on request, and deletes those that have expired.
+/// Uploads retained outputs on request, and deletes expired ones.
 #[derive(Debug)]
 pub(crate) struct RetainedOutputs {
     folder: PathBuf,

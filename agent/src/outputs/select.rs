@@ -1,4 +1,4 @@
-//! Finds the new and changed files of a working directory, and decides what becomes of each.
+//! Finds and classifies the new and changed files of a working directory.
 
 use super::file::{Output, artifact_name};
 use agent_host::beneath;
@@ -13,7 +13,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 const BASELINE: &str = "baseline.json";
-/// Files that are uploaded without being requested. Each costs a round trip and a sync.
+/// Maximum number of files uploaded automatically. Each costs a round trip and a sync.
 const MAX_FILES: usize = 10_000;
 /// Caches, and files that usually hold credentials.
 const IGNORED: [&str; 16] = [
@@ -38,7 +38,7 @@ const IGNORED: [&str; 16] = [
 const MARKERS: [&str; 3] = ["pyvenv.cfg", "conda-meta", "CACHEDIR.TAG"];
 /// A shorter secret occurs in any large binary file by chance, so it is searched for in text only.
 const MIN_BINARY_SECRET_BYTES: usize = 6;
-/// A smaller file could be rewritten within one tick of its timestamp, and is cheap to hash.
+/// Minimum size for trusting a file's mtime. Smaller files can be rewritten within a tick, and are cheap to hash.
 const TRUST_STAMP_BYTES: u64 = 16 << 20;
 
 type Baseline = BTreeMap<String, Stamp>;
@@ -64,7 +64,7 @@ pub(crate) fn record_baseline(attempt: &Attempt, restored: &[CheckpointFile]) ->
     state::save(attempt, BASELINE, &baseline)
 }
 
-/// The outputs, before the limit is applied. Without `secrets` no file can be cleared for upload.
+/// Returns the outputs before the limit is applied. Without `secrets`, no file can be cleared for upload.
 pub(super) fn outputs(
     attempt: &Attempt,
     secrets: Option<&secrets::SecretValues>,
@@ -100,7 +100,7 @@ pub(super) fn outputs(
             && (is_ignored_by_default(&work, path, metadata.is_dir())
                 || !is_kept && rules.ignore(path, metadata.is_dir()));
         if metadata.is_dir() {
-            // Python writes it, not the script.
+            // Bytecode is not an output of the script, so it is not reported.
             let is_bytecode = path.ends_with("__pycache__");
             if is_ignored && !is_unchanged && !is_bytecode {
                 found.push(Output::new(path.join(""), Status::Ignored));
@@ -150,12 +150,12 @@ fn is_ignored_by_default(work: &Dir, path: &Path, is_folder: bool) -> bool {
         || is_folder && MARKERS.iter().any(|marker| work.exists(path.join(marker)))
 }
 
-/// The `.platformignore` files, by folder. `.gitignore` does not count: it usually names the very weights to keep.
+/// The `.platformignore` files by folder. `.gitignore` is not used, because it usually excludes model weights.
 #[derive(Default)]
 struct IgnoreRules(BTreeMap<PathBuf, Gitignore>);
 
 impl IgnoreRules {
-    /// A rule that cannot be read excludes nothing, so no output is lost by it.
+    /// Skips unreadable rules, so that they never cause an output to be lost.
     fn read(&mut self, work: &Dir, folder: &Path) -> Option<()> {
         let mut bytes = Vec::new();
         beneath::open(work, &folder.join(".platformignore"))

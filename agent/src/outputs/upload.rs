@@ -23,13 +23,13 @@ pub(super) struct Uploader<'a> {
 }
 
 impl Uploader<'_> {
-    /// Makes artifacts of the files whose status is `Stored`. One that can never be stored becomes `Failed`.
+    /// Uploads the files with status `Stored` as artifacts. A permanent error sets the status to `Failed`.
     pub(super) async fn upload(
         &self,
         folder: &Arc<Dir>,
         files: &mut [Output],
     ) -> Result<(), TransferError> {
-        // Nodes often write the same names.
+        // Prefix by rank, because nodes often write the same file names.
         let prefix = match self.key.member {
             0 => String::new(),
             member => format!("node-{member}/"),

@@ -1,9 +1,8 @@
-//! What a run without a container finds as its user's own on this node, and what it may open beside that.
+//! Home folders, credentials and file access rules for runs without a container.
 //!
-//! To the machine all such runs are the agent's user. To the platform they have users of their own: each of them has a home
-//! here, which stays from run to run, and a token with which programs ask the platform for what their user may. Of the
-//! agent's user's home they see programs alone, unless it is their own, as with `platform up` on a laptop: then it is the
-//! run's home, or where only Landlock keeps the platform's files closed, links in the run's home lead to all that is in it.
+//! All such runs execute as the agent's OS user. Each platform user gets a persistent home and an API token. In the
+//! agent's home, runs see only installed programs. Runs of the machine's owner (`platform up` on a laptop) use the real
+//! home instead or, if only Landlock is available, a home with symlinks to its entries.
 
 use super::environments::{InstallSandbox, bytecode};
 use crate::config::AgentConfig;
@@ -18,37 +17,35 @@ use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 use std::{fs, io};
 
-/// Beneath the agent's folder: a home for each user, by tenant.
+/// Folder under the agent's data folder that holds `TENANT/USER` homes.
 const HOMES: &str = "homes";
-/// Certificates of the authorities that MLflow's clients believe, beside `client.json`.
+/// CA bundle for MLflow clients, stored next to `client.json`.
 const CA_FILE: &str = "authority.pem";
-/// What the settings of MLflow's clients begin with.
 const MLFLOW_PREFIX: &str = "MLFLOW_TRACKING_";
-/// `PLATFORM_HOME` of whoever has not chosen another, in their home.
 const DEFAULT_PLATFORM_HOME: &str = ".engineersofai-platform";
-/// The tenant of whoever runs `platform up`.
+/// Tenant of the user who runs `platform up`.
 const OWNER_TENANT: &str = "default";
-/// A folder of programs belongs to what is around it where that has one of these.
+/// A PATH entry's parent counts as an installation prefix if it contains one of these.
 const INSTALL_PREFIX_MARKERS: [&str; 2] = ["lib", "libexec"];
 
-/// The account of the machine in which runs live.
+/// The OS account under which runs execute.
 #[derive(Debug)]
 pub struct Account {
     config: Arc<AgentConfig>,
-    /// Of the agent's user, where closing it closes nobody else's files.
+    /// The agent user's home, unless it is shared with other users.
     home: Option<PathBuf>,
-    /// By what runs are kept to their rules; absent: the node's settings have none.
+    /// `None` if sandboxing is disabled.
     sandbox_support: Option<SandboxSupport>,
-    /// What in that home others need to run programs.
+    /// Folders in `home` that other users' runs need in order to execute programs.
     programs: Vec<PathBuf>,
-    /// Its user's own runs have that very home. Under Landlock alone they could make nothing new directly in it.
+    /// Whether the owner's runs use the real home. With only Landlock they could not create files directly in it.
     shares_home: bool,
-    /// Programs can make no files in the machine's folder for temporary ones: see [`crate::sandbox`].
+    /// Whether the sandbox prevents creating files in the system's temporary folder; see [`crate::sandbox`].
     needs_private_tmp: bool,
 }
 
 impl Account {
-    /// Of this process, for an agent with these settings, whose folder is absolute and free of links.
+    /// Inspects the current process's account. The data folder must be a canonical path.
     pub fn new(config: Arc<AgentConfig>) -> Self {
         let home = std::env::home_dir().and_then(|home| home.canonicalize().ok());
         let home = home.filter(|home| is_private(home));
@@ -76,7 +73,6 @@ impl Account {
         }
     }
 
-    /// The node's Python.
     pub(super) fn python(&self) -> &Path {
         &self.config.python
     }
@@ -86,7 +82,7 @@ impl Account {
         self.config.urls()
     }
 
-    /// Whether the machine's user and the run's are one person.
+    /// Whether the run was submitted by the owner of the agent's OS account.
     fn is_owner_run(&self, attempt: &Attempt) -> bool {
         let workload = &attempt.assignment.workload;
         workload.tenant == OWNER_TENANT && self.config.owner.as_ref() == Some(&workload.user)
@@ -106,7 +102,7 @@ impl Account {
             .join(safe_name(&workload.user))
     }
 
-    /// Makes the home and writes down how the platform is asked. Safe to repeat.
+    /// Creates the run's home and writes its API credentials. Idempotent.
     pub(super) fn prepare(&self, attempt: &Attempt) -> Result<(), LaunchFailure> {
         let failed =
             |error| LaunchFailure::node(format!("failed to create the run's home folder: {error}"));
@@ -125,7 +121,7 @@ impl Account {
         self.write_credentials(attempt).map_err(failed)
     }
 
-    /// Has `home` lead to what is in `own`, except to the platform's files.
+    /// Symlinks the entries of `own` into `home`, except for the platform's private folders.
     fn link_home(&self, own: &Path, home: &Path) -> io::Result<()> {
         for entry in fs::read_dir(home)? {
             let path = entry?.path();
@@ -151,7 +147,7 @@ impl Account {
         Ok(())
     }
 
-    /// Writes the run's token, and for MLflow's clients whom to believe.
+    /// Writes the run's token, and the CA bundle for MLflow clients.
     fn write_credentials(&self, attempt: &Attempt) -> io::Result<()> {
         let token = &attempt.assignment.workload.token;
         api::write_client_config(&*self.config, &attempt.folder, token, None)?;
@@ -164,8 +160,7 @@ impl Account {
         }
     }
 
-    /// By which MLflow's clients ask the platform. A run that names a server of its own gets none of them, or that server
-    /// would be sent the token.
+    /// Points MLflow clients at the platform. Empty if the run configures its own server, to avoid leaking the token.
     fn mlflow_variables(&self, attempt: &Attempt) -> BTreeMap<String, String> {
         let workload = &attempt.assignment.workload;
         let mut own = workload.environment.keys();
@@ -181,7 +176,7 @@ impl Account {
                 .display()
                 .to_string()
         });
-        // They know one address. Whichever coordinator has it asks the leader.
+        // MLflow accepts only one URL. Any coordinator forwards to the leader.
         let url = urls.split(',').next().unwrap_or_default().to_owned();
         let mut variables = BTreeMap::from([
             (format!("{MLFLOW_PREFIX}URI"), url),
@@ -193,7 +188,7 @@ impl Account {
         variables
     }
 
-    /// The variables that say so. A run may set others.
+    /// Returns the home and credential variables, which a run may override.
     pub(super) fn variables(&self, attempt: &Attempt) -> BTreeMap<String, String> {
         let mut variables = self.mlflow_variables(attempt);
         let mut set = |name: &str, path: PathBuf| {
@@ -201,7 +196,7 @@ impl Account {
         };
         set("HOME", self.home_of(attempt));
         set("PLATFORM_HOME", attempt.folder.join(api::HOME));
-        // It writes its own path into the programs that it makes, and those are the user's outside of runs, too.
+        // pyenv writes its root into the shims it generates, which the user also runs outside the platform.
         let pyenv = self.home.as_ref().map(|home| home.join(".pyenv"));
         if let Some(pyenv) = pyenv.filter(|pyenv| pyenv.is_dir()) {
             set("PYENV_ROOT", pyenv);
@@ -209,7 +204,7 @@ impl Account {
         if self.needs_private_tmp {
             set("TMPDIR", attempt.temporary());
         }
-        // Packages of `pip install --user` are a part of the node's Python.
+        // Packages from `pip install --user` count as part of the node's Python.
         let packages = self.home.as_ref().map(|home| home.join(".local"));
         if let Some(packages) = packages.filter(|packages| packages.join("lib").is_dir())
             && !self.is_owner_run(attempt)
@@ -219,7 +214,7 @@ impl Account {
         variables
     }
 
-    /// Where tokens lie, and what is other people's.
+    /// Returns the folders that hold tokens or other users' data.
     fn private_folders(&self) -> impl Iterator<Item = PathBuf> {
         let default_home = self
             .home
@@ -229,8 +224,8 @@ impl Account {
         private.chain(default_home)
     }
 
-    /// To what those are held who install packages for a run; absent: they may do what the agent may, as for runs of the
-    /// machine's own user. `variables` are what the run has of the agent's.
+    /// Returns the sandbox for package installers, or `None` if they run unconfined, as for the owner's runs.
+    /// `variables` are those inherited from the agent.
     pub(super) fn install_sandbox(
         &self,
         attempt: &Attempt,
@@ -248,7 +243,7 @@ impl Account {
         ))
     }
 
-    /// What a run may open; absent: the node's settings let it open all that the agent's user may.
+    /// Returns the run's file access rules, or `None` if sandboxing is disabled.
     pub(super) fn file_rules(&self, attempt: &Attempt) -> Option<FileRules> {
         if !self.config.confined {
             return None;
@@ -296,7 +291,7 @@ impl Account {
     }
 }
 
-/// CUDA loads this module by a program that makes itself root, which none can do that is confined: it is there before.
+/// Preloads nvidia-uvm. CUDA would load it through a setuid helper, which fails inside the sandbox.
 fn load_unified_memory() {
     let has_driver = Path::new("/proc/driver/nvidia/version").exists();
     if has_driver && !Path::new("/dev/nvidia-uvm").exists() {
@@ -312,15 +307,14 @@ fn load_unified_memory() {
     }
 }
 
-/// The cluster's authority, and those that the machine believes: coordinators may show others than the platform's own
-/// clients a certificate of one of these.
+/// Appends the system CAs to the cluster CA: third-party clients may be served a certificate signed by one of them.
 fn with_system_cas(ca: &str) -> String {
     let system_cas = openssl_probe::probe().cert_file;
     let system_cas = system_cas.and_then(|file| fs::read_to_string(file).ok());
     format!("{ca}\n{}", system_cas.unwrap_or_default())
 }
 
-/// A tenant's or a user's, as a part of a path: the platform lets no other names in.
+/// Makes a tenant or user name safe as a path component. The platform already rejects unsafe names.
 fn safe_name(text: &str) -> &str {
     match text {
         text if text.is_empty() || text.starts_with('.') || text.contains('/') => "nobody",
@@ -328,7 +322,7 @@ fn safe_name(text: &str) -> &str {
     }
 }
 
-/// Whether a home is this user's alone, and neither the machine's root nor a folder that others write to.
+/// Whether `home` is owned by this user, not world-writable, and not `/`.
 fn is_private(home: &Path) -> bool {
     let metadata = fs::metadata(home);
     home.parent().is_some()
@@ -339,10 +333,10 @@ fn is_private(home: &Path) -> bool {
         })
 }
 
-/// What of a home the programs on this search path are made of.
+/// Returns the folders in `home` that the programs on this search path need.
 fn program_folders(home: &Path, path: &OsStr) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    // With packages that are installed for one user come keys and histories.
+    // Never expose all of `.local`: it also holds keys and histories.
     let local = home.join(".local");
     for folder in std::env::split_paths(path) {
         let Ok(folder) = folder.canonicalize() else {
@@ -369,7 +363,7 @@ fn program_folders(home: &Path, path: &OsStr) -> Vec<PathBuf> {
     found
 }
 
-/// The installations that a Python leads to: by each of its links, or as the base of its virtual environment.
+/// Returns the installations behind an interpreter: its symlink targets and its virtual environment's base.
 fn installations(python: &Path) -> Vec<PathBuf> {
     const MAX_LINKS: usize = 40;
     let follow = |link: &PathBuf| Some(link.parent()?.join(fs::read_link(link).ok()?));

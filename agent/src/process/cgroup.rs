@@ -1,7 +1,6 @@
-//! Memory and CPU limits by control groups, where this machine lets us make any.
+//! Memory and CPU limits through cgroups, where writable.
 //!
-//! Only a workload that asked for a limit gets a group, or that the driver may hold by its group to a part of a GPU: a
-//! group costs several system calls, and a run that asked for nothing must not pay for it.
+//! Creating a cgroup costs several system calls, so only workloads with a CPU, memory or GPU memory limit get one.
 
 use crate::launcher::workload_cgroup_root;
 use agent_core::{Assignment, GrantedDevice, Key};
@@ -14,35 +13,33 @@ use std::path::{Path, PathBuf};
 use std::{fs, io, process};
 
 const NAME: &str = "engineersofai-platform";
-/// Controllers of what runs ask for.
 const CONTROLLERS: [&str; 2] = ["memory", "cpu"];
-/// Length of a CPU period; the kernel's own default.
+/// CPU period; the kernel's default.
 const PERIOD_US: u64 = 100_000;
 
-/// Which hierarchy is there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Hierarchy {
-    /// One tree for all, and the group below which those of attempts lie.
+    /// cgroup v2, with the parent of the attempts' cgroups.
     Unified(PathBuf),
-    /// A tree for each controller; either may be missing.
+    /// cgroup v1, with one tree per controller. Either may be missing.
     Separate {
         memory: Option<PathBuf>,
         cpu: Option<PathBuf>,
     },
-    /// None we may write.
+    /// No writable hierarchy.
     None,
 }
 
-/// Makes and removes the groups of attempts.
+/// Creates and removes the cgroups of attempts.
 #[derive(Debug, Clone)]
 pub(super) struct Cgroups {
     hierarchy: Hierarchy,
-    /// Two agents on one machine must not share groups.
+    /// Name prefix that separates agents on one machine.
     agent: String,
 }
 
 impl Cgroups {
-    /// Finds out by trying: permissions alone do not tell. `folder` is this agent's alone, with its launcher's socket.
+    /// Probes by creating cgroups, because permissions are inconclusive. `folder` is this agent's launcher folder.
     pub(super) fn detect(folder: &Path) -> Self {
         let root = Path::new(CGROUP_ROOT);
         let hierarchy = if has_cgroup_v2() {
@@ -73,7 +70,7 @@ impl Cgroups {
 
     fn folders(&self, key: Key) -> Vec<PathBuf> {
         let roots: Vec<PathBuf> = match &self.hierarchy {
-            // Those of an agent before us may lie where nothing was left to a service.
+            // A previous agent without delegation may have used the default root.
             Hierarchy::Unified(root) => {
                 BTreeSet::from([root.clone(), Path::new(CGROUP_ROOT).join(NAME)])
                     .into_iter()
@@ -83,7 +80,7 @@ impl Cgroups {
             Hierarchy::None => Vec::new(),
         };
         let suffix = format!(".{key}");
-        // Earlier agents named them after their own process, and what those began may live yet.
+        // Older agents used their PID as the prefix, and their workloads may still be running.
         let is_pid = |agent: &str| agent.len() < 8 && agent.bytes().all(|b| b.is_ascii_digit());
         let is_own = |name: &str| {
             let agent = name.strip_suffix(&suffix);
@@ -99,13 +96,13 @@ impl Cgroups {
         format!("{}.{key}", self.agent)
     }
 
-    /// What a process writes its number into to be held to the limits of a member; nothing where it has none.
+    /// Returns the `cgroup.procs` files of a rank; empty if it has no limits.
     pub(super) fn procs_files(&self, key: Key) -> Vec<PathBuf> {
         let folders = self.folders(key).into_iter();
         folders.map(|folder| folder.join(PROCESSES)).collect()
     }
 
-    /// Makes the groups for what was asked for; the files a process writes itself into.
+    /// Creates cgroups for the requested limits, and returns their `cgroup.procs` files.
     pub(super) fn create(&self, assignment: &Assignment) -> Result<Vec<PathBuf>, LaunchFailure> {
         let name = self.name(assignment.key);
         let memory_bytes = assignment.memory_mib << 20;
@@ -130,7 +127,7 @@ impl Cgroups {
         match &self.hierarchy {
             Hierarchy::None => {}
             Hierarchy::Unified(root) => {
-                // Written also where there is none: another run of this name may have left a group.
+                // Always write a value, because a stale cgroup with this name may exist.
                 let or_max = |requested: u64| match requested {
                     0 => "max".to_owned(),
                     requested => requested.to_string(),
@@ -139,7 +136,7 @@ impl Cgroups {
                     |device: &GrantedDevice| !device.simulated && device.memory_mib > 0;
                 let is_capped = assignment.devices.iter().any(has_memory_cap);
                 if memory_bytes > 0 || quota_us > 0 || is_capped {
-                    // The service that it was left to may have begun anew since.
+                    // Re-enable the controllers in case the launcher service has restarted.
                     enable_controllers(root, &root.join(&name), &CONTROLLERS);
                     if is_capped {
                         enable_controllers(
@@ -173,7 +170,7 @@ impl Cgroups {
         Ok(files)
     }
 
-    /// Whether the kernel ended something of this attempt for its memory limit.
+    /// Whether any of the attempt's processes was OOM-killed.
     pub(super) fn out_of_memory(&self, assignment: &Assignment) -> bool {
         if assignment.memory_mib == 0 {
             return false;
@@ -190,7 +187,7 @@ impl Cgroups {
         })
     }
 
-    /// Removes the groups of an ended attempt, and kills what hid in them.
+    /// Kills the remaining processes in an attempt's cgroups, and removes the cgroups.
     pub(super) fn remove(&self, key: Key) {
         for folder in self.folders(key) {
             let _ = fs::write(folder.join("cgroup.kill"), "1");
@@ -220,14 +217,14 @@ impl Cgroups {
     }
 }
 
-/// The group of all that platforms on this machine run, where no service manager has left them one.
+/// Creates the machine-wide parent cgroup, used when none is delegated.
 fn create_unified_root(root: &Path) -> Option<PathBuf> {
     let folder = root.join(NAME);
     fs::create_dir_all(&folder).ok()?;
     is_usable(root, &folder).then_some(folder)
 }
 
-/// Whether groups below this one have the limits that runs ask for, once all from `top` down hand them on.
+/// Enables the controllers from `top` down, and checks that children of `group` support memory and CPU limits.
 fn is_usable(top: &Path, group: &Path) -> bool {
     let probe = group.join(format!("probe-{}", process::id()));
     enable_controllers(top, &probe, &CONTROLLERS);

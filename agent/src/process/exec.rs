@@ -1,5 +1,4 @@
-//! A program that somebody starts beside a member on this node, with the member's own environment, folder, limits and
-//! devices.
+//! Runs exec sessions with a process workload's environment, folder, limits and devices.
 
 use crate::sandbox::Sandbox;
 use agent_host::processes;
@@ -21,19 +20,17 @@ use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::{Child, Command};
 
-/// By this one everything is known that belongs to a run.
+/// Every process of a run has this variable.
 const RUN_VARIABLE_PREFIX: &[u8] = b"PLATFORM_SPOOL=";
-/// What a program wrote before it ended is read sooner than this.
+/// How long to wait for more output after the command exits.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
-/// No more than this stands in two pipes.
+/// Capacity of two pipes, which bounds the output still buffered at exit.
 const MAX_DRAIN_BYTES: usize = 2 * 64 * 1024;
-/// Goes into the member's folder and takes itself into its control groups, then becomes the program.
+/// Enters the working directory and the cgroups, then execs the command.
 const ENTER_SCRIPT: &str = r#"cd "$1" || exit; shift; while [ "$1" != -- ]; do echo $$ > "$1"; shift; done; shift; exec "$@""#;
-/// What a shell says of a program that it does not find.
 const EXIT_NOT_FOUND: i32 = 127;
 
-/// Starts it beside the process that is the member's first, in the control groups with these files, where it sees what that
-/// process sees.
+/// Starts a command with the environment of the rank's root `process`. `cgroups` are `cgroup.procs` files to join.
 pub(crate) fn start(
     process: u32,
     folder: &Path,
@@ -107,7 +104,7 @@ fn spawn_with_pty(
             ws_xpixel: 0,
             ws_ypixel: 0,
         };
-        // One that has ended has no size.
+        // Fails harmlessly if the terminal has closed.
         let _ = tcsetwinsize(&pty_fd, size);
     };
     resize(TerminalSize::from(terminal));
@@ -133,8 +130,7 @@ fn spawn_error(error: impl std::fmt::Display) -> String {
     format!("failed to start the command: {error}")
 }
 
-/// What it writes until it has ended, and then how it ended, as a shell says it. What it leaves in the background may
-/// hold its output open, and is not waited for.
+/// Streams the output, then a shell-style exit code. Does not wait for background processes that hold the pipes.
 fn stream_until_exit(
     mut child: Child,
     written: impl Stream<Item = Out> + Send + 'static,
@@ -171,7 +167,6 @@ fn stream_until_exit(
     written.chain(exit).boxed()
 }
 
-/// Of `/proc/N/environ`.
 fn parse_environ(environment: &[u8]) -> impl Iterator<Item = (OsString, OsString)> {
     let to_owned = |part: &[u8]| OsStr::from_bytes(part).to_owned();
     environment.split(|byte| *byte == 0).filter_map(move |one| {
@@ -186,7 +181,7 @@ mod tests {
     use agent_runtime::exec::new_session_id;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-    /// All that comes of a program, its output as text and its exit code.
+    /// Collects a session's stdout, stderr and exit code.
     async fn outcome(session: ExecSession) -> (String, String, Option<i32>) {
         let ExecSession { mut output, .. } = session;
         let (mut written, mut errors, mut code) = (Vec::new(), Vec::new(), None);
@@ -220,7 +215,7 @@ mod tests {
         start(process, folder, &[], sandbox, program)
     }
 
-    /// One that answers lives, and has its environment.
+    /// Spawns a fake workload and waits for an echo, which proves that its environment is in place.
     async fn workload() -> Child {
         let mut workload = Command::new("cat")
             .env("OF_THE_RUN", "yes")
@@ -310,7 +305,7 @@ mod tests {
         let pid: u32 = String::from_utf8(pid).unwrap().trim().parse().unwrap();
         assert!(Path::new(&format!("/proc/{pid}")).exists());
         drop(_end);
-        // Nobody here is its parent: it is gone once whoever reaps the machine's orphans has looked.
+        // The process is not our child, so it stays a zombie until init reaps it.
         let is_dead = || {
             let state = fs::read_to_string(format!("/proc/{pid}/stat"));
             state.map_or(true, |stat| stat.contains(") Z "))

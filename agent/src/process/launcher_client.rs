@@ -1,7 +1,7 @@
-//! The agent's end of the launcher's socket: starts the launcher when absent, reconnects, reconciles.
+//! The agent's launcher client: starts the launcher on demand, reconnects and reconciles.
 //!
-//! After every connect the launcher's table and the attempt folders say what became of each member we
-//! believe alive; the same path serves a broken connection, a dead launcher and a fresh agent.
+//! After each connect, tracked ranks are reconciled with the launcher's process table and the attempt folders. The same
+//! path handles a broken connection, a dead launcher and an agent restart.
 
 use super::cgroup::Cgroups;
 use super::orphans;
@@ -26,9 +26,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};
 
-/// Commands taken at once; their starts travel as one message.
 const MAX_BATCH_SIZE: usize = 512;
-/// A launcher execs and binds in a few milliseconds; past this it never will.
+/// A healthy launcher binds its socket within milliseconds.
 const LAUNCHER_START_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
@@ -39,10 +38,10 @@ pub(super) enum Command {
     Adopt(Vec<Arc<Attempt>>, oneshot::Sender<Vec<(Key, Observation)>>),
 }
 
-/// A member that was handed to the launcher and has not ended.
+/// A rank that was sent to the launcher and has not ended.
 struct TrackedRank {
     attempt: Arc<Attempt>,
-    /// Kept until the launcher has answered, to ask a new launcher again.
+    /// Retained until acknowledged, so that it can be resent to a new launcher.
     request: Option<Box<StartRequest>>,
     running: bool,
 }
@@ -53,13 +52,12 @@ pub(super) struct Connection {
     cgroups: Cgroups,
     ranks: HashMap<Key, TrackedRank>,
     live: Arc<Mutex<BTreeMap<Key, RunningProcess>>>,
-    /// Spools of attempts that have ended, for [`leftovers::sweep`].
+    /// Spools of ended attempts, for [`orphans::sweep`].
     ended: std::sync::mpsc::Sender<PathBuf>,
-    /// An older launcher was ended: if its heir is no better, that one stays.
+    /// Whether an outdated launcher was already replaced. Done only once, to avoid a loop.
     has_replaced: bool,
 }
 
-/// Why the inner loop ended.
 enum Disconnect {
     /// The runtime was dropped.
     Finished,
@@ -96,7 +94,7 @@ impl Connection {
     pub(super) async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
         let mut pending = Vec::new();
         loop {
-            // Nothing to watch and nothing to do: a launcher is not worth its memory.
+            // Do not start a launcher until there is work for it.
             if self.ranks.is_empty()
                 && pending.is_empty()
                 && commands.recv_many(&mut pending, MAX_BATCH_SIZE).await == 0
@@ -143,7 +141,7 @@ impl Connection {
             }
             read_more(&mut reader, &mut input).await?;
         };
-        // After an upgrade the launcher of before would start runs by its own, older rules for as long as an agent is there.
+        // Replace an idle outdated launcher, which would otherwise keep starting runs without a sandbox.
         let is_old = !supports_file_rules(&self.settings.folder);
         if table.is_empty() && is_old && !std::mem::replace(&mut self.has_replaced, true) {
             if let Some(launcher) = launcher.and_then(Pid::from_raw) {
@@ -180,7 +178,7 @@ impl Connection {
         }
     }
 
-    /// Turns commands into frames; all starts of a batch into one.
+    /// Encodes the pending commands as frames, batching the starts.
     fn encode_commands(
         &mut self,
         pending: &mut Vec<Command>,
@@ -239,7 +237,7 @@ impl Connection {
             .stdout(log.try_clone()?)
             .stderr(log)
             .process_group(0);
-        // It is there for when the agent dies.
+        // The launcher must survive crashes injected into the agent.
         for variable in agent_host::crash_points::VARIABLES {
             launcher.env_remove(variable);
         }
@@ -249,7 +247,7 @@ impl Connection {
             match UnixStream::connect(&short).await {
                 Ok(stream) => return Ok(stream),
                 Err(error) => {
-                    // One that found another launcher in place leaves with success.
+                    // A launcher exits successfully if another one is already running.
                     if let Some(status) = launcher.try_wait()?
                         && !status.success()
                     {
@@ -268,8 +266,7 @@ impl Connection {
         }
     }
 
-    /// No launcher: what has surely not started fails as the node's fault, so that the coordinator can
-    /// place it elsewhere. Commands about live members wait.
+    /// Fails unsent starts as node faults, so that they are rescheduled elsewhere. Other commands stay queued.
     fn fail_pending_starts(&mut self, pending: &mut Vec<Command>, error: &io::Error) {
         let message = format!("launcher unavailable: {error}");
         let mut remaining = Vec::new();
@@ -288,7 +285,7 @@ impl Connection {
         *pending = remaining;
     }
 
-    /// What we believe alive, against the launcher's table and the disk.
+    /// Reconciles the tracked ranks with the launcher's process table and the attempt folders.
     fn reconcile(&mut self, table: &[RunningProcess], output: &mut Vec<u8>) -> io::Result<()> {
         let names: HashMap<&str, &RunningProcess> = table
             .iter()
@@ -328,8 +325,8 @@ impl Connection {
         for attempt in attempts {
             let key = attempt.key();
             let running = names.get(key.to_string().as_str()).copied();
-            // The table is from when we connected. What it names may have ended since: then the record
-            // is on disk, and its event has come or comes for a member not yet in our list.
+            // The table dates from connect time. A rank may have exited since, with its event dropped because it was
+            // not tracked yet, so the exit record takes precedence.
             let on_disk = match running {
                 Some(_) if read_exit(&attempt.folder).is_some() => recover_event(&attempt, None),
                 running => recover_event(&attempt, running),
@@ -399,7 +396,7 @@ impl Connection {
                 node_fault,
             },
             Event::Ended { exit: record, .. } => {
-                // The thread ends with this connection.
+                // The sweeper thread lives as long as this connection.
                 let _ = self.ended.send(attempt.spool());
                 let at = record.at();
                 let exit = match record {
@@ -407,7 +404,7 @@ impl Connection {
                         lost: Some(message),
                         ..
                     } => lost(message),
-                    // A shell says by its own code how the program ended that it waited for.
+                    // Check any non-zero exit, because a shell turns its child's OOM kill into an exit code.
                     ExitRecord { code, .. }
                         if code != Some(0) && self.cgroups.out_of_memory(&attempt.assignment) =>
                     {
@@ -436,8 +433,7 @@ impl Connection {
     }
 }
 
-/// Frames of so many starts that the largest workload the coordinator admits, of 256 KiB, still fits
-/// into the limit of one.
+/// Encodes starts in batches that fit a frame even at the maximum workload size of 256 KiB.
 fn encode_starts(starts: &[StartRequest], output: &mut Vec<u8>) -> io::Result<()> {
     for batch in starts.chunks(64) {
         encode(&Request::Start(batch.to_vec()), output)?;
@@ -445,7 +441,7 @@ fn encode_starts(starts: &[StartRequest], output: &mut Vec<u8>) -> io::Result<()
     Ok(())
 }
 
-/// What the folder and the table say of an attempt; nothing when it never started.
+/// Derives an attempt's state from the process table and its folder. Returns `None` if it never started.
 fn recover_event(attempt: &Attempt, running: Option<&RunningProcess>) -> Option<Event> {
     let name = attempt.key().to_string();
     if let Some(running) = running {
@@ -476,7 +472,7 @@ fn recover_event(attempt: &Attempt, running: Option<&RunningProcess>) -> Option<
                 at_us: now.wall_us,
                 boottime_us: Some(now.boottime_us),
             };
-            // So that a later agent tells the same story.
+            // Persist the exit, so that a restarted agent reports the same one.
             let _ = write_exit(&attempt.folder, &exit);
             Some(Event::Ended { name, exit })
         }
@@ -494,15 +490,15 @@ async fn read_more(
     }
 }
 
-/// What the process runtime needs beside the node.
+/// Launcher settings for the process runtime.
 #[derive(Debug, Clone)]
 pub struct ProcessSettings {
     /// The binary that has the launcher subcommand.
     pub launcher: PathBuf,
     /// Arguments before `--socket`; usually just the subcommand.
     pub launcher_arguments: Vec<String>,
-    /// The launcher's socket and log live here.
+    /// Folder for the launcher's socket and log.
     pub folder: PathBuf,
-    /// What each launcher is told before anything is asked of it.
+    /// Sends the current lease to each launcher before any request.
     pub watchdog: Arc<WatchdogClient>,
 }

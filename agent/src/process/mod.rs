@@ -1,7 +1,7 @@
-//! The process runtime: a process group on this node, started by the launcher.
+//! The process runtime, which runs each workload as a process group under the launcher.
 //!
-//! Runs share one user of the machine. What of its files each may open is [`account`]'s; beyond that and limits nothing
-//! keeps them apart, and what is in force is said for each allocation. Real isolation is the docker runtime's.
+//! Runs share one OS user and are separated only by file rules ([`account`]) and resource limits. Each allocation
+//! reports what is enforced. Use the Docker runtime for real isolation.
 
 mod account;
 mod cgroup;
@@ -28,8 +28,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{mpsc, oneshot};
 
-/// Variables of the agent's own environment that a workload sees. Everything else stays here: the agent
-/// may hold tokens.
+/// The only agent variables that workloads inherit. Others may contain tokens.
 const INHERITED_VARIABLES: &[&str] = &[
     "PATH",
     "USER",
@@ -62,7 +61,7 @@ const INHERITED_VARIABLES: &[&str] = &[
     "no_proxy",
 ];
 
-/// Of a run whose node's settings say so, or whose launcher is older than the rules.
+/// Enforcement text when sandboxing is disabled or the launcher predates it.
 const UNCONFINED: &str = "files: all that the agent's user may open";
 
 /// Runs workloads as processes of this node.
@@ -76,7 +75,7 @@ pub struct ProcessRuntime {
     /// Virtual environment of attempts that are prepared and not started yet.
     prepared: Mutex<BTreeMap<Key, Environment>>,
     commands: mpsc::UnboundedSender<Command>,
-    /// Set when the first workload with code has had the SDK compiled.
+    /// Set once the SDK's bytecode has been compiled.
     sdk_compiled: tokio::sync::OnceCell<()>,
     live: Arc<Mutex<BTreeMap<Key, RunningProcess>>>,
 }
@@ -108,7 +107,7 @@ impl ProcessRuntime {
             .filter_map(|name| Some(((*name).to_owned(), std::env::var(name).ok()?)))
             .filter(|(name, value)| !has_password(name, value))
             .collect();
-        // Where a machine has python3 only, "python" still means it; last, so that it hides nothing.
+        // Provide `python` on machines with only `python3`. It goes last, so that it shadows nothing.
         let path = inherited.entry("PATH".to_owned()).or_insert_with(|| {
             "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin".to_owned()
         });
@@ -154,7 +153,7 @@ impl ProcessRuntime {
         {
             tracing::warn!(run = %attempt.key(), reason, "MPS is unavailable; GPU memory will only be monitored");
         }
-        // A bare command starts within milliseconds, and does not wait for work that only Python code needs.
+        // Bare commands skip the Python-only setup, so that they start within milliseconds.
         let has_code = !workload.source_sha256.is_empty()
             || !workload.files_sha256.is_empty()
             || attempt.is_pipeline_run();
@@ -187,7 +186,7 @@ impl ProcessRuntime {
         variables.extend(self.account.variables(attempt));
         let environment = self.prepared().remove(&key);
         if let Some(environment) = &environment {
-            // The other's packages are among those that are shared.
+            // The original user site is already part of the base layer.
             let base = environment.user_base().display().to_string();
             variables.insert("PYTHONUSERBASE".to_owned(), base);
         }
@@ -220,12 +219,12 @@ impl ProcessRuntime {
     }
 }
 
-/// Whether a variable says where packages come from, and with which password they are had.
+/// Whether a pip or uv variable contains URL credentials.
 fn has_password(name: &str, value: &str) -> bool {
     (name.starts_with("PIP_") || name.starts_with("UV_")) && value.contains('@')
 }
 
-/// The folder a command starts in; it must be within the package.
+/// Resolves the command's working directory, which must be inside the package.
 fn working_folder(attempt: &Attempt) -> Result<PathBuf, LaunchFailure> {
     let requested = &attempt.assignment.workload.working_folder;
     if requested.is_empty() || requested == "." {
@@ -260,7 +259,7 @@ impl Runtime for ProcessRuntime {
             let (sender, receiver) = oneshot::channel();
             let _ = self.commands.send(Command::Adopt(attempts, sender));
             if is_empty {
-                // Sent all the same: it warms the launcher up before the first run comes.
+                // The command is sent anyway, to start the launcher before the first run.
                 return Ok(Vec::new());
             }
             receiver

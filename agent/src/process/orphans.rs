@@ -1,7 +1,6 @@
-//! Finds and kills processes that outlived who started them: an attempt's, when its launcher has died,
-//! and an installer's, when its agent has.
+//! Kills orphaned processes: an attempt's after its launcher died, and an installer's after its agent died.
 //!
-//! The kernel kills the launcher's own children with it, but not what those started.
+//! PDEATHSIG only covers the launcher's direct children, not their descendants.
 
 use agent_host::processes;
 use rustix::process::Signal;
@@ -13,19 +12,15 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-/// The variable that names the folder an installer writes into.
+/// Tags installer processes with their target folder.
 pub(super) const INSTALL_TARGET_VARIABLE: &str = "PLATFORM_INSTALLS_INTO";
-/// Between two looks at all processes, which take some milliseconds each: hundreds of runs may end in a second.
+/// A process scan takes milliseconds, and hundreds of runs may end per second.
 const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(500);
-/// The variable that names an attempt's spool.
 const SPOOL_VARIABLE: &str = "PLATFORM_SPOOL";
-/// How long killed processes may take to be gone: one in the midst of a write to a slow disk is not
-/// gone at once.
+/// A killed process can take a while to exit if it is blocked on a slow disk.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Kills what has left the process group of an attempt that ended, as daemons do, whenever it is told of one.
-///
-/// One look at all processes serves every attempt that ended meanwhile.
+/// Kills processes that escaped the process group of an ended attempt. One scan handles all queued attempts.
 pub(super) fn sweep(ended: &mpsc::Receiver<PathBuf>) {
     while let Ok(first) = ended.recv() {
         let spools: BTreeSet<PathBuf> = std::iter::once(first).chain(ended.try_iter()).collect();
@@ -37,12 +32,12 @@ pub(super) fn sweep(ended: &mpsc::Receiver<PathBuf>) {
     }
 }
 
-/// Kills every process whose environment names this attempt's spool; how many there were.
+/// Kills all processes tagged with this spool, and returns their number.
 pub(super) fn kill(spool: &Path) -> usize {
     kill_marked(SPOOL_VARIABLE, |marked| marked == spool)
 }
 
-/// Kills every installer that still writes into this folder, and waits until none does.
+/// Kills all installers that target this folder, and waits for them to exit.
 pub(super) fn kill_installers(folder: &Path) -> io::Result<()> {
     let started = Instant::now();
     while kill_marked(INSTALL_TARGET_VARIABLE, |marked| marked == folder) > 0 {
@@ -56,7 +51,7 @@ pub(super) fn kill_installers(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Kills every process in whose environment this variable names such a folder; how many there were.
+/// Kills all processes whose `variable` holds a matching path, and returns their number.
 fn kill_marked(variable: &str, matches: impl Fn(&Path) -> bool) -> usize {
     processes::signal(Signal::KILL, |process| {
         processes::variable(process, variable)

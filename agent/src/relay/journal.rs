@@ -1,7 +1,6 @@
-//! One attempt's journals on disk: what of them is still to be sent, and sending it.
+//! Uploads an attempt's journals (format: `docs/reference/journal.md`).
 //!
-//! The format is `docs/reference/journal.md`. Nothing here trusts the workload: names outside the grammar
-//! are left alone, a torn last line is not a record yet, and links lead nowhere.
+//! The workload is untrusted: invalid names and a torn last line are ignored, and symlinks are not followed.
 
 use crate::checkpoints::SnapshotCache;
 use crate::session::transfer::{TransferClient, TransferError};
@@ -20,30 +19,28 @@ use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-/// Each is on the coordinator's disk before it is answered: a run may keep thousands of small ones.
+/// Each upload waits for an fsync on the coordinator, and a run may log thousands of small files.
 const MAX_CONCURRENT_UPLOADS: usize = 8;
 
-/// Where sending one attempt's journals stands. Lost with the agent, rebuilt from the disk: the store
-/// skips what it has.
+/// Upload state of an attempt's journals. Rebuilt from disk after a restart; the store skips duplicates.
 #[derive(Debug, Default)]
 pub(super) struct JournalProgress {
     writers: BTreeMap<(String, String), Sender>,
-    /// Loaded on first use.
+    /// Hashes of uploaded files, loaded on first use.
     uploaded: Option<BTreeSet<String>>,
-    /// Run and name of writers that the store never takes.
+    /// (run, writer) pairs that were permanently rejected.
     rejected: BTreeSet<(String, String)>,
-    /// When all work was last saved, by what was read since it was last asked.
+    /// Time of the latest checkpoint read since the last `take_checkpoint`.
     checkpointed_us: Option<u64>,
 }
 
 impl JournalProgress {
-    /// When the workload last said that all its work is saved, once for each time that it did.
     pub(super) fn take_checkpoint(&mut self) -> Option<u64> {
         self.checkpointed_us.take()
     }
 
-    /// Sends all that is there; the number of records sent. One writer's trouble does not hold up the
-    /// others: it is told at the end. `ended` says that the attempt writes no more.
+    /// Sends all pending records and returns their number. One writer's error does not block the others, and is
+    /// returned at the end. `ended` means that the attempt has stopped writing.
     pub(super) async fn drain(
         &mut self,
         attempt: &Attempt,
@@ -95,7 +92,6 @@ impl JournalProgress {
         first_error.map_or(Ok(sent), Err)
     }
 
-    /// Nothing more of this writer is sent.
     fn reject_writer(&mut self, context: &WriterContext<'_>, reason: &str) {
         let (run, writer) = (context.run, context.writer);
         self.rejected.insert((run.to_owned(), writer.to_owned()));
@@ -188,7 +184,6 @@ impl Destination for GrpcDestination<'_> {
     }
 }
 
-/// Whose lines are sent, and by which way.
 struct WriterContext<'a> {
     attempt: &'a Attempt,
     transfer: &'a TransferClient,
@@ -210,8 +205,7 @@ impl WriterContext<'_> {
             .await
     }
 
-    /// Sends the files to which these lines refer and that were not `uploaded` yet. A record of kind `lost` takes the place
-    /// of each whose file the store never takes.
+    /// Uploads the batch's files that are not yet `uploaded`. Records whose file is rejected become `lost` records.
     async fn send_files(
         &self,
         batch: &mut RecordBatch,
@@ -226,7 +220,7 @@ impl WriterContext<'_> {
         let mut stored = Vec::new();
         while let Some((sha256, sent)) = sends.next().await {
             match sent {
-                // Nobody writes into these again: bytes that do not have their hash never will.
+                // These files are immutable, so a hash mismatch is permanent.
                 Err(TransferError::Rejected(reason) | TransferError::HashMismatch(reason)) => {
                     batch.mark_file_rejected(&sha256, &reason);
                 }
@@ -240,7 +234,7 @@ impl WriterContext<'_> {
                 }
             }
         }
-        // Snapshots would fill the disk of a long run. They may go once a restarted agent would know that they are stored.
+        // Delete snapshots once their upload is recorded, or a long run would fill the disk.
         let mut snapshots = checkpoint_files(&batch.lines);
         snapshots.retain(|file| uploaded.contains(&file.sha256));
         stored.extend_from_slice(&snapshots);
@@ -255,7 +249,7 @@ impl WriterContext<'_> {
         Ok(())
     }
 
-    /// Returns its size.
+    /// Uploads a file, and returns its hash and size.
     async fn send_file(&self, sha256: String) -> (String, Result<u64, TransferError>) {
         let sent = match beneath::open(self.run_folder, &format!("files/{sha256}")) {
             Ok(file) => {
@@ -266,7 +260,7 @@ impl WriterContext<'_> {
                     .map(|()| size_bytes)
             }
             Err(error) if is_transient(&error) => Err(error.into()),
-            // The store may have that blob from somebody else: to name it is no right to read it.
+            // Reject even if the store has the blob: knowing a hash must not grant access to it.
             Err(_) => Err(TransferError::Rejected(
                 "the run has no such file".to_owned(),
             )),
@@ -274,8 +268,8 @@ impl WriterContext<'_> {
         (sha256, sent)
     }
 
-    /// Sends lines. Where the store, of another version perhaps, refuses what we think it answers, it
-    /// is asked line by line, and a record stands for each that it never takes.
+    /// Appends a batch. If the store rejects it, e.g. due to version skew, retries line by line and replaces each
+    /// rejected line with a `lost` record.
     async fn append(&self, batch: &mut RecordBatch) -> Result<Appended, TransferError> {
         match self.send(batch.lines.clone()).await {
             Err(TransferError::Rejected(_)) if batch.records > 0 => {}
@@ -309,8 +303,7 @@ impl WriterContext<'_> {
     }
 }
 
-/// Says what cannot be recorded where the run's owner and the node's operator look: in the run's log and
-/// in the agent's.
+/// Reports skipped records in both the run's log and the agent's.
 pub(super) fn report_skipped(attempt: &Attempt, count: usize, text: &str) {
     tracing::warn!(run = %attempt.key(), "{text}");
     metrics::counter!("agent_relay_skipped_total").increment(count as u64);
@@ -319,7 +312,6 @@ pub(super) fn report_skipped(attempt: &Attempt, count: usize, text: &str) {
     }
 }
 
-/// Whether the machine lacks something for now, and the file may well be there.
 fn is_transient(error: &io::Error) -> bool {
     let errno = error.raw_os_error().map(Errno::from_raw_os_error);
     matches!(
@@ -328,7 +320,7 @@ fn is_transient(error: &io::Error) -> bool {
     )
 }
 
-/// Whether nothing was ever recorded.
+/// Whether the attempt has no journal.
 pub(super) fn is_empty(attempt: &Attempt) -> bool {
     let runs = beneath::root(&attempt.spool()).and_then(|spool| match spool {
         Some(spool) => folders(&spool),
@@ -354,7 +346,7 @@ fn is_nested(run: &str, own_run: &str) -> bool {
         .is_some_and(|rest| rest.len() == 8 && rest.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-/// The agent's own writer for a member.
+/// Returns the name of the agent's own journal writer for a rank.
 pub(super) fn agent_writer(key: Key) -> String {
     format!("agent-{}-{}", key.attempt, key.member)
 }

@@ -1,8 +1,7 @@
-//! Carries journals, checkpoints, outputs and logs of attempts to the coordinator, behind the lifecycle and never in its way.
+//! Uploads journals, checkpoints, outputs and logs in the background, without blocking the attempt lifecycle.
 //!
-//! It lags when it must: a bounded number of attempts is sent at once, an outage only makes it wait, and
-//! what it has not sent stays on disk, also past the attempt's end and the agent's. An attempt's folder
-//! goes when the coordinator has let go of it and everything in it is stored.
+//! Concurrency is bounded. Unsent data stays on disk across outages, the attempt's end and agent restarts. An attempt
+//! folder is deleted once the coordinator has retired the attempt and everything is uploaded.
 
 mod journal;
 
@@ -27,49 +26,47 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// Attempts being sent at once: enough to hide the round trips, few enough to leave the node's cores to
-/// the workloads and the coordinator's to its runs.
+/// Enough to hide round trips without taking much CPU from workloads or the coordinator.
 const MAX_CONCURRENT_PASSES: usize = 8;
-/// A journal that is written steadily is sent this often.
+/// Upload interval for a journal that is written continuously.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
-/// Between two questions about an attempt that the coordinator does not know.
 const UNKNOWN_RUN_RETRY_INTERVAL: Duration = Duration::from_secs(3600);
-/// Without inotify, and against what it may miss, a live journal is looked at this often.
+/// Fallback in case inotify is unavailable or misses events.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// Of one attempt so many folders are watched. The node has watches for all, and a workload could take them.
+/// Keeps one workload from exhausting the node's inotify watches.
 const MAX_WATCHES_PER_ATTEMPT: usize = 1024;
-/// Beneath the spool: a run's folder, and a writer's in that.
+/// Covers `SPOOL/RUN/WRITER`.
 const MAX_WATCH_DEPTH: usize = 2;
-/// The log is stored.
+/// Marker file created once the log is uploaded.
 const LOG_STORED: &str = "log.stored";
 
-/// What the supervisor tells the relay.
+/// A command from the supervisor to the relay.
 #[derive(Debug)]
 pub(crate) enum RelayCommand {
-    /// It may write from now on.
+    /// The attempt may start writing.
     Watch(Arc<Attempt>),
-    /// It writes no more; with `retired`, it was let go before this agent started.
+    /// The attempt has stopped writing.
     Ended {
-        /// Which.
+        /// The ended attempt.
         attempt: Arc<Attempt>,
-        /// Let go already.
+        /// Whether it was retired before this agent started.
         retired: bool,
-        /// For checking its outputs. Absent: they are no longer known.
+        /// Secret values to scan the outputs for; `None` if no longer available.
         secrets: Option<secrets::SecretValues>,
     },
-    /// The coordinator let go of it.
+    /// The coordinator has retired the attempt.
     Retired(Key),
-    /// A session is open: what waits for one need not.
+    /// A session has opened, so failed uploads can be retried immediately.
     Reachable,
 }
 
-/// What the relay tells the supervisor.
+/// An event from the relay to the supervisor.
 #[derive(Debug)]
 pub(crate) enum RelayEvent {
-    /// All that an ended member recorded is stored.
+    /// All data of an ended rank is uploaded.
     Drained(Key),
-    /// A member's journal says that all its work until then (wall clock) is saved.
+    /// A rank has saved a checkpoint at this wall-clock time.
     Checkpointed { key: Key, at_us: u64 },
 }
 
@@ -78,21 +75,21 @@ struct Entry {
     attempt: Arc<Attempt>,
     ended: bool,
     retired: bool,
-    /// Everything of an ended attempt is stored.
+    /// Whether the attempt has ended and is fully uploaded.
     drained: bool,
-    /// A pass is under way.
+    /// Whether an upload pass is in flight.
     busy: bool,
-    /// Something changed during the pass.
+    /// Whether new data arrived during the current pass.
     dirty: bool,
     due: Option<Instant>,
     failures: u32,
     watches: usize,
-    /// Taken by a pass.
+    /// Moved into the pass while one is in flight.
     progress: Option<UploadState>,
     secrets: Option<secrets::SecretValues>,
 }
 
-/// What one pass of an attempt leaves to the next.
+/// State carried between an attempt's upload passes.
 #[derive(Debug, Default)]
 struct UploadState {
     journal: journal::JournalProgress,
@@ -119,7 +116,7 @@ struct Relay<E> {
 
 type Changes = Option<EventStream<Vec<u8>>>;
 
-/// Runs until the supervisor drops its end.
+/// Runs the relay until the command channel closes.
 pub(crate) async fn run<E: From<RelayEvent> + Send + 'static>(
     transfer: TransferClient,
     commands: mpsc::UnboundedReceiver<RelayCommand>,
@@ -179,7 +176,7 @@ async fn serve<E: From<RelayEvent> + Send + 'static>(
                     relay.complete_pass(result, &mut to_remove);
                     remove(to_remove);
                 }
-                // A pass that is not counted as ended would hold its attempt back for ever.
+                // Propagate the panic, or the attempt would stay busy forever.
                 Err(error) => if let Ok(panic) = error.try_into_panic() {
                     std::panic::resume_unwind(panic);
                 }
@@ -195,7 +192,7 @@ async fn serve<E: From<RelayEvent> + Send + 'static>(
     }
 }
 
-/// Removes whole folders on a thread of their own.
+/// Removes attempt folders on a blocking thread.
 fn remove(folders: Vec<PathBuf>) {
     if folders.is_empty() {
         return;
@@ -203,7 +200,7 @@ fn remove(folders: Vec<PathBuf>) {
     tokio::task::spawn_blocking(move || {
         for folder in folders {
             if let Err(error) = records::remove(&folder) {
-                // The next start of the agent finds the mark and tries again.
+                // The marker makes the agent retry at its next start.
                 let _ = fs::write(folder.join(RETIRED), b"");
                 tracing::warn!(folder = %folder.display(), %error, "failed to remove an attempt folder");
             }
@@ -271,7 +268,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
                     && journal::is_empty(&entry.attempt)
                     && fs::metadata(entry.attempt.log())
                         .map_or(true, |metadata| metadata.len() == 0);
-                // Most short runs: nothing to send, nothing unpacked, nothing to wait for.
+                // Fast path for short runs with nothing to upload or delete.
                 if nothing_to_send && !entry.busy && remove_work_if_empty(&entry.attempt) {
                     self.mark_drained(key);
                     self.finish(key, to_remove);
@@ -303,7 +300,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
         }
     }
 
-    /// Plans a pass, or an earlier one.
+    /// Schedules an upload pass, unless an earlier one is already scheduled.
     fn schedule(&mut self, key: Key, after: Duration) {
         let Some(entry) = self.entries.get_mut(&key) else {
             return;
@@ -379,7 +376,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
                     tracing::warn!(run = %key, %reason, "journal and log stay in {folder}: the coordinator does not know the run");
                     metrics::counter!("agent_relay_refused_total").increment(1);
                 }
-                // The next session asks again, perhaps of a coordinator that does.
+                // Also retried on the next session, whose coordinator may know the run.
                 entry.failures = entry.failures.saturating_add(1);
                 UNKNOWN_RUN_RETRY_INTERVAL
             }
@@ -413,7 +410,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
         }
     }
 
-    /// Lets go of what is both stored and retired.
+    /// Drops the attempt and queues its folder for removal once it is both drained and retired.
     fn finish(&mut self, key: Key, to_remove: &mut Vec<PathBuf>) {
         let done = self
             .entries
@@ -427,7 +424,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
         }
     }
 
-    /// Watches a spool: the runs in it, and the writers in those.
+    /// Adds inotify watches for a spool and its run and writer folders.
     fn watch(&mut self, key: Key, folder: &Path) {
         let (Some(watches), Some(entry)) = (&mut self.watches, self.entries.get_mut(&key)) else {
             return;
@@ -444,7 +441,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
         };
         entry.watches += 1;
         self.watched.insert(descriptor, (key, folder.to_owned()));
-        // What was made before the watch was there.
+        // Pick up subfolders created before the watch was added.
         if let Ok(entries) = fs::read_dir(folder) {
             for entry in entries.flatten() {
                 if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
@@ -467,7 +464,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
         let Some((key, folder)) = self.watched.get(descriptor).cloned() else {
             return;
         };
-        // Our own writes (watermark, results) would wake us for ever.
+        // Ignore our own writes, which would cause an endless wake-up loop.
         let ours = name.is_some_and(|name| {
             let name = name.to_string_lossy();
             name.starts_with("watermark") || name.starts_with("results")
@@ -502,7 +499,7 @@ impl Entry {
     }
 }
 
-/// Removes the workload's folders if they are empty; false when there is more to remove.
+/// Returns whether both of the workload's folders are now gone.
 fn remove_work_if_empty(attempt: &Attempt) -> bool {
     let is_gone = |folder: PathBuf| match fs::remove_dir(folder) {
         Ok(()) => true,
@@ -513,7 +510,7 @@ fn remove_work_if_empty(attempt: &Attempt) -> bool {
         .all(is_gone)
 }
 
-/// The last pass of an attempt, once everything is stored.
+/// Deletes the workload's folders. This is the final pass, after everything is uploaded.
 async fn remove_work(attempt: Arc<Attempt>) -> PassResult {
     let folders = [attempt.work(), attempt.temporary()];
     let remove = move || folders.map(|folder| agent_host::beneath::remove_folder(&folder));
@@ -534,7 +531,7 @@ async fn pass(
     transfer: TransferClient,
 ) -> PassResult {
     let outcome = async {
-        // Before anything that needs the network: a restarted agent no longer has the secrets.
+        // Scan outputs before any network call, because the secrets are lost if the agent restarts.
         if ended && progress.outputs.is_none() {
             progress.outputs = Some(outputs::collect(&attempt, secrets).await?);
             progress.saver = progress
@@ -561,7 +558,7 @@ async fn pass(
     }
 }
 
-/// Stores the log as an artifact of the run. Doing it twice gives the same record.
+/// Uploads the log as an artifact of the run. Idempotent.
 async fn store_log(attempt: &Arc<Attempt>, transfer: &TransferClient) -> Result<(), TransferError> {
     let log = attempt.log();
     if fs::metadata(&log).map_or(true, |metadata| metadata.len() == 0)
@@ -577,7 +574,7 @@ async fn store_log(attempt: &Arc<Attempt>, transfer: &TransferClient) -> Result<
     };
     let key = attempt.key();
     let record = match transfer.put(sha256.clone(), File::open(path)?).await {
-        // A process that the workload left behind still writes to it: it is hashed anew.
+        // An orphaned process is still writing to the log. The retry hashes it again.
         Err(TransferError::HashMismatch(reason)) => {
             return Err(TransferError::Unavailable(format!(
                 "the log changed during its upload: {reason}"
@@ -614,7 +611,7 @@ async fn store_log(attempt: &Arc<Attempt>, transfer: &TransferClient) -> Result<
     Ok(())
 }
 
-/// The log as it is stored: itself, or with its cuts shown, in a file beside it.
+/// Returns the path, hash and size of the log to upload. A truncated log is first copied with its gaps marked.
 fn hash_log(folder: &Path) -> io::Result<(PathBuf, String, u64)> {
     let log = File::open(folder.join("log"))?;
     let mut annotated = match logs::dropped_ranges(folder).is_empty() {
@@ -644,7 +641,6 @@ fn hash_log(folder: &Path) -> io::Result<(PathBuf, String, u64)> {
     Ok((folder.join(name), hex::encode(hasher.finalize()), size))
 }
 
-/// The relay's loop with a pass that panics, for the test of what becomes of the process.
 #[cfg(test)]
 pub(crate) async fn run_with_panicking_pass() {
     let folder = std::env::temp_dir();

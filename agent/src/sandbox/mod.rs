@@ -1,17 +1,15 @@
-//! Keeps a program from files that are not its own, though it is the same user's as the platform.
+//! File system sandbox for programs that run as the same OS user as the platform.
 //!
-//! [`FileRules`] say what it may open. They come into force between fork and exec, by the first of these that works:
+//! [`FileRules`] are applied between fork and exec, using the first available mechanism:
 //!
-//! 1. mounts of its own, in which closed folders are empty. This needs CAP_SYS_ADMIN;
-//! 2. Landlock. It takes nothing back beneath a folder to which it gives something, so folders *above* a closed one are
-//!    given nothing: what is in them can be used, and nothing new can be made directly in them.
+//! - A mount namespace in which denied folders are empty. Requires `CAP_SYS_ADMIN`.
+//! - Landlock. Grants are recursive, so ancestors of a denied folder get none and cannot receive new entries.
 //!
-//! In either case the program can neither change its mounts nor look into processes that are not its own, through whose
-//! memory, environment and root it would reach the same files: Landlock forbids both, and root loses the [`DROPPED_CAPABILITIES`] by which
-//! it could do so.
+//! Either way, the program cannot change mounts or inspect other processes, whose memory, environment and root would
+//! expose the same files: Landlock forbids both, and root loses the [`DROPPED_CAPABILITIES`].
 //!
-//! Two things stay open. Names of files can be listed where Landlock works alone. And whoever listens on a socket of this
-//! machine, as a container engine does, decides by itself whom it obeys.
+//! Known gaps: with only Landlock, file names can still be listed. Local sockets such as Docker's stay reachable and
+//! must do their own access control.
 
 mod mounts;
 mod rules;
@@ -38,17 +36,17 @@ use std::path::Path;
 use std::process::Command;
 use std::thread;
 
-/// What a process can use to keep programs to their rules.
+/// The sandboxing mechanisms available to a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SandboxSupport {
-    /// They can have mounts of their own.
+    /// Whether mount namespaces can be created.
     pub mounts: bool,
-    /// The kernel has Landlock.
+    /// Whether the kernel supports Landlock.
     pub landlock: bool,
 }
 
 impl SandboxSupport {
-    /// Of this process, by trying: its rights, the kernel and whatever shuts it in all have a say.
+    /// Probes each mechanism, because support depends on privileges, the kernel and any enclosing sandbox.
     pub fn detect() -> Self {
         Self {
             mounts: mounts::is_supported(),
@@ -56,13 +54,13 @@ impl SandboxSupport {
         }
     }
 
-    /// What runs without an image can do for lack of these.
+    /// Describes the exposure of runs without an image if no mechanism is available.
     pub fn limitation(self) -> Option<&'static str> {
         let is_unconfined = !self.mounts && !self.landlock;
         is_unconfined.then_some("can read the platform's own files, its tokens included")
     }
 
-    /// What the record of a run says.
+    /// Returns the enforcement text for the run's record.
     pub(crate) fn enforcement(self) -> &'static str {
         match self.limitation() {
             None => "files: the platform's and other runs' are closed",
@@ -71,7 +69,7 @@ impl SandboxSupport {
     }
 }
 
-/// What root can do on a machine whatever its files allow. Only who has none of these is kept to the rules.
+/// Capabilities that would let root bypass the file rules.
 const DROPPED_CAPABILITIES: [CapabilitySet; 9] = [
     CapabilitySet::SYS_ADMIN,
     CapabilitySet::SYS_PTRACE,
@@ -84,19 +82,18 @@ const DROPPED_CAPABILITIES: [CapabilitySet; 9] = [
     CapabilitySet::MKNOD,
 ];
 
-/// Whom a program may signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SignalScope {
-    /// Whomever its user may.
+    /// Any process that its user may signal.
     Unrestricted,
-    /// Itself and what it has started, from Linux 6.12 on.
+    /// Only itself and its descendants. Enforced since Linux 6.12.
     Descendants,
 }
 
-/// Landlock's rules about these kinds of access, which give none of them yet.
+/// Creates a Landlock ruleset that handles `access` and grants nothing yet.
 fn empty_ruleset(access: BitFlags<AccessFs>, signals: SignalScope) -> io::Result<RulesetCreated> {
     let rules = Ruleset::default()
-        // Before Linux 5.19 nobody under such rules could move a file from one folder to another.
+        // Require `Refer` (Linux 5.19): without it, files could not be moved between folders.
         .set_compatibility(CompatLevel::HardRequirement)
         .handle_access(AccessFs::Refer)
         .map_err(io::Error::other)?
@@ -110,7 +107,7 @@ fn empty_ruleset(access: BitFlags<AccessFs>, signals: SignalScope) -> io::Result
     rules.create().map_err(io::Error::other)
 }
 
-/// Landlock's part: all of it, or where mounts close what is closed the mounts' and other processes' protection alone.
+/// Builds the Landlock ruleset. With a mount namespace, it only protects the mounts and other processes.
 fn landlock(
     rules: &FileRules,
     support: SandboxSupport,
@@ -128,7 +125,7 @@ fn landlock(
         let ruleset = empty_ruleset(AccessFs::Refer.into(), signals)?;
         return allow(ruleset, Path::new("/"), AccessFs::Refer.into()).map(Some);
     }
-    // Listing stays free: who may not list the folder above a closed one finds nothing in it any more.
+    // Listing stays allowed, or the ancestors of denied folders could not be listed.
     let all = AccessFs::from_all(ABI::V3) & !AccessFs::ReadDir;
     let reading = AccessFs::ReadFile | AccessFs::Execute;
     let file_access = reading | AccessFs::WriteFile | AccessFs::Truncate;
@@ -144,7 +141,7 @@ fn landlock(
         } else {
             access & file_access
         };
-        // One that has gone since needs none.
+        // Skip paths that have been deleted meanwhile.
         if path.symlink_metadata().is_ok() {
             ruleset = allow(ruleset, &path, access)?;
         }
@@ -152,30 +149,28 @@ fn landlock(
     Ok(Some(ruleset))
 }
 
-/// What a program is put into between fork and exec. All is made ready before: after the fork there may be system calls
-/// alone.
+/// A sandbox prepared before the fork, because only system calls are safe between fork and exec.
 pub(crate) struct Sandbox {
     namespace: MountNamespace,
     landlock: Option<RulesetCreated>,
-    /// Where it starts: the folder that it comes from may be one that it no longer sees.
+    /// Working directory, re-entered after the mounts change because the inherited one may be hidden.
     folder: Option<CString>,
 }
 
-/// Whose mounts it has.
 enum MountNamespace {
-    /// Those of whoever starts it.
+    /// Use the namespace of the parent process.
     Inherit,
     Create(Vec<MountStep>),
-    /// Those of another process.
+    /// Join the namespace of another process.
     Join(File),
 }
 
 impl Sandbox {
-    /// For a run that starts in this folder.
+    /// Prepares the sandbox of a run that starts in `folder`.
     ///
     /// # Errors
     ///
-    /// The rules cannot be put into force on this machine.
+    /// The rules cannot be enforced on this machine.
     pub(crate) fn for_run(
         rules: &FileRules,
         support: SandboxSupport,
@@ -191,12 +186,11 @@ impl Sandbox {
         })
     }
 
-    /// For a program beside a process of a run, which sees and may open the same. The rules of a run that is held to none
-    /// are absent.
+    /// Prepares a sandbox with the same view and access as a run's `process`. `rules` is `None` if it is unconfined.
     ///
     /// # Errors
     ///
-    /// They cannot be put into force, or the process has ended.
+    /// The rules cannot be enforced, or the process has exited.
     pub(crate) fn for_exec(
         process: u32,
         rules: Option<(&FileRules, SandboxSupport)>,
@@ -204,7 +198,7 @@ impl Sandbox {
         let namespace_path = |process: &str| format!("/proc/{process}/ns/mnt");
         let target = namespace_path(&process.to_string());
         let is_same = fs::read_link(&target)? == fs::read_link(namespace_path("self"))?;
-        // It may signal the run's processes, which are under rules of their own.
+        // The session must be able to signal the run, which is in a separate Landlock domain.
         let landlock = || match rules {
             Some((rules, support)) => landlock(rules, support, SignalScope::Unrestricted),
             None => Ok(None),
@@ -217,10 +211,10 @@ impl Sandbox {
             });
         }
         let mounts = File::open(target)?;
-        // Paths mean there what they mean to the run: an agent that is a service has a `/tmp` of its own.
+        // Resolve paths in the run's namespace, because the agent service has a private `/tmp`.
         let landlock = thread::scope(|scope| {
             let handle = scope.spawn(|| {
-                // SAFETY: this thread alone has another root from now on, and no other descriptors.
+                // SAFETY: only this thread's file system attributes are unshared; the descriptor table stays shared.
                 #[allow(
                     unsafe_code,
                     reason = "a thread that shares its root cannot change its mounts"
@@ -243,10 +237,9 @@ impl Sandbox {
         })
     }
 
-    /// Has a command start within.
     pub(crate) fn apply_to(mut self, command: &mut Command) {
-        // SAFETY: between fork and exec `take_effect` makes system calls alone, with what was made ready before. It takes
-        // no lock, and memory only to tell of an error that ends the child.
+        // SAFETY: between fork and exec, `enforce` only makes system calls on prepared data. It takes no lock, and
+        // allocates only to report an error that terminates the child.
         #[allow(unsafe_code, reason = "the sandbox must apply only to the child")]
         unsafe {
             command.pre_exec(move || self.enforce());
@@ -263,10 +256,10 @@ impl Sandbox {
             rustix::process::chdir(folder.as_c_str())?;
         }
         for capability in DROPPED_CAPABILITIES {
-            // Whoever may not give up any has none, or too few to matter: the service of a node.
+            // A process that cannot drop capabilities, such as the node service, has none that matter.
             let _ = remove_capability_from_bounding_set(capability);
         }
-        // Last, for it forbids what came before.
+        // Landlock goes last, because it forbids the preceding steps.
         let landlock = self.landlock.take().map(RulesetCreated::restrict_self);
         match landlock {
             Some(Err(_)) => Err(io::Error::last_os_error()),
@@ -291,7 +284,7 @@ mod tests {
         rules: FileRules,
     }
 
-    /// Folders of the platform with a token, one run's own and another's, and a folder of the user's.
+    /// Creates a platform home with a token and two runs, and a user folder.
     fn fixture() -> Fixture {
         let folder = tempfile::tempdir_in("/var/tmp").unwrap();
         let at = |path: &str| folder.path().join(path);
@@ -313,7 +306,6 @@ mod tests {
         Fixture { folder, rules }
     }
 
-    /// What a script says that runs under the rules, line by line.
     fn run_sandboxed(fixture: &Fixture, support: SandboxSupport, script: &str) -> Vec<String> {
         let folder = fixture.folder.path().join("home/runs/1");
         let mut command = Command::new("/bin/sh");

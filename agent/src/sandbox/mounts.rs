@@ -1,4 +1,4 @@
-//! A view of the machine's files in which closed folders are empty, but for what is open in them.
+//! Builds a mount namespace in which denied folders are empty except for their allowed subpaths.
 
 use super::{Access, FileRules};
 use rustix::fs::{CWD, Mode, OFlags, StatVfsMountFlags, mkdir, open, statvfs};
@@ -15,25 +15,25 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::thread;
 
-/// One folder or file to be hidden or shown, with all that its system calls need.
+/// A path to hide or expose, with precomputed system call arguments.
 pub(super) struct MountStep {
     path: CString,
-    /// Absent: it is hidden.
+    /// `None` hides the path.
     bind: Option<BindMount>,
 }
 
 struct BindMount {
-    /// Folders to be made first, in the empty one that hides its place.
+    /// Folders to create in the covering tmpfs for the mount point.
     folders: Vec<CString>,
-    /// A file cannot be mounted on a folder.
+    /// Whether a file must be created as the mount point.
     is_file: bool,
-    /// What its mount forbids from now on; absent: what it has forbidden before.
+    /// `None` keeps the existing flags.
     remount_flags: Option<MountFlags>,
-    /// Itself, from before anything is hidden.
+    /// Detached clone of the source, taken before anything is hidden.
     tree: Option<OwnedFd>,
 }
 
-/// What brings these rules about, in this order.
+/// Returns the ordered mount operations that enforce the rules.
 pub(super) fn steps(rules: &FileRules) -> io::Result<Vec<MountStep>> {
     let to_c_string = |path: &Path| CString::new(path.as_os_str().as_bytes());
     let changes = rules.effective_rules().into_iter();
@@ -76,7 +76,7 @@ pub(super) fn steps(rules: &FileRules) -> io::Result<Vec<MountStep>> {
     steps.collect()
 }
 
-/// What the mount at this path forbids already: a remount that does not name it would allow it.
+/// Returns a mount's current restriction flags, which a remount would clear unless they are repeated.
 fn restrictions(path: &Path) -> io::Result<MountFlags> {
     let current = statvfs(path)?.f_flag;
     let known = [
@@ -90,7 +90,7 @@ fn restrictions(path: &Path) -> io::Result<MountFlags> {
     Ok(restrictions.map(|(_, flag)| flag).collect())
 }
 
-/// Gives this process, which has one thread, mounts of its own, and changes them step by step. System calls alone.
+/// Unshares the mount namespace and applies the steps. Runs after fork, so it may only make system calls.
 pub(super) fn apply(steps: &mut [MountStep]) -> io::Result<()> {
     unshare_mounts()?;
     for MountStep { path, bind } in &mut *steps {
@@ -121,7 +121,7 @@ pub(super) fn apply(steps: &mut [MountStep]) -> io::Result<()> {
             mount_remount(path.as_c_str(), MountFlags::BIND | remount_flags, c"")?;
         }
     }
-    // What is written there would be lost without a word.
+    // Make the tmpfs covers read-only, or writes to them would be silently lost.
     let hidden = steps.iter().filter(|step| step.bind.is_none());
     for MountStep { path, .. } in hidden {
         let read_only = MountFlags::BIND | MountFlags::RDONLY;
@@ -130,7 +130,6 @@ pub(super) fn apply(steps: &mut [MountStep]) -> io::Result<()> {
     Ok(())
 }
 
-/// What an empty folder in place of a hidden one forbids.
 const TMPFS_FLAGS: MountFlags = MountFlags::NOSUID.union(MountFlags::NODEV);
 
 fn mount_tmpfs(folder: &CStr) -> io::Result<()> {
@@ -147,9 +146,9 @@ fn clone_tree(path: &CStr) -> io::Result<OwnedFd> {
     )?)
 }
 
-/// From now on this thread sees what others mount, and they do not see what it does.
+/// Moves this thread to a new mount namespace that receives host mounts but propagates none back.
 fn unshare_mounts() -> io::Result<()> {
-    // SAFETY: descriptors stay shared; this thread alone has other mounts and a root of its own.
+    // SAFETY: only this thread's mount namespace and root are unshared; the descriptor table stays shared.
     #[allow(
         unsafe_code,
         reason = "`unshare` is only unsafe when it unshares file descriptors"
@@ -160,9 +159,8 @@ fn unshare_mounts() -> io::Result<()> {
     Ok(())
 }
 
-/// Whether this process may do all that.
 pub(super) fn is_supported() -> bool {
-    // They end with the thread.
+    // The probe's mounts disappear with the thread.
     let probe = thread::spawn(|| {
         unshare_mounts()?;
         let tree = clone_tree(c"/")?;

@@ -1,43 +1,42 @@
-//! What a program may open, as paths with the access to what is beneath them.
+//! Path-based file access rules.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Programs share memory by new files directly in there, which Landlock could not let them make beside a closed folder.
+/// Never restricted with Landlock, which would prevent creating shared memory files directly in it.
 const SHARED_MEMORY: &str = "/dev/shm";
 
-/// What may be done with files.
+/// Access level for a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Access {
-    /// Nothing.
+    /// No access.
     Closed,
-    /// Reading, and running programs.
+    /// Read and execute access.
     ReadOnly,
-    /// All that the user may.
+    /// All access that the OS user has.
     Open,
 }
 
-/// What a program may do at some paths and beneath them, until a longer path says otherwise. Elsewhere it may do all that
-/// its user may.
+/// Access levels for path trees. The longest matching path wins, and unmatched paths are unrestricted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct FileRules(BTreeMap<PathBuf, Access>);
 
-/// A rule that says something else than the one around it.
+/// A rule whose access differs from the enclosing rule's.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct EffectiveRule<'a> {
     pub(super) path: &'a Path,
     pub(super) access: Access,
-    /// Where the rule around it stands, and what that says; absent: there is none, and all is open.
+    /// Path and access of the nearest enclosing rule, if any.
     pub(super) enclosing: Option<(&'a Path, Access)>,
 }
 
 impl FileRules {
-    /// Says what may be done at a path and beneath it. Links are followed. What is not there needs no rule, only folders
-    /// can be closed, and what is open around it is not made read-only.
+    /// Sets the access for a path tree, following symlinks. Missing paths are ignored, only folders can be `Closed`,
+    /// and `ReadOnly` has no effect inside an open tree.
     pub fn set(&mut self, path: &Path, access: Access) {
         if let Ok(path) = path.canonicalize()
             && path.parent().is_some()
@@ -47,10 +46,10 @@ impl FileRules {
         }
     }
 
-    /// The rules that count, each behind those for the folders around it.
+    /// Returns the rules that change access, ancestors first.
     pub(super) fn effective_rules(&self) -> Vec<EffectiveRule<'_>> {
         let mut changes: Vec<EffectiveRule<'_>> = Vec::new();
-        // Paths are ordered part by part, so the last one that holds this path is the nearest.
+        // Paths sort by component, so the last matching ancestor is the nearest.
         for (path, access) in &self.0 {
             let mut others = changes.iter().rev();
             let enclosing = others.find(|rule| path.starts_with(rule.path));
@@ -70,8 +69,7 @@ impl FileRules {
         changes
     }
 
-    /// What has to be given for the rules to hold, where nothing is given by itself and what is given to a folder holds
-    /// for all that is in it.
+    /// Converts the rules to an allowlist of recursive grants, as Landlock requires.
     pub(super) fn grants(&self) -> Vec<(PathBuf, Access)> {
         let mut changes = self.effective_rules();
         changes.retain(|one| one.access != Access::Closed || !one.path.starts_with(SHARED_MEMORY));
@@ -95,7 +93,7 @@ fn grant(
         return;
     }
     for entry in fs::read_dir(path).into_iter().flatten().flatten() {
-        // What a link leads to has a path of its own.
+        // Symlink targets are covered by their own paths.
         if entry.file_type().is_ok_and(|kind| kind.is_symlink()) {
             continue;
         }

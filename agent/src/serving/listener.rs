@@ -1,7 +1,7 @@
-//! The way in for gateways on other machines: by TLS, to the one replica of this node that they name.
+//! TLS listener that proxies requests from remote gateways to the local replica named by SNI.
 //!
-//! Requests are passed on one by one and not as a stream of bytes. Only on this machine does the kernel say that a
-//! replica closed before it had read a request, and such a request may go to another replica.
+//! It proxies HTTP requests rather than bytes, because only the local kernel can report that a replica closed without
+//! reading a request, which makes it safe to retry on another replica.
 
 use agent_core::Key;
 use agent_runtime::attempt::socket;
@@ -32,25 +32,24 @@ use tokio_rustls::rustls::ServerConnection;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Where gateways ask unless told otherwise: a company's firewall wants to know it.
+/// A fixed port, so that firewalls can allow it.
 const DEFAULT_PORT: u16 = 7481;
-/// A gateway keeps some tens of connections to each replica.
+/// A gateway keeps a few dozen connections per replica.
 const MAX_CONNECTIONS: usize = 8_192;
-/// For so long a gateway that was known is let in without asking again: a revocation holds within a minute.
+/// Short enough for a revocation to take effect within a minute.
 const AUTH_CACHE_TTL: Duration = Duration::from_secs(30);
-/// Limit of each of the two phases of a shutdown. Together they stay below systemd's 90 s.
+/// Timeout of each of the two shutdown phases. Together they stay below systemd's 90 s.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a connection stays open during a shutdown. Gateways reuse an idle connection for 3 s. Closing it
 /// earlier could cross a request, and the gateway could not tell whether the replica had received it.
 const CLOSE_IDLE_AFTER: Duration = Duration::from_secs(4);
 
-/// Whoever can say whether a gateway may still come in.
+/// Checks gateway credentials for revocation.
 pub(crate) trait CredentialVerifier: Send + Sync + 'static {
-    /// Whether the token behind this credential holds; nothing when nobody can say.
+    /// Returns whether the credential's token is valid, or `None` if that cannot be determined.
     fn is_valid<'a>(&'a self, credential: &'a str) -> BoxFuture<'a, Option<bool>>;
 }
 
-/// An open door.
 pub(crate) struct ReplicaListener {
     listener: TcpListener,
     address: SocketAddr,
@@ -58,20 +57,19 @@ pub(crate) struct ReplicaListener {
     handler: Arc<ConnectionHandler>,
 }
 
-/// What is behind it.
 struct ConnectionHandler {
-    /// Folder of the attempts' folders.
+    /// Parent of the attempt folders.
     attempts: PathBuf,
     verifier: Arc<dyn CredentialVerifier>,
     auth_cache: Mutex<HashMap<String, Instant>>,
 }
 
 impl ReplicaListener {
-    /// Opens at `address`, or else at the node's own.
+    /// Binds to `address`, or by default to the node's address.
     ///
     /// # Errors
     ///
-    /// Nothing can listen there, or neither is known.
+    /// Binding fails, or neither address is given.
     pub(crate) async fn bind(
         address: Option<SocketAddr>,
         node_address: Option<IpAddr>,
@@ -84,7 +82,7 @@ impl ReplicaListener {
             None => {
                 let node_address = node_address.ok_or(io::ErrorKind::AddrNotAvailable)?;
                 match TcpListener::bind((node_address, DEFAULT_PORT)).await {
-                    // Another agent of this machine has it.
+                    // Another agent on this machine uses the default port.
                     Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
                         TcpListener::bind((node_address, 0)).await?
                     }
@@ -116,7 +114,6 @@ impl ReplicaListener {
         })
     }
 
-    /// Where it is.
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
@@ -166,7 +163,7 @@ impl ReplicaListener {
                         });
                     }
                     Err(error) => {
-                        // No file is free, for instance: the next to leave makes room.
+                        // E.g. out of file descriptors: wait for a connection to close.
                         tracing::warn!(%error, "failed to accept a gateway connection");
                         tokio::time::sleep(Duration::from_millis(100)).await;
                     }
@@ -250,13 +247,13 @@ impl ConnectionHandler {
                 auth_cache().remove(&credential);
                 false
             }
-            // The certificate was good, and served models go on while no coordinator answers.
+            // Fail open: the certificate is valid, and serving must survive a coordinator outage.
             None => true,
         }
     }
 }
 
-/// Which gateway asks, and for which replica.
+/// Returns the gateway's credential from its certificate, and the replica from SNI.
 fn peer_and_replica(session: &ServerConnection) -> Option<(String, Key)> {
     let certificate = session.peer_certificates()?.first()?;
     let Subject {
@@ -291,8 +288,8 @@ struct ReplicaConnection {
 }
 
 impl ReplicaProxy {
-    /// Passes a request on. One that the replica surely has not begun is answered as a replica that has too much to
-    /// do would; after any other failure the connection breaks off, as the replica's own did.
+    /// Forwards a request. If the replica certainly has not started on it, responds with a retryable 503. Any other
+    /// failure aborts the gateway's connection, mirroring the replica's.
     async fn forward(&self, mut request: Request<Incoming>) -> io::Result<ProxyResponse> {
         let mut open = self.sender.lock().await;
         loop {
@@ -311,7 +308,7 @@ impl ReplicaProxy {
                 Err(failure) => failure,
             };
             match failure.take_message() {
-                // It had closed meanwhile.
+                // The reused connection had been closed; retry on a new one.
                 Some(unsent) if is_reused => request = unsent,
                 Some(_) => return Ok(retryable_response()),
                 None => {
@@ -329,7 +326,7 @@ impl ReplicaProxy {
         let stream = TokioIo::new(connect_unix_socket(&self.socket).await?);
         let (sender, connection) = handshake(stream).await.map_err(io::Error::other)?;
         let connection = tokio::spawn(async move {
-            // Whoever waits for an answer hears of its end.
+            // Errors surface through the pending request.
             let _ = connection.await;
         });
         Ok(ReplicaConnection {
@@ -376,7 +373,7 @@ mod tests {
         Identity::new(certificate, &certified.unwrap(), &request.key_pem).unwrap()
     }
 
-    /// A node with the sockets of two replicas: `run-1-1-0` answers, `run-2-1-0` closes without having read.
+    /// A node with two replica sockets: `run-1-1-0` echoes, and `run-2-1-0` closes without reading the request.
     struct Node {
         authority: CertificateAuthority,
         address: SocketAddr,
@@ -450,7 +447,7 @@ mod tests {
             Some(sender)
         }
 
-        /// Asks as this party; `None` when nothing is answered.
+        /// Sends a request as `client`. Returns `None` if there is no response.
         async fn request(
             &self,
             client: &Arc<Identity>,

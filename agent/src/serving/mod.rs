@@ -1,7 +1,7 @@
-//! Workloads that serve: whether they are ready, asked again and again as long as they live.
+//! Readiness probes for serving workloads.
 //!
-//! Each has a loop of its own beside the supervisor's: one that hangs is waited for here alone. What was found
-//! last stands in the attempt's folder, so that a restart of the agent sends nobody's callers away.
+//! Each replica is probed by its own task, so a hung replica never blocks the supervisor. Readiness is persisted in the
+//! attempt's folder, so an agent restart does not take replicas out of service.
 
 pub(crate) mod listener;
 
@@ -15,41 +15,39 @@ use std::{fs, io};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// Where the Open Inference Protocol has it answer 200 while it may be asked.
+/// Readiness endpoint of the Open Inference Protocol.
 const READY_PATH: &str = "/v2/health/ready";
-/// Between two asks of one that is ready.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// At first one that is not ready is asked this often: a deployment waits for it.
+/// Initial probe interval for an unready replica. It is short because a deployment is waiting.
 const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(50);
-/// Past this without an answer, an ask has failed.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// So many asks in a row must fail before one that was ready is not: each may meet a moment at which it is
-/// busy, and to take away the only replica is worse than to keep a slow one for some seconds.
+/// Consecutive failed probes that make a replica unready. One probe may hit a busy moment, and removing the only
+/// replica is worse than keeping a slow one for a few seconds.
 const FAILURE_THRESHOLD: u32 = 3;
-/// In an attempt's folder: it was ready when it was last asked.
+/// File in the attempt's folder that exists while the replica is ready.
 const READY_FILE: &str = "ready";
 
-/// Where a workload that serves answers from now on; nowhere when empty.
+/// A change of a replica's endpoint. An empty endpoint means that the replica is not ready.
 #[derive(Debug)]
 pub(crate) struct EndpointUpdate {
     pub(crate) key: Key,
     pub(crate) endpoint: String,
 }
 
-/// A live workload that serves.
+/// A running serving workload.
 #[derive(Debug)]
 pub(crate) struct Replica {
     key: Key,
     folder: PathBuf,
     socket: PathBuf,
-    /// How it is told where it answers.
+    /// Endpoint reported to the coordinator while the replica is ready.
     endpoint: String,
     readiness: Readiness,
 }
 
 impl Replica {
-    /// The one of this attempt as it was last found, also by an agent before us; none when it does not serve. Others
-    /// reach it by this node's door, if there is one.
+    /// Returns the attempt's replica with its persisted readiness, or `None` if the attempt is not a serving workload.
+    /// Gateways connect through `listener` if the node has one.
     pub(crate) fn from_attempt(
         attempt: &Attempt,
         node: &str,
@@ -71,7 +69,7 @@ impl Replica {
         })
     }
 
-    /// Where it is to be asked; empty while it is not ready.
+    /// Returns the endpoint, or an empty string while the replica is not ready.
     pub(crate) fn endpoint(&self) -> String {
         if self.readiness.is_ready {
             self.endpoint.clone()
@@ -80,7 +78,7 @@ impl Replica {
         }
     }
 
-    /// Asks until it is dropped, and tells of every change.
+    /// Probes until dropped, and sends an event whenever readiness changes.
     pub(crate) async fn watch<E: From<EndpointUpdate>>(mut self, events: mpsc::UnboundedSender<E>) {
         let mut since = Instant::now();
         loop {
@@ -113,28 +111,26 @@ impl Replica {
             fs::remove_file(ready)
         };
         if let Err(error) = persisted {
-            // The next agent is wrong for as long as it takes to ask.
+            // A restarted agent would see stale readiness only until its own probes correct it.
             tracing::warn!(run = %self.key, %error, "failed to persist replica readiness");
         }
         let update = EndpointUpdate {
             key: self.key,
             endpoint: self.endpoint(),
         };
-        // The supervisor is gone only when the agent ends; nobody is left to tell.
+        // Sending fails only during agent shutdown.
         let _ = events.send(update.into());
     }
 }
 
-/// What its last answers say of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Readiness {
     is_ready: bool,
-    /// In a row, while it counts as ready.
+    /// Consecutive failed probes while the replica is ready.
     failures: u32,
 }
 
 impl Readiness {
-    /// After one more ask, which it answered well or not.
     fn after_probe(self, succeeded: bool) -> Self {
         let failures = if succeeded { 0 } else { self.failures + 1 };
         let is_ready = succeeded || (self.is_ready && failures < FAILURE_THRESHOLD);
@@ -144,8 +140,8 @@ impl Readiness {
         }
     }
 
-    /// Until the next ask, when it has been ready, or not, for so long. What loads for minutes is asked less
-    /// often, and found ready late by a twentieth of them at most.
+    /// Returns the delay before the next probe, given the time spent in the current state. A replica that loads slowly
+    /// is probed less often, which delays detection by at most 5 % of its load time.
     fn probe_delay(self, time_in_state: Duration) -> Duration {
         if self.is_ready {
             PROBE_INTERVAL
@@ -155,7 +151,6 @@ impl Readiness {
     }
 }
 
-/// Whether it answers that it is ready.
 async fn predict(socket: &Path) -> io::Result<()> {
     let stream = platform_transport::connect_unix_socket(socket).await?;
     let request = http::Request::get(READY_PATH)

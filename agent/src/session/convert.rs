@@ -1,4 +1,4 @@
-//! Conversions between the protocol's messages and the core's types; they live here alone.
+//! Conversions between protocol messages and the agent core's types.
 
 use agent_core::{
     Assignment, DesiredState, Device, End, GrantedDevice, Intent, Key, LaunchOptions, RankReport,
@@ -26,8 +26,7 @@ pub(crate) fn key(key: wire::MemberKey) -> Key {
     }
 }
 
-/// What the coordinator wants; an assignment without a key or workload is left out and logged, because
-/// one bad entry must not stop the others.
+/// Converts the desired state. Invalid assignments are logged and skipped so that they cannot block the others.
 pub fn desired(desired: wire::Desired) -> DesiredState {
     DesiredState {
         full: desired.full,
@@ -71,7 +70,7 @@ fn assignment(assignment: wire::Assignment) -> Option<Assignment> {
             user: workload.user,
             display_id: workload.display_id,
             working_folder: workload.working_folder,
-            // One that this agent does not know is not sent: a newer coordinator may offer more.
+            // Ignore unknown signals: a newer coordinator may support more than this agent does.
             warning: WarningSignal::parse(&workload.warn_signal)
                 .filter(|_| workload.warn_before_ms > 0)
                 .map(|signal| Warning {
@@ -118,7 +117,7 @@ fn assignment(assignment: wire::Assignment) -> Option<Assignment> {
     })
 }
 
-/// The latest word about one member, and how its caps are enforced.
+/// Converts a rank's status report. `enforcement` describes how its resource caps are enforced.
 pub fn report(report: RankReport, enforcement: String) -> wire::MemberReport {
     let state = match report.state {
         RankPhase::Assigned => wire::MemberState::Assigned,
@@ -228,7 +227,7 @@ fn device_sample(sample: DeviceSample) -> wire::DeviceSample {
     let value = |quantity| sample.value(quantity);
     wire::DeviceSample {
         utilization_percent: value(Quantity::Utilization),
-        // Whole numbers of MiB, by NVML and by whoever simulates them.
+        // The cast is lossless: NVML and simulated devices both report whole MiB.
         memory_used_mib: value(Quantity::MemoryUsed).map(|mib| mib as u64),
         power_watts: value(Quantity::Power),
         temperature_celsius: value(Quantity::Temperature),

@@ -1,7 +1,6 @@
-//! The stream to the coordinator: says Hello, carries reports up and wishes down, comes back for ever.
+//! The session with the coordinator: sends reports, receives the desired state, and reconnects indefinitely.
 //!
-//! It decides nothing. Whether a coordinator is too old to be listened to is the core's judgement; this
-//! only ends the stream when told to.
+//! This module is transport only. The core decides whether a coordinator is stale and its stream must be closed.
 
 pub(crate) mod convert;
 pub(crate) mod transfer;
@@ -24,18 +23,18 @@ use wire::agent_message::Message as Up;
 use wire::agent_service_client::AgentServiceClient;
 use wire::coordinator_message::Message as Down;
 
-/// A coordinator that restarts is found again within this; more would only lengthen every outage.
+/// Reconnect backoff. The cap is low because any delay adds to the length of a coordinator outage.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
-/// A token that is refused is refused until a person acts.
+/// Retry delay after an authentication failure, which only an operator can fix.
 const AUTH_RETRY_DELAY: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(10);
-/// A full list of wishes for a busy node; beyond this the coordinator is not sane.
+/// Maximum gRPC message size, enough for the full desired state of a busy node.
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
-/// Log chunks under way, of at most 64 KiB: bounds memory, and what a heartbeat can wait behind.
+/// Maximum queued log chunks (up to 64 KiB each). Bounds memory use and the delay of heartbeats.
 const LOG_QUEUE_CAPACITY: usize = 16;
 
-/// Adds to every call what the agent proves itself with, beside its certificate: its token and its own key.
+/// Adds the agent's token and agent key to every request.
 #[derive(Debug, Clone)]
 pub(crate) struct AuthInterceptor {
     token: Option<MetadataValue<Ascii>>,
@@ -60,12 +59,11 @@ impl Interceptor for AuthInterceptor {
 
 pub(crate) type Client = AgentServiceClient<InterceptedService<Channel, AuthInterceptor>>;
 
-/// The way to whichever coordinator serves. One that is cut off from the others still answers, and can do
-/// nothing: then another is asked.
+/// Channel to the current coordinator. Fails over when that coordinator is unavailable, e.g. without quorum.
 #[derive(Debug, Clone)]
 pub(crate) struct CoordinatorChannel {
     endpoint: Endpoint,
-    /// Knows every coordinator; absent where there is one.
+    /// Connector for all coordinators, or `None` if there is only one.
     connector: Option<Connector>,
     auth: AuthInterceptor,
     channel: Arc<Mutex<Channel>>,
@@ -83,12 +81,11 @@ impl CoordinatorChannel {
             .max_encoding_message_size(MAX_MESSAGE_BYTES)
     }
 
-    /// By a connection of its own: what a slow visitor does not read must hold up nothing else.
+    /// Returns a client on a new connection, so that a slow exec session cannot block other traffic.
     fn dedicated_client(&self) -> Client {
         self.client_on(open_channel(&self.endpoint, self.connector.as_ref()))
     }
 
-    /// Goes elsewhere if this answer says that the coordinator could not serve.
     pub(crate) fn fail_over_if_unavailable(&self, status: &tonic::Status) {
         if let Some(connector) = &self.connector
             && status.code() == tonic::Code::Unavailable
@@ -107,7 +104,7 @@ fn open_channel(endpoint: &Endpoint, connector: Option<&Connector>) -> Channel {
     }
 }
 
-/// Connects when first used and again when broken.
+/// Creates a channel that connects lazily and reconnects after failures.
 pub(crate) fn connect(config: &AgentConfig) -> Result<CoordinatorChannel, AgentError> {
     let invalid = |reason: String| AgentError::Coordinator {
         url: config.coordinator_url.clone(),
@@ -118,7 +115,7 @@ pub(crate) fn connect(config: &AgentConfig) -> Result<CoordinatorChannel, AgentE
             .map_err(|error| invalid(error.to_string()))?
             .http2_keep_alive_interval(Duration::from_secs(5))
             .keep_alive_timeout(Duration::from_secs(5))
-            // With the default of 16 KiB, a download takes a system call for each.
+            // With the default of 16 KiB, downloads need one system call per 16 KiB.
             .max_frame_size(256 << 10)
             .tcp_nodelay(true))
     };
@@ -156,12 +153,12 @@ pub(crate) fn connect(config: &AgentConfig) -> Result<CoordinatorChannel, AgentE
     })
 }
 
-/// What the session tells the supervisor.
+/// An event sent from the session to the supervisor.
 #[derive(Debug)]
 pub(crate) enum SessionEvent {
-    /// A stream is about to open: what to say in Hello.
+    /// A stream is about to open and needs its `Hello` message.
     HelloRequested(oneshot::Sender<wire::Hello>),
-    /// The coordinator said Welcome.
+    /// The coordinator accepted the session.
     Opened {
         outbound: Outbound,
         session_epoch: u64,
@@ -169,37 +166,37 @@ pub(crate) enum SessionEvent {
         heartbeat_ms: u64,
         hello_us: u64,
     },
-    /// It wants something.
+    /// The desired state changed.
     Desired(DesiredState),
-    /// It has recorded a batch.
+    /// The coordinator recorded the report with this sequence number.
     Acknowledged(u64),
-    /// It renewed the lease asked for then.
+    /// The coordinator renewed the lease for the heartbeat sent at this CLOCK_BOOTTIME, in microseconds.
     LeaseRenewed(u64),
-    /// Somebody reads a log.
+    /// A user requests a log.
     LogRequested {
         request: u64,
         key: Key,
         offset: u64,
         follow: bool,
     },
-    /// Nobody reads it any more.
+    /// The log request with this id was cancelled.
     LogCancelled(u64),
     /// A user requests the outputs that this node holds.
     OutputsRequested { key: Key, epoch: u64 },
-    /// Somebody wants to go into a member; the answer goes its own way.
+    /// A user requests an exec or port-forward session, which is served over `client`.
     ExecRequested {
         request: wire::VisitRequest,
         client: Box<Client>,
     },
-    /// The stream is gone.
+    /// The stream was closed.
     Closed,
 }
 
-/// The way up of one stream. Dropping it ends the stream.
+/// The sending half of a session. Dropping it closes the stream.
 #[derive(Debug)]
 pub(crate) struct Outbound {
-    /// Reports, heartbeats, telemetry: few and small, never waiting behind logs. Unbounded because the
-    /// core keeps a window of its own and the rest is periodic.
+    /// Queue for reports, heartbeats and telemetry, which take priority over logs. It can be unbounded because the core
+    /// limits the reports in flight and the other messages are periodic.
     control: mpsc::UnboundedSender<wire::AgentMessage>,
     logs: mpsc::Sender<wire::AgentMessage>,
     _close_guard: DropGuard,
@@ -207,7 +204,7 @@ pub(crate) struct Outbound {
 
 impl Outbound {
     pub(crate) fn send(&self, message: Up) {
-        // A closed stream says so by itself, as an event.
+        // A closed stream is reported separately, as `SessionEvent::Closed`.
         let _ = self.control.send(wire::AgentMessage {
             message: Some(message),
         });
@@ -219,15 +216,15 @@ impl Outbound {
 }
 
 enum SessionEnd {
-    /// The agent ends.
+    /// The agent is shutting down.
     Shutdown,
-    /// It was open and broke.
+    /// An established session was lost.
     Disconnected(String),
-    /// It never opened.
+    /// The session could not be established.
     Failed(tonic::Status),
 }
 
-/// Keeps a session open until nobody listens any more.
+/// Keeps a session open until the event receiver is dropped.
 pub(crate) async fn run<E: From<SessionEvent>>(
     channel: CoordinatorChannel,
     events: mpsc::UnboundedSender<E>,
@@ -252,7 +249,7 @@ pub(crate) async fn run<E: From<SessionEvent>>(
                     status.code(),
                     tonic::Code::Unauthenticated | tonic::Code::PermissionDenied
                 );
-                // Once for each outage and each refusal, or a night of it fills the log.
+                // Log only when the error code changes, so that a long outage does not flood the log.
                 if last_logged_code.replace(status.code()) != Some(status.code()) {
                     let (code, message) = (status.code(), status.message());
                     if is_auth_error {
@@ -292,7 +289,7 @@ async fn run_session<E: From<SessionEvent>>(
     let _ = control.send(wire::AgentMessage {
         message: Some(Up::Hello(hello)),
     });
-    // Both queues into one stream, control first.
+    // Merge both queues into one stream, with priority for control messages.
     let (up, up_stream) = mpsc::channel(1);
     let pump = tokio::spawn(async move {
         loop {
@@ -389,7 +386,7 @@ async fn run_session<E: From<SessionEvent>>(
     }
 }
 
-/// What a message is, for whoever watches.
+/// Returns the message's name for crash points.
 fn message_name(message: &wire::AgentMessage) -> &'static str {
     match message.message {
         Some(Up::Hello(_)) => "hello",
@@ -416,7 +413,7 @@ fn to_event(
     channel: &CoordinatorChannel,
 ) -> Option<SessionEvent> {
     match message.message? {
-        // Only the first may be one.
+        // `Welcome` is valid only as the first message.
         Down::Welcome(_) => None,
         Down::Desired(desired) => Some(SessionEvent::Desired(convert::desired(desired))),
         Down::ReportAcknowledged(report) => Some(SessionEvent::Acknowledged(report.sequence)),

@@ -1,4 +1,4 @@
-//! Blobs and journals, on a connection of their own: a large upload never delays a heartbeat.
+//! Blob and journal transfers. They use a separate connection so that large uploads never delay heartbeats.
 
 use super::convert::key_to_wire;
 use super::{CoordinatorChannel, connect};
@@ -20,35 +20,33 @@ use std::time::{Duration, Instant};
 use tonic::Code;
 
 const CHUNK_BYTES: usize = 1 << 20;
-/// A run that starts while coordinators choose a leader waits for them: that is no fault of its node.
+/// How long to retry downloads, so that a leader election does not fail a launch and count against the node.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Why the coordinator did not take something.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TransferError {
-    /// Try again later.
+    /// A transient failure that can be retried.
     #[error("{0}")]
     Unavailable(String),
-    /// The coordinator knows no such attempt, as after it was restored from an older backup.
+    /// The coordinator does not know the attempt, e.g. after a restore from an older backup.
     #[error("unknown attempt: {0}")]
     UnknownAttempt(String),
-    /// It can never be taken, however often it is sent.
+    /// A permanent failure that must not be retried.
     #[error("{0}")]
     Rejected(String),
-    /// A file does not have the hash that it was sent under. One that is never written again never will;
-    /// one that may grow only has to be hashed anew.
+    /// The file does not match its hash. This is permanent for an immutable file; a growing file can be rehashed.
     #[error("{0}")]
     HashMismatch(String),
-    /// The store holds the writer's records up to `watermark`: start over behind it.
+    /// The store has the writer's records up to `watermark`, and the upload must resume after it.
     #[error("{reason}")]
     Conflict {
-        /// In the store's words.
+        /// Error message from the store.
         reason: String,
-        /// Highest sequence it holds.
+        /// Highest stored sequence number.
         watermark: u64,
     },
-    /// Our own disk.
+    /// A local I/O error.
     #[error("{0}")]
     Disk(#[from] io::Error),
 }
@@ -65,14 +63,14 @@ fn classify_status(status: &tonic::Status) -> TransferError {
                 .and_then(|value| value.to_str().ok()?.parse().ok())
                 .unwrap_or(0),
         },
-        // What was sent is itself wrong, or too long for any call.
+        // The request is invalid or too large.
         Code::InvalidArgument | Code::OutOfRange => TransferError::Rejected(text),
-        // Also a token that is refused: an operator may mend that.
+        // Includes authentication failures, which an operator can fix.
         _ => TransferError::Unavailable(text),
     }
 }
 
-/// The bulk side of the coordinator.
+/// Client for bulk transfers to and from the coordinator.
 #[derive(Debug, Clone)]
 pub(crate) struct TransferClient {
     channel: CoordinatorChannel,
@@ -113,7 +111,7 @@ impl TransferClient {
         })
     }
 
-    /// Sends one record of the agent's own. Sending it again changes nothing.
+    /// Appends one journal record written by the agent itself. Idempotent.
     pub(crate) async fn record(
         &self,
         key: Key,
@@ -137,7 +135,7 @@ impl TransferClient {
             .map_or(Ok(()), |error| Err(TransferError::Rejected(error)))
     }
 
-    /// The blob with a member's restore plan. `Unavailable` says what it has to wait for.
+    /// Returns the hash of a rank's restore plan. An `Unavailable` error describes what the rank is waiting for.
     pub(crate) async fn restore_plan(&self, key: Key, epoch: u64) -> Result<String, TransferError> {
         let request = wire::GetRestorePlanRequest {
             key: Some(key_to_wire(key)),
@@ -167,7 +165,7 @@ impl TransferClient {
         let file_to_verify = file.try_clone()?;
         let file = Arc::new(file);
         let expected_sha256 = sha256.clone();
-        // One chunk ahead is enough to keep the line busy.
+        // Reading one chunk ahead is enough to saturate the connection.
         let (chunks, stream) = tokio::sync::mpsc::channel(2);
         let read = async move {
             let mut sha256 = Some(sha256);
@@ -179,7 +177,7 @@ impl TransferClient {
                     Ok(content)
                 })
                 .await?;
-                // The hash goes first, also of a file without bytes.
+                // The first chunk carries the hash, so it is sent even for an empty file.
                 if content.is_empty() && sha256.is_none() {
                     return Ok::<(), io::Error>(());
                 }
@@ -207,7 +205,7 @@ impl TransferClient {
                         other => TransferError::Unavailable(other.to_string()),
                     });
                 }
-                // Right on the disk, so it was damaged on its way: try again.
+                // If the file on disk matches the hash, it was corrupted in transit and can be retried.
                 Err(if has_hash(file_to_verify, &expected_sha256).await? {
                     TransferError::Unavailable(error.to_string())
                 } else {
@@ -218,8 +216,7 @@ impl TransferClient {
     }
 }
 
-/// Waits a moment and says yes, where another coordinator may answer and none has been silent for too long since `asked`:
-/// the first question, or the last word.
+/// Sleeps and returns true if the error is transient and `RETRY_TIMEOUT` has not passed since `last_progress`.
 async fn wait_for_retry(status: &tonic::Status, last_progress: Instant) -> bool {
     let is_final = matches!(
         status.code(),
@@ -233,7 +230,7 @@ async fn wait_for_retry(status: &tonic::Status, last_progress: Instant) -> bool 
 }
 
 impl TransferClient {
-    /// Gives the sink what it lacks of a blob after the first `sunk` bytes.
+    /// Streams a blob into `sink`, skipping the first `written` bytes.
     async fn resume_download(
         &self,
         sha256: &str,
@@ -290,7 +287,7 @@ impl SecretSource for TransferClient {
             let last_progress = Instant::now();
             let response = loop {
                 let response = self.channel.client().get_secrets(request).await;
-                // Whoever dies in the midst of an answer leaves a connection that broke, and no word.
+                // A coordinator that crashes mid-response causes a transport error, so retry those as well.
                 match response.inspect_err(|status| self.channel.fail_over_if_unavailable(status)) {
                     Err(status) if wait_for_retry(&status, last_progress).await => {}
                     response => break response,
@@ -325,7 +322,7 @@ impl BlobSource for TransferClient {
                     status.message()
                 )),
             };
-            // Whoever dies in the midst of a blob leaves its rest to the next: they all have the same bytes.
+            // If a coordinator fails mid-download, resume from another. Blobs are identical on all of them.
             let (mut written, mut last_progress) = (0, Instant::now());
             loop {
                 let before = written;

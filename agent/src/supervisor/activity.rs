@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
-/// Changes with every sign of progress.
+/// A summary of a workload's output that changes whenever the workload makes progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Fingerprint {
     log_bytes: u64,
@@ -51,7 +51,7 @@ impl Fingerprint {
 #[derive(Debug)]
 struct ActivityHistory {
     fingerprint: Fingerprint,
-    /// This clock stands still while the machine is suspended.
+    /// Time of the last change. `Instant` does not advance while the machine is suspended.
     changed: Instant,
     longest_pause: Duration,
     active_polls: u32,
@@ -78,7 +78,7 @@ impl ActivityTracker {
             };
             let history = self.ranks.entry(key).or_insert(first);
             if history.fingerprint != fingerprint {
-                // The wait for the first activity is start-up, not pace.
+                // The time before the first activity is start-up and does not count as a pause.
                 if history.active_polls > 0 {
                     history.longest_pause = history.longest_pause.max(now - history.changed);
                 }

@@ -1,4 +1,4 @@
-//! Cordons the node: after a launch failed through its fault, until a probe succeeds, and while its agent is stopped.
+//! Cordons the node while its agent is stopped, and after a node-caused launch failure until a probe succeeds.
 
 use super::event::Event;
 use super::launch_backoff::{BACKOFF_FILE, LaunchBackoff};
@@ -13,12 +13,12 @@ use tokio::time::timeout;
 
 pub(super) const SHUTDOWN_REASON: &str =
     "the agent was stopped: the node accepts no new runs until it is back";
-/// A coordinator that does not answer must not keep an agent from ending.
+/// Limits how long an unresponsive coordinator can delay agent shutdown.
 const SHUTDOWN_ACK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Supervisor {
-    /// A launch went well, or failed by the node's own fault. That is told before the end itself is, or the run would
-    /// be sent here again at once.
+    /// Records a successful launch or a node-caused failure. The fault must be reported before the attempt's end, or
+    /// the run would be placed on this node again immediately.
     pub(super) fn record_launch(&mut self, key: Key, failure: Option<&str>) {
         let Some(reason) = failure else {
             if self.devices.backoff.failures > 0 {
@@ -38,7 +38,7 @@ impl Supervisor {
         self.report_faults();
     }
 
-    /// Finds out whether a node works again that has been left alone.
+    /// Starts a test launch, if one is due, to check whether a cordoned node works again.
     pub(super) fn start_launch_probe(&mut self) {
         let Some(in_container) = self.devices.backoff.begin_probe(clock::now()) else {
             return;
@@ -67,8 +67,8 @@ impl Supervisor {
         }
     }
 
-    /// Has the coordinator place nothing here until there is an agent again: it would wait, and be charged, until the
-    /// node is lost. Returns when the coordinator has heard it.
+    /// Cordons the node for shutdown and waits for the coordinator to acknowledge. Otherwise a run placed here would
+    /// wait, and be charged, until the node is declared lost.
     pub(super) async fn announce_shutdown(&mut self, events: &mut mpsc::UnboundedReceiver<Event>) {
         // The only coordinator stops together with this agent.
         if self.outbound.is_none() || self.components.config.embedded_coordinator.is_some() {
@@ -76,7 +76,7 @@ impl Supervisor {
         }
         self.devices.is_shutting_down = true;
         self.report_faults();
-        // Its answer says that all before it was heard.
+        // The response to this heartbeat confirms that all earlier messages were received.
         let announced_us = clock::now().boottime_us;
         self.send_heartbeat();
         let acknowledged = async {
@@ -88,7 +88,7 @@ impl Supervisor {
                         return;
                     }
                     Event::Session(SessionEvent::Closed) => return,
-                    // The next agent finds out what happens from now on.
+                    // Later events are left for the next agent to discover.
                     _ => {}
                 }
             }

@@ -1,5 +1,4 @@
-//! What the loop does about devices: reads them, tells of them and of what is wrong with them, and holds members to
-//! their part of the memory.
+//! Device handling in the supervisor: sampling, telemetry and fault reports, and GPU memory cap enforcement.
 
 use super::cordon::SHUTDOWN_REASON;
 use super::event::Event;
@@ -28,11 +27,11 @@ use tokio::time::Instant;
 
 const TOOLKIT_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const MPS_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// How often members with a cap are looked at: what is over it is gone within two of these.
+/// Poll interval for GPU memory caps. A rank that exceeds its cap is killed within two intervals.
 pub(super) const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const DOCKER_UNAVAILABLE: &str = "the node runs only containers, and the Docker daemon is not responding: run platform agent doctor";
-/// In the words of PyTorch, the driver, the CUDA runtime, JAX and TensorFlow.
+/// Out-of-memory messages of PyTorch, the driver, the CUDA runtime, JAX and TensorFlow.
 const OOM_MESSAGES: [&str; 5] = [
     "CUDA out of memory",
     "CUDA_ERROR_OUT_OF_MEMORY",
@@ -40,7 +39,7 @@ const OOM_MESSAGES: [&str; 5] = [
     "RESOURCE_EXHAUSTED: Out of memory",
     "OOM when allocating tensor",
 ];
-/// A traceback fits in.
+/// Size of the log tail searched for out-of-memory messages, enough for a traceback.
 const LOG_TAIL_BYTES: u16 = 16 << 10;
 
 impl Supervisor {
@@ -66,7 +65,7 @@ impl Supervisor {
         });
     }
 
-    /// Whether containers can safely have this node's devices: an upgrade changes it under our feet.
+    /// Checks whether the NVIDIA Container Toolkit is safe to use. Periodic, because it can be upgraded at any time.
     fn check_toolkit(&mut self) {
         let requested_at = self.devices.toolkit_checked_at;
         let is_due = requested_at.is_none_or(|at| at.elapsed() >= TOOLKIT_CHECK_INTERVAL);
@@ -84,12 +83,12 @@ impl Supervisor {
         });
     }
 
-    /// Has a daemon for each device whose runs had one.
+    /// Keeps an MPS daemon running for each device whose runs use MPS.
     fn ensure_mps_daemons(&mut self) {
         let Some(mps) = self.components.mps.clone() else {
             return;
         };
-        // A container's own begins with it.
+        // A container's MPS daemon starts with the container, so enforcement can change after launch.
         let held = self.live_attempts();
         let held = held.filter(|attempt| mps::is_active(attempt));
         let held: BTreeSet<Key> = held.map(|attempt| attempt.key()).collect();
@@ -188,8 +187,8 @@ impl Supervisor {
         }
     }
 
-    /// A member runs from now on, and is told of soon, for it may be short: not of the next sample, which is still of who
-    /// was there before it, but of the one after that.
+    /// Schedules early device metrics for a rank that just started, because it may be short-lived. The next sample is
+    /// skipped, since it still reflects the device's previous user.
     pub(super) fn schedule_first_metrics(&mut self, key: Key) {
         let assignment = self.core.assignment(key);
         if assignment.is_none_or(|assignment| assignment.devices.is_empty()) {
@@ -199,12 +198,12 @@ impl Supervisor {
         self.devices.report_next_sample();
     }
 
-    /// Whether there is news.
+    /// Updates the faults from a sample. Returns whether they changed.
     fn update_faults(&mut self, sample: &Sample) -> bool {
         let now = clock::now();
         let docker = self.runtime(true);
         let can_run = !self.components.config.containers_only || docker.is_some();
-        // Who is alone on their machine has nobody to keep from it.
+        // A standalone machine has no other users to protect.
         let docker_problem = docker.filter(|_| !self.devices.is_standalone);
         let docker_problem = docker_problem.and_then(|docker| docker.health_problem());
         let devices = &mut self.devices;
@@ -232,7 +231,7 @@ impl Supervisor {
         changed
     }
 
-    /// Has the coordinator hear of what is wrong before it hears of anything that follows.
+    /// Reports the current faults immediately, so that they reach the coordinator before any later message.
     pub(super) fn report_faults(&mut self) {
         let reported = self.devices.reported_sample.clone();
         self.update_faults(&reported);
@@ -242,15 +241,15 @@ impl Supervisor {
     fn persist_faults(&self) {
         let folder = &self.components.config.data_folder;
         if let Err(error) = boot_state::write(folder, FAULTS_FILE, &self.devices.faults) {
-            // A full disk is itself a fault. The next agent finds what is still wrong, and calls it new.
+            // A full disk is itself a fault. The next agent detects remaining faults again and reports them as new.
             tracing::warn!(%error, "failed to persist node faults");
         }
     }
 
-    /// To the runs that hold the devices, and to the coordinator.
+    /// Sends a sample to the coordinator and to the journals of the runs on the devices, except `excluded`.
     fn publish_sample(&mut self, sample: Sample, excluded: &BTreeSet<Key>) {
         let at_us = clock::now().wall_us;
-        // Who is still being prepared has a device, and nothing to do with how busy that was.
+        // Skip attempts that are still preparing: they hold a device but did not cause its load.
         let processes = self.processes();
         let runs = |key: Key| processes.iter().any(|(own, _)| *own == key);
         let on_devices: Vec<Arc<Attempt>> = self
@@ -308,8 +307,7 @@ impl Supervisor {
         holders
     }
 
-    /// Whether a program that ended like this may have been ended by its device: the driver tells of an error only
-    /// when it is read the next time. The end is told then.
+    /// Defers a failed exit until the next sample, which shows whether a GPU fault caused it. Returns true if deferred.
     pub(super) fn defer_suspect_exit(&mut self, key: Key, observation: &Observation) -> bool {
         let is_crash = match observation {
             Observation::Ended { exit, .. } => match exit {
@@ -375,7 +373,7 @@ impl Supervisor {
         }
     }
 
-    /// Somebody lives whose devices may be capped: from now on it is looked at, and the driver is asked to hold it.
+    /// Starts enforcing a running rank's GPU memory caps: by polling, and through the driver where supported.
     pub(super) fn enforce_caps(&mut self, key: Key) {
         let Some(assignment) = self.core.assignment(key) else {
             return;
@@ -460,7 +458,7 @@ impl Supervisor {
         actions.extend(self.core.enforce_memory_caps(held, clock::now()));
     }
 
-    /// How the caps on device memory are enforced for a member, and what that does not cover; nothing without one.
+    /// Describes how a rank's GPU memory cap is enforced, with any limitations. Returns `None` without a cap.
     pub(super) fn cap_enforcement(&self, assignment: &Assignment) -> Option<String> {
         let cap = capped_device(assignment)?;
         let (mechanism, enforcer) = self.cap_mechanism(cap, assignment.key);
@@ -471,7 +469,7 @@ impl Supervisor {
         let telemetry = &self.components.telemetry;
         let is_whole = |device: &Device| device.id == cap.id && device.memory_mib <= cap.memory_mib;
         let mechanism = match telemetry.memory_cap(&cap.id) {
-            // Whoever has a part of an instance could take all of it.
+            // MIG does not enforce a cap that is smaller than the instance.
             Some(MemoryCap::Slice) if !telemetry.devices().iter().any(is_whole) => {
                 Some(MemoryCap::Watch)
             }
@@ -490,8 +488,8 @@ impl Supervisor {
         (mechanism, enforcer)
     }
 
-    /// How a member ended that the driver refused more memory than its cap allows: no look finds it above that, and
-    /// its program says only that there was no more.
+    /// Detects an exit caused by an allocation that was denied at the cap. Polling never sees such a rank exceed its
+    /// cap, so the only evidence is an out-of-memory message in its log.
     fn detect_cap_oom(&self, key: Key) -> Option<Exit> {
         let cap = capped_device(self.core.assignment(key)?)?;
         let is_hard_limit = match self.cap_mechanism(cap, key) {
@@ -511,13 +509,11 @@ impl Supervisor {
     }
 }
 
-/// A device of whose memory it has a part.
 fn capped_device(assignment: &Assignment) -> Option<&GrantedDevice> {
     let mut devices = assignment.devices.iter();
     devices.find(|device| device.memory_mib > 0)
 }
 
-/// Whether a program's last words are that a GPU has no more memory for it.
 fn contains_oom_message(log_tail: &[u8]) -> bool {
     let log_tail = String::from_utf8_lossy(log_tail);
     OOM_MESSAGES
@@ -525,7 +521,7 @@ fn contains_oom_message(log_tail: &[u8]) -> bool {
         .any(|message| log_tail.contains(message))
 }
 
-/// Who holds a member to its caps beside the agent.
+/// The component that enforces a rank's caps in addition to the agent's polling.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CapEnforcer {
     AgentOnly,
@@ -541,7 +537,7 @@ fn describe_cap(cap_mib: u64, mechanism: Option<MemoryCap>, enforcer: CapEnforce
         (Some(_), CapEnforcer::Mps) => {
             "enforced by MPS for each process that keeps its CUDA_MPS_ variables, and by polling"
         }
-        // Also until the driver has taken the limit, and where it refused it.
+        // Also applies until the driver accepts the limit, or if it rejects it.
         (Some(_), CapEnforcer::AgentOnly) => {
             "enforced by polling: a run that exceeds it is killed within 0.2 s"
         }
@@ -554,7 +550,7 @@ fn describe_cap(cap_mib: u64, mechanism: Option<MemoryCap>, enforcer: CapEnforce
     format!("device memory cap {gib} GiB, {mechanism}")
 }
 
-/// The folder of the control group that holds this process, if that is its member's alone.
+/// Returns the path of the process's cgroup, if that cgroup contains only this rank.
 fn cgroup_of(process: u32, key: Key) -> Option<PathBuf> {
     let groups = fs::read_to_string(format!("/proc/{process}/cgroup")).ok()?;
     let folder = exclusive_cgroup(&groups, key)?;

@@ -1,5 +1,5 @@
-//! What lives in containers while their engine is away, as when both are upgraded at once: it goes on, and the engine says
-//! what became of it as soon as it answers.
+//! Handles containers while the Docker daemon is down, e.g. when it is upgraded together with the agent. The containers
+//! keep running, and their state is reconciled when the daemon returns.
 
 use super::event::Event;
 use super::state::{Supervisor, runtime_name};
@@ -12,7 +12,7 @@ use agent_runtime::attempt::{Attempt, records};
 use std::sync::Arc;
 
 impl Supervisor {
-    /// What is known of attempts in containers without their engine: that they were started. Some may have ended well since.
+    /// Adopts container attempts from their start records. Some may have exited successfully since.
     pub(super) fn adopt_without_docker(
         &mut self,
         attempts: &[Arc<Attempt>],
@@ -39,7 +39,7 @@ impl Supervisor {
             .collect()
     }
 
-    /// Has an engine that was away say what became of the containers that it ran.
+    /// Queries a recovered Docker daemon for the state of this agent's containers, in the background.
     pub(super) fn reconcile_containers(&self, runtime: Arc<DockerRuntime>) {
         let attempts = self.live_container_attempts();
         let events = self.components.events.clone();
@@ -49,7 +49,7 @@ impl Supervisor {
         });
     }
 
-    /// Nobody waits any longer to hear how those ended that are not there any more.
+    /// Stops waiting for the daemon and ends the attempts whose container process is gone.
     pub(super) fn on_docker_timeout(&mut self, actions: &mut Vec<Action>) {
         for attempt in self.live_container_attempts() {
             if let Ok(Some((_, None))) = inspect_without_daemon(&attempt.folder) {
@@ -66,7 +66,7 @@ impl Supervisor {
         self.observe(key, observation, actions);
     }
 
-    /// This node runs containers from now on, and this became of those that there were.
+    /// Registers the Docker runtime and applies the container states that it reported.
     pub(super) fn on_docker_ready(
         &mut self,
         runtime: Arc<DockerRuntime>,
@@ -79,7 +79,7 @@ impl Supervisor {
             .push(Arc::<DockerRuntime>::clone(&runtime));
         self.update_watchdog();
         self.detached_containers.clear();
-        // Its start was written down, and never came to be.
+        // End attempts that have a start record but no container.
         for attempt in self.live_container_attempts() {
             if !observations.iter().any(|(key, _)| *key == attempt.key()) {
                 self.mark_container_lost(attempt.key(), actions);
@@ -94,13 +94,13 @@ impl Supervisor {
                 self.observe(key, observation, actions);
                 continue;
             }
-            // It could not be told meanwhile.
+            // Deliver a stop that was requested while the daemon was down.
             if records::stop_cause(attempt).is_some() {
                 runtime.signal(key, Signal::Terminate);
             }
             self.enforce_caps(key);
         }
-        // What a node can do is said at the beginning of a session.
+        // Runtimes are announced only in `Hello`, so force a new session.
         self.hello_is_current = false;
         self.outbound = None;
     }

@@ -11,39 +11,38 @@ use agent_telemetry::Sample;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Everything that the supervisor reacts to.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// From the stream to the coordinator.
+    /// An event from the coordinator session.
     Session(SessionEvent),
-    /// The preparation of a member has ended.
+    /// Preparation of a rank succeeded or failed.
     Prepared {
         key: Key,
         outcome: Result<(), LaunchFailure>,
     },
-    /// Of what journals say, and how much of them is stored.
+    /// Upload progress and checkpoints reported by the journal relay.
     Relay(RelayEvent),
-    /// A workload that serves is ready, or no longer.
+    /// A replica became ready or unready.
     EndpointChanged(EndpointUpdate),
-    /// The signs of progress of the running workloads.
+    /// Progress fingerprints of the running workloads.
     ActivityPolled(BTreeMap<Key, activity::Fingerprint>),
-    /// A reading of the node and its devices.
+    /// A new sample of the node and its devices.
     Sampled(Box<Sample>),
-    /// Why containers cannot safely have devices here, if so.
+    /// Result of the NVIDIA Container Toolkit check: the problem, if any.
     ToolkitChecked(Option<String>),
-    /// How much GPU memory members with a cap use.
+    /// GPU memory use of the ranks that have a cap.
     MemoryPolled(Vec<DeviceMemoryUsage>),
-    /// The driver now enforces a member's GPU memory caps.
+    /// The driver now enforces a rank's GPU memory caps.
     MemoryLimited(Key),
-    /// A member was killed, but this process of it hangs in the kernel.
+    /// A rank was killed, but this process is stuck in the kernel.
     ProcessHung { key: Key, process: u32 },
-    /// A container engine answers that was away when the agent started.
+    /// The Docker daemon, which was down at start-up, is now reachable.
     DockerConnected(Arc<DockerRuntime>),
-    /// No container engine has answered for too long.
+    /// The Docker daemon did not come up in time.
     DockerTimedOut,
     /// Result of the test launch that follows a failed launch.
     LaunchProbed(Result<(), LaunchFailure>),
-    /// A container engine that came late has told what became of the agent's containers.
+    /// The recovered Docker daemon reported the state of the agent's containers.
     DockerReady(Arc<DockerRuntime>, Vec<(Key, Observation)>),
 }
 

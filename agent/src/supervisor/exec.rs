@@ -1,7 +1,6 @@
-//! Connects a user with a live member of a run, for `platform exec` and `platform port-forward`. The coordinator has
-//! authorised it.
+//! Serves `platform exec` and `platform port-forward` sessions that the coordinator has authorised.
 //!
-//! The connection ends with the member at the latest.
+//! A session is closed when its rank ends.
 
 use super::port_forward::forward_port;
 use crate::session::Client;
@@ -22,12 +21,12 @@ use tokio_util::sync::CancellationToken;
 use wire::inward::Part as In;
 use wire::outward::Part as Out;
 
-/// Most pieces of output in flight to a slow reader; beyond it the program blocks.
+/// Maximum output chunks queued for a slow reader before the program blocks.
 const OUTPUT_QUEUE_CAPACITY: usize = 16;
-/// Interval of empty messages, by which a vanished client is detected.
+/// Interval between the empty messages that detect a disconnected client.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Programs that users have started beside members: the GPU memory they hold counts as their run's.
+/// Processes started by `platform exec`. Their GPU memory counts towards their run.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ExecProcesses(Arc<Mutex<BTreeMap<u32, Key>>>);
 
@@ -53,17 +52,17 @@ impl ExecProcesses {
     }
 }
 
-/// The member that somebody is connected with.
+/// The rank that an exec session connects to.
 pub(super) struct ExecTarget {
     pub(super) attempt: Arc<Attempt>,
     pub(super) runtime: Arc<dyn Runtime>,
-    /// First processes of the member and of programs started beside it.
+    /// Root processes of the rank and of its exec sessions.
     pub(super) processes: BTreeSet<u32>,
-    /// Cancelled when the member ends.
+    /// Cancelled when the rank ends.
     pub(super) ended: CancellationToken,
 }
 
-/// Answers a request on a stream of its own, and carries input and output until either side ends.
+/// Serves a request on a dedicated stream, forwarding input and output until either side closes.
 pub(super) async fn serve(
     mut client: Client,
     request: wire::VisitRequest,
@@ -75,7 +74,7 @@ pub(super) async fn serve(
         request: request.request,
         part: None,
     };
-    // A queue that is empty takes it.
+    // Cannot fail because the queue is empty.
     let _ = outbound.try_send(first);
     let mut inbound = match client.visit(ReceiverStream::new(queue)).await {
         Ok(response) => response.into_inner(),
@@ -103,7 +102,7 @@ pub(super) async fn serve(
         let _ = outbound.send(part(Out::Refusal(error))).await;
     }
     drop(outbound);
-    // Whoever lets go of a call takes back what is still under way.
+    // Wait for the peer to close: dropping the call would discard messages still in flight.
     while let Ok(Some(_)) = inbound.message().await {}
 }
 
@@ -128,7 +127,7 @@ fn part(part: Out) -> wire::Outward {
     }
 }
 
-/// Until the program has ended and all that it wrote is sent, or nobody is there any more to read it.
+/// Forwards input and output until the program exits and its output is sent, or the client disconnects.
 async fn forward(
     session: ExecSession,
     inbound: &mut tonic::Streaming<wire::Inward>,
@@ -146,7 +145,7 @@ async fn forward(
             match message.part {
                 Some(In::Input(bytes)) => {
                     if let Some(input) = &mut input {
-                        // What has closed its input does not want it; its end is told by itself.
+                        // Ignore errors: the program closed its input, and its exit is reported separately.
                         let _ = input.write_all(&bytes).await;
                         let _ = input.flush().await;
                     }

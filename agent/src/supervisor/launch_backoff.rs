@@ -1,4 +1,4 @@
-//! How long a node takes no new runs after a launch failed through its fault, and when it is probed.
+//! Backoff after node-caused launch failures: how long the node accepts no new runs, and when it is probed.
 
 use agent_core::Now;
 use agent_host::boot_state;
@@ -6,33 +6,33 @@ use agent_runtime::attempt::LaunchFailure;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-/// In the agent's folder.
+/// State file in the agent's data folder.
 pub(crate) const BACKOFF_FILE: &str = "launches.json";
-/// How long a node is left alone after its first failure, and how much longer after each further one.
+/// Backoff after the first failure. Each further failure multiplies it by `BACKOFF_FACTOR`.
 const INITIAL_BACKOFF_US: u64 = 5_000_000;
 const BACKOFF_FACTOR: u64 = 4;
 const MAX_BACKOFF_EXPONENT: u32 = 4;
-/// How often a node that was seen not to work is tried.
+/// Interval between probes after a probe has failed.
 const PROBE_INTERVAL_US: u64 = 5_000_000;
 
-/// What is known of launches that failed by the node's own fault, since one went well.
+/// Node-caused launch failures since the last successful launch.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LaunchBackoff {
     pub(super) failures: u32,
-    /// Nothing is launched before that.
+    /// End of the backoff period.
     until_boottime_us: u64,
-    /// Whether the last that failed was in a container.
+    /// Whether the last failed launch used a container.
     in_container: bool,
     words: String,
     trial: ProbeState,
-    /// A trial has failed since: it shows what is wrong.
+    /// Whether a probe has reproduced the failure.
     is_shown: bool,
 }
 
-/// Trying the node itself, with nobody's run.
+/// State of the probe, a test launch that involves no user's run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 enum ProbeState {
-    /// As soon as it has been left alone for long enough.
+    /// The probe starts when the backoff period ends.
     #[default]
     Due,
     UnderWay,
@@ -40,7 +40,7 @@ enum ProbeState {
 }
 
 impl LaunchBackoff {
-    /// As an agent before this one knew it.
+    /// Loads the state persisted by the previous agent.
     pub(super) fn load(folder: &Path) -> Self {
         let mut restored: Self = boot_state::read(folder, BACKOFF_FILE).unwrap_or_default();
         if restored.trial == ProbeState::UnderWay {
@@ -49,10 +49,9 @@ impl LaunchBackoff {
         restored
     }
 
-    /// One more failed.
     pub(super) fn record_failure(&mut self, reason: &str, in_container: bool, now: Now) {
         if now.boottime_us < self.until_boottime_us {
-            // It began together with the one before.
+            // Concurrent launches count as one failure.
             return;
         }
         let wait_us =
@@ -69,14 +68,14 @@ impl LaunchBackoff {
         };
     }
 
-    /// While it lasts, why.
+    /// Returns the reason for the cordon while it is in effect.
     pub(super) fn cordon_reason(&self, now: Now) -> Option<&str> {
         let is_over = self.failures == 0
             || (self.trial == ProbeState::WentWell && now.boottime_us >= self.until_boottime_us);
         (!is_over).then_some(&self.words)
     }
 
-    /// Whether the node is to be tried now, and if so with a container.
+    /// Starts a probe if one is due, and returns whether it must use a container.
     pub(super) fn begin_probe(&mut self, now: Now) -> Option<bool> {
         let is_due = self.failures > 0
             && self.trial == ProbeState::Due
@@ -89,11 +88,11 @@ impl LaunchBackoff {
 
     pub(super) fn finish_probe(&mut self, outcome: Result<(), LaunchFailure>, now: Now) {
         match outcome {
-            // A launch went well meanwhile, or another one failed.
+            // The result is stale: a launch succeeded or failed in the meantime.
             _ if self.trial != ProbeState::UnderWay => {}
-            // What was wrong is gone.
+            // The probe failed before and now passes, so the fault is fixed.
             Ok(()) if self.is_shown => *self = Self::default(),
-            // It may still be there: should the next run fail, too, the node is left alone for longer.
+            // The probe may not detect the fault, so keep the failure count for the next backoff.
             Ok(()) => self.trial = ProbeState::WentWell,
             Err(reason) => {
                 self.trial = ProbeState::Due;
@@ -126,7 +125,7 @@ mod tests {
         let mut backoff = LaunchBackoff::default();
         let mut is_cordoned = |failed_s: u64, to_s: u64| {
             backoff.record_failure("no room", true, at(failed_s));
-            // Others that were launched with it.
+            // A concurrent launch fails too.
             backoff.record_failure("no room", true, at(failed_s));
             assert_eq!(backoff.begin_probe(at(to_s - 1)), None);
             assert!(

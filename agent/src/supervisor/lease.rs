@@ -1,4 +1,4 @@
-//! The node's lease on disk, where the next agent finds it.
+//! Persists the node's lease across agent restarts.
 
 use agent_core::Lease;
 use agent_host::clock;
@@ -6,10 +6,10 @@ use std::path::Path;
 use std::time::Duration;
 
 pub(crate) const LEASE_FILE: &str = "lease.json";
-/// For an agent that cannot read how long its lease holds: so soon a coordinator that is there has renewed it.
+/// Lease assumed when the lease file is corrupt. It is long enough for a reachable coordinator to renew it.
 const FALLBACK_LEASE: Duration = Duration::from_secs(10);
 
-/// What the agent keeps about its coordinator, in `lease.json`.
+/// The contents of `lease.json`.
 #[derive(Debug, Default, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct LeaseRecord {
     pub(super) boot_id: String,
@@ -20,7 +20,7 @@ pub(crate) struct LeaseRecord {
 impl LeaseRecord {
     pub(super) fn read(folder: &Path, boot_id: &str) -> Self {
         let path = folder.join(LEASE_FILE);
-        // An empty one is what a crash of the machine leaves, which has ended all that a lease could fence.
+        // An empty file results from a machine crash, which leaves no workload to fence.
         let bytes = match std::fs::read(&path) {
             Ok(bytes) if !bytes.is_empty() => bytes,
             _ => return Self::default(),

@@ -8,7 +8,6 @@ use platform_proto::agent::agent_message::Message as Up;
 use std::path::PathBuf;
 use tokio_util::sync::CancellationToken;
 
-/// Readers of logs at once.
 const MAX_LOG_READERS: usize = 256;
 
 impl Supervisor {
@@ -36,7 +35,7 @@ impl Supervisor {
             );
             return;
         }
-        // An attempt may be let go while its folder still waits for its journal: its log is there.
+        // A retired attempt keeps its folder, and its log, until its journal is uploaded.
         let folder = self.attempts_folder().join(key.to_string());
         let ended = if !self.attempts.contains_key(&key) || self.core.has_ended(key) {
             let ended = CancellationToken::new();

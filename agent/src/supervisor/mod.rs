@@ -1,7 +1,6 @@
-//! The one loop: observe, ask the core, act, record.
+//! The agent's event loop: feeds each [`Event`] to the core and executes the actions that the core returns.
 //!
-//! Everything that happens to this node arrives as an [`Event`]; the core says what is owed; the loop
-//! owes nothing else. It never waits for a disk full of journals, a slow coordinator or a runtime.
+//! The loop never blocks on journal uploads, the coordinator or a runtime.
 
 mod activity;
 mod cordon;
@@ -47,18 +46,18 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Events taken at once: a burst of starts becomes one message to the launcher and one report.
+/// Maximum events per iteration. Batching turns a burst of starts into one launcher message and one report.
 const MAX_EVENT_BATCH: usize = 1024;
 const LIVENESS_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_WAKE_INTERVAL: Duration = Duration::from_secs(3600);
 
 impl Supervisor {
-    /// Reads the disk, adopts what lives, and knows again what the last agent knew.
+    /// Restores the previous agent's state from disk and adopts its running workloads.
     pub(crate) async fn open(parts: Components) -> Result<Self, AgentError> {
         let folder = &parts.config.data_folder;
         let mut lease_record = LeaseRecord::read(folder, &parts.host.boot_id);
         if lease_record.boot_id != parts.host.boot_id {
-            // The clock of the lease began anew, and nothing that it could fence is alive.
+            // A reboot resets the lease's clock and leaves no workload to fence.
             lease_record.boot_id.clone_from(&parts.host.boot_id);
             lease_record.lease = None;
         }
@@ -168,11 +167,11 @@ impl Supervisor {
     }
 
     fn notify_relay(&self, command: RelayCommand) {
-        // The relay ends only with the agent.
+        // Sending fails only during agent shutdown.
         let _ = self.components.relay.send(command);
     }
 
-    /// The loop.
+    /// Runs the event loop until `shutdown`.
     pub(crate) async fn run(
         mut self,
         mut events: mpsc::UnboundedReceiver<Event>,
@@ -234,7 +233,7 @@ impl Supervisor {
         });
         let beat = self.outbound.as_ref().map(|_| heartbeat);
         let first = [core, beat].into_iter().flatten().min();
-        // Past deadlines are at most a core tick away; without a session reports wait for one.
+        // Sleep at least 1 ms: a report deadline stays in the past while there is no session.
         first.map_or(now + IDLE_WAKE_INTERVAL, |at| {
             at.max(now + Duration::from_millis(1))
         })
@@ -257,7 +256,7 @@ impl Supervisor {
         }
     }
 
-    /// Has the core hear what a runtime saw.
+    /// Passes a runtime's observation to the core.
     fn apply_observation(&mut self, key: Key, observation: Observation, actions: &mut Vec<Action>) {
         let is_running = matches!(observation, Observation::Running { .. });
         match &observation {
@@ -291,8 +290,7 @@ impl Supervisor {
         }
     }
 
-    /// Has a workload that serves asked for as long as it lives. Until it is found otherwise it is what the
-    /// agent before us found.
+    /// Starts readiness probes for a serving workload, beginning from its persisted readiness.
     fn start_readiness_probe(&mut self, key: Key) {
         let replica = self.attempts.get(&key).and_then(|attempt| {
             let (node, listener) = (&self.components.config.node, self.components.serve_address);
@@ -354,7 +352,7 @@ impl Supervisor {
                 Ok(()) => {
                     tracing::info!(session_epoch, lease_ms, "session open");
                     self.heartbeat = Duration::from_millis(heartbeat_ms.max(10));
-                    // Dropped, it ends the session, and the next one begins with the truth.
+                    // If `Hello` is outdated, drop `outbound` to reconnect with a current one.
                     self.outbound = Some(outbound).filter(|_| self.hello_is_current);
                     self.devices.report_next_sample();
                     self.report_drained();
@@ -418,7 +416,7 @@ impl Supervisor {
         self.runtime(!assignment.workload.image.is_empty())
     }
 
-    /// The lease and the newest coordinator met, for the next agent on this disk.
+    /// Persists the lease and the highest session epoch for the next agent.
     fn persist_lease(&mut self) {
         self.lease_record.session_epoch = self.core.session_epoch();
         self.lease_record.lease = self.core.lease();
@@ -432,7 +430,7 @@ impl Supervisor {
         self.update_watchdog();
     }
 
-    /// Each lease anew; a launcher that comes later is told the last one when it is met.
+    /// Sends the current lease to the watchdog. A launcher that starts later receives it on connection.
     fn update_watchdog(&self) {
         let config = &self.components.config;
         let watch = WatchdogUpdate {
@@ -451,7 +449,6 @@ impl Supervisor {
         }
     }
 
-    /// Does what the core says is owed.
     fn execute_actions(&mut self, actions: Vec<Action>) {
         let mut prepare = Vec::new();
         for action in actions {
@@ -525,11 +522,11 @@ impl Supervisor {
             return;
         };
         if attempt.assignment.workload.serves {
-            // Its callers are told to go elsewhere before it is told to end.
+            // Report first, so that gateways stop routing to the replica before it gets the signal.
             self.report();
         }
         if let Err(error) = records::record_stop(&attempt, cause) {
-            // A full disk must not keep a workload alive; only the words of its end may suffer.
+            // A full disk must not prevent the stop. At worst, the reported reason is inaccurate.
             tracing::warn!(run = %key, %error, "failed to record the stop reason");
         }
         tracing::info!(run = %key, ?signal, ?cause, "stopping workload");
@@ -544,9 +541,9 @@ impl Supervisor {
         };
         match records::record_warning(attempt) {
             Ok(true) => {}
-            // An agent before us has sent it.
+            // A previous agent already sent the warning.
             Ok(false) => return,
-            // A full disk must not keep the word from the workload; it may come twice.
+            // A full disk must not suppress the warning. At worst, it is sent twice.
             Err(error) => tracing::warn!(run = %key, %error, "failed to record the warning signal"),
         }
         tracing::info!(run = %key, signal = signal.as_str(), "sending time limit warning");
@@ -584,7 +581,6 @@ impl Supervisor {
         }
     }
 
-    /// Where a visitor is to be led.
     fn exec_target(&mut self, request: &wire::VisitRequest) -> Result<ExecTarget, String> {
         let key = request
             .key

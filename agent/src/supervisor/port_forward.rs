@@ -1,7 +1,7 @@
-//! A port of a member, reached from where its own programs would reach it.
+//! Connects to a rank's TCP port for `platform port-forward`.
 //!
-//! A notebook listens on the loopback of its container; so the connection is made in the network of the member's first
-//! process. Where that is the node's own, only what the member itself, or a visitor of it, listens on may be reached.
+//! The connection is made in the rank's network namespace, because a notebook listens on its container's loopback. In
+//! the host namespace, only ports that the rank or its exec sessions listen on can be reached.
 
 use agent_host::processes;
 use agent_runtime::exec::{CleanupGuard, ExecSession, output, until_error};
@@ -18,9 +18,8 @@ use std::path::Path;
 use std::time::Duration;
 use tokio_util::io::ReaderStream;
 
-/// Of a connection that does not leave the machine.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// `TCP_LISTEN` of the kernel's `tcp_states.h`, as `/proc/net/tcp` writes it.
+/// `TCP_LISTEN` from the kernel's `tcp_states.h`, as formatted in `/proc/net/tcp`.
 const TCP_LISTEN: &str = "0A";
 
 pub(crate) async fn forward_port(
@@ -28,7 +27,7 @@ pub(crate) async fn forward_port(
     port: u16,
 ) -> Result<ExecSession, String> {
     let (sender, receiver) = tokio::sync::oneshot::channel();
-    // A thread that has gone into another network does not come back: it ends with its one connection made.
+    // Use a throwaway thread, because it stays in the network namespace that it enters.
     let spawned = std::thread::Builder::new()
         .name("visit".to_owned())
         .spawn(move || {
@@ -61,7 +60,7 @@ fn connect(processes: &BTreeSet<u32>, port: u16) -> Result<TcpStream, String> {
     let is_host_namespace =
         File::open(namespace_path("self")).is_ok_and(|own| inode(&own) == inode(&namespace));
     let addresses = if is_host_namespace {
-        // Another of the node's programs may have the same port at another address.
+        // Another program on the node may listen on the same port at a different address.
         let listener = listener_of(processes, port);
         vec![listener.ok_or_else(|| format!("the run does not listen on port {port}"))?]
     } else {
@@ -91,7 +90,7 @@ fn connect(processes: &BTreeSet<u32>, port: u16) -> Result<TcpStream, String> {
     ))
 }
 
-/// Where one of these processes, or what they have started, listens on a port of this machine.
+/// Returns the address at which one of `roots` or their descendants listens on `port`.
 fn listener_of(roots: &BTreeSet<u32>, port: u16) -> Option<SocketAddr> {
     let listeners: Vec<Listener> = ["/proc/net/tcp", "/proc/net/tcp6"]
         .into_iter()
@@ -107,13 +106,13 @@ fn listener_of(roots: &BTreeSet<u32>, port: u16) -> Option<SocketAddr> {
 
 #[derive(Debug, PartialEq, Eq)]
 struct Listener {
-    /// By which it is reached.
+    /// Address to connect to.
     address: SocketAddr,
-    /// Of its socket.
+    /// Inode of the socket.
     inode: String,
 }
 
-/// What listens on a port, of a table as `/proc/net/tcp` has it.
+/// Parses the sockets listening on `port` from a table in `/proc/net/tcp` format.
 fn parse_listeners(table: &str, port: u16) -> Vec<Listener> {
     let lines = table.lines().skip(1);
     let listening = lines.filter_map(|line| {
@@ -126,7 +125,7 @@ fn parse_listeners(table: &str, port: u16) -> Vec<Listener> {
     listening.collect()
 }
 
-/// The kernel writes an address as numbers of 32 bits in the machine's own order; none at all is every one.
+/// Parses an address written as native-endian 32-bit words. A wildcard address maps to loopback.
 fn parse_address(local: &str) -> Option<SocketAddr> {
     let (address, port) = local.split_once(':')?;
     let port = u16::from_str_radix(port, 16).ok()?;
@@ -147,7 +146,7 @@ fn parse_address(local: &str) -> Option<SocketAddr> {
     Some(SocketAddr::new(connect_ip, port))
 }
 
-/// `process`: its folder in `/proc`.
+/// Returns the listener that a process has open. `process` is its folder in `/proc`.
 fn held_by<'a>(process: &Path, listeners: &'a [Listener]) -> Option<&'a Listener> {
     let files = fs::read_dir(process.join("fd")).ok()?;
     files.flatten().find_map(|file| {

@@ -1,4 +1,4 @@
-//! Preparations: each is written down, then made beside the loop, and ends with a word to it.
+//! Records and prepares attempts in background tasks, which finish by sending `Event::Prepared`.
 
 use super::event::Event;
 use crate::session::transfer::TransferClient;
@@ -15,7 +15,6 @@ use tokio::task::AbortHandle;
 
 pub(super) type Batch = Vec<(Arc<Attempt>, Arc<dyn Runtime>)>;
 
-/// What a preparation needs of the agent.
 #[derive(Debug, Clone)]
 pub(super) struct Preparer {
     pub(super) boot_id: String,
@@ -25,8 +24,8 @@ pub(super) struct Preparer {
 }
 
 impl Preparer {
-    /// Begins a batch; answers those that take time worth cancelling. The others, which need no package, no
-    /// files and no requirements, are done with at the first poll and cost no task of their own.
+    /// Starts preparing a batch and returns abort handles for the slow preparations. Attempts without a package, files
+    /// or requirements finish immediately and share one task.
     pub(super) fn begin(self, batch: Batch) -> Vec<(Key, AbortHandle)> {
         let (trivial, rest): (Batch, Batch) = batch
             .into_iter()
@@ -50,7 +49,7 @@ impl Preparer {
                 .catch_unwind()
                 .await
                 .unwrap_or_else(|_| {
-                    // One package must not end the agent each time that it is tried anew.
+                    // Catch panics, or one bad package would crash the agent on every retry.
                     Err(LaunchFailure::node(
                         "internal error while preparing the run; see the agent's log",
                     ))
@@ -83,7 +82,7 @@ impl Preparer {
             .map_err(|error| agent_runtime::attempt::storage_failure(&folder, &error))
     }
 
-    /// Writes the assignments down on one thread; those that could not be are failed, as the node's fault.
+    /// Persists the assignments on one blocking thread. A write error fails that attempt as a node fault.
     async fn record(&self, batch: Batch) -> Batch {
         let boot_id = self.boot_id.clone();
         let recorded = tokio::task::spawn_blocking(move || {
@@ -114,7 +113,7 @@ impl Preparer {
     }
 }
 
-/// Whether preparing it takes no time worth cancelling.
+/// Returns whether preparation is too quick to be worth cancelling.
 fn is_trivial(attempt: &Attempt) -> bool {
     let workload = &attempt.assignment.workload;
     workload.image.is_empty()

@@ -1,4 +1,4 @@
-//! What the loop tells the coordinator: all that it holds when they meet, and then what changes.
+//! Reports to the coordinator: the full state when a session opens, then incremental changes.
 
 use super::activity::Fingerprint;
 use super::event::Event;
@@ -49,7 +49,7 @@ impl Supervisor {
                 .components
                 .runtimes
                 .iter()
-                // What it was given as a process goes on, and nothing new comes.
+                // Existing process workloads keep running, but the node accepts no new ones.
                 .filter(|runtime| !config.containers_only || runtime.name() != "process")
                 .map(|runtime| runtime.name().to_owned())
                 .collect(),
@@ -102,7 +102,7 @@ impl Supervisor {
         }
     }
 
-    /// Says which ended members have everything stored; without a session it waits for the next.
+    /// Reports the ended ranks whose uploads are complete. Without a session, they stay queued.
     pub(super) fn report_drained(&mut self) {
         if let Some(outbound) = &self.outbound {
             for key in std::mem::take(&mut self.drained) {

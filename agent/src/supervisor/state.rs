@@ -34,10 +34,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// What was wrong when the last agent ended, in the agent's folder.
+/// File in the data folder that persists faults across agent restarts.
 pub(crate) const FAULTS_FILE: &str = "faults.json";
 
-/// The parts the loop works with.
+/// The components that the supervisor depends on.
 pub(crate) struct Components {
     pub(crate) config: Arc<AgentConfig>,
     pub(crate) host: Host,
@@ -47,15 +47,14 @@ pub(crate) struct Components {
     pub(crate) relay: mpsc::UnboundedSender<RelayCommand>,
     pub(crate) events: mpsc::UnboundedSender<Event>,
     pub(crate) runtime_events: RuntimeEvents,
-    /// Where other machines reach this one.
+    /// Address at which other machines reach this node.
     pub(crate) address: Option<IpAddr>,
-    /// Where gateways on other machines come in.
+    /// Address of the listener for remote gateways.
     pub(crate) serve_address: Option<SocketAddr>,
-    /// To the watchdog.
     pub(crate) watchdog: Arc<WatchdogClient>,
-    /// Holds runs to their part of a device, where that was asked for.
+    /// MPS daemons that enforce GPU shares, if enabled.
     pub(crate) mps: Option<Arc<Mps>>,
-    /// For whoever reads metrics of this node.
+    /// Prometheus exporter, if enabled.
     pub(crate) exporter: Option<MetricsExporter>,
 }
 
@@ -64,30 +63,29 @@ pub(crate) struct Supervisor {
     pub(super) core: Core,
     pub(super) attempts: HashMap<Key, Arc<Attempt>>,
     pub(super) preparing: HashMap<Key, AbortHandle>,
-    /// Those that ask live workloads whether they are ready.
     pub(super) readiness_probes: HashMap<Key, AbortOnDropHandle<()>>,
     pub(super) outbound: Option<Outbound>,
-    /// Nothing has changed since that the newest session began with.
+    /// False if the node's capabilities changed after the last `Hello` was built.
     pub(super) hello_is_current: bool,
     pub(super) devices: DeviceState,
     pub(super) heartbeat: Duration,
-    /// Readers of logs, and the word to each member's readers that it has ended.
+    /// Log streaming tasks by request id.
     pub(super) log_readers: HashMap<u64, AbortHandle>,
     pub(super) exit_tokens: HashMap<Key, CancellationToken>,
     pub(super) lease_record: LeaseRecord,
-    /// Drained members that no session has been told of.
+    /// Ranks whose uploads are complete but not yet reported.
     pub(super) drained: BTreeSet<Key>,
-    /// Ended members of which something is still to be sent.
+    /// Ended ranks with pending uploads.
     pub(super) unsent: BTreeSet<Key>,
     pub(super) exec_processes: ExecProcesses,
     pub(super) activities: activity::ActivityTracker,
     pub(super) held_outputs: RetainedOutputs,
     pub(super) log_limiter: logs::LogLimiter,
-    /// First processes of members in containers whose engine is away.
+    /// Root processes of containers adopted while the Docker daemon is down.
     pub(super) detached_containers: Vec<(Key, u32)>,
 }
 
-/// What a runtime saw, told as what it was: how an attempt dies that the watchdog ends says nothing of it.
+/// Replaces the exit with `Exit::Fenced` if the watchdog killed the attempt, whose exit status is then meaningless.
 pub(crate) fn with_fencing(attempt: &Attempt, observation: Observation) -> Observation {
     match observation {
         Observation::Ended { at, .. } if has_fenced(&attempt.folder) => Observation::Ended {
@@ -98,7 +96,6 @@ pub(crate) fn with_fencing(attempt: &Attempt, observation: Observation) -> Obser
     }
 }
 
-/// Which runtime an attempt asks for.
 pub(crate) fn runtime_name(attempt: &Attempt) -> &'static str {
     if attempt.assignment.workload.image.is_empty() {
         "process"
@@ -107,52 +104,48 @@ pub(crate) fn runtime_name(attempt: &Attempt) -> &'static str {
     }
 }
 
-/// What is known of the node's devices beside what they are.
+/// Sampling, fault and memory cap state of the node's devices.
 #[derive(Debug, Default)]
 pub(super) struct DeviceState {
     pub(super) window: SampleWindow,
     pub(super) system_metrics: SystemMetrics,
-    /// Who has begun since the window was last told.
+    /// Ranks started since the last telemetry report.
     pub(super) newly_started: BTreeSet<Key>,
-    /// When the window was last told.
     pub(super) reported_at: Option<Instant>,
     pub(super) sampled_at: Option<Instant>,
     pub(super) off_platform: OffPlatformUsage,
-    /// A question is under way: a driver that hangs is not asked again.
+    /// Whether a sample is in flight. Prevents queries from piling up on a hung driver.
     pub(super) is_sampling: bool,
     pub(super) is_polling_memory: bool,
     pub(super) faults: Faults,
-    /// The platform is this one machine: whoever started it may use its devices as they like.
+    /// Whether the platform runs on this machine only. Its owner may then use the GPUs outside the platform.
     pub(super) is_standalone: bool,
-    /// Why containers cannot safely have devices here, and when that was asked.
+    /// Reason why containers cannot safely use GPUs on this node, if any.
     pub(super) toolkit_problem: Option<String>,
     pub(super) toolkit_checked_at: Option<Instant>,
-    /// Sees to the daemons of MPS, and when it began.
+    /// Start time and handle of the task that restarts MPS daemons.
     pub(super) mps: Option<(Instant, JoinHandle<()>)>,
-    /// When the reading under way, or else the last, was asked for.
+    /// Start time of the most recent sample.
     pub(super) sample_started_at: Option<Instant>,
-    /// Ends that a device may have caused, until one reading after them is there.
     pub(super) suspect_exits: Vec<SuspectExit>,
-    /// Of these somebody may hold a part only.
+    /// Devices on which a rank has a memory cap.
     pub(super) capped: BTreeSet<String>,
-    /// Members that the driver holds to their caps.
+    /// Ranks whose caps the driver enforces.
     pub(super) driver_limited: BTreeSet<Key>,
-    /// Members that MPS was seen to hold.
+    /// Ranks whose caps MPS enforces.
     pub(super) mps_limited: BTreeSet<Key>,
-    /// The most of a device's memory that each capped member was seen to hold.
+    /// Highest observed memory use on one device, for each capped rank.
     pub(super) peak_memory_mib: BTreeMap<Key, u64>,
     pub(super) backoff: LaunchBackoff,
-    /// The agent is being stopped.
     pub(super) is_shutting_down: bool,
     pub(super) hung: Vec<HungProcess>,
     pub(super) lingering: Vec<LingeringExit>,
-    /// What the coordinator was told last.
     pub(super) reported_sample: Sample,
-    /// Images of which it knows, by what this session said.
+    /// Images reported to the coordinator in this session.
     pub(super) reported_images: Option<Arc<BTreeSet<String>>>,
 }
 
-/// An end that looks like a program's own.
+/// A failed exit that is deferred until the next sample shows whether a GPU fault caused it.
 #[derive(Debug)]
 pub(crate) struct SuspectExit {
     pub(super) key: Key,
@@ -165,7 +158,7 @@ impl DeviceState {
         Self {
             is_standalone: components.config.embedded_coordinator.is_some(),
             backoff: LaunchBackoff::load(&components.config.data_folder),
-            // A restart of the node began its clock anew, and mended what it could.
+            // Faults do not survive a reboot, which resets their clock and may have fixed them.
             faults: boot_state::read::<Faults>(&components.config.data_folder, FAULTS_FILE)
                 .unwrap_or_default()
                 .after_restart(clock::now()),
@@ -173,17 +166,16 @@ impl DeviceState {
         }
     }
 
-    /// Whether somebody is to be looked at.
     pub(super) fn has_capped(&self) -> bool {
         !self.capped.is_empty()
     }
 
-    /// A new session begins with the next reading.
+    /// Sends telemetry with the next sample instead of waiting for the report interval.
     pub(super) fn report_next_sample(&mut self) {
         self.reported_at = None;
     }
 
-    /// What the coordinator is to hear of the images that lie here: all of them, once they are known and when they change.
+    /// Returns the full list of local images if it is known and differs from the last one reported.
     pub(super) fn image_update(
         &mut self,
         images: Option<Arc<BTreeSet<String>>>,
@@ -195,12 +187,12 @@ impl DeviceState {
     }
 }
 
-/// An end that is told once nothing is left that could hold the run's devices.
+/// An exit that is deferred until no process remains that could hold the run's GPUs.
 #[derive(Debug)]
 pub(super) struct LingeringExit {
     pub(super) key: Key,
     pub(super) observation: Observation,
-    /// Number of its process group.
+    /// Process group id.
     pub(super) group: u32,
     pub(super) since: Instant,
 }

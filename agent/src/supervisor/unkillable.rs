@@ -1,5 +1,5 @@
-//! Runs that SIGKILL does not end, for they hang in the kernel, as under a GPU that fell off its bus: they are given up, so
-//! that they can go on elsewhere, and what they hold is given to nobody.
+//! Handles runs that survive SIGKILL because they are stuck in the kernel, e.g. after a GPU fell off the bus. They are
+//! reported as lost so that they can restart elsewhere, and their GPUs are quarantined.
 
 use super::event::Event;
 use super::state::{LingeringExit, Supervisor, with_fencing};
@@ -15,8 +15,8 @@ use std::path::Path;
 use tokio::time::Instant;
 
 impl Supervisor {
-    /// Whether something of a run is still there after its program has ended, killed and on its way out, with the GPUs that it
-    /// holds. In a container the engine waits for that.
+    /// Defers an exit while killed processes of the run may still hold its GPUs. Returns true if deferred. For
+    /// containers, Docker does this waiting.
     pub(super) fn defer_lingering_exit(&mut self, key: Key, observation: &Observation) -> bool {
         if !matches!(observation, Observation::Ended { .. }) || !self.holds_real_device(key) {
             return false;
@@ -41,7 +41,7 @@ impl Supervisor {
         has_processes
     }
 
-    /// Tells the ends of which nothing is left. What hangs is given up.
+    /// Reports deferred exits whose processes are gone or have timed out.
     pub(super) fn resolve_lingering_exits(&mut self, actions: &mut Vec<Action>) {
         for entry in std::mem::take(&mut self.devices.lingering) {
             let is_own = |folder: &Path| is_in_process_group(folder, entry.group);
@@ -60,7 +60,7 @@ impl Supervisor {
         }
     }
 
-    /// Looks whether a member that has been killed hangs. Apart, for that is asked again and again.
+    /// Checks whether a killed rank is stuck in the kernel. The check repeats often, so it runs in the background.
     pub(super) fn check_for_hang(&self, key: Key) {
         let mut processes = self.processes().into_iter();
         let first = processes.find(|(owner, _)| *owner == key);
@@ -80,9 +80,9 @@ impl Supervisor {
         });
     }
 
-    /// Gives up a member that will never do anything again.
+    /// Reports a hung rank as lost and quarantines its GPUs.
     pub(super) fn abandon_hung_rank(&mut self, key: Key, process: u32, actions: &mut Vec<Action>) {
-        // Asked about again and again until this is said.
+        // The check repeats until the rank has ended, so duplicate events are possible.
         if self.core.has_ended(key) {
             return;
         }
@@ -97,7 +97,6 @@ impl Supervisor {
         self.apply_observation(key, observation, actions);
     }
 
-    /// Keeps others from what a member holds that hangs.
     fn quarantine_devices(&mut self, key: Key, process: u32) {
         tracing::error!(run = %key, process, "killed process is stuck in the kernel: abandoning the attempt");
         let assignment = self.core.assignment(key);
@@ -108,12 +107,12 @@ impl Supervisor {
             process,
         });
         self.devices.hung.extend(hung);
-        // Before the end itself is told, or somebody else would be sent there at once.
+        // Report the fault before the exit, or another run would be placed on these GPUs immediately.
         self.report_faults();
     }
 }
 
-/// The process group of an attempt that the launcher has started.
+/// Returns the process group of an attempt started by the launcher.
 fn group_of(attempt: &Path) -> Option<u32> {
     let started = std::fs::read(attempt.join(STARTED)).ok()?;
     let started: RunningProcess = serde_json::from_slice(&started).ok()?;

@@ -13,7 +13,7 @@ use std::io::{self, Read as _};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
-/// In the spool: the interval that the script has passed to the SDK, in the format of [`SYSTEM_METRICS`].
+/// Spool file with the sampling interval that the script passed to the SDK, in the format of [`SYSTEM_METRICS`].
 const SDK_SETTING: &str = "system-metrics";
 const DEFAULT_INTERVAL_US: u64 = 10_000_000;
 /// The first sample comes early, so that a short run has one.
@@ -26,11 +26,9 @@ const SDK_GPU_METRICS: [(Quantity, &str); 2] = [
     (Quantity::MemoryUsed, "memory_mib"),
 ];
 
-/// The sampler of a node.
 #[derive(Debug, Default)]
 pub(crate) struct SystemMetrics(Arc<Mutex<BTreeMap<Key, PreviousSample>>>);
 
-/// The previous sample of a run.
 #[derive(Debug)]
 struct PreviousSample {
     boottime_us: u64,

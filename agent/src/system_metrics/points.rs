@@ -1,8 +1,7 @@
-//! How busy a run's devices are, written beside what the run logs itself, so that both stand in one chart.
+//! Records GPU metrics as part of a run, so that they can be charted with the run's own metrics.
 //!
-//! A journal of its own in the run's spool (docs/reference/journal.md), which the relay sends as it does the SDK's.
-//! The names are those of MLflow's system metrics, which users chart already
-//! (<https://mlflow.org/docs/latest/system-metrics/>).
+//! They go to a separate journal in the run's spool (docs/reference/journal.md), which the relay uploads. The names
+//! follow MLflow's system metrics (<https://mlflow.org/docs/latest/system-metrics/>).
 
 use agent_host::beneath;
 use agent_runtime::attempt::Attempt;
@@ -12,9 +11,9 @@ use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 use std::sync::{Mutex, PoisonError};
 
-/// In one segment: the relay removes those that are sent whole, and the newest is read for each record.
+/// Segments are small because the relay deletes only complete ones, and each append rereads the newest.
 const RECORDS_PER_SEGMENT: u64 = 512;
-/// Far more than one segment of ours has.
+/// Read limit, far above the size of any segment that the agent writes.
 const MAX_SEGMENT_BYTES: u64 = 16 << 20;
 
 const GPU_METRICS: [(Quantity, &str); 3] = [
@@ -23,11 +22,7 @@ const GPU_METRICS: [(Quantity, &str); 3] = [
     (Quantity::Power, "power_usage_watts"),
 ];
 
-/// Appends one point for each reading of the attempt's devices. The step counts the records of the journal.
-///
-/// # Errors
-///
-/// The disk's.
+/// Appends one point per reading of the attempt's devices. The step is the number of earlier records.
 pub(crate) fn append(attempt: &Attempt, devices: &[DeviceSample], at_us: u64) -> io::Result<()> {
     write(attempt, &points(attempt, devices), at_us)
 }
@@ -38,7 +33,7 @@ pub(crate) fn write(
     points: &BTreeMap<String, f64>,
     at_us: u64,
 ) -> io::Result<()> {
-    // Records are numbered by those that are there: two readings may be told at the same time.
+    // Sequence numbers are derived from the existing records, so concurrent writers must be serialised.
     static WRITING: Mutex<()> = Mutex::new(());
     let _guard = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
     if points.is_empty() {
@@ -60,13 +55,12 @@ pub(crate) fn write(
     let record = serde_json::json!({
         "s": record_count + 1, "k": "points", "keys": keys, "points": values,
     });
-    // In one piece: a torn line is not a record, and would make the next one none.
+    // Use a single write: a torn line would also corrupt the next record.
     let (name, line) = (format!("{segment:08}.ndjson"), format!("{record}\n"));
     beneath::append(&folder, &name, line.as_bytes())
 }
 
-/// The segment for the next record, and how many records there are before it. Each line is one, and an agent before
-/// this one may have written some.
+/// Returns the segment for the next record and the number of existing records, including a previous agent's.
 fn next_position(folder: &Dir) -> io::Result<(u64, u64)> {
     let number = |name: &str| name.strip_suffix(".ndjson")?.parse::<u32>().ok();
     let names = folder.entries()?.flatten();
@@ -84,10 +78,10 @@ fn next_position(folder: &Dir) -> io::Result<(u64, u64)> {
     Ok((segment + u64::from(is_full), record_count))
 }
 
-/// Readings by the name under which the run has them.
+/// Returns the readings of the attempt's devices by metric name.
 fn points(attempt: &Attempt, devices: &[DeviceSample]) -> BTreeMap<String, f64> {
     let assignment = &attempt.assignment;
-    // Members of a gang have devices of the same numbers on other nodes.
+    // Device indices repeat across a gang's nodes, so the name includes the rank.
     let rank_prefix = match assignment.member_count {
         0 | 1 => String::new(),
         _ => format!("member_{}/", assignment.key.member),
@@ -146,7 +140,7 @@ mod tests {
         fs::create_dir(attempt(folder.path().to_owned(), 1).spool()).unwrap();
         let count = RECORDS_PER_SEGMENT + 2;
         for _ in 0..count {
-            // Nothing is kept between two calls: a new agent goes on where the last one ended.
+            // Calls share no state, so each one behaves like a restarted agent.
             append(&attempt(folder.path().to_owned(), 1), &busy(97.0), 5).unwrap();
         }
         let attempt = attempt(folder.path().to_owned(), 1);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// CUDA's index of each GPU. Clones follow the node's telemetry.
+/// The CUDA index of each GPU. Clones share the state that each telemetry sample updates.
 #[derive(Debug, Clone, Default)]
 pub struct CudaIndices {
     by_uuid: BTreeMap<String, u32>,
@@ -29,7 +29,7 @@ impl CudaIndices {
         self.is_uncertain.store(is_uncertain, Ordering::Relaxed);
     }
 
-    /// None if only the UUID identifies this GPU reliably.
+    /// Returns the GPU's CUDA index, or `None` if only its UUID identifies it reliably.
     pub fn get(&self, uuid: &str) -> Option<u32> {
         let is_uncertain = self.is_uncertain.load(Ordering::Relaxed);
         self.by_uuid.get(uuid).copied().filter(|_| !is_uncertain)

@@ -1,4 +1,4 @@
-//! The host itself: processor, memory and network through sysinfo, and the disk that the agent writes to.
+//! Host metrics: CPU, memory and network through sysinfo, and free space on the agent's disk.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -7,32 +7,31 @@ use sysinfo::{Networks, System};
 /// One reading of the machine.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct HostSample {
-    /// Of all cores.
+    /// CPU utilization, averaged over all cores.
     pub cpu_percent: f64,
-    /// In use.
+    /// Memory in use.
     pub memory_used_mib: u64,
-    /// What is left for us of the disk with the agent's folder; absent: it cannot be asked.
+    /// Space available to the agent on its data disk, if known.
     pub disk_free_mib: Option<u64>,
-    /// What that disk holds in all, as far as it is ours to use; absent: it cannot be asked.
+    /// Size of the data disk without the blocks reserved for root, if known.
     pub disk_total_mib: Option<u64>,
-    /// Received by all interfaces but the loopback since the machine started.
+    /// Bytes received on all non-loopback interfaces since boot.
     pub network_received_bytes: u64,
-    /// Sent by them.
+    /// Bytes sent on all non-loopback interfaces since boot.
     pub network_sent_bytes: u64,
 }
 
-/// A disk is nearly full with less than a twentieth free, and less than this: a package and an environment take some
-/// gigabytes.
+/// A disk is nearly full when free space is below both 5 % and this value. A run can need several gigabytes.
 const MIN_FREE_MIB: u64 = 10 * 1024;
 
 impl HostSample {
-    /// What a disk says that has this folder, and nothing else.
+    /// Returns a sample with only the disk fields set, for the disk that holds `folder`.
     fn from_disk(folder: &Path) -> Self {
         let disk = rustix::fs::statvfs(folder).ok();
         let mib = |blocks: u64, size: u64| blocks.saturating_mul(size) >> 20;
         Self {
             disk_free_mib: disk.as_ref().map(|disk| mib(disk.f_bavail, disk.f_frsize)),
-            // What is kept for root is neither free nor used for anybody else.
+            // Exclude the blocks reserved for root.
             disk_total_mib: disk.as_ref().map(|disk| {
                 let reserved = disk.f_bfree.saturating_sub(disk.f_bavail);
                 mib(disk.f_blocks.saturating_sub(reserved), disk.f_frsize)
@@ -41,7 +40,7 @@ impl HostSample {
         }
     }
 
-    /// Whether the agent takes no more runs for the disk's sake.
+    /// Returns whether the disk is too full to accept new runs.
     pub fn is_disk_full(&self) -> bool {
         let total_mib = self.disk_total_mib.unwrap_or(u64::MAX);
         let free_mib = self.disk_free_mib.unwrap_or(u64::MAX);
@@ -49,15 +48,15 @@ impl HostSample {
     }
 }
 
-/// Whether the disk with this folder is nearly full.
+/// Returns whether the disk that holds `folder` is nearly full.
 pub fn is_disk_full(folder: &Path) -> bool {
     HostSample::from_disk(folder).is_disk_full()
 }
 
-/// Keeps the last reading, because processor use is a difference between two.
+/// Samples the host. It is stateful because CPU utilization is the difference between two readings.
 #[derive(Debug)]
 pub(super) struct HostSampler {
-    /// Absent where the system gives no readings.
+    /// `None` if sysinfo failed to initialize.
     system: Option<Mutex<(System, Networks)>>,
     folder: PathBuf,
 }
@@ -78,7 +77,7 @@ impl HostSampler {
         }
     }
 
-    /// The machine now; processor use since the last call.
+    /// Samples the host. CPU utilization covers the time since the previous call.
     pub(super) fn read(&self) -> HostSample {
         let mut sample = HostSample::from_disk(&self.folder);
         let Some(system) = &self.system else {

@@ -1,6 +1,6 @@
-//! What this node has and how busy it is: devices (NVML or simulated), host, foreign processes.
+//! Node inventory and utilization: devices (NVML or simulated), the host, and off-platform processes.
 //!
-//! Calls block (NVML does), so the supervisor makes them from a blocking thread.
+//! Calls block on NVML, so the supervisor makes them from a blocking thread.
 
 mod cuda_indices;
 pub mod health;
@@ -40,78 +40,76 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-/// A driver's own numbers are averages over up to a second.
+/// The driver averages its values over up to one second, so faster sampling gains nothing.
 const DRIVER_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// The coordinator hears of so much at once: a thousand nodes must not keep it busy with temperatures.
+/// Samples are aggregated over this interval to limit the coordinator's load in large clusters.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 const FILE_SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
-/// After the start of a node its driver may be late by minutes, and it may be installed by hand much later.
+/// Backoff for device rescans. The driver may load minutes after boot, or be installed much later.
 const MIN_RESCAN_DELAY: Duration = Duration::from_secs(5);
 const MAX_RESCAN_DELAY: Duration = Duration::from_secs(600);
 
 /// Where the devices of this node come from.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum DeviceSource {
-    /// NVML where its library loads, else none.
+    /// NVML if its library loads, otherwise no devices.
     #[default]
     Auto,
-    /// No devices, even where there are some.
+    /// No devices, even if the machine has GPUs.
     None,
-    /// Made-up ones, marked so everywhere.
+    /// Simulated devices, labelled as such in all output.
     Simulated {
-        /// Like ones together.
+        /// Groups of identical devices.
         groups: Vec<SimulatedDevices>,
-        /// A file that says how much they are used, read anew for each sample; absent: nothing is said.
+        /// Optional file with utilization readings, reread for each sample.
         readings: Option<PathBuf>,
     },
 }
 
-/// Reads the node.
+/// Source of a node's device inventory and samples.
 pub trait Telemetry: Send + Sync + 'static {
-    /// The node's devices; the same list for the life of the agent.
+    /// Returns the node's devices. The list is fixed for the agent's lifetime.
     fn devices(&self) -> Vec<Device>;
 
-    /// CUDA's index of each device.
+    /// Returns the CUDA index of each device.
     fn cuda_indices(&self) -> CudaIndices;
 
-    /// Of the driver and the CUDA that it brings, for people; empty without one.
+    /// Returns the driver and CUDA versions for display, or an empty string without a driver.
     fn driver_version(&self) -> String;
 
-    /// Whether the driver offers devices that were not there when it was opened; absent: none is missing. Blocks for as
-    /// long as opening it.
+    /// Returns whether devices have appeared since start-up, or `None` if none are missing. Can block like [`open`].
     fn has_new_devices(&self) -> Option<bool>;
 
-    /// How often it is worth reading.
+    /// Returns the interval between samples.
     fn sample_interval(&self) -> Duration;
 
-    /// How often it is worth telling the coordinator.
+    /// Returns the interval between reports to the coordinator.
     fn report_interval(&self) -> Duration;
 
-    /// One reading. `ours` are the root processes of live members: they, their descendants and their
-    /// process groups are ours, every other process on a device is foreign.
+    /// Takes a sample. `rank_roots` are the root processes of running ranks. Any GPU process outside their process
+    /// trees and process groups is foreign.
     fn sample(&self, rank_roots: &[(Key, u32)]) -> Sample;
 
-    /// How a device keeps a workload to a part of its memory; simulated ones do not.
+    /// Returns how the device enforces memory caps, or `None` for a simulated device.
     fn memory_cap(&self, device: &str) -> Option<MemoryCap>;
 
-    /// How much memory of these devices our members hold; none while that is not known.
+    /// Returns each rank's memory use on `devices`, or `None` if it is currently unknown.
     fn held_memory(
         &self,
         rank_roots: &[(Key, u32)],
         devices: BTreeSet<String>,
     ) -> Option<Vec<DeviceMemoryUsage>>;
 
-    /// Has the driver hold a control group to so much memory of a device.
+    /// Sets a driver-enforced limit on a cgroup's use of a device's memory.
     ///
     /// # Errors
     ///
-    /// In words, why it does not.
+    /// Returns the reason if the driver does not apply the limit.
     fn limit_memory(&self, device: &str, cgroup: &Path, limit_mib: u64) -> Result<(), String>;
 }
 
-/// Opens the node's devices. Blocks for as long as the driver needs, at most half a minute.
-/// The free space is told of the disk with `folder`. Who `remembers` which devices there were, in that folder, believes in
-/// them while the driver does not say.
+/// Opens the node's devices, blocking for up to 30 s. Disk space is measured at `folder`. With `cache_inventory`, the
+/// device list is stored in `folder` and used as a fallback while the driver is unavailable.
 pub fn open(
     source: &DeviceSource,
     node: &str,
@@ -145,7 +143,7 @@ pub fn open(
     })
 }
 
-/// Calls `found` once a driver that was late offers devices. Ends with the telemetry.
+/// Calls `found` when a late-loading driver exposes new devices. Stops when `telemetry` is dropped.
 pub fn await_devices(telemetry: &Arc<dyn Telemetry>, found: fn()) {
     let telemetry = Arc::downgrade(telemetry);
     thread::spawn(move || {
@@ -175,14 +173,13 @@ enum DeviceBackend {
     Real(Box<NvmlThread>),
 }
 
-/// The telemetry of this node.
 #[derive(Debug)]
 struct NodeTelemetry {
     devices: DeviceBackend,
     cuda_indices: CudaIndices,
     host: HostSampler,
     users: UserNames,
-    /// Where it is written down which devices there are.
+    /// Folder of the cached device inventory.
     folder: PathBuf,
 }
 
@@ -220,7 +217,7 @@ impl Telemetry for NodeTelemetry {
 
     fn sample_interval(&self) -> Duration {
         match &self.devices {
-            // Who writes the file watches what comes of it.
+            // Sample faster, so that edits to the file show up promptly.
             DeviceBackend::Simulated {
                 readings: Some(_), ..
             } => FILE_SAMPLE_INTERVAL,
@@ -292,7 +289,7 @@ impl Telemetry for NodeTelemetry {
     fn memory_cap(&self, device: &str) -> Option<MemoryCap> {
         match &self.devices {
             DeviceBackend::Real(nvml) => nvml.memory_caps().get(device).map(|cap| match cap {
-                // The driver speaks of the one tree for all, which older systems do not have.
+                // Driver limits require cgroup v2, which older systems lack.
                 MemoryCap::ControlGroup if !has_cgroup_v2() => MemoryCap::Watch,
                 cap => *cap,
             }),
@@ -318,7 +315,7 @@ impl Telemetry for NodeTelemetry {
     fn limit_memory(&self, device: &str, cgroup: &Path, limit_mib: u64) -> Result<(), String> {
         match &self.devices {
             DeviceBackend::Real(nvml) => {
-                // Engines hand it on to their containers, and service managers do not know it yet.
+                // Docker enables this controller for its containers, but service managers do not yet.
                 enable_controllers(Path::new(CGROUP_ROOT), cgroup, &[DEVICE_MEMORY]);
                 nvml.limit(device.to_owned(), cgroup.into(), limit_mib)
             }
@@ -329,11 +326,11 @@ impl Telemetry for NodeTelemetry {
     }
 }
 
-/// The server of NVIDIA's Multi-Process Service is on a device for others, who are seen there themselves. The kernel
-/// cuts names at 15 bytes.
+/// Process name of the NVIDIA MPS server, truncated to 15 bytes by the kernel. It is ignored because its clients are
+/// listed separately.
 const MPS_SERVER: &str = "nvidia-cuda-mps";
 
-/// Those of the observed processes that belong to none of our members.
+/// Returns the GPU processes that belong to no rank.
 fn foreign_processes(
     observed: Vec<GpuProcess>,
     roots: &BTreeSet<u32>,
@@ -359,7 +356,7 @@ fn foreign_processes(
         .collect()
 }
 
-/// What the observed processes of our members hold, in sum for each member and device.
+/// Sums GPU memory use by rank and device.
 fn memory_by_rank(
     observed: Vec<GpuProcess>,
     rank_roots: &[(Key, u32)],

@@ -1,16 +1,14 @@
-//! Short model names of devices, as users ask for them: "A100-80G" of "NVIDIA A100-SXM4-80GB".
+//! Shortens product names to the model names that users request: "NVIDIA A100-SXM4-80GB" becomes "A100-80G".
 //!
-//! Pure. Two boards that a training script cannot tell apart get one name: the vendor, the form factor
-//! and the kind of memory are left out, the amount of memory stays.
+//! GPUs that are equivalent for a training script share a name. The vendor, form factor and memory type are dropped,
+//! and the memory size is retained.
 
-/// Amounts of memory that boards are sold with. The driver reports somewhat less than the label says
-/// (a T4 of 16 GB shows 15 GiB), so the next label up is the one users know.
+/// Advertised memory sizes. The driver reports slightly less (15 GiB for a 16 GB T4), so sizes are rounded up.
 const ADVERTISED_GIB: [u32; 27] = [
     2, 3, 4, 6, 8, 10, 11, 12, 16, 20, 24, 32, 40, 48, 64, 72, 80, 94, 96, 120, 128, 141, 144, 180,
     192, 256, 288,
 ];
 
-/// Words of a product name that say nothing a user would ask for.
 const IGNORED_WORDS: [&str; 9] = [
     "nvidia",
     "tesla",
@@ -23,7 +21,7 @@ const IGNORED_WORDS: [&str; 9] = [
     "graphics",
 ];
 
-/// The short name of a product as NVML names it, with this much memory.
+/// Returns the short model name for an NVML product name and memory size.
 pub fn shorten(name: &str, memory_mib: u64) -> String {
     let mut words = Vec::new();
     let mut labelled_gib = None;
@@ -34,7 +32,7 @@ pub fn shorten(name: &str, memory_mib: u64) -> String {
     while let Some(word) = parts.next() {
         let lower = word.to_ascii_lowercase();
         if lower == "mig" {
-            // A slice of a board is named by its profile: "MIG 1g.10gb".
+            // A MIG instance is named after its profile, e.g. "MIG 1g.10gb".
             slice = parts.next().map(str::to_ascii_lowercase);
         } else if let Some(gib) = parse_gigabytes(&lower) {
             labelled_gib = Some(gib);
@@ -57,12 +55,12 @@ pub fn shorten(name: &str, memory_mib: u64) -> String {
     }
 }
 
-/// Of "80gb".
+/// Parses a size such as "80gb".
 fn parse_gigabytes(word: &str) -> Option<u32> {
     word.strip_suffix("gb")?.parse().ok()
 }
 
-/// A model is typed on command lines: letters, digits and dots only.
+/// Keeps only letters, digits and dots, so that the name is easy to type in a shell.
 fn sanitize(word: &str) -> String {
     word.chars()
         .filter(|letter| letter.is_ascii_alphanumeric() || *letter == '.')
@@ -70,8 +68,7 @@ fn sanitize(word: &str) -> String {
 }
 
 fn memory_gib(labelled_gib: Option<u32>, memory_mib: u64) -> u64 {
-    // A label far from what the driver reports speaks of something else: a "GH200 480GB" has 480 GB on
-    // its processor's side and 96 on the device.
+    // Ignore a label far from the reported size: a "GH200 480GB" has 480 GB of CPU memory and 96 GB on the GPU.
     if let Some(gib) = labelled_gib.map(u64::from)
         && memory_mib.abs_diff(gib * 1024) * 100 <= gib * 1024 * 15
     {

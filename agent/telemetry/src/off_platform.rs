@@ -1,36 +1,34 @@
-//! How long processes that are no run of the platform have held our devices: in all for Prometheus, and by the hour
-//! for the books.
+//! Accounts for GPU time used by processes outside the platform: as a total for Prometheus, and hourly for the ledger.
 //!
-//! Pure. The coordinator hears of the hour that runs and of the one before, each time as far as it is counted: whoever
-//! leads next has missed nothing, and hearing it twice changes nothing.
+//! Each report has the cumulative values of the current and previous hour, so reports are idempotent and a new leader
+//! misses nothing.
 
 use super::Sample;
 use std::collections::BTreeMap;
 
 const HOUR_US: u64 = 3_600 * 1_000_000;
-/// Between two samples that far apart, as after a driver that hung, nothing is known of the rest.
+/// Maximum time counted per sample. Usage during a longer gap, e.g. a driver hang, is unknown.
 const MAX_SAMPLE_GAP_SECONDS: f64 = 10.0;
-/// Users and commands told apart, of an hour and in all: a name costs a process nothing.
+/// Maximum distinct (user, command) pairs per map, because a process can pick any name.
 const MAX_USAGE_KEYS: usize = 200;
 const OTHERS: &str = "(others)";
 
 /// Operating-system user and command.
 pub(crate) type UsageKey = (String, String);
 
-/// What was counted.
+/// Off-platform GPU usage counters.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct OffPlatformUsage {
-    /// When the count began; 0: it has not.
+    /// Start of counting, or 0 before the first sample.
     since_us: u64,
-    /// Device-seconds since then.
+    /// GPU-seconds since `since_us`.
     total: BTreeMap<UsageKey, f64>,
-    /// Device-seconds by the beginning of the hour.
+    /// GPU-seconds, keyed by the start of the hour.
     hours: BTreeMap<u64, BTreeMap<UsageKey, f64>>,
 }
 
 impl OffPlatformUsage {
-    /// Counts the time since the last sample. A device with several such processes is shared among them: nobody
-    /// can use more devices than there are.
+    /// Adds the time since the last sample. Processes that share a device split its time equally.
     pub fn add(&mut self, sample: &Sample, seconds: f64, now_us: u64) {
         if self.since_us == 0 {
             self.since_us = now_us;
@@ -59,17 +57,17 @@ impl OffPlatformUsage {
         }
     }
 
-    /// Device-seconds in all.
+    /// Returns the total GPU-seconds by user and command.
     pub fn total(&self) -> impl Iterator<Item = (&UsageKey, f64)> {
         self.total.iter().map(|(key, seconds)| (key, *seconds))
     }
 
-    /// When the count began.
+    /// Returns the time at which counting started.
     pub fn since_us(&self) -> u64 {
         self.since_us
     }
 
-    /// Device-microseconds by the beginning of the hour.
+    /// Returns (start of hour, user and command, GPU-microseconds) entries.
     pub fn hours(&self) -> impl Iterator<Item = (u64, &UsageKey, u64)> {
         self.hours.iter().flat_map(|(hour_us, usage)| {
             let usage = usage.iter();
@@ -130,7 +128,7 @@ mod tests {
         assert_eq!(hours(&count), [before, (2 * HOUR_US, 10_000_000)]);
         count.add(&Sample::default(), 1.0, 3 * HOUR_US);
         assert_eq!(hours(&count), [(2 * HOUR_US, 10_000_000)]);
-        // A clock that was set a year ahead and back leaves nothing behind.
+        // A clock jump a year ahead and back leaves no stale entries.
         count.add(&sample, 1.0, 9_000 * HOUR_US);
         count.add(&sample, 1.0, 3 * HOUR_US);
         assert_eq!(hours(&count), [(3 * HOUR_US, 1_000_000)]);

@@ -1,8 +1,6 @@
-//! Whose a process on a device is: ours by descent, by process group or by what it was started with, else foreign, by
-//! OS user.
+//! Attributes GPU processes to runs by ancestry, process group or environment, and resolves OS user names.
 //!
-//! Pure but for [`ProcFs`], which reads `/proc`. A process that `/proc` does not show (it has just
-//! ended, or lives in another pid namespace) is nobody's: what cannot be known is not reported.
+//! A process that is missing from `/proc`, because it exited or is in another pid namespace, is not reported.
 
 use agent_host::processes::variables_now;
 use std::cell::RefCell;
@@ -13,29 +11,29 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-/// What is known of a process.
+/// Process attributes from `/proc`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Process {
-    /// Its parent.
+    /// Parent pid.
     pub parent: u32,
-    /// Its process group.
+    /// Process group id.
     pub group: u32,
-    /// Its real user.
+    /// Real user id.
     pub user_id: u32,
-    /// Its command, short (the kernel's `comm`).
+    /// Short command name (the kernel's `comm`).
     pub command: String,
 }
 
-/// Where processes are looked up.
+/// A source of process information.
 pub trait ProcessSource {
-    /// The process, if it lives.
+    /// Looks up a running process by pid.
     fn process(&self, process: u32) -> Option<Process>;
 
-    /// What a run's processes have in common and no others have.
+    /// Returns the environment marker that identifies the process's run.
     fn run_marker(&self, process: u32) -> Option<Vec<u8>>;
 }
 
-/// Looks each process up once: those on the devices of a run have their ancestors in common.
+/// Caches process lookups, because a run's GPU processes share most of their ancestors.
 pub struct ProcessCache<'a> {
     processes: &'a dyn ProcessSource,
     found: RefCell<BTreeMap<u32, Option<Process>>>,
@@ -43,7 +41,7 @@ pub struct ProcessCache<'a> {
 }
 
 impl<'a> ProcessCache<'a> {
-    /// For one look at all devices.
+    /// Creates a cache, which should be used for only one scan.
     pub fn new(processes: &'a dyn ProcessSource) -> Self {
         Self {
             processes,
@@ -67,12 +65,12 @@ impl ProcessSource for ProcessCache<'_> {
     }
 }
 
-/// Longest chain of parents followed; a cycle cannot exist, but a process may change while we look.
+/// Bounds the ancestor walk, because processes can change during the scan and appear to form a cycle.
 const MAX_ANCESTORS: usize = 256;
 const MARKER_READ_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The one of `roots` from which a process descends, or with which it shares a process group. One that has left both, as
-/// daemons do, still has the mark of its run, and its user: a mark can be copied.
+/// Returns the root that a process descends from or shares a process group with. A daemonized process is matched by its
+/// run marker and its user, since the marker by itself could be forged.
 pub fn owner(process: u32, roots: &BTreeSet<u32>, processes: &dyn ProcessSource) -> Option<u32> {
     if roots.is_empty() {
         return None;
@@ -95,7 +93,7 @@ fn ancestor(process: u32, roots: &BTreeSet<u32>, processes: &dyn ProcessSource) 
             return Some(current);
         }
         let found = processes.process(current)?;
-        // A root leads its own group; a child whose parent has ended is still in it.
+        // A root leads its process group, and orphaned children stay in that group.
         if roots.contains(&found.group) {
             return Some(found.group);
         }
@@ -125,13 +123,13 @@ impl ProcessSource for ProcFs {
     }
 }
 
-/// Reads marks on a thread of its own: the kernel has a reader wait while the process changes its memory, and one that
-/// hangs in a driver may do so for ever.
+/// Reads run markers on a separate thread. Reading a process's environment needs its memory lock, which a process stuck
+/// in a driver may hold indefinitely.
 #[derive(Debug)]
 struct MarkerReader {
     requests: mpsc::Sender<u32>,
     read: mpsc::Receiver<Option<Vec<u8>>>,
-    /// Answers that came too late for who had asked.
+    /// Number of timed-out requests whose responses must be discarded.
     overdue: usize,
 }
 
@@ -167,15 +165,15 @@ impl MarkerReader {
 
 fn read_run_marker(process: u32) -> Option<Vec<u8>> {
     let folder = format!("/proc/{process}");
-    // In containers all spools have one name.
+    // The spool path is the same in all containers, so include the run id.
     let names = ["PLATFORM_SPOOL", "PLATFORM_RUN_ID"];
     let [spool, run] = variables_now(Path::new(&folder), names)?;
     Some([spool?, run?].concat())
 }
 
-/// Of `/proc/N/stat` and `/proc/N/status`.
+/// Parses `/proc/PID/stat` and `/proc/PID/status`.
 fn parse(stat: &str, status: &str) -> Option<Process> {
-    // The command stands in parentheses and may itself hold some, and spaces.
+    // The command is enclosed in parentheses and may itself contain parentheses and spaces.
     let (front, rest) = stat.rsplit_once(')')?;
     let (_, command) = front.split_once('(')?;
     let mut fields = rest.split_ascii_whitespace();
@@ -198,19 +196,18 @@ fn parse(stat: &str, status: &str) -> Option<Process> {
     })
 }
 
-/// How long a company's directory may take to say who somebody is. Until then nobody is told of them.
+/// How long to wait for a user name lookup, e.g. in LDAP. The user's processes are not reported meanwhile.
 const USER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// A directory that does not know somebody, or was away, is asked again.
+/// Retry delay after a failed user name lookup.
 const USER_LOOKUP_RETRY_DELAY: Duration = Duration::from_secs(600);
 
-/// What is known of a user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum UserLookup {
     Resolved(String),
     RequestedAt(Instant),
 }
 
-/// Names of users by id: those of this machine, and for the others what its name service says.
+/// Cache of user names by uid, filled from `/etc/passwd` and the name service.
 #[derive(Debug, Default)]
 pub struct UserNames {
     names: Arc<Mutex<BTreeMap<u32, UserLookup>>>,
@@ -229,7 +226,7 @@ impl UserNames {
         }
     }
 
-    /// A user's name, or "uid 1000" where nobody knows it; nothing for the moment in which it is asked for. Does not wait.
+    /// Returns the user's name, "uid 1000" if it is unknown, or `None` while the lookup is pending. Never blocks.
     pub fn name(&self, user_id: u32) -> Option<String> {
         let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         match names.get(&user_id) {
@@ -257,7 +254,7 @@ impl UserNames {
     }
 }
 
-/// Lines of `/etc/passwd`, which `getent` writes, too.
+/// Parses `/etc/passwd` or the output of `getent passwd`.
 fn parse_users(passwd: &str) -> BTreeMap<u32, String> {
     let entry = |line: &str| {
         let mut fields = line.split(':');
@@ -267,13 +264,13 @@ fn parse_users(passwd: &str) -> BTreeMap<u32, String> {
     };
     let mut names = BTreeMap::new();
     for (id, name) in passwd.lines().filter_map(entry) {
-        // The first name of an id counts, as it does for the C library.
+        // The first entry for a uid wins, as in libc.
         names.entry(id).or_insert(name);
     }
     names
 }
 
-/// Whether a process belongs to what began with one of `roots`.
+/// Returns whether a process belongs to the run of one of `roots`.
 pub fn belongs_to_run(process: u32, roots: &BTreeSet<u32>) -> bool {
     owner(process, roots, &ProcFs).is_some()
 }
@@ -356,7 +353,7 @@ mod tests {
     fn resolves_user_names_and_falls_back_to_uid() {
         let passwd = "root:x:0:0::/root:/bin/sh\nada:x:1000:1000::/:\nalias:x:1000:1::/:\nbad";
         assert_eq!(parse_users(passwd)[&1000], "ada");
-        // Not read, so that the name service is asked.
+        // Start with an empty cache to force name service lookups.
         let users = UserNames::default();
         let resolve = |user_id| loop {
             if let Some(name) = users.name(user_id) {

@@ -19,7 +19,7 @@ struct Stat {
     group: u32,
     user_id: u32,
     started_us: u64,
-    /// Includes the children that it has waited for.
+    /// CPU time, including that of reaped children.
     cpu_us: u64,
 }
 
@@ -42,7 +42,7 @@ impl Stat {
 pub struct ProcessTree(BTreeMap<u32, Stat>);
 
 impl ProcessTree {
-    /// The processes of each run, given its root processes, from one scan of `/proc`.
+    /// Scans `/proc` once and returns the processes of each run, given its root processes.
     pub fn scan(roots: &BTreeMap<u32, Key>) -> BTreeMap<Key, Self> {
         let all = processes::all().filter_map(|(id, folder)| {
             Some((
@@ -66,7 +66,7 @@ impl ProcessTree {
         trees
     }
 
-    /// Start of the oldest process, by CLOCK_BOOTTIME.
+    /// Returns the CLOCK_BOOTTIME at which the oldest process started.
     pub fn started_us(&self) -> Option<u64> {
         self.0.values().map(|stat| stat.started_us).min()
     }
@@ -128,7 +128,7 @@ impl ProcessSource for ProcessTree {
 mod tests {
     use super::*;
 
-    /// From process id, parent, start and CPU time.
+    /// Builds a tree from (pid, parent pid, start time, CPU time) tuples.
     fn tree(processes: &[(u32, u32, u64, u64)]) -> ProcessTree {
         let stats = processes.iter().map(|&(id, parent, started_us, cpu_us)| {
             (
@@ -150,7 +150,7 @@ mod tests {
         assert_eq!(family.cpu_us_since(&ProcessTree::default()), 125);
         assert_eq!(family.cpu_us_since(&family), 0);
         assert_eq!(tree(&[(10, 1, 0, 132)]).cpu_us_since(&family), 7);
-        // An orphan takes its time with it, and its id is reused.
+        // An orphan exits without passing its CPU time to a parent, and its pid is reused.
         let with_orphan = tree(&[(10, 1, 0, 5), (11, 1, 0, 900)]);
         assert_eq!(
             tree(&[(10, 1, 0, 8), (11, 10, 7, 4)]).cpu_us_since(&with_orphan),

@@ -1,8 +1,7 @@
-//! What Prometheus reads of a node: its devices under the names of DCGM's exporter, with the runs that hold them.
+//! Exports node metrics in the Prometheus text format (<https://prometheus.io/docs/instrumenting/exposition_formats/>).
 //!
-//! Pure but for [`serve`]. A device that several runs share has a line for each, as DCGM's exporter does for pods:
-//! whoever adds lines up takes `max by (UUID)` first. The format is Prometheus' own
-//! (<https://prometheus.io/docs/instrumenting/exposition_formats/>).
+//! GPU metrics use the DCGM exporter's names and are labelled with their runs. A shared GPU has one series per run, as
+//! DCGM has per pod, so apply `max by (UUID)` before summing.
 
 use super::off_platform::OffPlatformUsage;
 use super::{DeviceCondition, Quantity, Sample};
@@ -22,14 +21,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::net::TcpListener;
 
-/// Scrapers at once that have not asked yet: more than one or two are a mistake of theirs.
+/// Maximum connections that have not sent a request yet. Scrapers need only one or two.
 const MAX_PENDING_CONNECTIONS: usize = 16;
-/// Between two tries to have a port that another program has.
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// For a request's head.
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A run on a device, as labels tell it.
+/// The labels of a run that holds a device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunLabels {
     run: String,
@@ -39,7 +36,7 @@ pub struct RunLabels {
 }
 
 impl RunLabels {
-    /// The labels of the assigned run.
+    /// Returns the labels of the assigned run.
     pub fn of(assignment: &Assignment) -> Self {
         let workload = &assignment.workload;
         Self {
@@ -51,7 +48,7 @@ impl RunLabels {
     }
 }
 
-/// All that is told of a node.
+/// The node state that a scrape reports.
 #[derive(Debug, Clone, Default)]
 pub struct NodeSnapshot {
     /// The node's name.
@@ -60,13 +57,13 @@ pub struct NodeSnapshot {
     pub devices: Vec<Device>,
     /// The latest reading.
     pub sample: Sample,
-    /// By device id.
+    /// Runs on each device, by device id.
     pub holders: BTreeMap<String, Vec<RunLabels>>,
     /// GPU time of processes that belong to no run.
     pub off_platform: OffPlatformUsage,
 }
 
-/// The newest, for whoever asks.
+/// Holds the latest snapshot for scrapes.
 #[derive(Debug, Clone, Default)]
 pub struct MetricsExporter(Arc<Mutex<Option<Arc<NodeSnapshot>>>>);
 
@@ -88,7 +85,7 @@ impl MetricsExporter {
     }
 }
 
-/// Listens at `address` as soon as it is free, and answers: the node's runs matter more than who has its port.
+/// Serves metrics at `address`. Retries while the port is in use, because that must not stop the agent.
 pub async fn serve_at(address: SocketAddr, exporter: MetricsExporter, process: fn() -> String) {
     let mut has_logged = false;
     let listener = loop {
@@ -105,14 +102,14 @@ pub async fn serve_at(address: SocketAddr, exporter: MetricsExporter, process: f
     serve(listener, exporter, process).await;
 }
 
-/// Answers `GET /metrics`, with what the process counts of itself behind it, until it is dropped.
+/// Serves `GET /metrics` until dropped. The output of `process` is appended to the node metrics.
 async fn serve(listener: TcpListener, exporter: MetricsExporter, process: fn() -> String) {
     let pending = PreAuthLimiter::new(MAX_PENDING_CONNECTIONS, HEADER_READ_TIMEOUT);
     loop {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                // No file is free, for instance: the next to leave makes room.
+                // Accept errors, such as running out of file descriptors, are transient.
                 tracing::debug!(%error, "failed to accept a metrics connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
@@ -182,7 +179,7 @@ fn render(snapshot: &NodeSnapshot) -> String {
     for info in &Quantity::ALL {
         let kind = if info.is_counter { "counter" } else { "gauge" };
         let values = per_device(&|device| device.value(info.quantity));
-        // Boards are drawn for either.
+        // Export both the old and the new DCGM name, because dashboards use either.
         if let Some((name, unit)) = info.quantity.renamed() {
             let help = info
                 .help
@@ -254,21 +251,21 @@ fn render(snapshot: &NodeSnapshot) -> String {
     lines.0
 }
 
-/// As DCGM's exporter says which machine it is: with a small letter since 4.8.3.
+/// Returns both spellings of DCGM's host label, which is lower case since exporter 4.8.3.
 fn node_labels(node: &str) -> Labels {
     let names = ["Hostname", "hostname"];
     names.map(|name| (name.to_owned(), node.to_owned())).into()
 }
 
-/// The labels of each device: one set for each run that holds it, or one without a run.
+/// Returns each device's label sets: one per run on it, or one without run labels if it is free.
 fn labels(snapshot: &NodeSnapshot) -> BTreeMap<String, Vec<Labels>> {
     let own = |device: &Device| -> Labels {
         let mut samples = snapshot.sample.devices.iter();
         let sample = samples.find(|sample| sample.device == device.id);
-        // Of one that is cut into instances each tells what is the whole board's.
+        // MIG instances repeat board-level values, which this label lets queries deduplicate.
         let board = sample.and_then(|sample| sample.board.clone());
         let board = board.unwrap_or_else(|| device.id.clone());
-        // As DCGM's exporter has it. The platform counts instances, and what it had before.
+        // Use the NVML index, as DCGM does. The platform's index also counts MIG instances and cached devices.
         let number = sample.and_then(|sample| sample.board_number);
         let own = [
             ("gpu", number.unwrap_or(device.index).to_string()),
@@ -288,7 +285,7 @@ fn labels(snapshot: &NodeSnapshot) -> BTreeMap<String, Vec<Labels>> {
         ];
         labels.extend(run.map(|(name, value)| (name.to_owned(), value.clone())));
         for (name, value) in &holder.tags {
-            // Keys that differ in their dots and dashes alone: a name that stands twice costs the whole answer.
+            // Keys that differ only in punctuation collide, and a duplicate label would fail the entire scrape.
             let mut label = tag_label(name);
             while labels.iter().any(|(known, _)| *known == label) {
                 label.push('_');
@@ -313,7 +310,7 @@ fn labels(snapshot: &NodeSnapshot) -> BTreeMap<String, Vec<Labels>> {
         .collect()
 }
 
-/// A cost tag's key as a label: Prometheus takes letters, digits and underscores.
+/// Converts a cost tag key to a label name, which may contain only letters, digits and underscores.
 fn tag_label(name: &str) -> String {
     let sanitize = |letter: char| {
         if letter.is_ascii_alphanumeric() {
@@ -329,13 +326,13 @@ fn tag_label(name: &str) -> String {
 struct ExpositionWriter(String);
 
 impl ExpositionWriter {
-    /// All lines of one name; nothing where nothing was read.
+    /// Writes one metric family, or nothing if it has no values.
     fn family(&mut self, name: &str, help: &str, kind: &str, values: Vec<(Labels, f64)>) {
         if values.is_empty() {
             return;
         }
         let text = &mut self.0;
-        // Writing into a text cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
         for (labels, value) in values {
             let labels: Vec<String> = labels

@@ -1,87 +1,87 @@
-//! What can be read of a device, under the names that DCGM's exporter gives it, so that boards drawn for that show
-//! ours, too (<https://docs.nvidia.com/datacenter/dcgm/latest/dcgm-api/dcgm-api-field-ids.html>).
+//! GPU metrics, named as in the DCGM exporter so that existing dashboards work
+//! (<https://docs.nvidia.com/datacenter/dcgm/latest/dcgm-api/dcgm-api-field-ids.html>).
 
 use nvml_wrapper::sys_exports::field_id as field;
 
-/// Something that can be read of a device; its unit stands in [`Quantity::ALL`].
+/// A GPU metric. Units are listed in [`Quantity::ALL`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Quantity {
-    /// Time in which a kernel ran.
+    /// Share of time during which a kernel was running.
     Utilization,
-    /// Time in which memory was read or written.
+    /// Share of time during which memory was read or written.
     MemoryUtilization,
-    /// Memory in all.
+    /// Total memory.
     MemoryTotal,
     /// Memory in use.
     MemoryUsed,
-    /// Memory that the driver keeps.
+    /// Memory reserved by the driver.
     MemoryReserved,
-    /// Memory that nobody uses.
+    /// Free memory.
     MemoryFree,
     /// Power drawn.
     Power,
     /// Energy since the driver was loaded.
     Energy,
-    /// Temperature of the core.
+    /// Core temperature.
     Temperature,
-    /// Temperature of the memory.
+    /// Memory temperature.
     MemoryTemperature,
-    /// Clock of the multiprocessors.
+    /// Streaming multiprocessor clock frequency.
     SmClock,
-    /// Clock of the memory.
+    /// Memory clock frequency.
     MemoryClock,
     /// Bits of `nvmlClocksThrottleReasons`.
     ThrottleReasons,
-    /// The last critical error that the driver told of.
+    /// The most recent XID error.
     LastXid,
-    /// Errors since the driver was loaded that ECC mended.
+    /// Corrected ECC errors since the driver was loaded.
     CorrectedErrors,
-    /// Errors since the driver was loaded that ECC could not mend.
+    /// Uncorrectable ECC errors since the driver was loaded.
     UncorrectedErrors,
-    /// The same over the device's life.
+    /// Corrected ECC errors over the device's lifetime.
     LifetimeCorrectedErrors,
-    /// The same over the device's life.
+    /// Uncorrectable ECC errors over the device's lifetime.
     LifetimeUncorrectedErrors,
-    /// Pages given up for errors that ECC mended.
+    /// Pages retired because of corrected ECC errors.
     PagesRetiredCorrected,
-    /// Pages given up for errors that it could not mend.
+    /// Pages retired because of uncorrectable ECC errors.
     PagesRetiredUncorrected,
-    /// Pages that will be given up at the next start of the driver.
+    /// Pages pending retirement at the next driver reload.
     PagesPending,
-    /// Rows replaced for errors that ECC mended.
+    /// Rows remapped because of corrected ECC errors.
     RowsRemappedCorrected,
-    /// Rows replaced for errors that it could not mend.
+    /// Rows remapped because of uncorrectable ECC errors.
     RowsRemappedUncorrected,
-    /// Rows that will be replaced at the next reset.
+    /// Whether row remapping is pending until the next reset.
     RowsPending,
-    /// A row could not be replaced.
+    /// Whether row remapping has failed.
     RemapFailed,
-    /// What the driver wants done about the device, a number of `nvmlDeviceGpuRecoveryAction_t`.
+    /// Recovery action requested by the driver, as `nvmlDeviceGpuRecoveryAction_t`.
     RecoveryAction,
-    /// Packets that PCIe sent again.
+    /// PCIe packet replays.
     PcieReplays,
-    /// Sent over PCIe.
+    /// PCIe transmit rate.
     PcieSent,
-    /// Received over PCIe.
+    /// PCIe receive rate.
     PcieReceived,
-    /// Sent over all NVLinks.
+    /// Transmit rate over all NVLinks.
     NvlinkSent,
-    /// Received over all NVLinks.
+    /// Receive rate over all NVLinks.
     NvlinkReceived,
 }
 
-/// What is known of a [`Quantity`].
+/// Metadata of a [`Quantity`].
 #[derive(Debug, Clone, Copy)]
 pub struct QuantityInfo {
-    /// Which.
+    /// The quantity described.
     pub quantity: Quantity,
-    /// As DCGM's exporter called it before 4.9.0, and other releases may still.
+    /// Metric name in DCGM exporter releases before 4.9.0.
     pub name: &'static str,
-    /// For people, with its unit.
+    /// Help text, including the unit.
     pub help: &'static str,
-    /// It only grows.
+    /// Whether the metric is a counter rather than a gauge.
     pub is_counter: bool,
-    /// Where `nvmlDeviceGetFieldValues` has it: all such are read in one call.
+    /// Field id, if the value is part of the batched `nvmlDeviceGetFieldValues` call.
     pub(crate) field: Option<u32>,
 }
 
@@ -111,19 +111,18 @@ const fn field(
     }
 }
 
-/// A reading in another unit.
 type UnitConversion = fn(f64) -> f64;
 
 impl Quantity {
-    /// What the driver counts, and is told by the second.
+    /// Cumulative driver counters that are reported as per-second rates.
     pub(crate) const TRAFFIC: [Self; 2] = [Self::NvlinkSent, Self::NvlinkReceived];
 
-    /// Whether each instance that is cut from a board has its own, which the board's says nothing of.
+    /// Returns whether the value is specific to a MIG instance and cannot be inherited from its board.
     pub(crate) fn is_per_instance(self) -> bool {
         matches!(self, Self::Utilization | Self::MemoryUtilization)
     }
 
-    /// Its name in releases of DCGM's exporter from 4.9.0 on, and a reading in the unit that it has there. Absent: it was not
+    /// Returns the metric name and unit conversion for DCGM exporter 4.9.0 and later, or `None` if the metric was not
     /// renamed (<https://github.com/NVIDIA/dcgm-exporter/releases>).
     pub(crate) fn renamed(self) -> Option<(&'static str, UnitConversion)> {
         let same = |value| value;
@@ -167,7 +166,7 @@ impl Quantity {
         Some(renamed)
     }
 
-    /// Every quantity, in the order of the enumeration.
+    /// Metadata of every quantity, in declaration order.
     pub const ALL: [QuantityInfo; 31] = {
         use Quantity as Q;
         [

@@ -9,14 +9,14 @@ use std::path::PathBuf;
 /// Whether a device can be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum DeviceCondition {
-    /// It answers.
+    /// The device responds to queries.
     #[default]
     Responsive,
-    /// The driver hangs: nothing is known of it.
+    /// The driver hangs, so the device's state is unknown.
     Unknown,
-    /// The driver speaks of others, and this one does not answer.
+    /// The driver works, but this device does not respond.
     Unresponsive,
-    /// It has fallen off the bus.
+    /// The device has fallen off the bus.
     Lost,
 }
 
@@ -25,21 +25,21 @@ pub enum DeviceCondition {
 pub struct DeviceSample {
     /// Device id.
     pub device: String,
-    /// Whether it could be read.
+    /// Whether the device could be read.
     pub condition: DeviceCondition,
-    /// UUID of the board that it is cut from; absent: it is one.
+    /// UUID of the physical GPU, if the device is a MIG instance.
     pub board: Option<String>,
-    /// Its board's number, as the driver and `nvidia-smi` count; absent: not known.
+    /// Index of the physical GPU in NVML and `nvidia-smi`, if known.
     pub board_number: Option<u32>,
-    /// What was read. What the device does not support is absent, never zero.
+    /// Readings. Unsupported quantities are omitted rather than zero.
     pub values: BTreeMap<Quantity, f64>,
-    /// Critical errors (XID) that the driver told of since the agent began, and how often.
+    /// Occurrences of each XID error since the agent started.
     pub errors: BTreeMap<u64, u64>,
-    /// The driver does not tell how much of its memory each program there holds.
+    /// Whether the driver fails to report per-process memory use.
     pub lacks_process_memory: bool,
-    /// It is not joined to the NVSwitches that it hangs on, and programs do not start there.
+    /// Whether the GPU has not joined its NVSwitch fabric, which prevents CUDA programs from starting.
     pub lacks_fabric: bool,
-    /// It has the machine's memory, and none of its own.
+    /// Whether the GPU shares the host's memory.
     pub is_integrated: bool,
 }
 
@@ -52,56 +52,56 @@ impl DeviceSample {
         }
     }
 
-    /// One of its readings.
+    /// Returns the reading of `quantity`, if available.
     pub fn value(&self, quantity: Quantity) -> Option<f64> {
         self.values.get(&quantity).copied()
     }
 }
 
-/// A process on one of our devices that belongs to no attempt.
+/// A GPU process that belongs to no attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForeignProcess {
     /// Device id.
     pub device: String,
     /// Process id.
     pub process: u32,
-    /// Its user's name.
+    /// Name of the process's user.
     pub operating_system_user: String,
-    /// Whether the agent is the same user's.
+    /// Whether the process runs as the same user as the agent.
     pub is_agent_user: bool,
-    /// Its command, short.
+    /// Short command name.
     pub command: String,
-    /// On the device; absent: the driver does not tell.
+    /// GPU memory use, if the driver reports it.
     pub memory_mib: Option<u64>,
-    /// It computes there; else it only draws, as a screen does.
+    /// True for a compute process, false for a graphics-only process such as a display server.
     pub is_computing: bool,
 }
 
 /// One reading of the node.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Sample {
-    /// Each device.
+    /// Per-device readings.
     pub devices: Vec<DeviceSample>,
-    /// The machine.
+    /// Host readings.
     pub host: HostSample,
-    /// Off-platform use.
+    /// GPU processes outside the platform.
     pub foreign: Vec<ForeignProcess>,
-    /// Why programs cannot use the devices that there should be, and what to do.
+    /// Driver problem that prevents GPU use, with its remedy.
     pub driver_problem: Option<String>,
-    /// Boards that are in the machine, and that the driver does not offer or that are to be cut and are not.
+    /// Number of installed GPUs that the driver does not expose, or that are in MIG mode without instances.
     pub missing_devices: usize,
-    /// Why, as far as the driver says.
+    /// Known reasons for the missing GPUs.
     pub unusable: BTreeSet<UnusableGpu>,
-    /// Where the container engine keeps what it has, if that disk is nearly full.
+    /// Docker's data folder, if its disk is nearly full.
     pub full_folder: Option<PathBuf>,
 }
 
-/// A process that a device shows.
+/// A process that the driver lists on a device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct GpuProcess {
     pub(super) device: String,
     pub(super) process: u32,
-    /// Absent: the driver does not tell.
+    /// GPU memory use, if the driver reports it.
     pub(super) memory_mib: Option<u64>,
     pub(super) is_computing: bool,
 }

@@ -1,25 +1,22 @@
-//! Which devices of a node share an NVLink island, a PCIe switch, a NUMA node: groups out of what the
-//! driver says of pairs.
+//! Groups a node's devices by NVLink island, PCIe switch and NUMA node, from the driver's pairwise relations.
 //!
-//! Pure. Deliberately lacks speeds and widths of links: placement asks who is together, not how fast.
+//! Link speeds and widths are omitted because placement needs only the grouping.
 
 use agent_core::DeviceTopology;
 
-/// How near two devices are on the PCIe tree, nearest first: what placement needs of the levels of
-/// `nvmlDeviceGetTopologyCommonAncestor`.
+/// Distance between two devices in the PCIe tree, nearest first. Simplifies `nvmlDeviceGetTopologyCommonAncestor`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum PcieDistance {
-    /// Behind one PCIe switch, or on one board.
+    /// Same PCIe switch or same board.
     Switch,
-    /// At one NUMA node.
+    /// Same NUMA node.
     NumaNode,
-    /// On one machine.
+    /// Different NUMA nodes.
     Machine,
 }
 
-/// The wiring of each device. `links` are the PCI addresses at the other ends of its active NVLinks:
-/// another device's own, or a switch's that several reach. `addresses` are the devices' own. What the
-/// driver does not tell of any pair stays unknown.
+/// Computes each device's topology. `addresses` are the devices' PCI addresses, and `links` those of their NVLink peers
+/// (GPUs or NVSwitches). A level stays unknown if the driver reports it for no pair.
 pub(super) fn compute_topology(
     addresses: &[String],
     links: &[Vec<String>],
@@ -55,7 +52,7 @@ pub(super) fn compute_topology(
         .collect()
 }
 
-/// Numbers of the groups that `together` makes, transitively; by first appearance.
+/// Labels the connected components of the `connected` relation, numbered by first appearance.
 fn connected_components(count: usize, connected: impl Fn(usize, usize) -> bool) -> Vec<u32> {
     let mut group: Vec<Option<u32>> = vec![None; count];
     let mut next = 0;
@@ -114,7 +111,7 @@ mod tests {
             vec![own[1].clone()],
             vec![own[0].clone()],
             vec![own[3].clone()],
-            // The driver told of this link at its other end alone.
+            // The driver reported this link only from its other end.
             vec![],
             vec![],
         ];

@@ -1,17 +1,17 @@
-//! Why runs cannot have a GPU that the driver knows, and what a person does about it.
+//! Causes and remedies for GPUs that the driver lists but runs cannot use.
 
 use nvml_wrapper::error::NvmlError;
 use serde::{Deserialize, Serialize};
 
-/// What has to be restarted is told of by health, too: a device that is lost while the agent runs.
+/// Matches the remedy in `health` for a GPU that is lost while the agent runs.
 const RESTART: &str = "restart the node; if it happens again, the device or its slot is broken";
 
-/// A GPU of this machine that is of no use.
+/// An installed GPU that runs cannot use.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UnusableGpu {
-    /// Which, and what is wrong with it.
+    /// Description of the GPU and its problem.
     pub what: String,
-    /// What to do.
+    /// Instructions for the operator.
     pub remedy: String,
 }
 
@@ -23,13 +23,13 @@ impl UnusableGpu {
         }
     }
 
-    /// The board with this number, which answered so when it was opened.
+    /// Describes the error from opening GPU `number`.
     pub(crate) fn from_error(number: u32, error: &NvmlError) -> Self {
         match error {
             NvmlError::GpuLost => {
                 Self::new(format!("GPU {number} has fallen off the bus"), RESTART)
             }
-            // The same of all boards, so that it is told once.
+            // Omit the GPU number, so that the entries of all GPUs are deduplicated.
             NvmlError::FailedToLoadSymbol(_) | NvmlError::FunctionNotFound => Self::new(
                 "the driver is too old to report GPU memory".to_owned(),
                 "install driver 510 or later",
@@ -57,7 +57,6 @@ impl UnusableGpu {
         }
     }
 
-    /// One in MIG mode without an instance.
     pub(crate) fn mig_without_instances(number: u32) -> Self {
         Self::new(
             format!("GPU {number} is in MIG mode but has no instances"),

@@ -1,28 +1,26 @@
-//! What the coordinator is told at once: the readings of some seconds as one.
+//! Aggregates the samples between two reports to the coordinator.
 //!
-//! Pure. Use is the mean over them, so that none between two messages is missed; of everything else the last reading
-//! counts.
+//! Utilization and power are averaged so that short bursts count. Other quantities use the latest value.
 
 use super::{Quantity, Sample};
 use std::collections::BTreeMap;
 
-/// Of these the mean is told.
 const AVERAGED: [Quantity; 3] = [
     Quantity::Utilization,
     Quantity::MemoryUtilization,
     Quantity::Power,
 ];
 
-/// The readings since the coordinator was last told.
+/// The samples since the last report.
 #[derive(Debug, Default)]
 pub struct SampleWindow {
     last: Option<Sample>,
-    /// Sum and number of the readings of each device.
+    /// Sum and count of the readings, by device and quantity.
     sums: BTreeMap<(String, Quantity), (f64, u32)>,
 }
 
 impl SampleWindow {
-    /// Takes one more.
+    /// Adds a sample.
     pub fn add(&mut self, sample: Sample) {
         for device in &sample.devices {
             for quantity in AVERAGED {
@@ -37,12 +35,12 @@ impl SampleWindow {
         self.last = Some(sample);
     }
 
-    /// All of them as one, and begins anew.
+    /// Returns the aggregated sample and resets the window.
     pub fn take(&mut self) -> Option<Sample> {
         let mut sample = self.last.take()?;
         for ((id, quantity), (sum, count)) in std::mem::take(&mut self.sums) {
             let mut devices = sample.devices.iter_mut();
-            // What cannot be read now is not told by what could be read before.
+            // Omit a quantity that is missing from the latest sample instead of reporting stale data.
             if let Some(value) = devices
                 .find(|device| device.device == id)
                 .and_then(|device| device.values.get_mut(&quantity))
@@ -84,7 +82,7 @@ mod tests {
             Some(sample(&[(Utilization, 50.0), (Temperature, 55.0)]))
         );
         assert_eq!(window.take(), None, "take should reset the window");
-        // A driver that hangs at the end leaves nothing to tell.
+        // If the driver hangs during the last sample, no readings are reported.
         window.add(sample(&[(Utilization, 100.0)]));
         window.add(sample(&[]));
         assert_eq!(window.take(), Some(sample(&[])));

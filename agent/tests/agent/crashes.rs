@@ -1,4 +1,4 @@
-//! The agent killed as it writes down what the end-to-end tests of its crashes never bring about.
+//! Agent crash points that the end-to-end crash tests do not reach.
 
 use super::support::{CoordinatorState, FakeCoordinator, assignment, hash};
 use super::{AgentProcess, last_report, stop_launcher};
@@ -9,20 +9,19 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// An agent that has not come to its place by then never will.
 const CRASH_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What makes the agent write something down.
+/// The event that drives the agent to a crash point.
 #[derive(Clone, Copy, PartialEq)]
 enum Trigger {
-    /// The coordinator has a word for the run's log.
+    /// The coordinator sends a notice for the run's log.
     Notice,
-    /// The store answers what the run tracked.
+    /// The run registers a model, and the store returns a result.
     Model,
-    /// The run says more than the node keeps.
+    /// The run exceeds the log size limit.
     Flood,
-    /// The launcher dies, which would have told how the run ended.
+    /// The launcher dies before it records the run's exit.
     Launcher,
 }
 
@@ -81,7 +80,7 @@ async fn container_ignoring_sigterm_is_killed_after_agent_crash() {
     }
 }
 
-/// An agent that dies at this place, if any.
+/// Starts an agent that crashes at `crash_point`, or never if that is empty.
 pub fn start(
     coordinator: &FakeCoordinator,
     folder: &Path,
@@ -101,7 +100,6 @@ pub fn start(
     }
 }
 
-/// Waits until it has come to its place.
 async fn wait_for_crash(mut dying: AgentProcess, crash_point: &str) {
     let ended = async {
         loop {

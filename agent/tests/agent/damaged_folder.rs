@@ -1,4 +1,4 @@
-//! What a disk has cut or changed in the agent's folder, found by the agent that comes next.
+//! Agent restarts with truncated or corrupt files in the data folder.
 
 use super::support::{FakeCoordinator, assignment};
 use super::{Node, last_report, stop_launcher};

@@ -1,5 +1,4 @@
-//! The agent's folder on a disk that fails while runs write their journals there: each record reaches the coordinator or is
-//! told of as lost, and each run's end is told.
+//! Disk faults while runs write journals. Every record must be uploaded or reported as lost, and every exit reported.
 
 use super::crashes::start;
 use super::full_disk::fill;
@@ -14,7 +13,6 @@ use std::path::{Path, PathBuf};
 const RUNS: usize = 4;
 const WRITER: &str = "w-0123456789abcdef";
 
-/// What happens to the folder meanwhile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum DiskFault {
     Full,
@@ -39,7 +37,7 @@ fn disk_faults_under_load_never_lose_records_silently() {
     }
 }
 
-/// Writes a record as a program of the run does.
+/// Appends a record as a workload would.
 fn record(journal: &Path, number: u64) -> WriteOutcome {
     let line = format!("{{\"s\":{number},\"k\":\"progress\",\"done\":{number},\"total\":0}}\n");
     let Ok(mut file) = File::options().create(true).append(true).open(journal) else {
@@ -49,7 +47,7 @@ fn record(journal: &Path, number: u64) -> WriteOutcome {
     if file.write_all(line.as_bytes()).is_ok() {
         return WriteOutcome::Acknowledged(number);
     }
-    // A part of it may have found room.
+    // Roll back a partial write.
     file.set_len(before).unwrap();
     WriteOutcome::Rejected
 }
@@ -98,7 +96,7 @@ async fn run_with_fault(disk: &Path, fault: DiskFault, restarts: bool) {
         }
         load.wait_for_acks().await;
         if restarts {
-            // The next one has only what lies in the folder.
+            // The new agent must recover from the data folder.
             agent.take().unwrap().kill();
             agent = Some(start(&coordinator, &folder, "", &[]));
             load.wait_for_acks().await;
@@ -133,7 +131,7 @@ async fn run_with_fault(disk: &Path, fault: DiskFault, restarts: bool) {
     fs::remove_dir_all(folder).unwrap();
 }
 
-/// Damages the middle of a file that is in use.
+/// Truncates or corrupts a file at its midpoint.
 fn damage(path: &Path, fault: DiskFault) {
     let file = File::options().write(true).open(path).unwrap();
     let middle = file.metadata().unwrap().len() / 2;

@@ -1,4 +1,4 @@
-//! The agent's folder on a disk that fills while runs end, and an agent that is killed meanwhile.
+//! Runs that end while the agent's disk is full and the agent is killed.
 
 use super::crashes::start;
 use super::last_report;
@@ -20,7 +20,7 @@ fn reports_exit_codes_and_records_despite_full_disk() {
     }
 }
 
-/// Writes until nothing more fits.
+/// Writes to `file` until the disk is full.
 pub fn fill(file: &Path) {
     let mut file = fs::File::create(file).unwrap();
     for chunk_size in [64 << 10, 1] {
@@ -63,7 +63,7 @@ until [ -e {} ]; do sleep 0.02; done; exit $((10 + ${{PLATFORM_RUN_ID#run-}}))"#
             (1..=RUNS).any(|run| seen.ended(run))
         })
         .await;
-    // Killed as it is dropped, but its launcher and what it knows live on.
+    // Only the agent dies. The launcher survives with the exit codes in memory.
     agent.kill();
     let _next = start(&coordinator, &folder, "", &[]);
     for run in 1..=RUNS {

@@ -1,4 +1,4 @@
-//! A workload that lays traps where the agent reads and writes.
+//! Malicious workloads that tamper with the files that the agent reads and writes.
 
 use super::support::{FakeCoordinator, assignment};
 use super::{Node, last_report};

@@ -1,4 +1,4 @@
-//! A whole agent against a scripted coordinator: real processes, real files, real sockets.
+//! Integration tests of the agent against a scripted coordinator, with real processes, files and sockets.
 
 mod crashes;
 mod damaged_folder;
@@ -47,12 +47,12 @@ impl Node {
         config.launcher = PathBuf::from(env!("CARGO_BIN_EXE_agent-harness"));
         config.devices = DeviceSource::None;
         config.containers = false;
-        // Its runs and the tests meet by files in this very folder, which is closed to other agents' runs.
+        // Tests and runs communicate through files in the data folder, which confinement would hide.
         config.confined = false;
         config.containers_only = self.containers_only;
         self.shutdown = CancellationToken::new();
         let agent = agent::run(config, self.shutdown.clone());
-        // Without this line, a test whose agent does not start only shows that it waited in vain.
+        // Print start-up errors, which would otherwise appear only as a timeout.
         let report = |error: &_| eprintln!("the agent ended: {error}");
         self.running = Some(tokio::spawn(async move { agent.await.inspect_err(report) }));
     }
@@ -70,12 +70,12 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         self.shutdown.cancel();
-        // The launcher dies with its folder's test, and with it what it started.
+        // Killing the launcher also kills its workloads.
         stop_launcher(self.folder.path());
     }
 }
 
-/// The launcher that serves this folder, found by its lock's path in its arguments.
+/// Finds the pid of the folder's launcher by the socket path in its arguments.
 fn launcher_of(folder: &Path) -> Option<u32> {
     let socket = folder.canonicalize().ok()?.join("launcher/launcher.sock");
     let socket = socket.display().to_string();
@@ -97,21 +97,21 @@ fn stop_launcher(folder: &Path) {
     }
 }
 
-/// An agent as a process; it and its launcher end with the test, also when that fails.
+/// An agent subprocess. Dropping it kills the agent and its launcher.
 struct AgentProcess {
     process: Child,
     folder: PathBuf,
 }
 
 impl AgentProcess {
-    /// Ends the agent alone.
+    /// Kills the agent but not its launcher.
     fn kill(mut self) {
         self.process.kill().unwrap();
         self.process.wait().unwrap();
         self.forget();
     }
 
-    /// Its process is gone already, and its launcher serves the next one.
+    /// Drops an agent that has exited, leaving its launcher running for the next agent.
     fn forget(mut self) {
         self.folder = PathBuf::new();
     }
@@ -172,7 +172,7 @@ async fn run_exits_uploads_log_and_is_cleaned_up() {
     );
     assert!(log.ends_with("\n0\n"), "{log}");
     coordinator.retire(17).await;
-    // A second run passes through after it: by then the first is forgotten.
+    // Once a second run has ended, the agent has processed the first run's retirement.
     coordinator.assign(vec![assignment(18, "true")]).await;
     coordinator
         .wait_until("the second run to end", |seen| seen.ended(18))
@@ -218,7 +218,7 @@ async fn child_of_shell_script_can_save_before_stop() {
     let coordinator = FakeCoordinator::start().await;
     let node = Node::start(&coordinator);
     let marker = |word: &str| node.folder.path().join(word);
-    // As the processes do that load data for PyTorch, which takes their end for a failure.
+    // The subprocess stands in for a PyTorch data loader worker, whose early exit would fail the training.
     let save = "import os, signal, subprocess, sys, time\n\
         say = lambda word: open(os.environ['SAYS'] + word, 'w').close()\n\
         loads = subprocess.Popen(['sleep', '1000'])\n\
@@ -291,7 +291,7 @@ async fn launch_failures_are_attributed_to_user_or_node() {
         assert_eq!(report.end(), wire::EndKind::LaunchFailed);
         assert_eq!(report.node_fault, node_fault, "{report:?}");
         assert!(report.message.contains(expected), "{report:?}");
-        // It asks to be left alone before it says why.
+        // The node reports its fault before it reports the failed launch.
         let faults = coordinator.with(|seen| seen.faults.clone());
         assert!(!node_fault || faults.contains(&"launches".to_owned()));
     }
@@ -301,7 +301,7 @@ async fn launch_failures_are_attributed_to_user_or_node() {
 async fn identical_requirements_share_one_environment() {
     let coordinator = FakeCoordinator::start().await;
     let node = Node::start(&coordinator);
-    // Offline: a package of ours, from the folder itself.
+    // Empty requirements keep the test offline. The agent provides the SDK.
     let source = coordinator.store(build_package(&[
         ("requirements.txt", b"# nothing but a comment\n"),
         (
@@ -427,7 +427,7 @@ async fn switching_to_containers_only_lets_processes_finish() {
     node.stop().await;
     node.containers_only = true;
     node.start_agent(&coordinator);
-    // There is no engine here either, and it says so.
+    // This node has no Docker runtime, so it reports a fault.
     coordinator
         .wait_until("the container-engine fault", |seen| {
             seen.faults.contains(&"container-engine".to_owned())
@@ -468,7 +468,7 @@ async fn runs_start_exactly_once_despite_agent_sigkill() {
         .assign((1..=count).map(|run| assignment(run, &script)).collect())
         .await;
     for kills in 1..=4_u64 {
-        // At whatever moment so many have been heard of.
+        // Kill the agent at an arbitrary point, after a few more runs have been reported.
         coordinator
             .wait_until("some progress", |seen| {
                 seen.reports.len() as u64 >= kills * 4
@@ -553,7 +553,7 @@ printf '{{"s":202' >> $d/w-0123456789abcdef/00000001.ndjson"#
     while !retired.exists() {
         tokio::task::yield_now().await;
     }
-    // Also across a restart of the agent.
+    // The pending upload must survive an agent restart.
     node.stop().await;
     let hellos = coordinator.with(|seen| seen.hellos.len());
     node.start_agent(&coordinator);
@@ -631,7 +631,7 @@ echo '{{"s":1,"k":"tags","tags":{{}}}}' > $d/w-fedcba9876543210/00000001.ndjson"
         assert_eq!(kinds("w-0123456789abcdef"), expected);
         assert_eq!(kinds("w-fedcba9876543210").len(), 1);
         assert_eq!(seen.blobs[&good], b"good");
-        // The run's own log says so, once, with the file and the line, on a line of its own.
+        // The run's log gets one notice, on its own line, with the file and line number.
         let log = &seen.journals[&("run-1".to_owned(), "agent-1-0".to_owned())][0]["sha256"];
         let log = String::from_utf8_lossy(&seen.blobs[log.as_str().unwrap()]).into_owned();
         assert_eq!(
@@ -658,7 +658,7 @@ async fn notice_is_logged_once_across_agent_restart() {
     coordinator
         .wait_until("running", |seen| seen.running(1))
         .await;
-    // A process that runs need not have written anything yet.
+    // A running process may not have written any output yet.
     coordinator.read_log(1, 1, true).await;
     coordinator
         .wait_until("the first log output", |seen| {
@@ -669,7 +669,7 @@ async fn notice_is_logged_once_across_agent_restart() {
     coordinator
         .assign(vec![with_notice("its GPUs idle", wire::Intent::Run)])
         .await;
-    // The agent takes one wish after the other: this one's end says that the first was taken.
+    // Assignments are processed in order, so the end of run 2 proves that the notice was handled.
     coordinator.assign(vec![assignment(2, "true")]).await;
     coordinator
         .wait_until("the next run", |seen| seen.ended(2))
@@ -704,7 +704,7 @@ async fn log_that_grows_during_upload_is_stored_completely() {
     let node = Node::start(&coordinator);
     let log = node.attempt(1).join("log");
     coordinator.with(|seen| seen.growing_file = Some(log));
-    // More than fits on the way: its end is read after it has grown.
+    // The log exceeds the transport buffers, so its end is read after it has grown.
     let script = "head -c 8388608 /dev/zero";
     coordinator.assign(vec![assignment(1, script)]).await;
     coordinator
@@ -774,7 +774,7 @@ async fn secrets_stay_in_memory_and_are_removed_after_run() {
     };
     let secrets = [("HF_TOKEN".to_owned(), b"hf_s3cret".to_vec())];
     coordinator.with(|seen| seen.secrets = Some(secrets.into()));
-    // It ends when it is told to, and what is where is looked at before.
+    // The run blocks on a FIFO while the test checks where the secret is stored.
     let script = "mkfifo go; echo $PLATFORM_SECRETS > where; read go < go; \
                   env | grep [h]f_s3cret && exit 9; grep -q [h]f_s3cret $PLATFORM_SECRETS/HF_TOKEN";
     coordinator.assign(vec![desired(17, script)]).await;

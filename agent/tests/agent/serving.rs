@@ -1,4 +1,4 @@
-//! Workloads that serve, as real processes with real sockets, and the files that they are given.
+//! Serving workloads and their model files, tested with real processes and sockets.
 
 use super::support::{CoordinatorState, FakeCoordinator, assignment, hash};
 use super::{Node, build_package, last_report};
@@ -11,7 +11,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// What the server of `serve.py` answers from now on, once it is there to be asked.
+/// Sets how `serve.py` responds from now on.
 fn set_response(node: &Node, run: u64, response: &str) {
     let work = node.attempt(run).join("work");
     fs::write(work.join("new"), response).unwrap();
@@ -46,7 +46,7 @@ async fn wait_until_unready(coordinator: &FakeCoordinator, run: u64) {
     coordinator.wait_until("no endpoint", is_closed).await;
 }
 
-/// What a gateway does.
+/// Sends a prediction request as a gateway would.
 fn predict(socket: &Path) -> String {
     let mut stream = UnixStream::connect(socket).unwrap();
     stream
@@ -136,7 +136,7 @@ async fn replica_with_long_socket_path_stays_ready_across_agent_restart() {
         .await;
     let held = coordinator.with(|seen| seen.hellos[1].held[0].clone());
     assert_eq!(held.endpoint, format!("unix:{}", socket.display()));
-    // It is asked on, and not only believed.
+    // The restarted agent keeps probing instead of trusting the persisted state.
     set_response(&node, 1, "503");
     wait_until_unready(&coordinator, 1).await;
 
@@ -231,7 +231,7 @@ async fn manifest_files_are_added_to_package_as_private_copies() {
             let log = &seen.blobs[record["sha256"].as_str().unwrap()];
             String::from_utf8_lossy(log).into_owned()
         });
-        // The installer may have had a word of its own before.
+        // Installer output may precede these lines.
         let has_output = log.ends_with("weights\nmain.sh\nmodel\nrequirements.txt\n1\n");
         assert!(has_output, "{log}");
     }

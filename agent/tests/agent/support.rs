@@ -1,4 +1,4 @@
-//! A coordinator small enough to script: it wishes, records what it hears, and stores blobs and journals.
+//! A fake coordinator that sends assignments, records agent messages, and stores blobs and journals.
 
 use platform_proto::agent as wire;
 use sha2::{Digest, Sha256};
@@ -27,20 +27,20 @@ pub struct CoordinatorState {
     /// Every report of each run, in order.
     pub reports: BTreeMap<u64, Vec<wire::MemberReport>>,
     pub drained: Vec<u64>,
-    /// What was wrong with the node at any time.
+    /// Names of all faults reported so far.
     pub faults: Vec<String>,
-    /// Bytes by request, and whether the log ended.
+    /// Log content, end flag and error, by request id.
     pub logs: BTreeMap<u64, (Vec<u8>, bool, String)>,
     pub blobs: BTreeMap<String, Vec<u8>>,
-    /// Blobs that somebody asked for: whoever was asked first died in the midst of it.
+    /// Blobs requested so far. The first download of each blob fails midway.
     pub requested_blobs: BTreeSet<String>,
-    /// Absent: they are gone.
+    /// Secret values, or `None` to simulate deleted secrets.
     pub secrets: Option<HashMap<String, Vec<u8>>>,
     /// Lines by tracked run and writer.
     pub journals: BTreeMap<(String, String), Vec<serde_json::Value>>,
-    /// Why no journal is taken just now.
+    /// Status code with which journal uploads are rejected, if any.
     pub journal_error: Option<tonic::Code>,
-    /// A file that somebody writes to while the next blob is being sent.
+    /// File to append to during the next blob upload.
     pub growing_file: Option<PathBuf>,
 }
 
@@ -64,7 +64,7 @@ impl CoordinatorState {
 pub struct FakeCoordinator {
     seen: Arc<Mutex<CoordinatorState>>,
     changed: Arc<watch::Sender<u64>>,
-    /// What should run, as a real one keeps it: told in full to every new session.
+    /// The desired state, which is sent in full to every new session.
     assignments: Arc<Mutex<HashMap<u64, wire::Assignment>>>,
     session: Arc<Mutex<Option<DownSender>>>,
     epoch: Arc<Mutex<u64>>,
@@ -98,7 +98,7 @@ impl FakeCoordinator {
         result
     }
 
-    /// Waits until something was seen.
+    /// Waits until `condition` holds, and panics after 60 s.
     pub async fn wait_until(&self, what: &str, condition: impl Fn(&CoordinatorState) -> bool) {
         let mut changed = self.changed.subscribe();
         let wait = async {
@@ -365,7 +365,7 @@ impl AgentService for FakeCoordinator {
                 if record["k"] == "model" {
                     results.push(format!("{{\"sequence\":{sequence},\"version\":1}}"));
                 }
-                // One of kind `lost` may stand for several.
+                // A `lost` record can cover several sequence numbers.
                 let through = record["through"].as_u64().unwrap_or(sequence);
                 lines.resize(through as usize, record);
             }

@@ -1,5 +1,5 @@
-//! What an agent costs its node that reads eight devices each second: processor time, and memory. The devices are
-//! those of the tests' library, which answers at once: the driver's own time is not in it.
+//! Measures the CPU time and memory of an agent that polls eight GPUs per second. The GPUs come from the mock driver
+//! library, which responds immediately, so time spent in a real driver is not included.
 
 use anyhow::{Context, Result};
 use fake_nvml::Driver;
@@ -9,7 +9,6 @@ use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 const DEVICES: u32 = 8;
-/// What it does at its start is over by then.
 const WARM_UP: Duration = Duration::from_secs(5);
 const MEASURE_DURATION: Duration = Duration::from_secs(60);
 

@@ -1,8 +1,7 @@
-//! One of three coordinators was away while the others agreed on a million entries: how long until it has
-//! them all, and what those who submit meanwhile notice of it.
+//! Measures how long a restarted coordinator takes to catch up with the other two, and submit latency meanwhile.
 //!
-//! `catching_up [ENTRIES]`: a million when not said, and a hundredth and a tenth of it before, so that one
-//! sees how the cost grows. Half of them submit a run and half cancel it.
+//! Usage: `catching_up [ENTRIES]` (default 1,000,000). Runs with 1 %, 10 % and 100 % of the entries to show how the
+//! cost scales. Half of the entries submit a run and half cancel it.
 
 use anyhow::{Context as _, Result};
 use platform_benches::{Coordinators, next_key, percentile_ms, print, three_sizes, time_calls};
@@ -12,9 +11,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 const ENTRIES: u64 = 1_000_000;
-/// Callers that write the entries.
 const WRITERS: u64 = 128;
-/// Callers that go on while it catches up.
+/// Number of clients that keep submitting during the catch-up.
 const BACKGROUND_CLIENTS: usize = 8;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -26,7 +24,6 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-/// Submits so many runs and cancels them.
 async fn submit_and_cancel(coordinators: &Coordinators, runs: u64) -> Result<()> {
     let remaining = Arc::new(AtomicU64::new(runs));
     let mut writers = tokio::task::JoinSet::new();

@@ -1,5 +1,4 @@
-//! How long `platform --version` takes, from fork to wait; beside it `/bin/true`. Also how long a command
-//! takes to give up on a server that is down.
+//! Measures the wall time of `platform --version` against `/bin/true`, and the time to fail when the server is down.
 
 use anyhow::{Result, ensure};
 use platform_benches::{percentile_ms, print};

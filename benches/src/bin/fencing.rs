@@ -1,5 +1,5 @@
-//! Nodes that are cut off one way for longer than their lease, a hundred times: how far apart the end of
-//! the old attempt and the start of the new one are at least.
+//! Partitions nodes in one direction for longer than their lease, 100 times, and measures the minimum gap between the
+//! end of the old attempt and the start of the new one.
 
 use anyhow::{Result, ensure};
 use platform_benches::print;
@@ -41,7 +41,7 @@ fn main() -> Result<()> {
             runs.push(run);
         }
         for (proxy, _) in &nodes {
-            // Anywhere between two heartbeats.
+            // Start the partition at a random point between two heartbeats.
             thread::sleep(Duration::from_millis(random.between(0, 1000 * LEASE_S / 6)));
             proxy.block(Direction::Up);
         }

@@ -1,8 +1,7 @@
-//! Agents heard by one leader: how many of their leases are renewed in time, what that costs the leader,
-//! and whether any is believed dead after another has taken over.
+//! Measures the lease renewal rate, its cost to the leader, and whether a failover marks any live agent as lost.
 //!
-//! `heartbeats [AGENTS]`: three sizes if not given. Each has a certificate and a connection of its own and
-//! sends a heartbeat a second; the nodes have no devices, so that nothing else is measured.
+//! Usage: `heartbeats [AGENTS]` (default: three sizes). Each agent has its own certificate and connection and sends one
+//! heartbeat per second. The nodes have no devices, so that only heartbeats are measured.
 
 use anyhow::{Context as _, Result, ensure};
 use futures::StreamExt as _;
@@ -26,16 +25,16 @@ use tonic::transport::Endpoint;
 
 const AGENTS: [usize; 3] = [200, 1_000, 2_000];
 const STEADY_DURATION: Duration = Duration::from_secs(30);
-/// The lease of 30 s, its margin, and a look more: by then a leader has given up whoever it will.
+/// Covers the 30 s lease, its margin and one more scan, so that the new leader has detected every expired lease.
 const AFTER_FAILOVER: Duration = Duration::from_secs(45);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// Joining at once: each takes two entries of the log.
+/// Number of concurrent joins. Each join writes two log entries.
 const JOIN_CONCURRENCY: usize = 64;
 
 #[derive(Default)]
 struct RenewalStats {
     renewals: AtomicU64,
-    /// Longest time that any agent went without one, in ms.
+    /// Longest time that any agent went without a lease renewal.
     longest_gap_ms: AtomicU64,
     sessions: AtomicU64,
     stop: AtomicBool,
@@ -127,7 +126,7 @@ async fn measure(agents: usize) -> Result<()> {
     Ok(())
 }
 
-/// Joins as a node by a token of its own.
+/// Joins the cluster as `node` with a new join token. Returns a connector with the node's certificate.
 async fn join_node(client: &Value, addresses: &[http::Uri], node: &str) -> Result<Connector> {
     let address = addresses[0].authority().context("no address")?.to_string();
     let ca_pem = client["authority"].as_str();
@@ -157,7 +156,7 @@ async fn join_node(client: &Value, addresses: &[http::Uri], node: &str) -> Resul
     Ok(connector(client_config(&identity)?).with_addresses(addresses.to_vec()))
 }
 
-/// One agent: a session whenever it can be had, a heartbeat a second.
+/// Simulates an agent that sends one heartbeat per second and reconnects when its session ends.
 async fn run_agent(node: &str, connector: Connector, stats: &RenewalStats) {
     let Ok(endpoint) = Endpoint::from_shared(format!("https://{SERVER_NAME}")) else {
         return;

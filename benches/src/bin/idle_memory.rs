@@ -1,4 +1,4 @@
-//! Memory of an idle `platform up`: coordinator, agent and store in one process, as the kernel counts.
+//! Measures the resident memory of an idle `platform up`, which runs coordinator, agent and store in one process.
 
 use anyhow::{Context, Result};
 use platform_benches::print;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 fn main() -> Result<()> {
     let platform = Platform::start();
-    // Until what starting took has been given back or is known to stay.
+    // Give the allocator time to release start-up allocations.
     std::thread::sleep(Duration::from_secs(3));
     let process = platform.pid().context("the platform is not running")?;
     let status = std::fs::read_to_string(format!("/proc/{process}/status"))?;

@@ -1,5 +1,5 @@
-//! What the platform adds to a container: `platform run --image` beside a bare `docker run --rm` of the same image, in
-//! turns. Needs an engine and the images of `tests/images/build`.
+//! Measures container launch overhead by alternating `platform run --image` and `docker run --rm` on the same image.
+//! Requires a Docker daemon and the images from `tests/images/build`.
 
 use anyhow::{Result, ensure};
 use platform_benches::{percentile_ms, print};
@@ -38,7 +38,7 @@ fn main() -> Result<()> {
         time(&mut platform.command(&arguments))
     };
     let bare = || time(Command::new("docker").args(["run", "--rm", IMAGE, "true"]));
-    // The first of each finds nothing in any cache.
+    // Warm up the caches.
     ours()?;
     bare()?;
     let (mut times, mut bare_times) = (Vec::new(), Vec::new());

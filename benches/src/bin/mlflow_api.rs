@@ -1,5 +1,5 @@
-//! Calls of MLflow's clients a second, beside MLflow's own server on the same machine: `log-batch` of ten metrics, and
-//! searches among many runs. The server is `mlflow` on the PATH (`pip install mlflow`); without one there is no ratio.
+//! Compares the MLflow API with MLflow's own server: `log-batch` throughput with ten metrics, and search latency. The
+//! baseline needs `mlflow` on the PATH (`pip install mlflow`); without it, no ratio is reported.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -26,10 +26,10 @@ const MEASURE_DURATION: Duration = Duration::from_secs(5);
 const METRICS: u64 = 10;
 const RUNS: u64 = 10_000;
 const PAGE_SIZE: u64 = 100;
-/// A search is repeated so often, or, if it is slow, [`MIN_ROUNDS`] and until [`MEASURED`] is over.
+/// Repetitions per search. A slow search stops after [`MEASURE_DURATION`], but not before [`MIN_ROUNDS`].
 const MAX_ROUNDS: usize = 41;
 const MIN_ROUNDS: usize = 5;
-/// Name, filter and order.
+/// Search queries as (name, filter, order).
 const SEARCHES: [(&str, &str, &[&str]); 5] = [
     ("newest", "", &[]),
     ("common tag", "tags.team = 'nlp'", &[]),
@@ -42,7 +42,7 @@ const SEARCHES: [(&str, &str, &[&str]); 5] = [
     ("parameter order", "", &["params.lr ASC"]),
 ];
 
-/// One of the runs that are searched. A quarter have the common tag, and a hundredth the rare one.
+/// Builds a run for the search data set. 25 % of the runs have the common tag and 1 % the rare tag.
 fn searched_run(number: u64) -> Value {
     let team = ["nlp", "vision", "speech", "ads"][number as usize % 4];
     let mut tags = vec![json!({ "key": "team", "value": team })];
@@ -61,7 +61,7 @@ fn searched_run(number: u64) -> Value {
 
 type Connection = SendRequest<Full<Bytes>>;
 
-/// A server with a connection for each caller.
+/// A server under test, with one connection per client.
 struct Server {
     address: SocketAddr,
     connections: Vec<Mutex<Option<Connection>>>,
@@ -85,7 +85,7 @@ impl Server {
         Ok(sender)
     }
 
-    /// The answer, and the time until its last byte.
+    /// Sends a request. Returns the response and the time to its last byte.
     async fn timed_post(
         &self,
         caller: usize,
@@ -138,7 +138,7 @@ impl Server {
     }
 }
 
-/// How long each `log-batch` took, sorted.
+/// Returns the sorted latencies of `log-batch` requests.
 async fn log_batches(server: &Arc<Server>) -> Result<Vec<Duration>> {
     let experiment = server.new_experiment("logged").await?;
     let new = json!({ "experiment_id": experiment, "start_time": 1 });
@@ -168,7 +168,7 @@ async fn log_batches(server: &Arc<Server>) -> Result<Vec<Duration>> {
     time_calls(CALLERS, move || Instant::now() < deadline, log).await
 }
 
-/// Makes runs through the API.
+/// Creates runs through the API.
 async fn fill(server: &Server, experiment: &str, numbers: Range<u64>) -> Result<()> {
     let callers = (0..CALLERS).map(|caller| {
         let numbers = numbers.clone().skip(caller).step_by(CALLERS);
@@ -189,8 +189,8 @@ async fn fill(server: &Server, experiment: &str, numbers: Range<u64>) -> Result<
     futures::future::try_join_all(callers).await.map(drop)
 }
 
-/// The median milliseconds of a search in an experiment of each server. They are asked in turns, so that whatever else the
-/// machine does slows all alike, and must find the same runs.
+/// Returns each server's median search latency in milliseconds, and checks that all return the same runs. Requests
+/// alternate between the servers, so that background load affects them equally.
 async fn search(
     servers: &[(Arc<Server>, String)],
     filter: &str,
@@ -227,7 +227,7 @@ async fn search(
         .collect())
 }
 
-/// MLflow's own server, which ends with this.
+/// An MLflow server process that is stopped on drop.
 struct MlflowServer {
     process: Child,
     address: SocketAddr,
@@ -244,7 +244,7 @@ impl MlflowServer {
             .args(["--backend-store-uri", "sqlite:///mlflow.db"])
             .current_dir(folder.path())
             .env("MLFLOW_DISABLE_TELEMETRY", "true")
-            // The processes for its background jobs would take processor time from both servers.
+            // MLflow's background jobs would take CPU time from both servers.
             .env("MLFLOW_SERVER_ENABLE_JOB_EXECUTION", "false")
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -268,7 +268,7 @@ impl MlflowServer {
         Ok(Some(peer))
     }
 
-    /// Writes runs into its database.
+    /// Inserts runs directly into MLflow's database.
     fn fill(&self, experiment: &str, numbers: Range<u64>) -> Result<()> {
         let runs: Value = numbers.map(searched_run).collect();
         let mut python = Command::new("python3")
@@ -286,7 +286,7 @@ impl MlflowServer {
 
 impl Drop for MlflowServer {
     fn drop(&mut self) {
-        // It ends its workers itself.
+        // SIGTERM lets the server stop its workers.
         let id = self.process.id().to_string();
         let _ = Command::new("kill").arg(id).status();
         let _ = self.process.wait();
@@ -299,7 +299,7 @@ async fn main() -> Result<()> {
     let http = platform.http();
     let peer = MlflowServer::start().await?;
     let theirs = peer.as_ref().map(|peer| Server::new(peer.address, None));
-    // Ours first.
+    // Index 0 is the platform, index 1 is MLflow.
     let mut servers = Vec::new();
     for server in std::iter::once(Server::new(http.address, http.token)).chain(theirs) {
         let experiment = server.new_experiment("searched").await?;
@@ -327,7 +327,7 @@ async fn main() -> Result<()> {
         }
     }
 
-    // Last, when all workers of MLflow's server have long been up.
+    // Measure throughput last, when all MLflow workers have started.
     let mut batches = Vec::new();
     for (server, _) in &servers {
         batches.push(log_batches(server).await?);

@@ -1,6 +1,5 @@
-//! What it costs to explain a wait in full on a full cluster: the copy of the state, which the
-//! coordinator makes while it serves nobody else, and the plans on it, which run beside. Processor time,
-//! for both are work and no waiting. Three sizes.
+//! Measures the CPU time of a start estimate on a full cluster, at three sizes: copying the state, which blocks the
+//! coordinator, and simulating plans on the copy, which runs in the background.
 
 use anyhow::Context as _;
 use coordinator_admission::NodeDescription;
@@ -16,7 +15,7 @@ use std::time::Duration;
 const GPUS_PER_NODE: u32 = 8;
 const SIZES: [usize; 3] = [100, 1_000, 4_000];
 const WAITING_PER_NODE: usize = 10;
-/// Past the first while, in which nobody is stopped.
+/// Longer than the minimum runtime, during which runs cannot be preempted.
 const HOUR_US: u64 = 3_600_000_000;
 
 fn main() -> anyhow::Result<()> {
@@ -60,7 +59,6 @@ fn thread_cpu_time() -> Duration {
     )
 }
 
-/// A gang that no node has room for.
 fn first_queued_gang(state: &State) -> Option<RunId> {
     state
         .live()
@@ -70,7 +68,7 @@ fn first_queued_gang(state: &State) -> Option<RunId> {
         .map(|run| run.id)
 }
 
-/// One GPU is left idle on every other node, and whole nodes are asked for in gangs.
+/// Builds a cluster with one idle GPU on every other node, and a queue of gangs that need entire nodes.
 fn full_cluster(nodes: usize) -> anyhow::Result<DryRun> {
     let mut simulation = DryRun::new(State::default(), 1);
     for node in 0..nodes {

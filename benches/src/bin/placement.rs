@@ -1,5 +1,5 @@
-//! Decisions per second of the placement inventory alone, filling empty clusters of three sizes with
-//! fractions, single GPUs, whole nodes and gangs; and how long one gang of 4,096 GPUs takes.
+//! Measures placement decisions per second of the inventory in isolation, by filling clusters of three sizes with
+//! fractional, single-GPU, full-node and gang requests. Also times the placement of one 4,096-GPU gang.
 
 use coordinator_admission::{DeviceDescription, DeviceTopology, NodeDescription};
 use coordinator_core::nodes::Node;
@@ -63,10 +63,10 @@ fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// GPUs, thousandths of each, members.
+/// GPUs per rank, share of each GPU in thousandths, and number of ranks.
 type GpuRequest = (u32, u32, usize);
 
-/// One after another, again and again.
+/// Request mix, repeated cyclically.
 const MIX: [GpuRequest; 16] = [
     (1, 500, 1),
     (1, 1_000, 1),
@@ -105,7 +105,7 @@ fn shape(devices: u32, share_milli: u32) -> Shape {
     }
 }
 
-/// Asks until as much was asked for as there is.
+/// Issues requests until their total reaches the capacity. Returns the decision count and the placed milli-GPUs.
 fn fill(inventory: &mut Inventory, nodes: usize) -> (u64, u64) {
     let capacity_milli = nodes as u64 * u64::from(GPUS_PER_NODE) * 1_000;
     let shapes: Vec<(Shape, usize)> = MIX.iter().map(request_shape).collect();

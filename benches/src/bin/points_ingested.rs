@@ -1,4 +1,4 @@
-//! Metric points stored a second: journals of one or more writers, posted as the SDK's flusher posts them.
+//! Measures metric points ingested per second, with one or more writers posting journals as the SDK does.
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
@@ -79,7 +79,7 @@ async fn measure(writers: usize) -> Result<()> {
     Ok(())
 }
 
-/// One call's lines: `points` records as the SDK writes them.
+/// Builds the body of one request: `points` records in the SDK's format.
 fn journal(call: usize) -> Bytes {
     let mut lines = String::new();
     for record in 0..RECORDS {

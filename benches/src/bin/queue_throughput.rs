@@ -1,4 +1,4 @@
-//! Runs started and ended a second from a queue of short ones on 64 simulated devices.
+//! Measures completed runs per second for a queue of short runs on 64 simulated devices.
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
@@ -64,7 +64,6 @@ async fn measure(runs: usize) -> Result<()> {
     Ok(())
 }
 
-/// How many runs succeeded.
 async fn count_succeeded(connection: &Connection) -> Result<usize> {
     let (mut count, mut before) = (0, String::new());
     loop {

@@ -1,8 +1,7 @@
-//! What a large state costs: a snapshot of a million ended runs and ten thousand live ones, how long
-//! anybody who submits waits meanwhile, and how long a start from it takes.
+//! Measures snapshot time, submit latency during a snapshot, and restart time, with up to 10,000 live runs.
 //!
-//! `recovery [ENDED_RUNS]`: a million when not said, and a tenth and a hundredth of it before, so that one
-//! sees how the cost grows. One coordinator's log on a real disk, without its network.
+//! Usage: `recovery [ENDED_RUNS]` (default 1,000,000). Runs with 1 %, 10 % and 100 % of the ended runs to show how the
+//! cost scales. Uses one coordinator's log on a real disk, without networking.
 
 use anyhow::{Context as _, Result};
 use coordinator_core::commands::{self, Command};
@@ -36,7 +35,7 @@ fn submit(spec: &WorkloadSpec) -> Result<Command> {
     }))
 }
 
-/// Submits so many runs, and cancels those that are to have ended.
+/// Submits `runs` runs, and cancels each one if `cancelled` is set.
 async fn fill(driver: &DriverHandle, runs: u64, cancelled: bool) -> Result<()> {
     let mut callers = tokio::task::JoinSet::new();
     for caller in 0..IN_FLIGHT.min(runs) {
@@ -69,7 +68,7 @@ async fn submit_one(driver: &DriverHandle, spec: &WorkloadSpec) -> Result<RunId>
     queued.with_context(|| format!("not queued: {:?}", applied.events))
 }
 
-/// Does something while somebody submits one run after another, and answers how long the longest took.
+/// Runs `work` while submitting runs continuously. Returns its result and the maximum submit latency.
 async fn with_concurrent_submits<T>(
     driver: &DriverHandle,
     work: impl Future<Output = T>,
@@ -94,7 +93,7 @@ async fn measure(ended: u64, live: u64) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let config = || {
         let mut config = DriverConfig::new(folder.path());
-        // Snapshots are made when asked for, and not while the state is filled.
+        // Disable automatic snapshots, so that none is taken while the state is filled.
         config.snapshot_after_entries = u64::MAX;
         config.snapshot_after_bytes = u64::MAX;
         config
@@ -113,7 +112,7 @@ async fn measure(ended: u64, live: u64) -> Result<()> {
     fill(&driver, live, false).await?;
     let entries = driver.applied_index();
     let filled = filling.elapsed();
-    // The first holds all; the second is what a running coordinator does again and again.
+    // The first snapshot writes everything; the second shows the steady-state cost.
     let first = Instant::now();
     driver.snapshot().await?;
     let first = first.elapsed();
@@ -122,7 +121,7 @@ async fn measure(ended: u64, live: u64) -> Result<()> {
     let second = Instant::now();
     let (file, max_latency) = with_concurrent_submits(&driver, driver.snapshot()).await?;
     let (file, second) = (file?, second.elapsed());
-    // The disk has its own pauses: as long without a snapshot tells them apart.
+    // Baseline: the same duration without a snapshot shows the disk's own stalls.
     let ((), baseline) = with_concurrent_submits(&driver, tokio::time::sleep(second)).await?;
     let bytes = file.metadata()?.len();
     drop((driver, thread));

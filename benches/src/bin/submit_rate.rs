@@ -1,5 +1,5 @@
-//! Submits acknowledged (durable on disk) a second, through one connection and through several, with
-//! many requests in flight on each. The nodes are cordoned, so that nothing else is measured.
+//! Measures durable submits per second over one or more connections with many requests in flight. The nodes are
+//! cordoned, so that no run starts.
 
 use anyhow::Result;
 use platform_benches::{Connection, fdatasync_per_second, percentile_ms, print};

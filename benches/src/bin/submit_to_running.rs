@@ -1,4 +1,4 @@
-//! From sending a submit until the run is seen running, one run at a time on an idle platform.
+//! Measures the latency from submit until the client sees the run running, one run at a time on an idle platform.
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
@@ -22,7 +22,7 @@ async fn main() -> Result<()> {
         let started = Instant::now();
         let id = connection.submit(&format!("key-{number}"), &spec).await?;
         let (latency, ended) = watch(&connection, &id, started).await?;
-        // The first runs find cold caches; they are part of the day, and of p99.
+        // The first runs hit cold caches. Users see that too, so they count towards p99.
         observed.push(latency);
         let stamp = |name: &str| {
             ended[name]
@@ -53,7 +53,7 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-/// When the run was first seen running or past it, and how it ended.
+/// Watches a run. Returns the time until it was first seen running or ended, and its final state.
 async fn watch(connection: &Connection, id: &str, started: Instant) -> Result<(Duration, Value)> {
     let path = format!("/v1/runs/{id}/watch");
     let mut body = connection

@@ -1,4 +1,4 @@
-//! What `platform run` adds to a script the second time: everything but the script itself.
+//! Measures the overhead of `platform run` with warm caches: wall time minus the script's own time.
 
 use anyhow::{Context, Result};
 use platform_benches::print;
@@ -8,7 +8,7 @@ use std::time::Instant;
 
 const ROUNDS: usize = 11;
 
-/// Tells its own time, interpreter's start excluded, as a training script would take it.
+/// Training script that prints its own duration, excluding interpreter start-up.
 const SCRIPT: &str = r#"
 import time
 start = time.perf_counter()

@@ -5,8 +5,7 @@ use http::Method;
 use platform_proto::http::AuthorityView;
 use platform_transport::{call, connector, pinned_client_config};
 
-/// The certificate of the authority that a person knows by its fingerprint, from the first coordinator that answers and
-/// proves to be certified by it.
+/// Fetches the CA certificate with this fingerprint from the first reachable coordinator that the CA has certified.
 pub async fn fetch_ca_certificate(urls: &str, fingerprint: &str) -> Result<String, Failure> {
     let mut last_error = Failure::usage(format!(
         "--ca-fingerprint requires an https URL, but got {urls}"

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
-/// Content address and size of a file.
+/// Returns the hex SHA-256 digest of a file and its size in bytes.
 pub fn hash(path: &Path, progress: impl Fn(u64)) -> Result<(String, u64), Failure> {
     let mut file = File::open(path).map_err(on_path("read", path))?;
     let (mut digest, mut size_bytes) = (Sha256::new(), 0);

@@ -1,5 +1,5 @@
-//! The HTTP client of every command: bearer token, one idempotency key for each change kept over
-//! every retry, bounded patience when nobody answers, and errors as the server words them.
+//! The HTTP client used by all commands. It adds the bearer token, retries until a timeout, reuses one idempotency key
+//! across the retries of a write, and passes server errors through.
 
 use crate::config::Endpoint;
 use bytes::Bytes;
@@ -24,52 +24,50 @@ use tokio_stream::wrappers::ReceiverStream;
 
 type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 
-/// How long a command goes on trying when nobody answers. A coordinator that restarts is back well
-/// within it; a person who forgot `platform up` still gets an answer soon.
+/// Long enough for a coordinator to restart, and short enough to fail quickly if `platform up` is not running.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
-/// A cluster elects another leader within it, also when the first try fails.
+/// Long enough for a leader election, even if its first round fails.
 const CLUSTER_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(40), Duration::from_millis(500));
-/// From a request's last byte to the head of its answer. Longer than any answer takes, so that a
-/// half-dead server does not hold a terminal for ever.
+/// Maximum wait for the response headers, so that a hung server cannot block a command forever.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-/// An answer's body is read whole up to here; only streams are larger.
+/// Maximum size of a buffered response body. Does not apply to streams.
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 static LAST_ENDPOINT: Mutex<Option<Endpoint>> = Mutex::new(None);
 
-/// The platform that this process last got an answer from, with a token that it did not refuse.
+/// Returns the last endpoint that responded to this process and accepted its token.
 pub fn last_endpoint() -> Option<Endpoint> {
     LAST_ENDPOINT.lock().ok()?.clone()
 }
 
-/// Speaks to one platform.
+/// API client for one platform.
 #[derive(Clone)]
 pub struct Client {
     http: HttpClient<Body>,
-    /// What requests are addressed to: the one URL, or any of several.
+    /// Base URL of requests. With several addresses it is a placeholder that the connector resolves.
     base: String,
     endpoint: Endpoint,
     timeout: Duration,
 }
 
-/// Bytes to send: small ones from memory, large ones from a file, both as often as need be.
+/// A request body that can be sent again on retry.
 #[derive(Clone)]
 pub enum Payload {
-    /// Nothing.
+    /// No body.
     Empty,
-    /// In memory.
+    /// A body held in memory.
     Memory {
-        /// Its media type.
+        /// Content type.
         content_type: &'static str,
-        /// The bytes.
+        /// Body content.
         bytes: Bytes,
     },
-    /// In a file, told of as it goes.
+    /// A body streamed from a file, with progress reporting.
     File {
-        /// Where the bytes are.
+        /// File to read from.
         file: Arc<File>,
-        /// How many.
+        /// Number of bytes to send.
         size_bytes: u64,
         /// Called with the bytes sent so far.
         progress: Arc<dyn Fn(u64) + Send + Sync>,
@@ -77,7 +75,7 @@ pub enum Payload {
 }
 
 impl Client {
-    /// A client of `endpoint`. Nothing is sent yet.
+    /// Creates a client for `endpoint` without connecting.
     pub fn new(endpoint: Endpoint) -> Result<Client, Failure> {
         let has_ca = endpoint.ca_pem.is_some();
         let mut addresses = Vec::new();
@@ -106,7 +104,7 @@ impl Client {
         })
     }
 
-    /// The same client with another patience.
+    /// Returns a copy of the client that retries for up to `timeout`.
     pub fn with_retry_timeout(&self, timeout: Duration) -> Client {
         Client {
             timeout,
@@ -114,7 +112,7 @@ impl Client {
         }
     }
 
-    /// A client for each of its addresses.
+    /// Returns a separate client for each address of the endpoint.
     pub fn per_address(&self) -> Result<Vec<Client>, Failure> {
         let urls = self.endpoint.url.split(',');
         let clients = urls.map(|url| {
@@ -126,18 +124,18 @@ impl Client {
         clients.collect()
     }
 
-    /// Where it asks.
+    /// Returns the endpoint's URL, or several separated by commas.
     pub fn url(&self) -> &str {
         &self.endpoint.url
     }
 
-    /// Has a program of the Python package ask the same platform.
+    /// Passes the URL and token to an SDK subprocess through its environment.
     pub fn export_credentials(&self, program: &mut tokio::process::Command) {
         program.env("PLATFORM_URL", &self.endpoint.url);
         program.env("PLATFORM_TOKEN", &self.endpoint.token);
     }
 
-    /// Reads one document.
+    /// Sends a GET request and parses the JSON response.
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         self.request_json(Method::GET, path, Payload::Empty, None)
             .await
@@ -161,7 +159,7 @@ impl Client {
         self.send_json(Method::PUT, path, body).await
     }
 
-    /// Changes something: done once, however often the connection breaks.
+    /// Sends a JSON body with a new idempotency key, so that retries apply the write at most once.
     async fn send_json<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -178,7 +176,7 @@ impl Client {
             .await
     }
 
-    /// Changes something that takes no body.
+    /// Sends a DELETE request with an idempotency key.
     pub async fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         self.request_json(
             Method::DELETE,
@@ -189,7 +187,7 @@ impl Client {
         .await
     }
 
-    /// Sends bytes and reads one document.
+    /// Sends raw bytes by POST and parses the JSON response.
     pub async fn post_bytes<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -208,7 +206,7 @@ impl Client {
         .await
     }
 
-    /// Reads a body that is no document, whole.
+    /// Sends a GET request and returns the raw response body.
     pub async fn bytes(&self, path: &str) -> Result<Bytes, Failure> {
         let response = self
             .send_with_retry(Method::GET, path, Payload::Empty, None)
@@ -216,7 +214,7 @@ impl Client {
         read_body(response.into_body()).await
     }
 
-    /// Opens a stream: the answer's head has come, its body is read by the caller.
+    /// Sends a GET request and returns the response body as a stream.
     pub async fn stream(&self, path: &str) -> Result<Incoming, Failure> {
         Ok(self
             .send_with_retry(Method::GET, path, Payload::Empty, None)
@@ -224,7 +222,7 @@ impl Client {
             .into_body())
     }
 
-    /// Whether the store holds a blob.
+    /// Returns whether the blob store has this digest.
     pub async fn has_blob(&self, sha256: &str) -> Result<bool, Failure> {
         match self
             .send_with_retry(
@@ -241,7 +239,7 @@ impl Client {
         }
     }
 
-    /// Stores a blob. Content-addressed: twice is once.
+    /// Uploads a blob. Blobs are content-addressed, so the upload is idempotent.
     pub async fn put_blob(&self, sha256: &str, payload: Payload) -> Result<(), Failure> {
         let response = self
             .send_with_retry(
@@ -276,15 +274,14 @@ impl Client {
                         .hint("compare `platform --version` on this machine and on the server")
                     });
                 }
-                // The answer broke off half-way: the same question with the same key is safe.
+                // The response was truncated. Retrying with the same idempotency key is safe.
                 Err(failure) if started.elapsed() >= self.timeout => return Err(failure),
                 Err(_) => tokio::time::sleep(BACKOFF.delay(0)).await,
             }
         }
     }
 
-    /// One question, asked until it is answered or patience ends. Every call of this client may be
-    /// repeated: reads change nothing, and changes carry their key.
+    /// Sends a request and retries until the timeout. Retries are safe because every write has an idempotency key.
     async fn send_with_retry(
         &self,
         method: Method,
@@ -308,7 +305,7 @@ impl Client {
             if started.elapsed() + pause > self.timeout {
                 return Err(failure);
             }
-            // A coordinator that is cut off from the others answers, and can do nothing.
+            // A coordinator that is partitioned from the others still responds, so try a different one.
             client.http.fail_over();
             tokio::time::sleep(pause).await;
             retries += 1;
@@ -354,8 +351,7 @@ impl Client {
         self.check_response(method, path, result, is_write).await
     }
 
-    /// Opens a call of which both bodies go on at once. It is made once: whoever makes it has asked something else
-    /// before, and so knows that somebody answers.
+    /// Opens a bidirectional stream. It is not retried: callers have already reached the server with another request.
     pub async fn duplex(
         &self,
         path: &str,
@@ -397,11 +393,11 @@ impl Client {
         is_write: bool,
     ) -> Result<Response<Incoming>, Failure> {
         let response = result.map_err(|error| {
-            // A connection that was refused carried nothing: only then is the outcome known.
+            // Only a connect error guarantees that the server did not receive the request.
             let outcome_unknown = is_write && !error.is_connect();
             self.no_response_error(&describe_transport_error(&error), outcome_unknown)
         })?;
-        // Other paths are those of served models, at a gateway.
+        // Paths outside `/v1/` are model requests to a gateway.
         if path.starts_with("/v1/")
             && response.status() != StatusCode::UNAUTHORIZED
             && !response.status().is_server_error()
@@ -449,7 +445,7 @@ impl Client {
                 failure
             };
         }
-        // A HEAD has no body, and whoever else answers has words of its own: a model's server, a proxy.
+        // Fall back to the status: HEAD responses have no body, and model servers and proxies use other formats.
         let code = match status {
             StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY => "invalid",
             StatusCode::UNAUTHORIZED => "unauthenticated",
@@ -473,7 +469,7 @@ impl Client {
     }
 }
 
-/// Why somebody refused who does not answer as the platform does: the one text of a JSON object that says so.
+/// Extracts the message from the JSON error body of a third-party server.
 fn third_party_error_message(response: &[u8]) -> Option<String> {
     let response: serde_json::Value = serde_json::from_slice(response).ok()?;
     let mut keys = ["error", "message", "detail"].iter();
@@ -504,7 +500,7 @@ fn body(payload: &Payload) -> Body {
                     if offset >= size_bytes {
                         return Ok(None);
                     }
-                    // A quarter of a MiB: large enough to cost nothing, small enough for a smooth bar.
+                    // 256 KiB chunks keep the overhead low and the progress bar smooth.
                     let mut chunk = vec![0; (size_bytes - offset).min(256 << 10) as usize];
                     file.read_exact_at(&mut chunk, offset)?;
                     let next = offset + chunk.len() as u64;
@@ -536,7 +532,7 @@ async fn read_body(mut body: Incoming) -> Result<Bytes, Failure> {
     Ok(buffer.into())
 }
 
-/// Why there was no answer, in words.
+/// Describes the root cause of a transport error.
 pub fn describe_transport_error(error: &(dyn std::error::Error + 'static)) -> String {
     let root_cause = platform_transport::root_cause(error);
     match root_cause
@@ -551,7 +547,7 @@ pub fn describe_transport_error(error: &(dyn std::error::Error + 'static)) -> St
     }
 }
 
-/// A token in clear text must not leave the machine, so plain HTTP goes to loopback only.
+/// Validates a server URL. Plain HTTP is allowed only on loopback, because it exposes the token.
 fn check_url(url: &str, has_ca: bool) -> Result<http::Uri, Failure> {
     let invalid = |reason: &str| {
         Failure::usage(format!("cannot use the address `{url}`: {reason}"))
@@ -585,12 +581,11 @@ fn check_url(url: &str, has_ca: bool) -> Result<http::Uri, Failure> {
     Ok(uri)
 }
 
-/// A key that nobody else draws.
 fn new_idempotency_key() -> Result<String, Failure> {
     random_hex(16)
 }
 
-/// So many random bytes, in hexadecimal.
+/// Returns `bytes` random bytes, hex-encoded.
 pub fn random_hex(bytes: usize) -> Result<String, Failure> {
     let mut random = vec![0u8; bytes];
     getrandom::fill(&mut random)

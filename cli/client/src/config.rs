@@ -1,4 +1,4 @@
-//! Where the platform is and who asks: flags, then environment, then `client.json` in PLATFORM_HOME.
+//! Resolves the server URL and token from flags, then the environment, then `client.json` in PLATFORM_HOME.
 
 use cli_output::failure::{Failure, on_path};
 use serde::{Deserialize, Serialize};
@@ -6,30 +6,30 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// What `client.json` holds. Written by `platform up` and `platform login`, read by the SDK as well.
+/// Contents of `client.json`. Written by `platform up` and `platform login`, and also read by the SDK.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClientFile {
-    /// Where the platform answers.
+    /// Server URL.
     pub url: String,
     /// Bearer token.
     pub token: String,
-    /// Certificate of the cluster's authority, PEM; absent for a platform on loopback.
+    /// The cluster's CA certificate in PEM format. `None` for a platform on loopback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authority: Option<String>,
 }
 
-/// Where to ask and with which token.
+/// A server address and its credentials.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Endpoint {
-    /// Without a trailing slash; several with commas between.
+    /// Comma-separated server URLs without trailing slashes.
     pub url: String,
     /// Bearer token.
     pub token: String,
-    /// Certificate of the cluster's authority, PEM.
+    /// The cluster's CA certificate in PEM format.
     pub ca_pem: Option<String>,
 }
 
-/// $PLATFORM_HOME, else `~/.engineersofai-platform`.
+/// Returns `$PLATFORM_HOME`, which defaults to `~/.engineersofai-platform`.
 pub fn home() -> Result<PathBuf, Failure> {
     if let Some(home) = std::env::var_os("PLATFORM_HOME").filter(|value| !value.is_empty()) {
         return std::path::absolute(PathBuf::from(home))
@@ -42,7 +42,7 @@ pub fn home() -> Result<PathBuf, Failure> {
     }
 }
 
-/// The folder that was named, or that of this service under PLATFORM_HOME.
+/// Returns `explicit` if set, and otherwise the service's data folder under PLATFORM_HOME.
 pub fn data_folder(explicit: Option<PathBuf>, service: &str) -> Result<PathBuf, Failure> {
     match explicit {
         Some(explicit) => Ok(explicit),
@@ -50,12 +50,12 @@ pub fn data_folder(explicit: Option<PathBuf>, service: &str) -> Result<PathBuf, 
     }
 }
 
-/// The path of `client.json`.
+/// Returns the path of `client.json`.
 pub fn client_file(home: &Path) -> PathBuf {
     home.join("client.json")
 }
 
-/// Reads `client.json`; `None` when there is none.
+/// Reads `client.json`, or returns `None` if it does not exist.
 pub fn read_client_file(home: &Path) -> Result<Option<ClientFile>, Failure> {
     let path = client_file(home);
     let text = match std::fs::read_to_string(&path) {
@@ -69,7 +69,7 @@ pub fn read_client_file(home: &Path) -> Result<Option<ClientFile>, Failure> {
     })
 }
 
-/// Writes `client.json` for the user alone, whole or not at all.
+/// Writes `client.json` atomically with mode 0600.
 pub fn write_client_file(home: &Path, client: &ClientFile) -> Result<PathBuf, Failure> {
     let path = client_file(home);
     std::fs::create_dir_all(home).map_err(on_path("create", home))?;
@@ -91,10 +91,9 @@ pub fn write_client_file(home: &Path, client: &ClientFile) -> Result<PathBuf, Fa
     Ok(path)
 }
 
-/// Flags and environment (clap has merged them) over `client.json`.
+/// Resolves the endpoint. `url` and `token` come from flags or the environment and override `client.json`.
 ///
-/// A token from the file goes only to the address the file names: `--url` alone must not carry it to
-/// a stranger.
+/// The saved token is used only with the saved URL, so that `--url` cannot leak it to another server.
 pub fn endpoint(
     url: Option<&str>,
     token: Option<&str>,
@@ -112,7 +111,7 @@ pub fn endpoint(
                 .hint("start one with `platform up`, or `platform login --url URL`"));
         }
     };
-    // The authority's certificate is public, so it may go with any URL: only its own cluster can answer by it.
+    // The CA certificate is safe to use with any URL: it is public, and only its own cluster passes verification.
     let ca_pem = file.as_ref().and_then(|file| file.authority.clone());
     let token = match (token, file) {
         (Some(token), _) => token.to_owned(),

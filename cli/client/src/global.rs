@@ -1,4 +1,4 @@
-//! Flags that every command has, and what they lead to: the platform that is asked, and by which token.
+//! Global flags, and the endpoint and client that they select.
 
 use crate::client::Client;
 use crate::config::{self, Endpoint};
@@ -8,10 +8,9 @@ use cli_output::{Colour, Printer, terminal};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-/// Heading of the flags that every command has.
 const HEADING: &str = "Global options";
 
-/// Flags of every command.
+/// Flags accepted by every command.
 #[derive(Debug, Clone, Args)]
 pub struct Global {
     /// Server URL [default: saved by `up` or `login`]
@@ -34,12 +33,11 @@ pub struct Global {
     pub color: Colour,
 }
 
-/// The token that was typed, or read from standard input. Neither can be read a second time when a process starts
-/// itself again.
+/// Token read from a prompt or standard input. Cached because it cannot be read again after a re-exec.
 pub static TYPED_TOKEN: OnceLock<String> = OnceLock::new();
 
 impl Global {
-    /// The same flags with the token that --token-file names.
+    /// Resolves `--token-file` into `token`.
     pub fn with_token(mut self, printer: &Printer) -> Result<Self, Failure> {
         if let Some(file) = self.token_file.take() {
             let token = terminal::read_secret_file(printer, &file, "token")?;
@@ -52,10 +50,10 @@ impl Global {
         Ok(self)
     }
 
-    /// Where the platform answers, and the token for it.
+    /// Resolves the server URL and token.
     pub fn endpoint(&self) -> Result<Endpoint, Failure> {
         let file = config::home().and_then(|home| config::read_client_file(&home));
-        // With both flags the file is not needed, so what is wrong with it does not matter.
+        // Ignore an invalid `client.json` if both the URL and the token are given.
         let file = match (self.url.is_some() && self.token.is_some(), file) {
             (_, Ok(file)) => file,
             (true, Err(_)) => None,
@@ -64,7 +62,7 @@ impl Global {
         config::endpoint(self.url.as_deref(), self.token.as_deref(), file)
     }
 
-    /// A client of that platform.
+    /// Creates a client for the resolved endpoint.
     pub fn client(&self) -> Result<Client, Failure> {
         Client::new(self.endpoint()?)
     }

@@ -1,6 +1,6 @@
-//! Paths of the HTTP API, with what people typed escaped.
+//! Builds API paths and escapes user input in them.
 
-/// Escapes one part of a path or a value of a query.
+/// Percent-encodes a path segment or query value.
 pub fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -13,7 +13,7 @@ pub fn escape(text: &str) -> String {
     escaped
 }
 
-/// A path with a query of those values that are there.
+/// Appends a query string to `path`, omitting parameters that are `None`.
 pub fn with_query(path: &str, values: &[(&str, Option<String>)]) -> String {
     let query: Vec<String> = values
         .iter()
@@ -30,12 +30,12 @@ pub fn with_query(path: &str, values: &[(&str, Option<String>)]) -> String {
     }
 }
 
-/// Whether an id is that of an array of runs.
+/// Returns whether `id` is an array id.
 pub fn is_array(id: &str) -> bool {
     id.starts_with("array-")
 }
 
-/// Path of a run or of an array.
+/// Returns the API path of a run or array.
 pub fn run_path(id: &str) -> String {
     let kind = if is_array(id) { "arrays" } else { "runs" };
     format!("/v1/{kind}/{id}")

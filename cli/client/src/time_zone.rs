@@ -1,4 +1,4 @@
-//! The platform's time zone, in which dates are read and printed whatever the user's own is.
+//! The platform's time zone, which is used instead of the user's to parse and print dates.
 
 use crate::client::Client;
 use crate::{parse, with_query};
@@ -6,16 +6,16 @@ use cli_output::failure::{Failure, exit};
 use platform_proto::http::TimeZoneView;
 use platform_spec::Zone;
 
-/// The time zone of the policy, with the server's offsets: this machine's database may be older.
+/// Fetches the policy's time zone. The offsets come from the server, because the local tz database may be older.
 pub async fn platform_zone(client: &Client) -> Result<Zone, Failure> {
     match fetch(client, None).await {
-        // Servers of earlier releases have UTC alone.
+        // Older servers support only UTC.
         Err(failure) if failure.exit == exit::NOT_FOUND => Ok(Zone::default()),
         result => result,
     }
 }
 
-/// The time zone of this name; UTC without one.
+/// Fetches a time zone by name. Returns UTC if `name` is `None`.
 pub async fn by_name(client: &Client, name: Option<&str>) -> Result<Zone, Failure> {
     match name {
         Some(name) => fetch(client, Some(name.to_owned())).await,
@@ -38,7 +38,7 @@ async fn fetch(client: &Client, name: Option<String>) -> Result<Zone, Failure> {
     })
 }
 
-/// As [`parse::moment_us`]. The server is asked for the time zone only if the text is a date.
+/// Like [`parse::timestamp_us`], but fetches the time zone from the server if `text` is a date.
 pub async fn timestamp_us(client: &Client, text: &str, now_us: u64) -> Result<u64, Failure> {
     let zone = match parse::duration_ms(text) {
         Ok(_) => Zone::default(),

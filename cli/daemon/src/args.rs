@@ -1,5 +1,5 @@
-//! Flags of the processes that read settings files: `coordinator`, `agent`, `gateway`. They stand apart from the
-//! commands because a running process reads them again when its settings change.
+//! Flags of the services that read settings files: `coordinator`, `agent` and `gateway`. They are separate from the
+//! commands because a running service parses them again on reload.
 
 use agent_runtime::binds::Bind;
 use clap::{Args, Subcommand, ValueEnum};
@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use toml::Table;
 
-/// The processes that read settings files.
+/// The services that read settings files.
 #[derive(Debug, Subcommand)]
 pub enum Service {
     /// Start a coordinator, standalone or as part of a cluster
@@ -21,10 +21,10 @@ pub enum Service {
     Gateway(Gateway),
 }
 
-/// How a process that stays writes its own log, to standard error.
+/// Logging options of a service. Logs go to standard error.
 #[derive(Debug, Clone, Args)]
 pub struct LoggingArgs {
-    /// What to log: error, warn, info, debug, or a filter like coordinator=debug
+    /// Log level: error, warn, info, debug, or a filter such as coordinator=debug
     #[arg(
         long,
         value_name = "FILTER",
@@ -33,42 +33,41 @@ pub struct LoggingArgs {
         default_value = "warn"
     )]
     pub log: String,
-    /// How to log
+    /// Log format
     #[arg(long, value_name = "FORMAT", default_value = "text")]
     pub log_format: LogFormat,
 }
 
-/// How to log.
+/// Log output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// What a node says of itself.
+/// Node options.
 #[derive(Debug, Args)]
 pub struct NodeArgs {
     /// Simulated devices: 8xA100-80G, 4xA100-80G,4xT4, or 8xA100-80G/4 in NVLink islands of 4 [default:
     /// the machine's own]
     #[arg(long, value_name = "NxMODEL", value_delimiter = ',')]
     pub devices: Vec<String>,
-    /// Where simulated devices read how much they are used, for trials: a JSON file such as
-    /// {"0": {"used_percent": 0, "memory_used_mib": 300}}, by index
+    /// JSON file with utilisation readings for simulated devices, keyed by index, such as {"0": {"used_percent": 0,
+    /// "memory_used_mib": 300}}
     #[arg(long, value_name = "FILE", requires = "devices")]
     pub simulated_readings: Option<PathBuf>,
-    /// Name of this node [default: the one by which it has joined a cluster, or the host name]
+    /// Name of this node [default: the name it joined the cluster with, or the host name]
     #[arg(long, value_name = "NAME")]
     pub node: Option<String>,
     /// Pool of this node [default: default]
     #[arg(long, value_name = "POOL")]
     pub pool: Option<String>,
-    /// Rack of this node: gangs keep to few racks
+    /// Rack of this node; gangs are placed on as few racks as possible
     #[arg(long, value_name = "NAME")]
     pub rack: Option<String>,
-    /// Registry for the images that are built for runs: other nodes pull what one has built. Without one each
-    /// node builds its own
+    /// Registry for sharing built images between nodes. Without one, each node builds its own images
     #[arg(
         long,
         value_name = "HOST/PREFIX",
@@ -77,29 +76,27 @@ pub struct NodeArgs {
         value_parser = parse::registry
     )]
     pub registry: Option<String>,
-    /// Take no runs without an image: they are processes of the agent's own user here, which for its service is root
+    /// Reject runs without an image, which would run as the agent's user (root for the systemd service)
     #[arg(long)]
     pub containers_only: bool,
-    /// Let runs without an image open all that this user may, the platform's own tokens included. For runs that mount file
-    /// systems themselves, as apptainer does: nothing else needs it
+    /// Give runs without an image access to all of this user's files, including platform tokens. Only needed for runs
+    /// that mount file systems, as apptainer does
     #[arg(long)]
     pub unconfined: bool,
-    /// Have NVIDIA's MPS hold runs that share a GPU to their part of it; an error of one without a container may end
-    /// others like it
+    /// Enforce GPU shares with NVIDIA MPS; a fault in one run without a container may terminate other such runs
     #[arg(long)]
     pub mps: bool,
-    /// Folder of this node that runs with an image see, at the same path: a data set. Read-only, or with :rw behind it
-    /// also to write; repeatable
+    /// Host folder to mount at the same path in containers, such as a data set. Read-only unless followed by :rw;
+    /// repeatable
     #[arg(long, value_name = "DIR", value_delimiter = ',')]
     pub bind: Vec<Bind>,
-    /// Address, loopback only, on which Prometheus reads this node's devices at /metrics, under the names of DCGM's
-    /// exporter [default: none]
+    /// Loopback address for Prometheus device metrics at /metrics, with DCGM exporter names [default: none]
     #[arg(long, value_name = "ADDR:PORT")]
     pub metrics: Option<SocketAddr>,
 }
 
 impl NodeArgs {
-    /// What was given, by the keys of a settings file.
+    /// Converts the flags that are set to settings file entries.
     pub fn settings(&self) -> Table {
         let binds: Vec<String> = self.bind.iter().map(Bind::to_string).collect();
         let readings = self.simulated_readings.as_ref();
@@ -151,18 +148,18 @@ After `init` or `join`, restart it with plain `platform coordinator`.";
 #[derive(Debug, Args)]
 #[command(after_help = COORDINATOR_EXAMPLES, args_override_self = true)]
 pub struct Coordinator {
-    /// Begin or join a cluster first.
+    /// Create or join a cluster before starting.
     #[command(subcommand)]
     pub first: Option<Bootstrap>,
-    /// Settings in a TOML file: its keys are the flags below, and a flag given here counts before them
+    /// TOML settings file whose keys are the flags below; command-line flags take precedence
     #[arg(long, global = true, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Folder for everything that is kept [default: $PLATFORM_HOME/data/coordinator]
+    /// Data folder [default: $PLATFORM_HOME/data/coordinator]
     #[arg(long, global = true, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// PostgreSQL for experiments and books, which several coordinators may share:
-    /// postgres://USER:PASSWORD@HOST/NAME. The environment keeps the password out of the process list
-    /// [default: an SQLite in the data folder]
+    /// PostgreSQL database for experiments and accounting, which coordinators can share:
+    /// postgres://USER:PASSWORD@HOST/NAME. Use the environment variable to keep the password out of the process list
+    /// [default: SQLite in the data folder]
     #[arg(
         long,
         global = true,
@@ -171,31 +168,31 @@ pub struct Coordinator {
         hide_env_values = true
     )]
     pub database: Option<String>,
-    /// Address to answer on; loopback only, but for a member of a cluster; port 0 takes a free one
-    /// [default: 127.0.0.1:7477, or the port of its address on every interface]
+    /// Address to listen on; must be loopback unless in a cluster; port 0 picks a free port [default: 127.0.0.1:7477,
+    /// or the advertised port on all interfaces]
     #[arg(long, global = true, value_name = "ADDR:PORT")]
     pub listen: Option<SocketAddr>,
-    /// Certificate that browsers are shown by a member of a cluster, with those up to an authority that they trust, PEM
-    /// [default: one of the cluster's own authority, which no browser knows]
+    /// PEM certificate chain that a cluster member presents to browsers [default: one issued by the cluster CA, which
+    /// browsers do not trust]
     #[arg(long, global = true, value_name = "FILE", requires = "key")]
     pub certificate: Option<PathBuf>,
-    /// Its key, PEM
+    /// PEM private key for the certificate
     #[arg(long, global = true, value_name = "FILE", requires = "certificate")]
     pub key: Option<PathBuf>,
-    /// How long a node may be unheard before its runs are stopped there and started elsewhere: 2s to 1h
+    /// Time without a heartbeat after which a node's runs are stopped and rescheduled: 2s to 1h
     #[arg(long, global = true, value_name = "TIME", value_parser = lease, default_value = "30s")]
     pub lease: Duration,
-    /// How to log.
+    /// Logging options.
     #[command(flatten)]
     pub logging: LoggingArgs,
 }
 
-/// What a coordinator of a cluster does once, before it serves.
+/// One-time cluster setup before the coordinator starts.
 #[derive(Debug, Subcommand)]
 pub enum Bootstrap {
     /// Create a cluster with this coordinator as its first member
     Init {
-        /// Where the others, agents and clients will reach it
+        /// Address to advertise to other coordinators, agents and clients
         #[arg(long, value_name = "HOST:PORT")]
         address: String,
     },
@@ -206,7 +203,7 @@ pub enum Bootstrap {
         /// Any coordinator of the cluster
         #[arg(value_name = "HOST:PORT")]
         at: String,
-        /// Where the others, agents and clients will reach it
+        /// Address to advertise to other coordinators, agents and clients
         #[arg(long, value_name = "HOST:PORT")]
         address: String,
     },
@@ -228,36 +225,36 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = AGENT_EXAMPLES, args_override_self = true, args_conflicts_with_subcommands = true)]
 pub struct Agent {
-    /// Make it a service, or find out what this node lacks.
+    /// Install the agent as a service, or check this node.
     #[command(subcommand)]
     pub verb: Option<AgentCommand>,
-    /// Settings in a TOML file: its keys are the flags below, and a flag given here counts before them. SIGHUP starts
-    /// the agent anew with what the file says then; its runs go on
+    /// TOML settings file whose keys are the flags below; command-line flags take precedence. SIGHUP restarts the agent
+    /// with the current settings and does not interrupt runs
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Folder for attempts, environments and the outbox [default: $PLATFORM_HOME/data/agent]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Join a cluster by a token for this node, from `platform cluster token`. Everybody on this machine can read it here
-    /// while it holds: --join-file keeps it out of the list of processes
+    /// Join a cluster with a token from `platform cluster token`. Other local users can see it in the process list; use
+    /// --join-file to avoid that
     #[arg(long, value_name = "TOKEN", conflicts_with = "token")]
     pub join: Option<String>,
-    /// The same with the file that holds the token; `-` reads standard input, and asks on a terminal
+    /// Read the join token from a file; `-` reads standard input, or prompts on a terminal
     #[arg(long, value_name = "FILE", conflicts_with_all = ["join", "token"])]
     pub join_file: Option<PathBuf>,
-    /// The node.
+    /// Node options.
     #[command(flatten)]
     pub node: NodeArgs,
-    /// Where gateways on other machines reach the models that this node serves, once it has joined a cluster
-    /// [default: port 7481 of the address from which it reaches the coordinators]
+    /// Address at which remote gateways reach this node's replicas in a cluster [default: port 7481 on the address used
+    /// to reach the coordinators]
     #[arg(long, value_name = "ADDR:PORT")]
     pub serve: Option<SocketAddr>,
-    /// How to log.
+    /// Logging options.
     #[command(flatten)]
     pub logging: LoggingArgs,
 }
 
-/// What else an agent's command can do.
+/// Subcommands of `platform agent`.
 #[derive(Debug, Subcommand)]
 pub enum AgentCommand {
     /// Install the agent as a systemd service that joins a cluster
@@ -283,23 +280,23 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = INSTALL_EXAMPLES)]
 pub struct Install {
-    /// Join a cluster by a token for this node, from `platform cluster token`; not needed once it has joined. Everybody on
-    /// this machine can read it here while it holds: --join-file keeps it out of the list of processes
+    /// Join a cluster with a token from `platform cluster token`; only needed once. Other local users can see it in the
+    /// process list; use --join-file to avoid that
     #[arg(long, value_name = "TOKEN")]
     pub join: Option<String>,
-    /// The same with the file that holds the token; `-` reads standard input, and asks on a terminal
+    /// Read the join token from a file; `-` reads standard input, or prompts on a terminal
     #[arg(long, value_name = "FILE", conflicts_with = "join")]
     pub join_file: Option<PathBuf>,
-    /// The node.
+    /// Node options.
     #[command(flatten)]
     pub node: NodeArgs,
-    /// Write settings also where there are some already: those, with what is given here
+    /// Update an existing settings file with the given options
     #[arg(long)]
     pub replace: bool,
-    /// Write under this folder and start nothing, to make an image of a machine
+    /// Install under this folder without starting services, to build a machine image
     #[arg(long, value_name = "DIR", default_value = "/")]
     pub root: PathBuf,
-    /// Only say what would be done
+    /// Show the changes without making them
     #[arg(long)]
     pub dry_run: bool,
 }
@@ -307,7 +304,7 @@ pub struct Install {
 /// `platform agent doctor`.
 #[derive(Debug, Args)]
 pub struct Doctor {
-    /// Folder of the agent [default: $PLATFORM_HOME/data/agent, or the service's where that is installed]
+    /// Agent data folder [default: $PLATFORM_HOME/data/agent, or that of the installed service]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
 }
@@ -328,41 +325,41 @@ Run two gateways so that either can restart without downtime.";
 #[derive(Debug, Args)]
 #[command(after_help = GATEWAY_EXAMPLES, args_override_self = true)]
 pub struct Gateway {
-    /// Settings in a TOML file: its keys are the flags below, and a flag given here counts before them
+    /// TOML settings file whose keys are the flags below; command-line flags take precedence
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Address to serve models on; beyond loopback only with a certificate
+    /// Address to serve models on; a non-loopback address requires a certificate
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:7480")]
     pub listen: SocketAddr,
-    /// SHA-256 of the cluster's authority, as `platform cluster status` prints it [default: the one that `platform
-    /// login` was told here]
+    /// SHA-256 fingerprint of the cluster CA, from `platform cluster status` [default: the CA saved by `platform
+    /// login`]
     #[arg(
         long = "ca-fingerprint",
         alias = "authority",
         value_name = "FINGERPRINT"
     )]
     pub authority: Option<String>,
-    /// Where people reach it, as https://models.internal [default: the address that it listens on]
+    /// Public URL of the gateway, such as https://models.internal [default: the listen address]
     #[arg(long, value_name = "URL")]
     pub public_url: Option<String>,
-    /// Certificate that callers are shown, with those up to an authority that they trust, PEM
+    /// PEM certificate chain to present to clients
     #[arg(long, value_name = "FILE", requires = "key")]
     pub certificate: Option<PathBuf>,
-    /// Its key, PEM
+    /// PEM private key for the certificate
     #[arg(long, value_name = "FILE", requires = "certificate")]
     pub key: Option<PathBuf>,
-    /// Requests that each tenant may send a second [default: as many as it likes]
+    /// Rate limit per tenant, in requests per second [default: unlimited]
     #[arg(long, value_name = "N")]
     pub requests_per_second: Option<std::num::NonZeroU32>,
-    /// After the stop signal, serve on for so long: whoever spreads requests over gateways sees it leave
+    /// Time to keep serving after a stop signal, so that a load balancer can remove this gateway
     #[arg(long = "shutdown-delay", alias = "linger", value_name = "TIME", value_parser = parse::duration)]
     pub linger: Option<Duration>,
-    /// How to log.
+    /// Logging options.
     #[command(flatten)]
     pub logging: LoggingArgs,
 }
 
-/// How long an agent's lease is.
+/// Parses an agent lease duration and checks its range.
 pub fn lease(text: &str) -> Result<Duration, Failure> {
     let lease = duration(text)?;
     if coordinator::LEASE_RANGE.contains(&lease) {

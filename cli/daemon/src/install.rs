@@ -1,5 +1,4 @@
-//! `platform agent install`: makes the agent a systemd service of this machine. It writes only files that differ, so a
-//! second call changes nothing.
+//! `platform agent install`: installs the agent as a systemd service. Idempotent: only changed files are written.
 
 use super::args::Install;
 use crate::services::{self, agent::join_token};
@@ -18,15 +17,15 @@ use std::sync::Arc;
 use toml::Table;
 
 const PROGRAM: &str = "usr/local/bin/platform";
-/// Where the Debian package puts program and units. It upgrades them itself, so `install` writes neither.
+/// Paths owned by the Debian package. When it is installed, `install` writes neither the binary nor the units.
 const PACKAGED_PROGRAM: &str = "usr/bin/platform";
 const PACKAGED_UNIT: &str = "usr/lib/systemd/system/platform-agent.service";
 const SETTINGS: &str = "etc/engineersofai-platform/agent.toml";
-/// Path of the settings on this machine, without another root.
+/// Absolute path of the agent's settings file.
 pub const SETTINGS_FILE: &str = "/etc/engineersofai-platform/agent.toml";
 const AGENT_UNIT: &str = "platform-agent.service";
 const WATCHDOG_UNIT: &str = "platform-watchdog.service";
-/// Units that are enabled, and always replaced by this version's.
+/// Units that `install` enables and always overwrites.
 const MANAGED_UNITS: [&str; 2] = [WATCHDOG_UNIT, AGENT_UNIT];
 /// The units of coordinator and gateway are installed but not enabled.
 const UNITS: [(&str, &str); 4] = [
@@ -47,24 +46,22 @@ const UNITS: [(&str, &str); 4] = [
         include_str!("../../../deploy/systemd/platform-gateway.service"),
     ),
 ];
-/// Configuration of needrestart, which Ubuntu runs after every upgrade: restarting this service would end its runs.
+/// Exempts the watchdog from needrestart, which Ubuntu runs after upgrades. A restart would kill its runs.
 const NEEDRESTART_CONFIG: &str = "# Runs of the ML platform live in this service.\n$nrconf{override_rc}{qr(^platform-watchdog)} = 0;\n";
-/// Hint for nodes where runs without an image are processes of root. The page has the steps, whose order matters.
+/// Hint for nodes where runs without an image run as root. Points to the docs, since the steps must be done in order.
 pub const CONTAINERS_ONLY_HINT: &str =
     "to run only containers: docs/security.md, \"Nodes that run only containers\"";
-/// Hint for nodes whose runs are still held by the launcher of an earlier version: restarting it ends them, so the node
-/// has to be drained first.
+/// Hint for nodes with an outdated launcher. Restarting it kills its runs, so the node must be drained first.
 pub const RESTART_WATCHDOG_HINT: &str =
     "drain this node, then: systemctl restart platform-watchdog";
-/// Data folder of the agent's service: the default folder under the `PLATFORM_HOME` of its unit. systemd lets the unit
-/// write nowhere else, so the settings file has no key for it.
+/// Default data folder under the unit's `PLATFORM_HOME`. Not configurable: the unit cannot write anywhere else.
 const DATA_FOLDER: &str = "var/lib/engineersofai-platform/data/agent";
 
-/// The folder of this machine's agent, where it is installed as a service and nobody has named another home.
+/// Returns the data folder of the installed agent service, or `None` if there is none or `PLATFORM_HOME` is set.
 ///
 /// # Errors
 ///
-/// Only root can read it; to other users a healthy node would look broken.
+/// Fails unless run as root. Other users cannot read the folder, so a healthy node would appear broken.
 pub fn service_data_folder() -> Result<Option<PathBuf>, Failure> {
     if std::env::var_os("PLATFORM_HOME").is_some() || !Path::new(SETTINGS_FILE).exists() {
         return Ok(None);
@@ -76,11 +73,11 @@ pub fn service_data_folder() -> Result<Option<PathBuf>, Failure> {
     Ok(Some(Path::new("/").join(DATA_FOLDER)))
 }
 
-/// What is done, or would be.
+/// A performed or planned installation step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct InstallStep {
     what: String,
-    /// `written`, `unchanged`, `kept`, `joined`, `started`.
+    /// One of `written`, `unchanged`, `kept`, `joined` or `started`.
     outcome: &'static str,
 }
 
@@ -88,11 +85,11 @@ struct InstallFile {
     path: PathBuf,
     content: Vec<u8>,
     mode: u32,
-    /// Where there is one, it stays: a person may have changed it.
+    /// Whether to leave an existing file in place, because an operator may have edited it.
     preserve_existing: bool,
 }
 
-/// Installs it, and starts it where the machine runs.
+/// Installs the agent service, and starts it unless `--root` points elsewhere.
 pub async fn run(global: &Global, printer: &Printer, install: Install) -> Outcome {
     let token = join_token(printer, install.join.clone(), install.join_file.as_deref())?;
     let url = global.url.as_deref();
@@ -100,7 +97,7 @@ pub async fn run(global: &Global, printer: &Printer, install: Install) -> Outcom
     if is_live_system && !install.dry_run {
         require_root_and_systemd()?;
     }
-    // Everything that can be refused comes before the first change to the machine.
+    // Validate and join before installing any files.
     let (settings, configured) = agent_settings(&install, url)?;
     let joined = join(&install, url, token, &configured).await?;
     let mut steps = Vec::new();
@@ -151,7 +148,6 @@ pub async fn run(global: &Global, printer: &Printer, install: Install) -> Outcom
     )
 }
 
-/// Before anything is written.
 fn require_root_and_systemd() -> Result<(), Failure> {
     if !rustix::process::geteuid().is_root() {
         return Err(
@@ -180,7 +176,6 @@ fn files(install: &Install, settings: InstallFile) -> Result<Vec<InstallFile>, F
         mode: 0o644,
         preserve_existing: false,
     });
-    // needrestart restarts services whose libraries were upgraded, which would end this one's runs.
     let needrestart_folder = install.root.join("etc/needrestart/conf.d");
     let exempt = needrestart_folder.is_dir().then(|| InstallFile {
         path: needrestart_folder.join("engineersofai-platform.conf"),
@@ -215,9 +210,8 @@ fn program_and_units(root: &Path) -> Result<Vec<InstallFile>, Failure> {
     Ok([program].into_iter().chain(units).collect())
 }
 
-/// The settings file to write, and the settings that count from now on. --replace merges the given settings into the
-/// existing file; otherwise an existing file stays. Either way the result is checked: an agent that cannot start with its
-/// settings would end the node's runs.
+/// Returns the settings file to write and the effective settings. An existing file is left as is unless `--replace`
+/// merges flags into it. The result is always validated: an agent that fails to start would lose the node's runs.
 fn agent_settings(install: &Install, url: Option<&str>) -> Result<(InstallFile, Table), Failure> {
     let path = install.root.join(SETTINGS);
     let existing = read_if_exists(&path)?.map(|text| String::from_utf8_lossy(&text).into_owned());
@@ -246,7 +240,6 @@ fn agent_settings(install: &Install, url: Option<&str>) -> Result<(InstallFile, 
     Ok((file, configured))
 }
 
-/// What a file holds, if it is there.
 fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, Failure> {
     match fs::read(path) {
         Ok(content) => Ok(Some(content)),
@@ -301,7 +294,7 @@ async fn join(
     configured: &Table,
 ) -> Result<Option<InstallStep>, Failure> {
     let data = install.root.join(DATA_FOLDER);
-    // A damaged membership is none.
+    // Treat a corrupt membership file as missing.
     let load_membership = || agent::membership::load(&data).ok().flatten();
     let check = || match mismatched_name(load_membership(), configured) {
         None => Ok(()),
@@ -343,7 +336,7 @@ async fn join(
     }
     let done = match (services::agent::join(&url, &token, &data).await, kept) {
         (Ok(()), _) => step("joined", url),
-        // The token was used before, perhaps by an earlier call of this command: the membership still holds.
+        // The token was already used, perhaps by an earlier install, and the existing membership is still valid.
         (Err(failure), Some(kept)) if failure.exit == exit::REFUSED => kept,
         (Err(failure), _) => return Err(failure),
     };
@@ -351,7 +344,7 @@ async fn join(
     Ok(Some(done))
 }
 
-/// An agent without a cluster starts with a token for the coordinator of its own machine, or not at all.
+/// Checks that the agent has either a cluster membership or a token for a local coordinator.
 fn check_credentials(is_member: bool, configured: &Table) -> Result<(), Failure> {
     if is_member || configured.contains_key("token") {
         return Ok(());
@@ -360,14 +353,14 @@ fn check_credentials(is_member: bool, configured: &Table) -> Result<(), Failure>
         .hint("platform agent install --url URL --join-file -"))
 }
 
-/// The name under which the node has joined, if its settings name another: coordinators refuse such an agent.
+/// Returns the name that the node joined with if it differs from the configured name, which coordinators reject.
 pub fn mismatched_name(member: Option<Arc<Membership>>, configured: &Table) -> Option<String> {
     let configured = configured.get("node")?.as_str()?;
     member?.node().filter(|name| name != configured)
 }
 
-/// Whether the service runs the installed program and starts at boot. False after an interrupted call, and after the
-/// program was replaced by hand.
+/// Returns whether the service is enabled and runs the installed binary. False after an interrupted install or a manual
+/// replacement of the binary.
 fn is_service_current() -> bool {
     let output = systemctl_show("--property=ActiveState,UnitFileState", AGENT_UNIT);
     let has_line = |line: &str| output.lines().any(|output| output == line);
@@ -377,16 +370,16 @@ fn is_service_current() -> bool {
         && !needs_daemon_reload()
 }
 
-/// Whether runs are still held by the launcher of an earlier version.
+/// Returns whether the launcher still runs the binary of an earlier version.
 pub fn has_old_watchdog() -> bool {
     runs_installed_binary(WATCHDOG_UNIT) == Some(false)
 }
 
-/// Whether a service runs the program that is there now; absent where it does not run.
+/// Returns whether a service runs the installed binary, or `None` if it is not running.
 fn runs_installed_binary(service: &str) -> Option<bool> {
     let output = systemctl_show("--property=MainPID", service);
     let process = output.trim().strip_prefix("MainPID=")?;
-    // One that was replaced since is "(deleted)".
+    // The link target of a replaced binary ends in "(deleted)", so it does not match.
     let program = fs::read_link(format!("/proc/{process}/exe")).ok()?;
     let root = Path::new("/");
     let installed = match is_packaged(root) {
@@ -396,7 +389,6 @@ fn runs_installed_binary(service: &str) -> Option<bool> {
     Some(program == root.join(installed).canonicalize().ok()?)
 }
 
-/// What systemd tells of a service.
 fn systemctl_show(properties: &str, service: &str) -> String {
     let mut systemctl = Command::new("systemctl");
     let output = systemctl.args(["show", properties, service]).output();
@@ -405,7 +397,7 @@ fn systemctl_show(properties: &str, service: &str) -> String {
         .unwrap_or_default()
 }
 
-/// Whether systemd has yet to reload units, written by this call or by an interrupted one.
+/// Returns whether this or an interrupted install wrote units that systemd has not loaded yet.
 fn needs_daemon_reload() -> bool {
     let mut systemctl = Command::new("systemctl");
     systemctl.args(["show", "--property=NeedDaemonReload"]);
@@ -420,7 +412,7 @@ fn start(is_dry_run: bool) -> Result<InstallStep, Failure> {
         &["daemon-reload"],
         &["enable", "--now", WATCHDOG_UNIT],
         &["enable", AGENT_UNIT],
-        // The runs go on; the command returns once the new agent has adopted them.
+        // Runs survive the restart. The command returns once the new agent has adopted them.
         &["restart", AGENT_UNIT],
     ];
     let is_enabled = |unit: &&str| {
@@ -428,7 +420,7 @@ fn start(is_dry_run: bool) -> Result<InstallStep, Failure> {
         let systemctl = systemctl.args(["is-enabled", "--quiet", unit]).status();
         systemctl.is_ok_and(|status| status.success())
     };
-    // daemon-reload makes containers lose devices that only a hook gave them, so it is left out where nothing changed.
+    // Skip daemon-reload if nothing changed: it removes hook-injected devices from running containers.
     let units_are_current =
         !is_dry_run && !needs_daemon_reload() && MANAGED_UNITS.iter().all(is_enabled);
     let calls = calls.iter().skip(if units_are_current { 3 } else { 0 });

@@ -9,14 +9,14 @@ use std::io::{Read, Seek, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
-/// Held as long as this lives.
+/// Exclusive lock on a data folder, released on drop.
 #[derive(Debug)]
 pub struct DataFolderLock {
     file: File,
     _guard: FileLock,
 }
 
-/// What the lock file says of its holder.
+/// Contents of the lock file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct LockHolder {
     pid: u32,
@@ -24,7 +24,7 @@ struct LockHolder {
     url: String,
 }
 
-/// Takes the data folder, or says who has it.
+/// Locks the data folder. If it is already locked, the error identifies the holder.
 pub fn acquire(folder: &Path) -> Result<DataFolderLock, Failure> {
     std::fs::DirBuilder::new()
         .recursive(true)
@@ -65,7 +65,7 @@ pub fn acquire(folder: &Path) -> Result<DataFolderLock, Failure> {
 }
 
 impl DataFolderLock {
-    /// Writes who holds it, for whoever comes second.
+    /// Records this process's PID and URL in the lock file, for other processes to report.
     pub fn record_holder(&mut self, url: &str) -> std::io::Result<()> {
         let holder = LockHolder {
             pid: std::process::id(),

@@ -1,5 +1,4 @@
-//! One TOML file for each process that stays. Its keys are the flags of the process' command, so that both are
-//! checked, and explained, by the same words.
+//! TOML settings files of the services. Keys are the command's flags, so both share validation and help text.
 
 use crate::args::Service;
 use clap::{Arg, Args, Command, CommandFactory, Parser};
@@ -11,7 +10,7 @@ use std::path::{Path, PathBuf};
 use toml::{Table, Value};
 
 const SERVICES: [&str; 3] = ["agent", "coordinator", "gateway"];
-/// Flags that are about one call and not about the process.
+/// Flags that apply to a single invocation and are not allowed in a settings file.
 const CLI_ONLY_FLAGS: [&str; 8] = [
     "config",
     "join",
@@ -22,11 +21,10 @@ const CLI_ONLY_FLAGS: [&str; 8] = [
     "help",
     "version",
 ];
-/// Flags with a value that may stand before the command.
+/// Global flags that take a value and may precede the subcommand.
 const GLOBAL_VALUE_FLAGS: [&str; 4] = ["--url", "--token", "--token-file", "--color"];
 const COMMENT_WIDTH: usize = 100;
 
-/// The command line of a process that reads settings.
 #[derive(Debug, Parser)]
 #[command(name = "platform")]
 struct ServiceCli {
@@ -39,25 +37,25 @@ struct ServiceCli {
 /// `platform check-settings`.
 #[derive(Debug, Args)]
 pub struct CheckSettings {
-    /// Whose they are
+    /// Service that the settings are for
     #[arg(value_name = "SERVICE", value_parser = ["agent", "coordinator", "gateway"])]
     pub service: String,
-    /// Settings in a TOML file
+    /// TOML settings file
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
 }
 
-/// `platform check-settings`.
+/// Runs `platform check-settings`.
 pub fn run(args: &CheckSettings) -> Outcome {
     check_text(&args.service, &args.file, &read_text(&args.file)?)?;
     Ok(exit::DONE)
 }
 
-/// The command line with what its settings file says in front of its own flags, which therefore count.
+/// Inserts the `--config` file's settings as flags before the explicit flags, which therefore take precedence.
 ///
 /// # Errors
 ///
-/// The file cannot be read, or says something that its command does not know.
+/// Fails if the file is unreadable or has an unknown key.
 pub fn expand(mut arguments: Vec<OsString>) -> Result<Vec<OsString>, Failure> {
     let Some((at, service)) = service(&arguments) else {
         return Ok(arguments);
@@ -76,7 +74,7 @@ fn with_path(path: &Path, mut failure: Failure) -> Failure {
     failure
 }
 
-/// Where the command stands, if it is one with settings.
+/// Returns the position and name of the subcommand, if it is a service.
 fn service(arguments: &[OsString]) -> Option<(usize, &'static str)> {
     let mut at = 1;
     while arguments.get(at)?.as_encoded_bytes().starts_with(b"-") {
@@ -101,11 +99,11 @@ fn config_path(arguments: &[OsString]) -> Option<PathBuf> {
     })
 }
 
-/// What the settings file of a service says, by key.
+/// Parses the settings file of a service.
 ///
 /// # Errors
 ///
-/// It is no TOML, or has a key that the service does not know.
+/// Fails on invalid TOML or an unknown key.
 pub fn parse(service: &str, path: &Path, text: &str) -> Result<Table, Failure> {
     table(service, text).map_err(|failure| with_path(path, failure))
 }
@@ -125,7 +123,7 @@ fn table(service: &str, text: &str) -> Result<Table, Failure> {
     Ok(table)
 }
 
-/// What a file says, as flags.
+/// Converts a settings file to command-line flags.
 fn flags(service: &str, text: &str) -> Result<Vec<String>, Failure> {
     let mut flags = Vec::new();
     for (name, value) in &table(service, text)? {
@@ -158,7 +156,7 @@ fn flags(service: &str, text: &str) -> Result<Vec<String>, Failure> {
     Ok(flags)
 }
 
-/// The command of a service, with the flags of every command.
+/// Returns the clap command of a service, including global flags.
 fn command(name: &str) -> Command {
     let mut all = ServiceCli::command();
     all.build();
@@ -177,7 +175,7 @@ fn key(argument: &Arg) -> String {
     argument.get_long().unwrap_or_default().replace('-', "_")
 }
 
-/// A settings file with these set, and every other key explained but those that are left out.
+/// Renders a documented settings file with `values` set. Other keys are commented out, or skipped if in `omitted`.
 pub fn template(service: &str, values: &Table, omitted: &[&str]) -> String {
     let mut text = format!(
         "# Settings for `platform {service}`. Each key is a flag of that command; command-line flags take \
@@ -218,7 +216,7 @@ fn example(argument: &Arg) -> String {
     Value::from(text.as_ref()).to_string()
 }
 
-/// Lines that a person can read.
+/// Wraps text into TOML comment lines.
 fn comment(text: &str) -> String {
     let mut lines = vec![String::from("#")];
     for word in text.split_whitespace() {
@@ -236,25 +234,25 @@ fn comment(text: &str) -> String {
     lines.join("\n") + "\n"
 }
 
-/// Whether these settings have this on.
+/// Returns whether a boolean setting is true.
 pub fn is_enabled(settings: &Table, key: &str) -> bool {
     settings.get(key).and_then(Value::as_bool) == Some(true)
 }
 
-/// Checks that a process could start again with these arguments and its settings as they are now.
+/// Checks that the service could restart with these arguments and its current settings file.
 ///
 /// # Errors
 ///
-/// What it would say instead of starting.
+/// Returns the error that start-up would report.
 pub fn check(arguments: Vec<OsString>) -> Result<(), Failure> {
     validate_arguments(expand(arguments)?)
 }
 
-/// Whether a service could be started with a settings file that says this.
+/// Checks that the service could start with `text` as its settings file.
 ///
 /// # Errors
 ///
-/// What it would say instead of starting.
+/// Returns the error that start-up would report.
 pub fn check_text(service: &str, path: &Path, text: &str) -> Result<(), Failure> {
     let start = ["platform".to_owned(), service.to_owned()];
     flags(service, text)
@@ -265,7 +263,7 @@ pub fn check_text(service: &str, path: &Path, text: &str) -> Result<(), Failure>
 
 fn validate_arguments(arguments: Vec<OsString>) -> Result<(), Failure> {
     let cli = ServiceCli::try_parse_from(arguments).map_err(|error| {
-        // What follows is about the command line.
+        // Drop clap's usage text, which does not apply to a settings file.
         let message = error.to_string();
         let message = message.split("\n\n").next().unwrap_or_default();
         Failure::usage(message.trim_start_matches("error: "))
@@ -275,7 +273,7 @@ fn validate_arguments(arguments: Vec<OsString>) -> Result<(), Failure> {
     cli.service.check(&global)
 }
 
-/// The program that this process was started from, also after another has taken its place on the disk.
+/// Returns the path of this process's executable, even if the file has since been replaced.
 pub fn executable_path(argv0: &OsStr) -> PathBuf {
     let given = PathBuf::from(argv0);
     if given.is_absolute() {

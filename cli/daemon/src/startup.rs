@@ -21,11 +21,11 @@ use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
 
 impl Service {
-    /// Whether the process could start with these flags, as far as that can be said without starting it.
+    /// Validates the flags as far as possible without starting the service.
     ///
     /// # Errors
     ///
-    /// What it would say instead.
+    /// Returns the error that start-up would report.
     pub fn check(self, global: &Global) -> Result<(), Failure> {
         let logging = match &self {
             Self::Coordinator(args) => &args.logging,
@@ -45,7 +45,6 @@ impl Service {
     }
 }
 
-/// What to log, as it stands on the command line.
 fn log_filter(text: &str) -> Result<EnvFilter, Failure> {
     EnvFilter::try_new(text).map_err(|error| {
         Failure::usage(format!("invalid log filter `{text}`: {error}"))
@@ -67,7 +66,7 @@ pub(crate) fn init_logging(printer: &Printer, logging: &LoggingArgs) -> Result<(
 }
 
 impl NodeArgs {
-    /// Refuses what cannot be true of a node.
+    /// Validates the metrics address and the device list.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         if let Some(address) = self.metrics {
             check_loopback("--metrics", address)?;
@@ -83,7 +82,7 @@ impl NodeArgs {
         self.pool.as_deref().unwrap_or("default")
     }
 
-    /// How its agent is to run, for a coordinator at `url`.
+    /// Builds the agent configuration for a coordinator at `url`.
     pub(crate) fn agent_config(
         &self,
         url: &str,
@@ -123,7 +122,7 @@ impl NodeArgs {
 
 static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
 
-/// What this process has counted, as text of Prometheus.
+/// Renders this process's metrics in the Prometheus text format.
 fn render_metrics() -> String {
     RECORDER
         .get()
@@ -131,7 +130,7 @@ fn render_metrics() -> String {
         .unwrap_or_default()
 }
 
-/// Records metrics for `GET /metrics`, once in a process.
+/// Installs the recorder behind `GET /metrics`. Call at most once per process.
 pub(crate) fn init_metrics() -> Result<PrometheusHandle, Failure> {
     let handle = PrometheusBuilder::new()
         .install_recorder()
@@ -151,7 +150,7 @@ pub(crate) fn init_metrics() -> Result<PrometheusHandle, Failure> {
     Ok(handle)
 }
 
-/// Ends when the process is asked to stop; a second time ends the process at once.
+/// Returns a token that SIGINT or SIGTERM cancels. A second signal exits the process immediately.
 pub(crate) fn stop_on_signal() -> Result<CancellationToken, Failure> {
     let signal_error = |error: std::io::Error| {
         Failure::error(format!("failed to install signal handler: {error}"))
@@ -167,7 +166,7 @@ pub(crate) fn stop_on_signal() -> Result<CancellationToken, Failure> {
                 _ = terminate.recv() => {}
             }
             if !first {
-                // Everything acknowledged is on disk: a hard end loses nothing.
+                // All acknowledged writes are on disk, so an immediate exit loses nothing.
                 std::process::exit(130);
             }
             trigger.cancel();
@@ -176,7 +175,7 @@ pub(crate) fn stop_on_signal() -> Result<CancellationToken, Failure> {
     Ok(shutdown)
 }
 
-/// Devices as they stand on the command line; all of it or nothing.
+/// Parses `--devices`. Fails if any entry is invalid.
 fn parse_devices(specs: &[String], readings: Option<PathBuf>) -> Result<DeviceSource, Failure> {
     if specs.is_empty() {
         return Ok(DeviceSource::Auto);
@@ -196,7 +195,7 @@ fn parse_devices(specs: &[String], readings: Option<PathBuf>) -> Result<DeviceSo
         .map(|groups| DeviceSource::Simulated { groups, readings })
 }
 
-/// The host's own name, as one of a node.
+/// Returns the host name, sanitised for use as a node name.
 fn host_name() -> String {
     let host = rustix::system::uname()
         .nodename()
@@ -220,7 +219,7 @@ fn host_name() -> String {
     }
 }
 
-/// Who the local administrator's token speaks for.
+/// Returns the user name for the local administrator's token.
 pub(crate) fn local_user() -> String {
     let user = ["USER", "LOGNAME"]
         .iter()
@@ -238,7 +237,7 @@ pub(crate) fn local_user() -> String {
     }
 }
 
-/// Nothing listens beyond loopback without TLS, and this version has none.
+/// Rejects a non-loopback address for a listener that has no TLS.
 pub(crate) fn check_loopback(flag: &str, listen: SocketAddr) -> Result<(), Failure> {
     if listen.ip().is_loopback() {
         return Ok(());
@@ -253,7 +252,6 @@ pub(crate) fn check_loopback(flag: &str, listen: SocketAddr) -> Result<(), Failu
     )))
 }
 
-/// Why a coordinator did not start, with what to do.
 pub(crate) fn coordinator_error(error: coordinator::CoordinatorError) -> Failure {
     let in_use = matches!(&error, coordinator::CoordinatorError::Listen { source, .. } if source.kind() == ErrorKind::AddrInUse);
     let failure = Failure::error(error.to_string());
@@ -266,14 +264,14 @@ pub(crate) fn coordinator_error(error: coordinator::CoordinatorError) -> Failure
     }
 }
 
-/// The database with this URL, if one is named.
+/// Parses the optional `--database` URL.
 pub(crate) fn parse_database(url: Option<&str>) -> Result<Option<Database>, Failure> {
     url.map(Database::postgres)
         .transpose()
         .map_err(|error| Failure::usage(error.to_string()))
 }
 
-/// What to show callers who trust it by themselves, if files are named.
+/// Reads the certificate chain and key, if both paths are given.
 pub(crate) fn load_certificate(
     chain: Option<&Path>,
     key: Option<&Path>,
@@ -288,7 +286,6 @@ pub(crate) fn load_certificate(
     }))
 }
 
-/// Why a gateway did not start, with what to do.
 pub(crate) fn gateway_error(error: GatewayError) -> Failure {
     let in_use = matches!(&error, GatewayError::Listen { source, .. } if source.kind() == ErrorKind::AddrInUse);
     let failure = Failure::error(format!("failed to start the gateway: {error}"));

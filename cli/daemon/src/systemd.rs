@@ -17,18 +17,18 @@ use cli_output::failure::Failure;
 /// Interval of watchdog notifications; the units allow a minute without one.
 pub const WATCHDOG_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Notifies that the process is ready, the first time, and afterwards that it is alive.
+/// Sends `READY=1` on the first call and `WATCHDOG=1` on later calls.
 pub fn notify_alive() {
     static IS_READY: AtomicBool = AtomicBool::new(false);
     let state = match IS_READY.swap(true, Ordering::Relaxed) {
         false => NotifyState::Ready,
         true => NotifyState::Watchdog,
     };
-    // Fails where there is no service manager, which is fine.
+    // Ignore errors: there may be no service manager.
     let _ = sd_notify::notify(&[state]);
 }
 
-/// Notifies for as long as `lives` returns: if it hangs, the service manager restarts the process.
+/// Notifies the watchdog after each `health_check`. If the check hangs, the service manager restarts the process.
 pub async fn run_watchdog(health_check: impl Fn()) {
     let mut interval = tokio::time::interval(WATCHDOG_INTERVAL);
     loop {
@@ -38,20 +38,20 @@ pub async fn run_watchdog(health_check: impl Fn()) {
     }
 }
 
-/// Restarts this process as SIGHUP does.
+/// Restarts this process by sending it SIGHUP.
 pub fn request_restart() {
     // A process may always signal itself.
     let _ = kill_process(getpid(), Signal::HUP);
 }
 
-/// Drops the arguments that work only once: join tokens are used up, and standard input has been read.
+/// Drops arguments that cannot be reused on restart: join tokens, and tokens read from standard input.
 fn strip_single_use_args(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut retained = Vec::new();
     let mut arguments = arguments.peekable();
     while let Some(argument) = arguments.next() {
         let stdin_marker = OsStr::new("-");
         if argument == "--join" || argument == "--join-file" {
-            // Its value goes with it.
+            // Skip the flag's value too.
             arguments.next();
         } else if argument == "--token-file"
             && arguments.peek().is_some_and(|next| next == stdin_marker)
@@ -68,7 +68,7 @@ fn strip_single_use_args(arguments: impl Iterator<Item = OsString>) -> Vec<OsStr
     retained
 }
 
-/// Restarts the process in place on SIGHUP, if it could start with its settings as they are now.
+/// Restarts the process in place on SIGHUP, provided that its current settings are valid.
 #[derive(Debug, Clone)]
 pub struct Reload {
     arguments: Vec<OsString>,
@@ -76,7 +76,7 @@ pub struct Reload {
 }
 
 impl Reload {
-    /// From now on; `stops` is cancelled when it is asked for.
+    /// Installs the SIGHUP handler, which cancels `shutdown` to begin a restart.
     pub fn on_hangup(shutdown: CancellationToken) -> Result<Self, Failure> {
         let mut hangup = signal(SignalKind::hangup()).map_err(|error| {
             Failure::error(format!("failed to install signal handler: {error}"))
@@ -105,8 +105,8 @@ impl Reload {
         Ok(reload)
     }
 
-    /// Becomes a new process with the same number, if that was asked for. Settings that a service manager has handed over
-    /// come from there alone: then it ends, and is started anew with those of now.
+    /// Re-executes the process under the same PID if a reload was requested. If the settings come from systemd
+    /// credentials, returns instead: only a restart by systemd refreshes them.
     pub fn exec_if_requested(&self) -> Result<(), Failure> {
         if !self.requested.is_cancelled() || std::env::var_os("CREDENTIALS_DIRECTORY").is_some() {
             return Ok(());

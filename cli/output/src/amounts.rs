@@ -1,14 +1,14 @@
-//! Numbers for people: money, time, memory, GPUs. Pure.
+//! Human-readable formatting of money, time, memory and GPU amounts.
 
-/// Money in millionths: two decimals, or as many as it takes to show that it is not nothing.
+/// Formats millionths of a currency unit with two decimals, or up to six for amounts below 1.
 pub fn money(micro: u64, currency: &str) -> String {
     format!("{} {currency}", money_figure(micro))
 }
 
-/// The figure alone.
+/// Formats an amount like [`money`], without the currency.
 pub fn money_figure(micro: u64) -> String {
     if micro == 0 || micro >= 1_000_000 {
-        // Half a cent rounds up: a sum of rows then differs from the total by less than a cent a row.
+        // Round half up, so that the sum of rows differs from the total by less than a cent per row.
         let cents = (micro + 5_000) / 10_000;
         return format!("{}.{:02}", cents / 100, cents % 100);
     }
@@ -21,7 +21,7 @@ pub fn money_figure(micro: u64) -> String {
     }
 }
 
-/// How long ago, in one unit; `-` for what was there from the beginning.
+/// Formats elapsed time in its largest unit, such as `5m ago`. Returns `-` for timestamp 0.
 pub fn ago(then_us: u64, now_us: u64) -> String {
     if then_us == 0 {
         return "-".to_owned();
@@ -35,7 +35,7 @@ pub fn ago(then_us: u64, now_us: u64) -> String {
     }
 }
 
-/// A moment of the books, in UTC: `2027-01-01 UTC`, the time of day only when there is one.
+/// Formats a timestamp to the minute in UTC, omitting the time at midnight: `2027-01-01 UTC`.
 pub fn utc(us: u64) -> String {
     let Some(time) = i64::try_from(us)
         .ok()
@@ -51,7 +51,7 @@ pub fn utc(us: u64) -> String {
     time.strftime(format).to_string()
 }
 
-/// Memory in MiB.
+/// Formats a memory size as MiB or GiB.
 pub fn memory(mib: u64) -> String {
     if mib >= 1024 && mib.is_multiple_of(1024) {
         format!("{} GiB", mib / 1024)
@@ -62,7 +62,7 @@ pub fn memory(mib: u64) -> String {
     }
 }
 
-/// Bytes, in the largest unit that keeps a digit before the point.
+/// Formats a size in the largest binary unit in which it is at least 1.
 pub fn bytes(bytes: u64) -> String {
     let mut unit = 1u64;
     for name in ["B", "KiB", "MiB", "GiB"] {
@@ -82,18 +82,18 @@ fn scaled(bytes: u64, unit: u64, name: &str) -> String {
     }
 }
 
-/// A number with its noun in the singular or plural: `1 file`, `2 files`.
+/// Formats a count with a singular or plural noun: `1 file`, `2 files`.
 pub fn count(number: u64, singular: &str, plural: &str) -> String {
     format!("{number} {}", if number == 1 { singular } else { plural })
 }
 
-/// Thousandths, without idle zeros: `1.5`, `8`.
+/// Formats thousandths without trailing zeros: `1.5`, `8`.
 pub fn milli(milli: u64) -> String {
     let text = format!("{}.{:03}", milli / 1000, milli % 1000);
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// GPU-microseconds as GPU-hours.
+/// Formats GPU-microseconds as GPU-hours.
 pub fn gpu_hours(gpu_us: u64) -> String {
     let milli_hours = gpu_us / 3_600_000;
     if milli_hours == 0 && gpu_us > 0 {
@@ -102,7 +102,7 @@ pub fn gpu_hours(gpu_us: u64) -> String {
     format!("{}.{:03}", milli_hours / 1000, milli_hours % 1000)
 }
 
-/// A number as Python would print a metric: at most six significant digits.
+/// Formats a metric value with about six significant digits.
 pub fn metric(value: f64) -> String {
     if !value.is_finite() {
         return if value.is_nan() {
@@ -130,7 +130,7 @@ pub fn metric(value: f64) -> String {
     }
 }
 
-/// A moment to the second, in UTC as it is typed; `-` for what was there from the beginning.
+/// Formats a timestamp to the second in UTC. Returns `-` for timestamp 0.
 pub fn utc_timestamp(us: u64) -> String {
     let time = i64::try_from(us)
         .ok()
@@ -142,7 +142,7 @@ pub fn utc_timestamp(us: u64) -> String {
     )
 }
 
-/// Now, in microseconds since the epoch.
+/// Returns the current time in microseconds since the epoch.
 pub fn now_us() -> u64 {
     u64::try_from(jiff::Timestamp::now().as_microsecond()).unwrap_or_default()
 }

@@ -1,25 +1,25 @@
-//! Takes terminal escapes out of what a workload wrote: a log may colour itself on a terminal, but it
-//! may not move the cursor, rename the window, or write to the clipboard.
+//! Strips terminal escape sequences from workload output. A log may use colour, but must not move the cursor, set the
+//! window title or write to the clipboard.
 
-/// Strips escapes from a stream in chunks; an escape cut in two by a chunk's end is still one.
+/// Streaming filter for escape sequences, including those split across chunks.
 #[derive(Debug)]
 pub struct EscapeFilter {
     keep_colour: bool,
     pending: Vec<u8>,
 }
 
-/// An escape longer than this is no escape but binary noise; it is dropped so that the stream goes on.
+/// A longer unterminated sequence is dropped as binary noise, so that it cannot stall the stream.
 const MAX_ESCAPE_BYTES: usize = 4096;
 
 enum EscapeScan {
-    /// An escape of so many bytes, and whether it only sets colours.
+    /// A complete sequence: its length in bytes, and whether it only sets colours.
     Complete(usize, bool),
-    /// The chunk ends within an escape.
+    /// The chunk ends in the middle of a sequence.
     Incomplete,
 }
 
 impl EscapeFilter {
-    /// Keeps colours (SGR) when asked to.
+    /// Creates a filter that preserves colour (SGR) sequences if `keep_colour` is set.
     pub fn new(keep_colour: bool) -> EscapeFilter {
         EscapeFilter {
             keep_colour,
@@ -27,7 +27,7 @@ impl EscapeFilter {
         }
     }
 
-    /// What of the next chunk may be shown.
+    /// Filters the next chunk and returns the bytes that are safe to print.
     pub fn push(&mut self, chunk: &[u8]) -> Vec<u8> {
         let mut input = std::mem::take(&mut self.pending);
         input.extend_from_slice(chunk);
@@ -50,7 +50,7 @@ impl EscapeFilter {
                         return output;
                     }
                 },
-                // U+0080 to U+009F in UTF-8 are controls too: 0x9b alone opens an escape on some terminals.
+                // Also strip C1 controls (U+0080 to U+009F): some terminals treat 0x9b as the start of a sequence.
                 0xc2 if input.len() - at == 1 => {
                     self.pending = input[at..].to_vec();
                     return output;
@@ -81,13 +81,13 @@ fn scan_escape(input: &[u8]) -> EscapeScan {
                             .all(|b| b.is_ascii_digit() || matches!(b, b';' | b':'));
                         return EscapeScan::Complete(index + 1, *byte == b'm' && is_numeric);
                     }
-                    // Not of the grammar: the escape ends before this byte.
+                    // An invalid byte ends the sequence and is not part of it.
                     _ => return EscapeScan::Complete(index, false),
                 }
             }
             EscapeScan::Incomplete
         }
-        // Strings for the terminal: title, clipboard, hyperlinks. They end at BEL or ESC \.
+        // Control strings (title, clipboard, hyperlinks) end at BEL or ESC \.
         Some(b']' | b'P' | b'X' | b'^' | b'_') => {
             for index in 2..input.len() {
                 match (input[index], input.get(index + 1)) {

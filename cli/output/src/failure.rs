@@ -1,26 +1,25 @@
-//! How a command fails: what was wrong, what is allowed, what to do next, and the exit code that says
-//! so to programs. Every error a user sees passes through here, so that they all read alike.
+//! The CLI's error type: a message, the allowed values, a hint and an exit code. All user-facing errors use it.
 
 use platform_proto::http::ErrorBody;
 use std::fmt;
 
 /// Exit codes of the command line; `docs/reference/cli.md` lists them for users.
 pub mod exit {
-    /// Done.
+    /// Success.
     pub const DONE: u8 = 0;
-    /// An error with no code of its own.
+    /// General error.
     pub const ERROR: u8 = 1;
-    /// The command line, or a value on it, is wrong.
+    /// Invalid command line or argument value.
     pub const USAGE: u8 = 2;
-    /// No token, a wrong one, or one that may not do this.
+    /// Missing or invalid token, or insufficient permissions.
     pub const FORBIDDEN: u8 = 3;
-    /// Nothing has that name.
+    /// Resource not found.
     pub const NOT_FOUND: u8 = 4;
-    /// Admission refused it.
+    /// Rejected by admission control.
     pub const REFUSED: u8 = 5;
-    /// No answer: what was asked may or may not have happened.
+    /// No response; the request may or may not have taken effect.
     pub const UNAVAILABLE: u8 = 6;
-    /// Detached by Ctrl-C; the run goes on.
+    /// Detached with Ctrl-C; the run continues.
     pub const DETACHED: u8 = 130;
 }
 
@@ -57,9 +56,9 @@ pub const EXIT_CODES: &[(&str, &str)] = &[
 /// An error to print and a code to exit with.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Failure {
-    /// What the process exits with.
+    /// Process exit code.
     pub exit: u8,
-    /// What is printed, in the same shape the server uses.
+    /// Error details, in the server's error format.
     pub body: ErrorBody,
 }
 
@@ -73,37 +72,37 @@ impl Failure {
         Failure { exit, body }
     }
 
-    /// An error with no code of its own.
+    /// Creates a general error.
     pub fn error(message: impl Into<String>) -> Failure {
         Failure::new(exit::ERROR, "error", message)
     }
 
-    /// A wrong command line, or a wrong value in a file that stands for one.
+    /// Creates an error for an invalid argument or configuration value.
     pub fn usage(message: impl Into<String>) -> Failure {
         Failure::new(exit::USAGE, "invalid", message)
     }
 
-    /// Something named is not there.
+    /// Creates an error for a missing resource.
     pub fn not_found(message: impl Into<String>) -> Failure {
         Failure::new(exit::NOT_FOUND, "not-found", message)
     }
 
-    /// No credentials, or wrong ones.
+    /// Creates an error for missing or invalid credentials.
     pub fn unauthenticated(message: impl Into<String>) -> Failure {
         Failure::new(exit::FORBIDDEN, "unauthenticated", message)
     }
 
-    /// Known, and not allowed to.
+    /// Creates an error for an authenticated caller that lacks permission.
     pub fn forbidden(message: impl Into<String>) -> Failure {
         Failure::new(exit::FORBIDDEN, "forbidden", message)
     }
 
-    /// No answer came: the outcome is unknown, never "failed".
+    /// Creates an error for a request without a response, whose outcome is unknown.
     pub fn unavailable(message: impl Into<String>) -> Failure {
         Failure::new(exit::UNAVAILABLE, "unavailable", message)
     }
 
-    /// What the server answered.
+    /// Converts a server error, mapping its code to an exit code.
     pub fn from_server(body: ErrorBody) -> Failure {
         let exit = match body.code.as_str() {
             "invalid" => exit::USAGE,
@@ -116,13 +115,13 @@ impl Failure {
         Failure { exit, body }
     }
 
-    /// Adds what would have been accepted.
+    /// Adds a description of the allowed values.
     pub fn allowed(mut self, allowed: impl Into<String>) -> Failure {
         self.body.allowed = Some(allowed.into());
         self
     }
 
-    /// Adds what to do next.
+    /// Adds a suggested next step.
     pub fn hint(mut self, hint: impl Into<String>) -> Failure {
         self.body.hint = Some(hint.into());
         self
@@ -144,7 +143,7 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// An I/O error with the path it is about; `io::Error` alone never says which file.
+/// Returns a `map_err` adapter that adds the operation and path to an I/O error.
 pub fn on_path<'a>(
     operation: &'a str,
     path: &'a std::path::Path,
@@ -152,19 +151,19 @@ pub fn on_path<'a>(
     move |error| Failure::error(format!("cannot {operation} {}: {error}", path.display()))
 }
 
-/// The text of a file that somebody wrote, in any encoding that can be told.
+/// Reads a user-supplied text file, detecting its encoding.
 pub fn read_text(path: &std::path::Path) -> Result<String, Failure> {
     let bytes = std::fs::read(path).map_err(on_path("read", path))?;
     agent_host::text::decode(&bytes).map_err(not_text(&path.display().to_string()))
 }
 
-/// A text that cannot be read, with what it is.
+/// Returns a `map_err` adapter for a text decoding error in `source`.
 pub fn not_text(source: &str) -> impl FnOnce(agent_host::text::DecodeError) -> Failure {
     let source = source.to_owned();
     move |error| Failure::usage(format!("{source}: {error}")).hint("save it as UTF-8")
 }
 
-/// What every client command answers with: the code to exit with.
+/// Result of a command: an exit code or an error.
 pub type Outcome = Result<u8, crate::failure::Failure>;
 
 #[cfg(test)]

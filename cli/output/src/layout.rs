@@ -9,7 +9,7 @@ pub const KEY_RANK: usize = 0;
 /// Cells up to this width stay on one line: `0.25 EUR` and `2026-11-23 08:00:00 UTC` are single values.
 const MAX_UNWRAPPED_WIDTH: usize = 23;
 
-/// The space that a column needs, and its importance.
+/// Width requirements and priority of a column.
 pub struct Column {
     rank: usize,
     /// Width with long cells wrapped.
@@ -33,7 +33,7 @@ impl Column {
     }
 }
 
-/// The width at which to wrap each column, or `None` to hide it.
+/// Returns the wrap width of each column, or `None` to hide it.
 ///
 /// Columns get space in order of rank. One that does not fit is skipped, so a long URL hides only its own column.
 pub fn widths(columns: &[Column], terminal: usize) -> Vec<Option<usize>> {
@@ -95,7 +95,7 @@ pub fn wrap(text: &str, width: usize) -> Vec<&str> {
     lines
 }
 
-/// Ends each word that is wider than `width` with an ellipsis.
+/// Truncates each word that is wider than `width`, adding an ellipsis.
 pub fn shorten_words(text: &str, width: usize) -> String {
     let shorten = |word: &str| {
         if word.width() <= width {

@@ -1,4 +1,4 @@
-//! Colours of what is printed.
+//! ANSI colours for terminal output.
 
 use clap::ValueEnum;
 
@@ -7,18 +7,18 @@ use clap::ValueEnum;
 pub enum Colour {
     /// On a terminal, unless NO_COLOR is set.
     Auto,
-    /// Also into a pipe.
+    /// Always, even when piped.
     Always,
-    /// Not even on a terminal.
+    /// Never, even on a terminal.
     Never,
 }
 
-/// Colours, or none.
+/// Colour and width settings of an output stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Paint {
-    /// Whether to colour at all.
+    /// Whether colour is enabled.
     pub on: bool,
-    /// Columns of the terminal, which tables keep within; absent where there is none.
+    /// Terminal width, or `None` if the stream is not a terminal.
     pub columns: Option<u16>,
 }
 
@@ -31,27 +31,27 @@ impl Paint {
         }
     }
 
-    /// For what matters most.
+    /// Makes text bold, for emphasis.
     pub fn bold(self, text: &str) -> String {
         self.wrap("1", text)
     }
 
-    /// For side notes.
+    /// Dims text, for secondary information.
     pub fn dim(self, text: &str) -> String {
         self.wrap("2", text)
     }
 
-    /// For errors.
+    /// Colours text red, for errors.
     pub fn red(self, text: &str) -> String {
         self.wrap("31", text)
     }
 
-    /// For what wants care.
+    /// Colours text yellow, for warnings.
     pub fn yellow(self, text: &str) -> String {
         self.wrap("33", text)
     }
 
-    /// A state of a run, a node or a tracked run, in its colour.
+    /// Colours the state name of a run, node or tracked run.
     pub fn state(self, state: &str) -> String {
         match state_colour(state) {
             Some(colour) => self.wrap(&format!("3{colour}"), state),
@@ -60,7 +60,7 @@ impl Paint {
     }
 }
 
-/// Number of the ANSI colour of a state: green is well, cyan runs, yellow waits, red has failed.
+/// Returns the ANSI colour of a state: green for success, cyan for running, yellow for waiting, red for failure.
 pub fn state_colour(state: &str) -> Option<u8> {
     match state {
         "succeeded" | "finished" | "ready" | "cached" => Some(2),

@@ -1,31 +1,31 @@
-//! Curves in the terminal, in dots of which eight fit a character. Pure.
+//! Line charts for the terminal, drawn with Braille characters (2×4 dots each).
 
 use super::Paint;
 use super::amounts::metric;
 
-/// A curve with its name.
+/// A named data series.
 pub struct Curve {
-    /// What it is called.
+    /// Label in the legend.
     pub name: String,
-    /// Places across and up, in order.
+    /// `(x, y)` points in drawing order.
     pub points: Vec<(f64, f64)>,
 }
 
-/// Characters across, where there is no terminal.
+/// Output width when there is no terminal.
 const DEFAULT_COLUMNS: u16 = 100;
 const MAX_WIDTH: usize = 140;
 const HEIGHT: usize = 16;
-/// Dots of a character.
+/// Dots per Braille character.
 const DOTS_X: usize = 2;
 const DOTS_Y: usize = 4;
-/// Empty of the characters whose low bits are their dots.
+/// The blank Braille pattern. The low eight bits of the code point select the dots.
 const BRAILLE_BLANK: u32 = 0x2800;
-/// Bit of a dot, by its row and its column.
+/// Bit mask of each dot, indexed by row and column.
 const DOT_BITS: [[u32; DOTS_X]; DOTS_Y] = [[0x01, 0x08], [0x02, 0x10], [0x04, 0x20], [0x40, 0x80]];
-/// Colours that are told apart on dark and on light.
+/// ANSI colours that are distinguishable on both dark and light backgrounds.
 const COLOURS: [&str; 6] = ["36", "33", "35", "32", "34", "31"];
 
-/// Draws curves over one another. `across` names what goes from left to right. Numbers that are none are left out.
+/// Draws the curves on shared axes, skipping non-finite points.
 pub fn plot(curves: &[Curve], x_label: &str, paint: Paint) -> String {
     let all = || {
         let points = curves.iter().flat_map(|curve| &curve.points);
@@ -118,7 +118,7 @@ fn range(values: impl Iterator<Item = f64>) -> (f64, f64) {
     })
 }
 
-/// The dots from one place to another.
+/// Rasterises the line segment between two dots.
 fn line(from: (usize, usize), to: (usize, usize)) -> impl Iterator<Item = (usize, usize)> {
     let steps = from.0.abs_diff(to.0).max(from.1.abs_diff(to.1)).max(1);
     (0..=steps).map(move |step| {

@@ -1,6 +1,5 @@
-//! The one printer. Standard output carries what was asked for (tables, logs, summaries, JSON);
-//! standard error carries what is said beside it (plans, progress, notes, errors). Rendering is done
-//! by the pure functions of the other modules and of `cli-views`; only this file writes.
+//! Writes all CLI output. Results (tables, logs, summaries, JSON) go to standard output; plans, progress, notes and
+//! errors go to standard error. The other modules and `cli-views` only format text.
 
 use crate::failure::{Failure, Outcome, exit};
 use crate::{Colour, Paint, amounts, escapes, tables};
@@ -9,23 +8,23 @@ use platform_proto::http::{MissingRecords, ReportWithGaps};
 use serde::Serialize;
 use std::io::{IsTerminal, Write};
 
-/// Owns both streams.
+/// Writer for standard output and standard error.
 #[derive(Debug, Clone)]
 pub struct Printer {
-    /// Print JSON.
+    /// Whether to print results as JSON.
     pub json: bool,
-    /// Print no notes.
+    /// Whether to suppress notes.
     pub quiet: bool,
-    /// Colours of standard output.
+    /// Styling for standard output.
     pub out: Paint,
-    /// Colours of standard error.
+    /// Styling for standard error.
     pub err: Paint,
-    /// Both streams are a terminal: progress can move.
+    /// Whether to animate progress, which requires both streams to be terminals.
     pub live: bool,
 }
 
 impl Printer {
-    /// From the flags of every command, the terminal and NO_COLOR.
+    /// Creates a printer from the global flags, terminal detection and `NO_COLOR`.
     pub fn new(json: bool, quiet: bool, colour: Colour) -> Printer {
         let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         let paint = |terminal: bool| Paint {
@@ -50,7 +49,7 @@ impl Printer {
         }
     }
 
-    /// What was asked for, as text; a newline is added where it lacks one.
+    /// Writes text to standard output, adding a trailing newline if it is missing.
     pub fn text(&self, text: &str) {
         self.bytes(text.as_bytes());
         if !text.is_empty() && !text.ends_with('\n') {
@@ -58,11 +57,11 @@ impl Printer {
         }
     }
 
-    /// What was asked for, as it is.
+    /// Writes raw bytes to standard output. Exits the process if the write fails.
     pub fn bytes(&self, bytes: &[u8]) {
         let mut stdout = std::io::stdout().lock();
         if let Err(error) = stdout.write_all(bytes).and_then(|()| stdout.flush()) {
-            // `platform ps | head` is no error; a full disk behind `>` is.
+            // A broken pipe, as in `platform ps | head`, is not an error. A full disk is.
             let code = if error.kind() == std::io::ErrorKind::BrokenPipe {
                 exit::DONE
             } else {
@@ -77,7 +76,7 @@ impl Printer {
         }
     }
 
-    /// One document, when JSON is wanted, else `text`.
+    /// Prints `value` in JSON mode, and the output of `text` otherwise.
     pub fn result<T: Serialize>(
         &self,
         value: &T,
@@ -96,28 +95,28 @@ impl Printer {
         self.result(value, text).map(|()| exit::DONE)
     }
 
-    /// A report from the books, with a warning where they are not whole.
+    /// Prints an accounting report, with a warning if records are missing.
     pub fn report<T: Serialize>(
         &self,
         response: &ReportWithGaps<T>,
         text: impl FnOnce(Paint) -> String,
     ) -> Result<(), Failure> {
         self.result(response, text)?;
-        // JSON says it itself.
+        // JSON output already includes the `missing` field.
         if !self.json {
             self.warn_missing(response.missing.as_ref());
         }
         Ok(())
     }
 
-    /// Warns that what was printed is not whole.
+    /// Warns that a report is incomplete, if records are missing.
     pub fn warn_missing(&self, missing: Option<&MissingRecords>) {
         if let Some(missing) = missing {
             self.stderr_line(&missing_records_warning(missing, self.err));
         }
     }
 
-    /// One JSON document.
+    /// Prints a pretty-printed JSON document.
     pub fn document<T: Serialize>(&self, value: &T) -> Result<(), Failure> {
         self.text(
             &serde_json::to_string_pretty(value)
@@ -126,7 +125,7 @@ impl Printer {
         Ok(())
     }
 
-    /// One line of a stream of JSON documents.
+    /// Prints one line of a JSON Lines stream.
     pub fn event<T: Serialize>(&self, value: &T) -> Result<(), Failure> {
         self.text(
             &serde_json::to_string(value).map_err(|error| Failure::error(error.to_string()))?,
@@ -134,14 +133,14 @@ impl Printer {
         Ok(())
     }
 
-    /// Something said beside the result.
+    /// Prints a note to standard error, except in quiet or JSON mode.
     pub fn note(&self, text: &str) {
         if !self.quiet && !self.json {
             self.stderr_line(text);
         }
     }
 
-    /// An error, always said.
+    /// Prints an error to standard error, even in quiet mode.
     pub fn failure(&self, failure: &Failure) {
         if self.json {
             let body = serde_json::to_string(&failure.body)
@@ -152,18 +151,18 @@ impl Printer {
         }
     }
 
-    /// Something said on standard error whatever the flags.
+    /// Prints a line to standard error, regardless of the output flags.
     pub fn stderr_line(&self, text: &str) {
-        // Nobody is left to tell when standard error is gone.
+        // There is nowhere to report a failed write to standard error.
         let _ = writeln!(std::io::stderr().lock(), "{}", text.trim_end_matches('\n'));
     }
 
-    /// What belongs beside the result, as it is.
+    /// Writes raw bytes to standard error.
     pub fn stderr_bytes(&self, bytes: &[u8]) {
         let _ = std::io::stderr().lock().write_all(bytes);
     }
 
-    /// A question that wants yes. Refused where nobody can answer.
+    /// Prompts for confirmation. Fails if the user declines or there is no terminal.
     pub fn confirm(&self, question: &str) -> Result<(), Failure> {
         if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
             return Err(
@@ -180,7 +179,7 @@ impl Printer {
         }
     }
 
-    /// A bar of bytes; hidden where nothing can move.
+    /// Creates a progress bar that counts bytes. Hidden unless output is interactive.
     pub fn byte_bar(&self, total_bytes: u64, label: &str) -> ProgressBar {
         let bar = self.bar(
             total_bytes,
@@ -190,7 +189,7 @@ impl Printer {
         bar
     }
 
-    /// A bar of `total`, in a template of indicatif; hidden where nothing can move.
+    /// Creates a progress bar from an indicatif template. Hidden unless output is interactive.
     pub fn bar(&self, total: u64, template: &str) -> ProgressBar {
         let target = if self.live {
             ProgressDrawTarget::stderr_with_hz(10)
@@ -205,7 +204,7 @@ impl Printer {
     }
 }
 
-/// `error: …`, `  allowed: …`, `  hint: …`.
+/// Formats a failure as `error:`, `allowed:` and `hint:` lines.
 pub fn failure_text(failure: &Failure, paint: Paint) -> String {
     let mut text = format!("{} {}", paint.red("error:"), failure.body.message);
     if let Some(allowed) = &failure.body.allowed {
@@ -214,12 +213,11 @@ pub fn failure_text(failure: &Failure, paint: Paint) -> String {
     if let Some(hint) = &failure.body.hint {
         text.push_str(&format!("\n  {} {hint}", paint.bold("hint:")));
     }
-    // Words that came from a server or a file must not steer the terminal.
+    // Text from a server or file must not inject terminal escape sequences.
     let mut strip = escapes::EscapeFilter::new(paint.on);
     String::from_utf8_lossy(&strip.push(text.as_bytes())).into_owned()
 }
 
-/// `warning: …`, `  hint: …`.
 fn missing_records_warning(missing: &MissingRecords, paint: Paint) -> String {
     let since = match missing.since_us {
         0 => "the beginning".to_owned(),

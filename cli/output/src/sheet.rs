@@ -1,15 +1,15 @@
-//! Tables as files. A spreadsheet reads plain CSV by the habits of its country: `12.50` may become text or a date, and a
-//! comma may separate nothing. [`spreadsheet`] avoids everything that depends on them.
+//! Table export. Spreadsheets parse CSV according to their locale: `12.50` may become text or a date, and the comma may
+//! not be a separator. [`spreadsheet`] writes a locale-independent format.
 
 use super::tables::{csv_cell, plain};
 use platform_proto::http::exact_amount;
 
-/// A value of a table.
+/// A table cell.
 #[derive(Debug, Clone)]
 pub enum Cell {
-    /// Stays text.
+    /// Text that must not be interpreted as a number, date or formula.
     Text(String),
-    /// A whole number.
+    /// An integer.
     Integer(u64),
     /// A number in millionths.
     Micro(u64),
@@ -20,7 +20,7 @@ pub enum Cell {
 pub struct Sheet {
     /// Names of the columns.
     pub heading: Vec<String>,
-    /// Values.
+    /// Data rows.
     pub rows: Vec<Vec<Cell>>,
 }
 
@@ -33,7 +33,7 @@ impl Sheet {
     }
 }
 
-/// RFC 4180 with decimal points, for programs.
+/// Formats the sheet as RFC 4180 CSV with decimal points.
 pub fn csv(sheet: &Sheet) -> String {
     sheet.lines(",", |cell| match cell {
         Cell::Text(text) => csv_cell(text),
@@ -42,8 +42,8 @@ pub fn csv(sheet: &Sheet) -> String {
     })
 }
 
-/// UTF-16 with tabs, which Excel splits into columns whatever its list separator. Fractions are divisions, which need no
-/// decimal mark.
+/// Formats the sheet as tab-separated UTF-16, which Excel splits into columns in every locale. Fractions are written as
+/// division formulas to avoid a decimal mark.
 pub fn spreadsheet(sheet: &Sheet) -> Vec<u8> {
     let text = sheet.lines("\t", |cell| match cell {
         Cell::Text(text) => text_cell(text),
@@ -58,7 +58,7 @@ pub fn spreadsheet(sheet: &Sheet) -> Vec<u8> {
 }
 
 fn text_cell(text: &str) -> String {
-    // Else `2026-11` becomes a date and the cost centre `0042` a number. None of these characters can end the quotes.
+    // Use a string formula, or `2026-11` becomes a date and `0042` a number. These characters need no escaping.
     let is_plain = |ch: char| ch.is_ascii_alphanumeric() || "-./:".contains(ch);
     if text.starts_with(|first: char| first.is_ascii_digit()) && text.chars().all(is_plain) {
         return format!("=\"{text}\"");

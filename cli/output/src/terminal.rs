@@ -1,4 +1,4 @@
-//! The terminal here, while it is not what it usually is: another's, or told a secret.
+//! Local terminal handling: raw mode for exec sessions, and prompts for secrets.
 
 use crate::Printer;
 use crate::failure::{Failure, on_path};
@@ -7,10 +7,9 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcgetwins
 use std::io::{IsTerminal as _, Read as _, stdin};
 use std::path::Path;
 
-/// What is longer is no secret that somebody wanted to tell.
 const MAX_SECRET_BYTES: u64 = 64 << 10;
 
-/// Name and size of this terminal.
+/// Returns the type and size of the local terminal.
 pub fn current() -> Terminal {
     let size = tcgetwinsize(std::io::stdout()).ok();
     Terminal {
@@ -20,16 +19,15 @@ pub fn current() -> Terminal {
     }
 }
 
-/// While this lives the terminal is as somebody changed it; dropped, everything is as before.
+/// Guard that restores the previous terminal mode on drop.
 pub struct ModeGuard(Termios);
 
 impl ModeGuard {
-    /// No key is ours, not even Ctrl-C.
+    /// Enters raw mode, in which all keys, including Ctrl-C, are passed through.
     pub fn raw() -> Result<Self, Failure> {
         Self::apply(Termios::make_raw)
     }
 
-    /// What is typed is not shown.
     fn no_echo() -> Result<Self, Failure> {
         Self::apply(|modes| modes.local_modes.remove(LocalModes::ECHO))
     }
@@ -51,7 +49,7 @@ impl Drop for ModeGuard {
     }
 }
 
-/// A secret that a file holds, or standard input where the file is `-`, as [`read_secret`] takes it.
+/// Reads a non-empty secret from a file, or with [`read_secret`] if the file is `-`.
 pub fn read_secret_file(printer: &Printer, file: &Path, label: &str) -> Result<String, Failure> {
     let secret = if file == Path::new("-") {
         read_secret(printer, label)?
@@ -67,8 +65,7 @@ pub fn read_secret_file(printer: &Printer, file: &Path, label: &str) -> Result<S
     }
 }
 
-/// Something that nobody may read over a shoulder: a line typed here, or all of standard input, without the end of its
-/// last line.
+/// Reads a secret: one line without echo on a terminal, or else all of standard input. Trims trailing newlines.
 pub fn read_secret(printer: &Printer, label: &str) -> Result<String, Failure> {
     let mut text = String::new();
     let read = if stdin().is_terminal() {

@@ -1,5 +1,4 @@
-//! Packages that a project declares elsewhere than in requirements.txt: read where that says which they are, named in
-//! the plan where it does not.
+//! Reads dependencies declared outside requirements.txt, and warns about declarations that it cannot read.
 
 use cli_output::failure::read_text;
 use std::path::Path;
@@ -7,9 +6,9 @@ use std::process::{Command, Stdio};
 use toml::{Table, Value};
 
 const PYPROJECT: &str = "pyproject.toml";
-/// Versions that uv has chosen for the project.
+/// Name of uv's lock file.
 pub const UV_LOCK: &str = "uv.lock";
-/// What other tools read, and how to have it in a requirements.txt.
+/// Unsupported dependency files, each with a hint for converting it to requirements.txt.
 const UNSUPPORTED_FILES: [(&str, &str); 8] = [
     ("environment.yml", LIST_HINT),
     ("environment.yaml", LIST_HINT),
@@ -26,17 +25,17 @@ const UNSUPPORTED_FILES: [(&str, &str); 8] = [
 const LIST_HINT: &str = "list them in requirements.txt, or use an --image that has them";
 const INSTALL_HINT: &str = "install the project with: echo . > requirements.txt";
 
-/// What a folder without a requirements.txt declares.
+/// Dependencies of a project that has no requirements.txt.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProjectDependencies {
-    /// The file that was read, and its packages as a requirements file has them.
+    /// Name of the source file, and its dependencies in requirements.txt format.
     pub requirements: Option<(String, String)>,
-    /// What is not installed, in words for the user.
+    /// Warnings about dependencies that will not be installed.
     pub warnings: Vec<String>,
 }
 
 impl ProjectDependencies {
-    /// Looks into a folder, and into the script that is run in it: what that lists for itself is all that it needs.
+    /// Detects a project's dependencies. Inline metadata in `script` replaces those of the project.
     pub fn detect(folder: &Path, script: Option<&Path>) -> Self {
         let mut found = Self::default();
         if script.is_some_and(|script| found.read_script(&folder.join(script))) {
@@ -44,7 +43,7 @@ impl ProjectDependencies {
         }
         let has_project = found.read_project(folder);
         for (name, hint) in UNSUPPORTED_FILES {
-            // Beside a project with metadata it is a shim of it.
+            // If pyproject.toml has project metadata, setup.py and setup.cfg are only shims.
             let is_shim = has_project && hint == INSTALL_HINT;
             if folder.join(name).is_file() && !is_shim && declares_dependencies(folder, name) {
                 let message = format!("packages listed in {name} are not installed: {hint}");
@@ -57,7 +56,7 @@ impl ProjectDependencies {
         found
     }
 
-    /// Reads the packages that a script lists in its first comments, as `uv run` and `pipx run` do; whether it lists any.
+    /// Reads inline script metadata (PEP 723). Returns whether the script has any.
     fn read_script(&mut self, script: &Path) -> bool {
         let is_python = script.extension().is_some_and(|kind| kind == "py");
         let text = is_python.then(|| read_text(script).ok()).flatten();
@@ -81,7 +80,7 @@ impl ProjectDependencies {
         true
     }
 
-    /// Reads pyproject.toml and uv.lock; whether the first describes a project, and not only settings of tools.
+    /// Reads pyproject.toml and uv.lock. Returns false if pyproject.toml is missing or only configures tools.
     fn read_project(&mut self, folder: &Path) -> bool {
         let path = folder.join(PYPROJECT);
         if !path.is_file() {
@@ -133,8 +132,7 @@ impl ProjectDependencies {
         true
     }
 
-    /// A dependency as a requirements file has it. Without what `tool.uv.sources` says of it, a stranger's package of the same
-    /// name could be installed.
+    /// Converts a dependency to a requirement line. Applies `tool.uv.sources` to prevent dependency confusion.
     fn read_source(&mut self, table: &Table, dependency: String) -> Option<String> {
         let sources = table
             .get("tool")
@@ -189,13 +187,12 @@ impl ProjectDependencies {
     }
 }
 
-/// The texts of a list.
 fn string_array(value: Option<&Value>) -> Vec<String> {
     let texts = value.and_then(Value::as_array).into_iter().flatten();
     texts.filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-/// What stands in a script between `# /// script` and `# ///`, without its comment signs.
+/// Extracts the TOML between `# /// script` and `# ///`.
 fn inline_metadata(text: &str) -> Option<String> {
     let mut lines = text.lines().map(str::trim_end);
     lines.find(|line| *line == "# /// script")?;
@@ -211,7 +208,7 @@ fn inline_metadata(text: &str) -> Option<String> {
     None
 }
 
-/// Whether scripts can import the project's own package only once it is installed, and every build backend finds it.
+/// Returns whether the project is buildable and has a standard src layout, which must be installed to be imported.
 fn has_package_in_src(folder: &Path, table: &Table, project: &Table) -> bool {
     let name = project.get("name").and_then(Value::as_str);
     let name = name
@@ -222,9 +219,9 @@ fn has_package_in_src(folder: &Path, table: &Table, project: &Table) -> bool {
     table.contains_key("build-system") && !name.is_empty() && package.is_file()
 }
 
-/// Whether a file of that name, which is there, says which packages are needed.
+/// Returns whether the existing file `name` declares dependencies.
 fn declares_dependencies(folder: &Path, name: &str) -> bool {
-    // This one has settings of many tools, and setup.py speaks for both.
+    // setup.cfg often only configures tools, and a warning about setup.py covers both files.
     let has_list = || {
         let text = read_text(&folder.join(name)).unwrap_or_default();
         text.contains("install_requires") && !folder.join("setup.py").is_file()
@@ -232,7 +229,7 @@ fn declares_dependencies(folder: &Path, name: &str) -> bool {
     name != "setup.cfg" || has_list()
 }
 
-/// Lists of packages that have another name than requirements.txt, one of which may be meant.
+/// Returns a warning about requirements files with non-default names, if there are any.
 fn other_requirements_warning(folder: &Path) -> Option<String> {
     let lists = |subfolder: &str, prefix: &str| -> Vec<String> {
         let entries = std::fs::read_dir(folder.join(subfolder));
@@ -254,7 +251,7 @@ fn other_requirements_warning(folder: &Path) -> Option<String> {
     ))
 }
 
-/// A package that uv takes from a folder, a repository or an address, as a requirements file names it.
+/// Converts a uv path, git or URL source to a requirement line.
 fn from_source(dependency: &str, source: &Value) -> Option<String> {
     let text = |key: &str| source.get(key).and_then(Value::as_str);
     let (package, marker) = match dependency.split_once(';') {
@@ -286,7 +283,6 @@ fn from_source(dependency: &str, source: &Value) -> Option<String> {
     ))
 }
 
-/// The name that a dependency begins with.
 fn dependency_name(dependency: &str) -> &str {
     let is_name_char = |ch: char| ch.is_ascii_alphanumeric() || "-_.".contains(ch);
     let dependency = dependency.trim();
@@ -294,17 +290,17 @@ fn dependency_name(dependency: &str) -> &str {
     &dependency[..end.unwrap_or(dependency.len())]
 }
 
-/// Where a requirements file of these packages lies in the package that is uploaded.
+/// Returns the path, within the upload, of the requirements file generated from `file`.
 pub fn generated_path(file: &str) -> String {
     format!(".requirements-of-{file}.txt")
 }
 
-/// The file whose packages such a requirements file has.
+/// Returns the source file name for the path of a generated requirements file.
 pub fn source_file(path: &str) -> Option<&str> {
     path.strip_prefix(".requirements-of-")?.strip_suffix(".txt")
 }
 
-/// The packages of uv.lock, without the project itself and what only its developers need.
+/// Exports uv.lock as requirements, excluding the project itself and development dependencies.
 fn export_uv_lock(folder: &Path) -> Result<String, String> {
     let mut uv = Command::new("uv");
     uv.args(["export", "--quiet", "--frozen", "--no-dev"]);
@@ -331,7 +327,7 @@ fn export_uv_lock(folder: &Path) -> Result<String, String> {
     Ok(indexes.collect::<String>() + &packages)
 }
 
-/// The indexes that a project names for uv.
+/// Converts `tool.uv.index` entries to pip index options.
 fn indexes(table: &Table) -> Vec<String> {
     let entries = table
         .get("tool")
@@ -347,7 +343,7 @@ fn indexes(table: &Table) -> Vec<String> {
     lines.collect()
 }
 
-/// The name of a Python package, or `prefix*`, as indexes write it: `Acme_Core` is `acme-core`.
+/// Normalises a Python package name or `prefix*` pattern (PEP 503): `Acme_Core` becomes `acme-core`.
 pub fn normalise_package_name(text: &str) -> String {
     let mut name = String::new();
     for ch in text.trim().to_lowercase().chars() {
@@ -402,7 +398,7 @@ mod tests {
         for (project, packages) in [
             (format!("{build}{listed}"), "six\n-e .\n"),
             (format!("{build}{dynamic}"), "-e .\n"),
-            // Nothing builds it.
+            // Without a build system, the package is not installed.
             (listed.to_owned(), "six\n"),
         ] {
             let found = detect(&[(PYPROJECT, &project), package]);

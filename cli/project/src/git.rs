@@ -4,10 +4,10 @@ use platform_proto::http::GitRevision;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// The output of a git command, or the first line of its error.
+/// Runs git and returns its output, or the first line of its error message.
 pub fn git(folder: &Path, arguments: &[&str]) -> Result<Vec<u8>, String> {
     let mut git = Command::new("git");
-    // Within a hook these name the repository of the hook.
+    // Inside a git hook, these variables point to the hook's repository.
     for variable in ["GIT_DIR", "GIT_INDEX_FILE", "GIT_WORK_TREE", "GIT_PREFIX"] {
         git.env_remove(variable);
     }
@@ -25,7 +25,7 @@ pub fn git(folder: &Path, arguments: &[&str]) -> Result<Vec<u8>, String> {
     Ok(output.stdout)
 }
 
-/// `None` outside a repository, before its first commit, and without git.
+/// Returns the current revision, or `None` if there is no repository, commit or git binary.
 pub fn revision(folder: &Path) -> Option<GitRevision> {
     let text = |arguments: &[&str]| {
         Some(
@@ -55,7 +55,7 @@ pub fn revision(folder: &Path) -> Option<GitRevision> {
     })
 }
 
-/// A token may be the user, the password or a query parameter.
+/// Strips the user, password and query from a URL, since any of them may contain a token.
 fn without_credentials(url: &str) -> String {
     let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + 3));
     let rest = rest.rsplit_once('@').map_or(rest, |(_, host)| host);

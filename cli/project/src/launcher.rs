@@ -1,4 +1,4 @@
-//! Launchers of distributed training: the command for `--launcher`, and how many processes a command starts.
+//! Distributed training launchers: builds the `--launcher` command and counts the processes that a command starts.
 
 use cli_output::failure::Failure;
 use platform_proto::http::RunSpec;
@@ -25,7 +25,7 @@ fn program(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
-/// The command that starts a Python script or module with a launcher.
+/// Wraps a Python script or module command in a launcher.
 pub fn wrap(launcher: &str, command: &[String]) -> Result<Vec<String>, Failure> {
     let words = words(command);
     let (python, rest) = match &words[..] {
@@ -57,7 +57,7 @@ pub fn wrap(launcher: &str, command: &[String]) -> Result<Vec<String>, Failure> 
         .collect())
 }
 
-/// The launcher that a command uses, and its processes on each node if the command shows that.
+/// Detects the launcher in a run's command and, if known, the number of processes per node.
 pub fn detect(spec: &RunSpec) -> Option<(&str, Option<u32>)> {
     let words = words(&spec.command);
     let per_gpu = match spec.environment.get("PET_NPROC_PER_NODE") {
@@ -89,7 +89,7 @@ pub fn detect(spec: &RunSpec) -> Option<(&str, Option<u32>)> {
     ))
 }
 
-/// The plan's line about processes. Empty for a plain run on one GPU.
+/// Describes the process count for the run plan. Empty for a single-GPU run without a launcher.
 pub fn processes(spec: &RunSpec) -> String {
     let (per_node, suffix) = match detect(spec) {
         Some((launcher, Some(count))) => (count, format!(", started by {launcher}")),

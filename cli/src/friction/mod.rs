@@ -1,7 +1,7 @@
-//! Counts what gets in the user's way: the time, the command's name and a cause, never an argument or a message.
+//! Records friction events (errors and help lookups): time, command name and cause, but no arguments or messages.
 //!
-//! Events wait in a small file, so that `--help` needs no network, and go with the next command that reaches the platform.
-//! Every error here is ignored: counting must not fail a command.
+//! Events are buffered in a file, so `--help` needs no network. The next command that reaches the server sends them.
+//! All errors are ignored, because telemetry must not fail a command.
 
 use clap::error::ErrorKind;
 use cli_client::{Client, client, config};
@@ -18,16 +18,16 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 const PENDING_FILE: &str = "friction.jsonl";
-/// The same file while it is being sent, and after that has failed.
+/// Name of the pending file during an upload and after a failed one.
 const SENDING_FILE: &str = "friction-sending.jsonl";
-/// About 400 events. Later ones are dropped until these are sent.
+/// Holds about 400 events. New events are dropped while the file is full.
 const MAX_FILE_BYTES: u64 = 32 * 1024;
-/// The longest that sending may delay the end of a command.
+/// Maximum time by which an upload may delay the command's exit.
 const SEND_TIMEOUT: Duration = Duration::from_millis(500);
-/// After a failure no command is delayed for this long.
+/// Backoff after a failed upload.
 const RETRY_AFTER: Duration = Duration::from_secs(600);
 
-/// The folder of the files. `None`: the user has switched counting off, or a run's program is calling.
+/// Returns the folder for event files, or `None` if the user opted out or the command runs inside a run.
 fn folder() -> Option<PathBuf> {
     let value = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     let is_falsy =
@@ -38,7 +38,7 @@ fn folder() -> Option<PathBuf> {
     config::home().ok().filter(|_| !is_off)
 }
 
-/// The command that these arguments name, such as `platform runs list`. It holds only names from the definition.
+/// Returns the command's name, such as `platform runs list`. It never contains user-supplied values.
 pub fn command_name(root: &clap::Command, arguments: &[OsString]) -> String {
     let (mut command, mut name) = (root, "platform".to_owned());
     let mut words = arguments.iter().skip(1).map(|word| word.to_string_lossy());
@@ -63,7 +63,7 @@ pub fn command_name(root: &clap::Command, arguments: &[OsString]) -> String {
     name
 }
 
-/// The cause of a command line that was not run. `None`: it asked for the version.
+/// Maps a clap error to a friction cause. Returns `None` for `--version`.
 pub fn cause_of_usage(kind: ErrorKind) -> Option<FrictionCause> {
     Some(match kind {
         ErrorKind::DisplayVersion => return None,
@@ -78,12 +78,12 @@ pub fn cause_of_usage(kind: ErrorKind) -> Option<FrictionCause> {
     })
 }
 
-/// The cause of a failure.
+/// Maps a command failure to a friction cause.
 pub fn cause_of(failure: &Failure) -> FrictionCause {
     FrictionCause::from_error(&failure.body.code, &failure.body.message)
 }
 
-/// Notes an event in the file.
+/// Appends an event to the pending file.
 pub fn record(command: String, cause: FrictionCause) {
     if let Some(folder) = folder() {
         append(
@@ -98,7 +98,7 @@ pub fn record(command: String, cause: FrictionCause) {
 }
 
 fn append(folder: &Path, event: &FrictionEvent) -> Option<()> {
-    // Under sudo, a folder or file of root's in the user's home would break their next login.
+    // Under sudo, a root-owned file or folder in the user's home would break their next login.
     let nearest = fs::metadata(folder).or_else(|_| fs::metadata(folder.parent().unwrap_or(folder)));
     if nearest.ok()?.uid() != rustix::process::geteuid().as_raw() {
         return None;
@@ -117,7 +117,7 @@ fn append(folder: &Path, event: &FrictionEvent) -> Option<()> {
     file.write_all(line.as_bytes()).ok()
 }
 
-/// Takes the events that are to be sent. Renaming the file keeps two commands from sending the same ones.
+/// Takes the pending events. Renaming the file prevents two commands from sending the same ones.
 fn take(folder: &Path, now: SystemTime) -> Option<Vec<FrictionEvent>> {
     let sending = folder.join(SENDING_FILE);
     match fs::metadata(&sending).and_then(|file| file.modified()) {
@@ -144,7 +144,7 @@ fn take(folder: &Path, now: SystemTime) -> Option<Vec<FrictionEvent>> {
     )
 }
 
-/// Sends the waiting events, if this command has reached a platform.
+/// Sends the pending events if this command reached a server.
 pub fn send() -> Option<()> {
     let (endpoint, folder) = (client::last_endpoint()?, folder()?);
     let batch = FrictionBatch {
@@ -164,7 +164,7 @@ pub fn send() -> Option<()> {
         tokio::time::timeout(SEND_TIMEOUT, sending).await
     });
     runtime.shutdown_background();
-    // What the platform finds invalid it will never take.
+    // Do not retry a batch that the server rejected as invalid.
     let is_done = sent
         .ok()?
         .err()

@@ -1,4 +1,4 @@
-//! What is noted of a command, and the file in which it waits.
+//! Tests of recording and buffering friction events.
 
 use super::*;
 use crate::args::Cli;

@@ -1,4 +1,4 @@
-//! `platform help`: answers from the docs in this program, and requests to the platform team.
+//! `platform help`: searches the embedded docs and manages help requests to the platform team.
 
 mod pages;
 mod ranking;
@@ -29,13 +29,12 @@ Examples:
   # ask the platform team, about your last run
   platform help ask \"why does it fail?\"";
 
-/// Sections and commands that an answer shows.
+/// Maximum number of sections, and of commands, in the search results.
 const MAX_RESULTS: usize = 3;
-/// Lines that it shows of each section.
 const MAX_EXCERPT_LINES: usize = 3;
 const MAX_QUESTION_WORDS: usize = 200;
 
-/// `platform help`.
+/// Arguments of `platform help`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Help {
@@ -53,40 +52,40 @@ enum HelpCommand {
         /// Your question
         #[arg(value_name = "QUESTION", required = true)]
         words: Vec<String>,
-        /// The run that it is about [default: your last]
+        /// Run to attach [default: your last]
         #[arg(long, value_name = "RUN", value_parser = parse::run_id)]
         run: Option<String>,
-        /// It is about no run
+        /// Do not attach a run
         #[arg(long, conflicts_with = "run")]
         no_run: bool,
-        /// Show what the team would see, send nothing
+        /// Show the request without sending it
         #[arg(long)]
         dry_run: bool,
     },
     /// List your open help requests (administrators see everyone's)
     List {
-        /// Closed requests too
+        /// Include closed requests
         #[arg(long)]
         all: bool,
     },
     /// Show a help request with its run and answer
     Show {
-        /// Its number
+        /// Request ID
         #[arg(value_name = "ID")]
         id: u64,
     },
     /// Close a help request and notify its author
     Close {
-        /// Its number
+        /// Request ID
         #[arg(value_name = "ID")]
         id: u64,
-        /// The answer
+        /// Answer to send to the author
         #[arg(long, value_name = "TEXT")]
         answer: Option<String>,
     },
 }
 
-/// What the docs and the commands have on a question, the best first.
+/// Doc sections and commands that match a question, best match first.
 #[derive(Debug, Serialize)]
 struct SearchResults {
     sections: Vec<Excerpt>,
@@ -95,7 +94,7 @@ struct SearchResults {
 
 #[derive(Debug, Serialize)]
 struct Excerpt {
-    /// What `platform help` takes to print the section.
+    /// Argument for `platform help` that prints the section.
     address: String,
     title: String,
     lines: Vec<&'static str>,
@@ -197,7 +196,7 @@ fn search(question: &str, root: &clap::Command) -> SearchResults {
     }
 }
 
-/// Every command below this one that does something itself.
+/// Collects the summaries of all visible, runnable subcommands, recursively.
 fn collect_summaries(command: &clap::Command, name: &str, all: &mut Vec<CommandSummary>) {
     for nested in command
         .get_subcommands()

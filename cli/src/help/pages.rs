@@ -1,4 +1,4 @@
-//! The pages of docs/ that this program contains, cut into sections.
+//! The embedded pages of docs/, split into sections.
 
 use super::ranking::Document;
 use cli_output::failure::Failure;
@@ -44,7 +44,7 @@ pub const PAGES: &[(&str, f64, &str)] = pages! {
 pub struct Section {
     page: &'static str,
     weight: f64,
-    /// 1 for the title of the page.
+    /// Heading level; 1 is the page title.
     level: usize,
     /// The heading.
     pub title: &'static str,
@@ -52,7 +52,7 @@ pub struct Section {
 }
 
 impl Section {
-    /// As in a link: `run.md#ask-for-gpus`.
+    /// Returns the section's link target, such as `run.md#ask-for-gpus`.
     pub fn address(&self) -> String {
         let title = self.title.to_lowercase().replace(' ', "-");
         let anchor = title.replace(
@@ -62,7 +62,7 @@ impl Section {
         format!("{}#{anchor}", self.page)
     }
 
-    /// What is searched of it.
+    /// Returns the section's searchable text.
     pub fn text(&self) -> Document<'static> {
         let has_words =
             |line: &&str| line.contains(char::is_alphanumeric) && !line.starts_with("```");
@@ -75,7 +75,7 @@ impl Section {
     }
 }
 
-/// The sections of all pages, in order.
+/// Returns the sections of all pages, in order.
 pub fn sections() -> Vec<Section> {
     let mut sections: Vec<Section> = Vec::new();
     for (page, weight, content) in PAGES {
@@ -100,7 +100,7 @@ pub fn sections() -> Vec<Section> {
     sections
 }
 
-/// A page, or a section with its subsections, as Markdown.
+/// Returns the Markdown of a page, or of a section and its subsections.
 pub fn read(address: &str) -> Result<String, Failure> {
     let address = address.trim_start_matches("docs/").to_lowercase();
     let page = address.split('#').next().unwrap_or_default();

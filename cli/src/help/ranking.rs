@@ -1,13 +1,13 @@
-//! Ranks texts for a question by BM25 (Robertson and Zaragoza, 2009).
+//! Ranks documents against a question with BM25 (Robertson and Zaragoza, 2009).
 //!
-//! A text scores as a whole, plus its best line. In the docs a line is a paragraph, a command or a row of a table, so a line
-//! with all words of the question is likely to be its answer.
+//! The score is that of the full document plus that of its best line. A line in the docs is a paragraph, command or
+//! table row, so a line that contains all query terms is likely the answer.
 
-/// How quickly repetitions of a word stop counting.
+/// BM25 term-frequency saturation.
 const K1: f64 = 1.2;
-/// How much a long text is discounted.
+/// BM25 document-length normalization.
 const B: f64 = 0.6;
-/// A word of the title counts as this many words.
+/// Weight of a title term relative to a body term.
 const TITLE_REPEATS: usize = 3;
 const SYNONYM_WEIGHT: f64 = 0.8;
 
@@ -15,7 +15,6 @@ const STOP_WORDS: &str = "a about am an and any are as at be by can could do doe
     its know me mean more much my need of on or our own platform please s see should so t that the their there this to use \
     used using want was way we what when where which who will with would you your";
 
-/// Words that people use for each other.
 const SYNONYMS: &[&str] = &[
     "stop cancel kill abort",
     "wait queue pending stuck",
@@ -35,28 +34,28 @@ const SYNONYMS: &[&str] = &[
     "replica scale",
 ];
 
-/// Something that can be found.
+/// A searchable document.
 pub struct Document<'a> {
-    /// Its title.
+    /// Section heading or command name.
     pub title: &'a str,
-    /// What it is a part of.
+    /// Name of the containing page.
     pub context: &'a str,
-    /// Its lines.
+    /// Lines of the body.
     pub lines: Vec<&'a str>,
-    /// Factor of its score.
+    /// Score multiplier.
     pub weight: f64,
 }
 
-/// A text that has words of the question.
+/// A document that matches the question.
 pub struct SearchHit {
-    /// Its index.
+    /// Index of the document.
     pub text: usize,
-    /// Indexes of its lines, the best first.
+    /// Indexes of the matching lines, best first.
     pub lines: Vec<usize>,
     score: f64,
 }
 
-/// Removes English endings, so that `stopped`, `stops` and `stop` are one term.
+/// Strips English suffixes, so that `stopped`, `stops` and `stop` are one term.
 fn stem(word: &str) -> String {
     let suffixes = [("ies", "y"), ("ing", ""), ("ed", ""), ("s", "")];
     let shortened = suffixes.iter().find_map(|(suffix, replacement)| {
@@ -72,7 +71,7 @@ fn stem(word: &str) -> String {
     if matches!(stem.as_bytes(), [_, _, .., before, last] if before == last) {
         stem.pop();
     }
-    // What other schedulers call a job is a run here.
+    // Users of other schedulers say "job" for "run".
     if stem == "job" {
         "run".to_owned()
     } else {
@@ -94,7 +93,7 @@ fn terms(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// For each term of the question: it and its synonyms, each weighted by how rare it is.
+/// Expands each query term with its synonyms, weighted by inverse document frequency.
 fn expand_query(question: &str, texts: &[Vec<String>]) -> Vec<Vec<(String, f64)>> {
     let idf = |term: &String| {
         let frequency = texts.iter().filter(|text| text.contains(term)).count() as f64;
@@ -135,7 +134,7 @@ fn mean_length<'a>(texts: impl Iterator<Item = &'a Vec<String>>) -> f64 {
     sum / count
 }
 
-/// The texts that have words of the question, the best first.
+/// Returns the documents that match the question, best first.
 pub fn rank(question: &str, texts: &[Document]) -> Vec<SearchHit> {
     let (mut documents, mut lines) = (Vec::new(), Vec::new());
     for text in texts {

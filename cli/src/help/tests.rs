@@ -1,4 +1,4 @@
-//! Whether `platform help` finds what a newcomer asks for.
+//! Tests of the docs search in `platform help`.
 
 use super::*;
 use crate::args::Cli;

@@ -1,5 +1,5 @@
-//! `platform run --dev`: the same spec here and now, in the folder itself, without a coordinator: the
-//! same variables, the same cached environment, the same SDK. Only who sends differs: the SDK itself.
+//! `platform run --dev`: runs a spec in the local folder without a coordinator. Variables, environment cache and SDK
+//! work as on a node, but the SDK uploads tracking data itself.
 
 use agent::process::Environments;
 use agent_core::{Assignment, GrantedDevice, Intent, Key, LaunchOptions, Observation, Workload};
@@ -23,10 +23,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Environments kept for `--dev`, beside those of the agent: two processes do not evict each other's.
+/// Size of the `--dev` environment cache. It is separate from the agent's, so neither evicts the other's entries.
 const MAX_ENVIRONMENTS: usize = 20;
 
-/// Runs the spec here; exits as the workload does.
+/// Runs the spec locally and returns the workload's exit code.
 pub async fn run(printer: &Printer, mut args: RunArgs) -> Outcome {
     let home = &config::home()?;
     let folder = prepare::canonical_folder(&args.folder)?;
@@ -46,7 +46,7 @@ pub async fn run(printer: &Printer, mut args: RunArgs) -> Outcome {
     let attempt_folder = dev.join(&id);
     std::fs::create_dir_all(&attempt_folder).map_err(on_path("create", &attempt_folder))?;
     let _cleanup = RemoveOnDrop(attempt_folder.clone());
-    // The attempt works in the folder itself, not in a copy.
+    // Run in the project folder itself, not in a copy.
     std::os::unix::fs::symlink(&folder, attempt_folder.join("work"))
         .map_err(on_path("create", &attempt_folder))?;
     if spec.requirements_path.is_none() && !args.no_requirements {
@@ -73,12 +73,12 @@ struct RemoveOnDrop(PathBuf);
 
 impl Drop for RemoveOnDrop {
     fn drop(&mut self) {
-        // Only a log of the installer is in it; what is left is found by the next cleaning hand.
+        // Best effort: the folder contains only the installer's log.
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 
-/// There is no store here: a package is never fetched.
+/// An empty blob source, because a dev run never downloads a package.
 #[derive(Debug)]
 struct EmptyBlobSource;
 
@@ -92,7 +92,7 @@ impl BlobSource for EmptyBlobSource {
     }
 }
 
-/// The first devices of this machine that fit; none where there are none.
+/// Selects the first local devices that match the spec, if any.
 async fn devices(
     printer: &Printer,
     spec: &RunSpec,
@@ -164,15 +164,15 @@ fn assignment(id: &str, spec: RunSpec, devices: Vec<GrantedDevice>) -> Assignmen
             user: std::env::var("USER").unwrap_or_else(|_| "local".to_owned()),
             display_id: id.to_owned(),
             working_folder: String::new(),
-            // Nobody holds a dev run to its time limit.
+            // Dev runs get no warning signal before the time limit.
             warning: None,
             files_sha256: String::new(),
             serves: false,
-            // The SDK reads them from the environment of whoever is here.
+            // The SDK reads secrets from the user's environment.
             secrets: Vec::new(),
             exceptions: Vec::new(),
             token: String::new(),
-            // The policy is the platform's, and nobody asks that here.
+            // Package indexes come from the policy, which a dev run does not fetch.
             package_indexes: std::collections::BTreeMap::new(),
             launch: LaunchOptions::default(),
             outputs_limit_bytes: None,
@@ -190,8 +190,7 @@ fn assignment(id: &str, spec: RunSpec, devices: Vec<GrantedDevice>) -> Assignmen
     }
 }
 
-/// What the workload's environment adds to ours; `memory_mib` is the cap on device memory that was asked
-/// for.
+/// Returns the environment variables to add for the workload. `memory_mib` is the requested GPU memory cap.
 async fn variables(
     printer: &Printer,
     home: &Path,
@@ -255,7 +254,7 @@ async fn variables(
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let mut variables = context.environment(attempt, places, &inherited.collect());
     variables.remove("PLATFORM_SENDER");
-    // A cap that was asked for is the workload's to keep to, also where no device is there to have it.
+    // Pass the requested cap to the workload even if this machine has no GPU.
     if let Some(cap) = memory_mib {
         variables.insert("PLATFORM_GPU_MEMORY_MIB".to_owned(), cap.to_string());
     }
@@ -302,7 +301,7 @@ async fn start(attempt: &Attempt, folder: &Path, variables: Vec<(String, String)
                 let status = ended.map_err(|error| Failure::error(format!("failed to wait for `{program}`: {error}")))?;
                 return Ok(exit_code(status));
             }
-            // The terminal has told the workload as well; it decides, and we wait for it.
+            // The terminal also sends SIGINT to the workload, so keep waiting for it to exit.
             _ = tokio::signal::ctrl_c() => {}
             () = &mut deadline => {
                 let _ = child.kill().await;
@@ -312,7 +311,7 @@ async fn start(attempt: &Attempt, folder: &Path, variables: Vec<(String, String)
     }
 }
 
-/// A bare name is looked up on the workload's PATH, which the environment stands in front of.
+/// Resolves a program's path. Bare names use the workload's PATH, which starts with the virtual environment.
 fn find_program(program: &str, folder: &Path, path: &str) -> Option<PathBuf> {
     if program.contains('/') {
         return Some(folder.join(program));

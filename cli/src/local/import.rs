@@ -1,5 +1,4 @@
-//! `platform import`: what another tracking server has, brought here. The Python package does it, because MLflow's own
-//! package reads every place in which MLflow keeps things.
+//! `platform import`: imports MLflow data. Delegates to Python, where MLflow's client can read all its backends.
 
 use clap::{Args, Subcommand};
 use cli_client::{Client, config};
@@ -8,14 +7,14 @@ use cli_output::failure::{Failure, Outcome, exit, on_path};
 use std::path::PathBuf;
 use tokio::process::Command;
 
-/// `platform import`.
+/// Subcommands of `platform import`.
 #[derive(Debug, Subcommand)]
 pub enum Import {
     /// Import experiments, runs, artifacts and models from MLflow
     Mlflow(Mlflow),
 }
 
-/// `platform import mlflow`.
+/// Arguments of `platform import mlflow`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -27,21 +26,21 @@ Examples:
 
 Needs MLflow's Python package: pip install mlflow. An interrupted import resumes when you run it again.")]
 pub struct Mlflow {
-    /// Server, folder or database, as MLflow takes it for a tracking URI
+    /// MLflow tracking URI: a server, folder or database
     #[arg(value_name = "SOURCE")]
     source: String,
     /// Only this experiment; repeatable
     #[arg(long, value_name = "NAME")]
     experiment: Vec<String>,
-    /// Count, and bring nothing
+    /// Count the items without importing them
     #[arg(long)]
     dry_run: bool,
-    /// Python that has MLflow's package
+    /// Python interpreter with MLflow installed
     #[arg(long, value_name = "PROGRAM", default_value = "python3")]
     python: PathBuf,
 }
 
-/// Runs one of its subcommands.
+/// Runs `platform import`.
 pub async fn run(client: &Client, printer: &Printer, verb: Import) -> Outcome {
     let Import::Mlflow(args) = verb;
     let home = config::home()?.join("import");

@@ -1,6 +1,5 @@
-//! `platform sync`: sends what training processes left in the spool, in order, each record once
-//! (docs/reference/journal.md). The store skips what it has, so this may run at any time, beside the
-//! SDK's own sender and more than once.
+//! `platform sync`: uploads spooled journal records in order (docs/reference/journal.md). The store skips duplicates,
+//! so the command is idempotent and can run concurrently with the SDK's sender.
 
 use agent_journal::{
     Appended, Destination, Dir, JournalChunk, Record, RecordBatch, SendError, Sender, Writer,
@@ -22,25 +21,25 @@ const EXAMPLES: &str = "\
 A training run that could not reach its platform keeps its metrics, files and models under \
 $PLATFORM_HOME/spool. `platform sync` sends them. Running it again creates no duplicates.";
 
-/// `platform sync`.
+/// Arguments of `platform sync`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Sync {
     /// Spool to send [default: $PLATFORM_SPOOL, else $PLATFORM_HOME/spool]
     #[arg(long, value_name = "DIR")]
     pub spool: Option<PathBuf>,
-    /// Only this run's
+    /// Send only this run's data
     #[arg(long, value_name = "RUN", value_parser = parse::run_id)]
     pub run: Option<String>,
-    /// Say what is left to send, send nothing
+    /// Show the pending data without sending it
     #[arg(long)]
     pub dry_run: bool,
 }
 
-/// How often the server may report another position of a writer before sending fails.
+/// Maximum retries after the server reports a different watermark for a writer.
 const MAX_CONFLICTS: u32 = 5;
 
-/// What was sent of one run.
+/// Upload counters for one run.
 #[derive(Debug, Default, Serialize)]
 struct SyncStats {
     records: u64,
@@ -48,7 +47,7 @@ struct SyncStats {
     refused: u64,
 }
 
-/// Where spools are: the flag, PLATFORM_SPOOL, or the home.
+/// Returns the spool folder: the flag, else `PLATFORM_SPOOL`, else `spool` in the platform home.
 fn spool_folder(flag: Option<PathBuf>) -> Result<PathBuf, Failure> {
     match flag.or_else(|| {
         std::env::var_os("PLATFORM_SPOOL")
@@ -60,7 +59,7 @@ fn spool_folder(flag: Option<PathBuf>) -> Result<PathBuf, Failure> {
     }
 }
 
-/// `platform sync`.
+/// Runs `platform sync`.
 pub async fn run(global: &Global, printer: &Printer, args: Sync) -> Outcome {
     let spool = spool_folder(args.spool)?;
     let client = match args.dry_run {
@@ -70,7 +69,7 @@ pub async fn run(global: &Global, printer: &Printer, args: Sync) -> Outcome {
     send(client.as_ref(), printer, &spool, args.run.as_deref()).await
 }
 
-/// Sends the whole spool, or one run's; without a client it only says what there is to send.
+/// Uploads the spooled data of all runs, or of one. Without a client, only reports the pending records.
 async fn send(
     client: Option<&Client>,
     printer: &Printer,
@@ -103,7 +102,7 @@ async fn send(
         match destination.deliver().await {
             Ok(()) => {}
             Err(failure) if is_permanent(&failure) => {
-                // Go on with the other runs; the records of this one stay in the spool.
+                // Continue with the other runs. This run's records stay in the spool.
                 stats.refused += 1;
                 printer.note(&format!("{}: {failure}", writer.run));
                 continue;
@@ -198,7 +197,7 @@ impl HttpDestination<'_> {
         }
     }
 
-    /// Uploads a file, unless the store has it or it is gone.
+    /// Uploads a file, unless it is already stored or missing from the spool.
     async fn upload_file(&mut self, address: &str, path: &str) -> Result<(), Failure> {
         if self.client.has_blob(address).await? {
             return Ok(());

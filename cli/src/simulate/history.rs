@@ -1,5 +1,4 @@
-//! `platform simulate --history`: a period fetched from the coordinator and played again here, so that
-//! trying quotas out costs the platform no more than a few reads.
+//! `platform simulate --history`: replays past runs locally, so testing quotas costs the coordinator only reads.
 
 use super::proposal;
 use super::report::{self, Report};
@@ -17,7 +16,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Instant;
 
-/// Fetches, replays and compares.
+/// Fetches the history, replays it and prints the comparison.
 pub async fn run(
     client: &Client,
     printer: &Printer,
@@ -151,7 +150,7 @@ fn replay_with_progress(
     replayed
 }
 
-/// Reasons for refusals that the proposal adds, with how many runs each concerns.
+/// Counts rejected runs by reason. With a proposal, counts only the additional rejections.
 fn count_rejections(
     current: &ReplayResult,
     proposed: Option<&ReplayResult>,

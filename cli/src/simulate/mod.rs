@@ -1,4 +1,4 @@
-//! `platform simulate`: this platform's own history, and traces, replayed through its own scheduler.
+//! `platform simulate`: replays the cluster's history or a trace through the scheduler.
 
 pub mod history;
 mod placement;
@@ -34,22 +34,22 @@ Examples:
   platform simulate --history 30d
   platform simulate --history 30d --quotas proposed.toml --json";
 
-/// `platform simulate`.
+/// Arguments of `platform simulate`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, arg_required_else_help = true, after_help = HISTORY_EXAMPLES)]
 pub struct Simulate {
-    /// A trace in place of the history
+    /// Trace to replay instead of the history
     #[command(subcommand)]
     pub trace: Option<Trace>,
-    /// Replay what this platform has seen since then: 30d, 12h, 2026-11-01 (the platform's time zone)
+    /// Replay the runs since this time: 30d, 12h, 2026-11-01 (the platform's time zone)
     #[arg(long, value_name = "WHEN", value_parser = parse::timestamp_text)]
     pub history: Option<String>,
-    /// Quotas and settings to replay it with, beside today's: TOML
+    /// TOML file of proposed quotas and settings to compare with the current ones
     #[arg(long, value_name = "FILE", requires = "history")]
     pub quotas: Option<PathBuf>,
 }
 
-/// What `platform simulate` replays in place of a history.
+/// Subcommands of `platform simulate` that replay a trace.
 #[derive(Debug, Subcommand)]
 pub enum Trace {
     /// Place the pods of a trace on a cluster, in order of arrival
@@ -58,7 +58,7 @@ pub enum Trace {
     Queue(Queue),
 }
 
-/// Replays a trace, or with --history what this platform has seen.
+/// Runs `platform simulate`.
 pub async fn run(global: &Global, printer: &Printer, args: Simulate) -> Outcome {
     match (args.trace, args.history) {
         (Some(Trace::Placement(args)), _) => placement::run(printer, &args),

@@ -1,4 +1,4 @@
-//! `platform simulate placement`: the clock and the files around the replay.
+//! `platform simulate placement`: file I/O and timing for the placement replay.
 
 use clap::Args;
 use cli_output::Printer;
@@ -24,25 +24,25 @@ Examples:
   echo 0,openb-pod-0017 | platform simulate placement --nodes nodes.csv \\
       --pods pods.csv";
 
-/// `platform simulate placement`.
+/// Arguments of `platform simulate placement`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Placement {
     /// Nodes, as CSV with the columns sn, cpu_milli, memory_mib, gpu, model
     #[arg(long, value_name = "FILE")]
     pub nodes: PathBuf,
-    /// Pods, as CSV with name, cpu_milli, memory_mib, num_gpu, gpu_milli and, if need be, gpu_spec
+    /// Pods, as CSV with name, cpu_milli, memory_mib, num_gpu, gpu_milli and optionally gpu_spec
     #[arg(long, value_name = "FILE")]
     pub pods: PathBuf,
     /// Arrivals, one pod name on each line [default: standard input, one at a time]
     #[arg(long, value_name = "FILE", requires = "out")]
     pub order: Option<PathBuf>,
-    /// Where the decisions of --order go, as CSV
+    /// Output CSV file for the placements of --order
     #[arg(long, value_name = "FILE", requires = "order")]
     pub out: Option<PathBuf>,
 }
 
-/// Decides the arrivals of a file, or those that come on standard input.
+/// Places the pods that arrive from a file or on standard input.
 pub fn run(printer: &Printer, args: &Placement) -> Outcome {
     match (&args.order, &args.out) {
         (Some(order), Some(out)) => replay(printer, &args.nodes, &args.pods, order, out),
@@ -50,17 +50,17 @@ pub fn run(printer: &Printer, args: &Placement) -> Outcome {
     }
 }
 
-/// Answers arrivals on standard input, each before the next is read.
+/// Reads arrivals from standard input and prints each placement before reading the next.
 fn run_interactive(nodes: &Path, pods: &Path) -> Outcome {
     let (mut replay, _) = prepare(nodes, pods)?;
-    // Standard output carries the answers alone: a note or a summary would break the protocol.
+    // Print only placements to standard output: anything else would break the protocol.
     replay
         .serve(std::io::stdin().lock(), std::io::stdout().lock())
         .map_err(|fault| failure(&fault, Path::new("standard input")))?;
     Ok(exit::DONE)
 }
 
-/// Decides all arrivals of a file and writes the decisions to another.
+/// Places all arrivals in `order` and writes the placements to `out`.
 fn replay(printer: &Printer, nodes: &Path, pods: &Path, order: &Path, out: &Path) -> Outcome {
     let (mut replay, setup_time) = prepare(nodes, pods)?;
     let arrivals = BufReader::new(open(order)?);
@@ -73,7 +73,6 @@ fn replay(printer: &Printer, nodes: &Path, pods: &Path, order: &Path, out: &Path
     printer.finish(&summary, |_| summary.text())
 }
 
-/// What a replay came to.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 struct PlacementSummary {
     arrivals: u64,
@@ -81,7 +80,7 @@ struct PlacementSummary {
     gpus: f64,
     arrived_pct: f64,
     allocated_pct: f64,
-    /// Reading the trace and settling prices on its mix, once.
+    /// One-time cost of reading the trace and computing prices for its workload mix.
     prepared_ms: f64,
     decision_us: f64,
 }

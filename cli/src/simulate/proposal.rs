@@ -1,4 +1,4 @@
-//! The file of `platform simulate --quotas`: what is proposed in place of today's quotas and settings.
+//! Parses the proposed quotas and settings of `platform simulate --quotas`.
 
 use cli_client::parse;
 use cli_output::failure::{Failure, read_text};
@@ -51,7 +51,7 @@ struct Policy {
     fair_share_half_life: Option<String>,
 }
 
-/// Reads the file.
+/// Reads and parses a proposal file.
 pub fn read(path: &Path) -> Result<ProposedChanges, Failure> {
     let text = read_text(path)?;
     parse(&text).map_err(|failure| Failure {
@@ -118,7 +118,7 @@ fn parse(text: &str) -> Result<ProposedChanges, Failure> {
     Ok(changes)
 }
 
-/// `8` and `"8"` mean the same, and so does `0.5`.
+/// Converts a value to text, so that numbers are accepted with or without quotes.
 fn value_text(value: &toml::Value) -> String {
     match value {
         toml::Value::String(text) => text.clone(),

@@ -1,4 +1,4 @@
-//! `platform simulate queue`.
+//! `platform simulate queue`: replays a job trace through the scheduler.
 
 use clap::{Args, ValueEnum};
 use cli_client::parse;
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 const SECOND_US: f64 = 1e6;
-/// Without turns, a shorter bound lets the longest runs keep the cluster.
+/// Default age bound without time slicing, where a shorter one would let the longest runs monopolize the cluster.
 const BASELINE_AGE_BOUND_MS: u64 = 12 * 86_400_000;
 
 const EXAMPLES: &str = "\
@@ -35,49 +35,47 @@ Examples:
   platform simulate queue --jobs jobs.csv --cluster cluster.json \\
       --out schedule.csv --policy platform --order fifo";
 
-/// `platform simulate queue`.
+/// Arguments of `platform simulate queue`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, override_usage = "\
 platform simulate queue [OPTIONS] --jobs <FILE> --cluster <FILE>
        --out <FILE>")]
 pub struct Queue {
-    /// Runs to schedule: CSV, gzipped or not
+    /// Runs to schedule: CSV, optionally gzipped
     #[arg(long, value_name = "FILE")]
     pub jobs: PathBuf,
     /// Nodes, tenants' quotas and the cost of a preemption: JSON
     #[arg(long, value_name = "FILE")]
     pub cluster: PathBuf,
-    /// Where to write the schedule: CSV, one row for each spell of a run on its nodes
+    /// Output file for the schedule: CSV, one row per uninterrupted segment of a run
     #[arg(long, value_name = "FILE")]
     pub out: PathBuf,
-    /// Runs that ended before, to predict durations from: CSV like the trace, gzipped or not
+    /// Past runs for predicting durations, in the format of --jobs
     #[arg(long, value_name = "FILE")]
     pub history: Option<PathBuf>,
-    /// Which policy decides
+    /// Scheduling policy
     #[arg(long, value_name = "NAME", default_value = "standard")]
     pub policy: Policy,
     /// How the pool orders runs, as in `platform pools set`
     #[arg(long, value_name = "ORDER", default_value = "least-attained", value_parser = ["fifo", "shortest-predicted", "least-attained"])]
     pub order: String,
-    /// How long a run may wait there before it goes first whatever the order; the policy `least-attained` has 12d
-    /// [default: 1d]
+    /// Wait time after which a run moves to the front of the queue; 12d for the policy `least-attained` [default: 1d]
     #[arg(long = "age-bound", value_name = "TIME", value_parser = parse::duration_ms)]
     pub age_bound_ms: Option<u64>,
 }
 
-/// Which policy decides.
+/// Scheduling policy to simulate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Policy {
-    /// The platform itself: what `platform up` would do with these runs
+    /// The platform's scheduler, as used by `platform up`
     Platform,
-    /// The same as `platform`
+    /// Same as `platform`
     Standard,
-    /// To compare with: levels count within each tenant alone, no run moves, and an overdue run keeps its GPUs
+    /// Baseline: least attained service within each tenant only; runs do not migrate, and overdue runs keep their GPUs
     LeastAttained,
 }
 
 impl Queue {
-    /// How the pool of the platform is set.
     fn pool(&self) -> PoolSettings {
         let order = PoolOrder::parse(&self.order);
         let is_baseline = self.policy == Policy::LeastAttained;
@@ -91,7 +89,7 @@ impl Queue {
     }
 }
 
-/// Replays a trace, writes its schedule, prints its figures.
+/// Replays a trace, writes the schedule and prints statistics.
 pub fn run(printer: &Printer, args: &Queue) -> Outcome {
     let trace = Trace::read(open(&args.jobs)?, &name(&args.jobs)).map_err(usage_error)?;
     let cluster = Cluster::read(open(&args.cluster)?, &name(&args.cluster)).map_err(usage_error)?;
@@ -149,7 +147,7 @@ fn usage_error(rejection: Rejection) -> Failure {
     failure
 }
 
-/// The figures as text: those of the whole cluster, then one row for each tenant.
+/// Renders the cluster-wide statistics, then one row per tenant.
 fn summary(report: &Report, paint: Paint) -> String {
     let time = |seconds: f64| duration((seconds * SECOND_US) as u64);
     let percent = |share: f64| format!("{:.2} %", share * 100.0);
@@ -276,7 +274,7 @@ mod tests {
         let error_for = |jobs: &str, cluster: &str| {
             let failure = replay(jobs, cluster).0.expect_err("the input is invalid");
             assert_eq!(failure.exit, exit::USAGE);
-            // The folder differs from one test to the next.
+            // Strip the temporary folder, whose name is random.
             let text = failure.to_string();
             let start = text
                 .find("jobs.csv")

@@ -1,4 +1,4 @@
-//! A replayed history for people: each tenant's period as it happened and as it would have been.
+//! Renders a history replay: actual and simulated results per tenant.
 
 use cli_output::{Paint, amounts, tables};
 use coordinator_simulation::history::{Calibration, Comparison, PeriodStats, TenantComparison};
@@ -6,31 +6,31 @@ use platform_spec::duration;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// What is printed.
+/// Output of `platform simulate --history`.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Report {
-    /// When the period began.
+    /// Start of the replayed period.
     pub since_us: u64,
-    /// When it ended: now.
+    /// End of the replayed period.
     pub until_us: u64,
     /// Currency code.
     pub currency: String,
-    /// Devices that the replay had, in thousandths.
+    /// Simulated capacity, in thousandths of a GPU.
     pub capacity_milli: u64,
     /// Runs submitted before the period that had not ended when it began.
     pub carried_over: usize,
-    /// What happened, and what would have.
+    /// Actual and simulated results.
     #[serde(flatten)]
     pub comparison: Comparison,
-    /// Why the replay with the proposal refused runs, and how many, beyond the one with today's quotas.
+    /// Rejected runs by reason. With a proposal, excludes runs that the current quotas also reject.
     pub refusals: BTreeMap<String, usize>,
-    /// How good estimated starts were in the replay with today's quotas.
+    /// Accuracy of the start estimates under the current quotas.
     pub calibration: Calibration,
-    /// How much faster than it passed the period was played, without estimates.
+    /// Replay speed as a multiple of real time, measured without start estimates.
     pub times_real_time: f64,
 }
 
-/// The whole report.
+/// Renders the report as text.
 pub fn comparison(report: &Report, paint: Paint) -> String {
     let header = tables::pairs(&[
         (

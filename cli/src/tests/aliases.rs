@@ -1,10 +1,10 @@
-//! Released names of commands, flags and settings mean the same as the names that replaced them.
+//! Checks that deprecated command, flag and setting names behave like their replacements.
 
 use crate::args::{Cli, definition};
 use crate::overview::with_flag_aliases;
 use clap::Parser;
 
-/// A command line with a gap, the released name and the standard name.
+/// Command-line template, deprecated name and current name.
 #[rustfmt::skip]
 const RENAMED: &[(&str, &str, &str)] = &[
     ("{} show", "sign-on", "sso"),

@@ -1,10 +1,10 @@
-//! What messages tell people to type must be something that this program takes.
+//! Checks that the commands suggested in messages use valid flags.
 
 use crate::args::Cli;
 use clap::CommandFactory;
 use std::path::{Path, PathBuf};
 
-/// Rust sources below a folder, without what was built.
+/// Collects the Rust source files under `folder`, skipping `target`.
 pub fn sources(folder: &Path, files: &mut Vec<PathBuf>) {
     let entries = std::fs::read_dir(folder).expect("read the source folder");
     for path in entries.map(|entry| entry.expect("read the directory entry").path()) {
@@ -16,7 +16,7 @@ pub fn sources(folder: &Path, files: &mut Vec<PathBuf>) {
     }
 }
 
-/// The flags of one `platform …` that its command does not have.
+/// Returns the flags in a `platform …` command line that the command does not accept.
 fn unknown_flags(root: &clap::Command, words: &str) -> Vec<String> {
     let mut command = root;
     let mut words = words.split_whitespace().peekable();
@@ -36,7 +36,7 @@ fn unknown_flags(root: &clap::Command, words: &str) -> Vec<String> {
             })
     };
     words
-        // What follows a script or `--` is the script's own.
+        // Arguments after a script or `--` belong to the script.
         .take_while(|word| *word != "--" && !word.contains(".py") && !word.contains(".ipynb"))
         .filter_map(|word| word.strip_prefix("--"))
         .map(|word| {

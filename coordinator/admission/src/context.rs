@@ -5,26 +5,25 @@ use crate::quotas::{Tenant, TenantTree};
 use platform_spec::{Policy, Pool, PoolName, Role};
 use std::collections::BTreeMap;
 
-/// What admission may look at: the parts of the state that rules speak of.
+/// The parts of the cluster state that admission rules read.
 #[derive(Debug, Clone, Copy)]
 pub struct AdmissionContext<'a> {
-    /// Policy in force.
+    /// Current policy.
     pub policy: &'a Policy,
-    /// Pools.
+    /// Pools by name.
     pub pools: &'a BTreeMap<PoolName, Pool>,
-    /// Makes of nodes in each pool that has any.
+    /// Node shapes of each non-empty pool.
     pub shapes: &'a BTreeMap<PoolName, NodeShapes>,
-    /// Every tenant.
+    /// All tenants.
     pub tenants: &'a TenantTree,
     /// Tenant to be charged.
     pub tenant: &'a Tenant,
-    /// Role of who asks; absent where a spec that was admitted is looked at again, and where an entry
-    /// of the log does not say.
+    /// Submitter's role. `None` when an admitted spec is rechecked, or when the log entry has no role.
     pub role: Option<Role>,
 }
 
 impl AdmissionContext<'_> {
-    /// The same, asked by somebody of this role.
+    /// Sets the submitter's role.
     pub fn with_role(self, role: Option<Role>) -> Self {
         Self { role, ..self }
     }

@@ -1,21 +1,21 @@
-//! Which discount applies to a run.
+//! Selects the discount that applies to a run.
 
 use crate::quotas::{TenantTree, tenant_and_ancestors};
 use platform_spec::{Policy, TenantName, WorkloadSpec};
 
-/// Whom a discount or a cost centre is for.
+/// The runs that a discount or cost centre applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Selector<'a> {
-    /// `tenant:NAME`: its runs, and those of the tenants below it.
+    /// `tenant:NAME`: runs of the tenant and its descendants.
     Tenant(&'a str),
-    /// `priority:CLASS`.
+    /// `priority:CLASS`: runs in the priority class.
     Priority(&'a str),
-    /// `tag:KEY=VALUE`.
+    /// `tag:KEY=VALUE`: runs with the cost tag.
     Tag(&'a str, &'a str),
 }
 
 impl<'a> Selector<'a> {
-    /// Reads a key of [`FinancePolicy`].
+    /// Parses a key of [`FinancePolicy`].
     pub fn parse(text: &'a str) -> Option<Self> {
         match text.split_once(':')? {
             ("tenant", name) => Some(Self::Tenant(name)),
@@ -28,7 +28,7 @@ impl<'a> Selector<'a> {
     }
 }
 
-/// The discount of a run in percent: the largest that matches.
+/// Returns the largest discount that matches a run, in percent.
 pub fn discount_percent(
     policy: &Policy,
     tenants: &TenantTree,

@@ -3,7 +3,7 @@
 use platform_spec::InvalidValue;
 use serde::{Deserialize, Serialize};
 
-/// Refuses unless something holds.
+/// Returns the rejection if `condition` is false.
 pub fn ensure(condition: bool, rejection: impl FnOnce() -> Rejection) -> Result<(), Rejection> {
     match condition {
         true => Ok(()),
@@ -11,35 +11,35 @@ pub fn ensure(condition: bool, rejection: impl FnOnce() -> Rejection) -> Result<
     }
 }
 
-/// Why a command was refused.
+/// The reason that a command was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rejection {
-    /// For programs.
+    /// Machine-readable category.
     pub kind: RejectionKind,
-    /// What was wrong, with the value given. Lower case, no final dot.
+    /// Error message, including the offending value. Lower case, without a final period.
     pub message: String,
-    /// What would have been accepted.
+    /// Description of the accepted values.
     pub allowed: Option<String>,
-    /// What to do next.
+    /// Suggested next step.
     pub hint: Option<String>,
 }
 
-/// Coarse class of a refusal; the API maps it to a status.
+/// Category of a rejection, which the API maps to an HTTP status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RejectionKind {
-    /// The value itself is wrong.
+    /// A value is malformed or out of range.
     Invalid,
-    /// A guardrail, quota or capacity says no.
+    /// The request violates a guardrail, quota or capacity limit.
     Refused,
-    /// It names something that is not there.
+    /// A referenced resource does not exist.
     NotFound,
-    /// It was right for a state that has passed.
+    /// The request conflicts with the current state.
     Conflict,
 }
 
 impl Rejection {
-    /// A refusal of this kind.
+    /// Creates a rejection of the given kind.
     pub fn new(kind: RejectionKind, message: impl Into<String>) -> Self {
         Self {
             kind,
@@ -49,23 +49,23 @@ impl Rejection {
         }
     }
 
-    /// An invalid value.
+    /// Creates a rejection for an invalid value.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(RejectionKind::Invalid, message)
     }
 
-    /// A rule says no.
+    /// Creates a rejection for a guardrail, quota or capacity violation.
     pub fn refused(message: impl Into<String>) -> Self {
         Self::new(RejectionKind::Refused, message)
     }
 
-    /// Adds what is allowed.
+    /// Sets the description of the accepted values.
     pub fn allowed(mut self, allowed: impl Into<String>) -> Self {
         self.allowed = Some(allowed.into());
         self
     }
 
-    /// Adds what to do next.
+    /// Sets the suggested next step.
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self

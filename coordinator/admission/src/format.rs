@@ -1,6 +1,6 @@
 //! Formats amounts and lists for messages.
 
-/// Thousandths as people write them: `1.5`.
+/// Formats thousandths as a decimal, such as `1.5`.
 pub fn gpus(milli: u64) -> String {
     if milli.is_multiple_of(1000) {
         (milli / 1000).to_string()
@@ -11,7 +11,7 @@ pub fn gpus(milli: u64) -> String {
     }
 }
 
-/// The items separated by commas, or `none`.
+/// Joins the items with commas, or returns `none` if there are no items.
 pub fn list<'a>(items: impl IntoIterator<Item = &'a str>) -> String {
     let items: Vec<&str> = items.into_iter().collect();
     if items.is_empty() {

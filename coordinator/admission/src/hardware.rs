@@ -6,33 +6,32 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What an agent says its node has.
+/// A node's resources, as reported by its agent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct NodeDescription {
-    /// Name.
+    /// Node name.
     pub name: NodeName,
-    /// Pool it serves.
+    /// Pool that the node belongs to.
     pub pool: PoolName,
-    /// Kernel boot id: a change means that nothing of before can be alive.
+    /// Kernel boot ID. A change means that no earlier process is still running.
     pub boot_id: String,
     /// Devices in index order.
     pub devices: Vec<DeviceDescription>,
-    /// CPU capacity, in thousandths.
+    /// CPU capacity, in millicores.
     pub cpu_milli: u64,
     /// Memory capacity, MiB.
     pub memory_mib: u64,
-    /// Runtimes that work: `process`, `docker`.
+    /// Available runtimes: `process`, `docker`.
     pub runtimes: BTreeSet<String>,
     /// Version of the agent.
     pub agent_version: String,
-    /// What it shares power and a network switch with; absent: not known.
+    /// Rack (shared power and network switch), if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
-    /// Where other nodes send what members of a gang in containers say to each other; absent: it lays no networks
-    /// for gangs.
+    /// Address for traffic between containerized gang ranks. `None` if the node does not create gang networks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gang_address: Option<IpAddr>,
-    /// Where other machines reach it; absent: not known.
+    /// Address at which other machines reach the node, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<IpAddr>,
 }
@@ -40,54 +39,53 @@ pub struct NodeDescription {
 /// One device as the agent describes it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DeviceDescription {
-    /// Id.
+    /// Device ID.
     pub id: DeviceId,
     /// Index on its node.
     pub index: u32,
-    /// Short model: `A100-80G`.
+    /// Short model name, such as `A100-80G`.
     pub model: String,
     /// Memory, MiB.
     pub memory_mib: u64,
-    /// Not a real GPU.
+    /// Whether the device is simulated.
     pub simulated: bool,
-    /// What it is wired to.
+    /// Interconnect topology.
     #[serde(default, skip_serializing_if = "DeviceTopology::is_unknown")]
     pub wiring: DeviceTopology,
 }
 
-/// What a device shares with others of its node, from the fastest way between them to the slowest.
-/// Devices with equal numbers share the thing; absent: not known. The levels are those of
-/// `nvmlDeviceGetTopologyCommonAncestor` and of the NVLink calls in the NVML API reference.
+/// A device's position in its node's interconnect. Devices with equal IDs share that level; `None` is unknown. The
+/// levels follow NVML's `nvmlDeviceGetTopologyCommonAncestor` and NVLink calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct DeviceTopology {
-    /// Devices that reach each other over NVLink.
+    /// ID of the group of NVLink-connected devices.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nvlink_island: Option<u32>,
-    /// Devices behind one PCIe switch.
+    /// ID of the PCIe switch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pcie_switch: Option<u32>,
-    /// Devices at one NUMA node.
+    /// ID of the NUMA node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub numa_node: Option<u32>,
 }
 
 impl DeviceTopology {
-    /// Whether nothing is known.
+    /// Returns whether all levels are unknown.
     pub fn is_unknown(&self) -> bool {
         *self == Self::default()
     }
 
-    /// The things shared, the fastest first.
+    /// Returns the ID at each level, fastest interconnect first.
     pub fn levels(&self) -> [Option<u32>; 3] {
         [self.nvlink_island, self.pcie_switch, self.numa_node]
     }
 }
 
-/// How many nodes there are of each [`NodeDescription::make`].
+/// Node count per [`NodeDescription::shape`].
 pub type NodeShapes = BTreeMap<Arc<NodeDescription>, u32>;
 
 impl NodeDescription {
-    /// The same without what tells like nodes apart: nodes of one make can hold the same when empty.
+    /// Returns the node's shape: its description without identifying fields. Equal shapes have equal capacity.
     pub fn shape(&self) -> Self {
         let empty_id = DeviceId("".into());
         Self {

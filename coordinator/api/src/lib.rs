@@ -1,10 +1,10 @@
-//! The edge: HTTP/JSON for people and the SDK, gRPC for agents, one port for both.
+//! The coordinator's API: HTTP/JSON for users and the SDK, and gRPC for agents, on one port.
 //!
-//! Handlers check the caller's rights, propose a change or read the state, and convert. They decide nothing: rules are
-//! in `coordinator_admission`, changes in `State::apply`.
+//! Handlers authorize the caller, propose a command or read the state, and convert types. Business rules belong in
+//! `coordinator_admission`, and state changes in `State::apply`.
 //!
-//! Each feature has a folder. All of them build on `server`, and `routes` lists their handlers. The tests that send
-//! requests need a complete coordinator, so they are in `coordinator/tests/api`.
+//! Each feature has a folder that builds on `server`, and `routes` lists the handlers. Request-level tests need a
+//! complete coordinator, so they are in `coordinator/tests/api`.
 
 mod access;
 mod cluster;

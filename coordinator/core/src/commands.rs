@@ -32,27 +32,27 @@ use crate::audit::Record;
 use crate::state::{ApplyResult, CommandHandler, Event, State};
 use serde::{Deserialize, Serialize};
 
-/// One entry of the log: who asked for what, when.
+/// A log entry: a command with its actor and timestamp.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The leader's clock when it proposed. `apply` takes the larger of this and the last.
+    /// The leader's clock at proposal time. `apply` clamps it so that log time never decreases.
     pub stamp_us: u64,
-    /// Who: `user:ana@nlp`, `agent:node-1`, `leader`.
+    /// Originator, such as `user:ana@nlp`, `agent:node-1` or `leader`.
     pub actor: String,
-    /// The same key gives the same answer, done once.
+    /// Deduplication key. A repeated entry is not applied again and returns the original result.
     pub idempotency_key: Option<String>,
-    /// What.
+    /// Command to apply.
     pub command: Command,
 }
 
 macro_rules! commands {
     ($($name:ident($command:ident) = $action:literal,)*) => {
-        /// What may be asked.
+        /// A command of the replicated state machine.
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
         #[serde(rename_all = "snake_case")]
         pub enum Command {
             $(#[doc = concat!("[`", stringify!($command), "`].")] $name($command),)*
-            /// Time has passed: what was due takes effect, and runs end whose start deadline has passed.
+            /// Fire due timers, and cancel runs that missed their start deadline.
             Tick,
         }
 
@@ -64,7 +64,7 @@ macro_rules! commands {
                 }
             }
 
-            /// Name in the audit.
+            /// Returns the action name for the audit log.
             #[allow(unreachable_patterns, reason = "the first arms override the generated ones")]
             pub fn action(&self) -> &str {
                 match self {
@@ -177,7 +177,7 @@ commands! {
 }
 
 impl Command {
-    /// What every coordinator has to support before this may stand in their log.
+    /// Returns the feature level that all coordinators must support before this command is proposed.
     pub fn feature_level(&self) -> u32 {
         self.as_applied().feature_level()
     }

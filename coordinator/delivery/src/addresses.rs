@@ -31,7 +31,7 @@ static INTERNAL_NETWORKS: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
         "::/3",
         "4000::/2",
         "8000::/1",
-        // With Teredo and 6to4, which tunnel to IPv4 addresses.
+        // Includes Teredo and 6to4, which tunnel to IPv4 addresses.
         "2001::/23",
         "2001:db8::/32",
         "2002::/16",
@@ -41,7 +41,7 @@ static INTERNAL_NETWORKS: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
     ranges.map(parse).into()
 });
 
-/// The IPv4 address that an IPv4-mapped or NAT64 address leads to; any other address as it is.
+/// Unwraps an IPv4-mapped or NAT64 address to its IPv4 address. Other addresses are unchanged.
 fn effective_address(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V6(v6) if v6.segments()[..6] == [0x64, 0xff9b, 0, 0, 0, 0] => {
@@ -52,11 +52,11 @@ fn effective_address(address: IpAddr) -> IpAddr {
     }
 }
 
-/// Reads an address or a network, and returns it in CIDR notation.
+/// Parses an address or a network and returns it in CIDR notation.
 ///
 /// # Errors
 ///
-/// It is neither, or it has host bits: `10.1.2.3/8` may be meant to allow far less than it would.
+/// Fails if the text is invalid or has host bits set: `10.1.2.3/8` may allow far more than intended.
 pub fn parse_network(text: &str) -> Result<String, DeliveryError> {
     let single = text
         .parse()
@@ -76,18 +76,18 @@ pub fn parse_network(text: &str) -> Result<String, DeliveryError> {
     Ok(network.to_string())
 }
 
-/// The inner networks that an administrator has allowed.
+/// The internal networks that an administrator has allowed.
 #[derive(Debug, Default)]
 pub struct AllowedNetworks(Vec<IpNet>);
 
 impl AllowedNetworks {
-    /// From results of [`parse_network`]. Any other text allows nothing.
+    /// Builds the list from results of [`parse_network`], ignoring invalid entries.
     pub fn new<'a>(networks: impl IntoIterator<Item = &'a str>) -> Self {
         let parsed = networks.into_iter().filter_map(|text| text.parse().ok());
         Self(parsed.collect())
     }
 
-    /// Whether a request may go to this address. A webhook's URL is a secret, so public addresses need TLS.
+    /// Checks that a request may go to this address. A webhook's URL is a secret, so public addresses need TLS.
     pub(crate) fn check(&self, address: IpAddr, is_tls: bool) -> Result<(), DeliveryError> {
         let address = effective_address(address);
         let contains =

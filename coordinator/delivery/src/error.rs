@@ -1,17 +1,17 @@
-//! Why a destination is refused, or a message was not delivered.
+//! The error for a rejected destination or a failed delivery.
 
-/// What is wrong, in words for the owner of the channel.
+/// A delivery error, worded for the owner of the notification channel.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct DeliveryError {
-    /// Lower case, no final dot.
+    /// Description in lower case, without a trailing period.
     pub message: String,
-    /// What to do next.
+    /// Suggested fix.
     pub hint: Option<String>,
 }
 
 impl DeliveryError {
-    /// An error without a hint.
+    /// Creates an error without a hint.
     pub fn new(message: impl Into<String>) -> Self {
         Self {
             message: message.into(),
@@ -19,7 +19,7 @@ impl DeliveryError {
         }
     }
 
-    /// Adds what to do next.
+    /// Adds a suggested fix.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());

@@ -1,7 +1,7 @@
-//! Sends notifications to webhooks and mail servers, at addresses that are allowed.
+//! Sends notifications to webhooks and mail servers.
 //!
-//! [`deliver`] makes one try. Queues, order and repeats are the caller's. No error contains a URL's path, a secret or the
-//! body of a response, so errors may be stored and shown.
+//! [`deliver`] makes one attempt; the caller handles queueing, ordering and retries. Errors never contain a URL path, a
+//! secret or a response body, so they are safe to store and display.
 
 mod addresses;
 mod error;
@@ -19,15 +19,15 @@ use serde::{Deserialize, Serialize};
 use signature::SigningKey;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Longest time for one try, with its name look-ups and redirects.
+/// Timeout for one delivery attempt, including DNS lookups and redirects.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What administrators have set for all destinations.
+/// Administrator settings that apply to all destinations.
 #[derive(Default)]
 pub struct Settings {
-    /// Inner networks that webhooks may reach.
+    /// Internal networks that webhooks may reach.
     pub allowed: AllowedNetworks,
-    /// The server for e-mail.
+    /// SMTP server, if configured.
     pub mail: Option<MailServer>,
 }
 
@@ -40,35 +40,36 @@ impl Settings {
     }
 }
 
-/// Where messages go. It holds secrets, so it has no `Debug`. It is stored sealed: its names may not change.
+/// A notification target. It holds secrets, so it has no `Debug`. It is stored encrypted, so serde names must not
+/// change.
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Destination {
-    /// An incoming webhook of Slack, or of a chat that takes the same JSON.
+    /// A Slack or Slack-compatible incoming webhook.
     Slack {
-        /// Its URL.
+        /// Webhook URL.
         url: String,
     },
-    /// A webhook that is signed as the Standard Webhooks specification says.
+    /// A webhook signed according to the Standard Webhooks specification.
     Webhook {
-        /// Its URL.
+        /// Webhook URL.
         url: String,
         /// The signing secret in base64, with or without `whsec_`.
         secret: String,
     },
-    /// A mailbox.
+    /// An e-mail recipient.
     Email {
-        /// Its address.
+        /// E-mail address.
         address: String,
     },
 }
 
 impl Destination {
-    /// Checks everything that can be checked without a connection. Returns the part that may be shown.
+    /// Validates the destination without connecting, and returns its non-secret part for display.
     ///
     /// # Errors
     ///
-    /// It is malformed, its name does not resolve, its addresses are not allowed, or there is no mail server.
+    /// Fails if it is malformed, its host does not resolve or is not allowed, or no mail server is configured.
     pub async fn check(&self, settings: &Settings) -> Result<String, DeliveryError> {
         match self {
             Self::Slack { url } => with_timeout(webhook::check(url, &settings.allowed)).await,
@@ -84,11 +85,11 @@ impl Destination {
     }
 }
 
-/// Tries once to deliver a message.
+/// Makes one attempt to deliver a message.
 ///
 /// # Errors
 ///
-/// The receiver has not confirmed it. It may have got it all the same.
+/// Fails if the receiver did not confirm delivery. The message may still have arrived.
 pub async fn deliver(
     destination: &Destination,
     settings: &Settings,
@@ -102,7 +103,7 @@ pub async fn deliver(
         Destination::Slack { url } => (url, message.slack_json()),
         Destination::Webhook { url, secret } => {
             let body = message.webhook_json();
-            // The time of this try and not of the message: receivers refuse old signatures as replays.
+            // Sign with the current time, not the message's: receivers reject old signatures as replays.
             let now = SystemTime::now().duration_since(UNIX_EPOCH);
             let now_s = now.unwrap_or_default().as_secs();
             let signature = SigningKey::parse(secret)?.sign(&message.key, now_s, &body);

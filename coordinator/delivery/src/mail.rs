@@ -38,11 +38,11 @@ pub(crate) fn parse_address(text: &str) -> Result<Address, DeliveryError> {
 }
 
 impl MailServer {
-    /// Checks the settings, without connecting.
+    /// Validates the settings without connecting.
     ///
     /// # Errors
     ///
-    /// One of them is malformed, or the password would be sent in clear text.
+    /// Fails if a setting is malformed or the password would be sent in clear text.
     pub fn check(&self) -> Result<(), DeliveryError> {
         let (user, password) = self.login.clone().unwrap_or_default();
         let lengths = [self.host.len(), self.from.len(), user.len()];

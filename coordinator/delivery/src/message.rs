@@ -1,34 +1,33 @@
-//! A message as plain text, as Slack's JSON and as a webhook's JSON. Each depends on the message alone, so a repeat has
-//! the same bytes.
+//! Renders a message as plain text, Slack JSON or webhook JSON. Rendering is deterministic, so retries are identical.
 
 use serde_json::{Value, json};
 
-/// Invisible, and ends the markup that a chat would otherwise see.
+/// Inserted to break up chat markup without changing the visible text.
 const ZERO_WIDTH_SPACE: char = '\u{200b}';
 
 /// The notices that are delivered together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// Letters, digits and `_`. The same in every try.
+    /// Idempotency key of letters, digits and `_`, constant across retries.
     pub key: String,
-    /// When it was composed.
+    /// Creation time, in Unix microseconds.
     pub at_us: u64,
-    /// Notices before these that were dropped because the queue was full.
+    /// Number of earlier notices dropped because the queue was full.
     pub dropped: u64,
-    /// Oldest first.
+    /// The notices, oldest first.
     pub notices: Vec<Notice>,
 }
 
-/// One piece of news.
+/// A notification about one event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notice {
-    /// When it happened.
+    /// Time of the event, in Unix microseconds.
     pub at_us: u64,
-    /// Its topic: `run-ended`.
+    /// Topic, e.g. `run-ended`.
     pub topic: &'static str,
-    /// What it concerns: `run-17`.
+    /// The affected object, e.g. `run-17`.
     pub subject: String,
-    /// One line.
+    /// One-line summary.
     pub title: String,
     /// Details, as plain text.
     pub text: String,
@@ -83,8 +82,8 @@ fn timestamp(at_us: u64) -> String {
     time.unwrap_or_default().to_string()
 }
 
-/// Keeps users' text from mentioning people or hiding a link. Slack needs the three entities. Other chats ignore
-/// `mrkdwn`, and would act on `@channel` and `[words](url)`.
+/// Escapes user text to prevent mentions and disguised links. Slack needs the three HTML entities. Other chat services
+/// ignore `mrkdwn` and would interpret `@channel` and `[text](url)`.
 fn escape_chat_text(text: &str) -> String {
     let mut escaped = String::new();
     let mut previous = ' ';

@@ -12,7 +12,7 @@ pub struct SigningKey(hmac::Key);
 impl SigningKey {
     /// Reads 24 to 64 bytes in base64, with or without the prefix `whsec_`.
     pub fn parse(secret: &str) -> Result<Self, DeliveryError> {
-        // Programs that write base64 break long lines.
+        // Base64 tools wrap long lines.
         let secret: String = secret.split_whitespace().collect();
         let bytes = STANDARD.decode(secret.strip_prefix("whsec_").unwrap_or(&secret));
         match bytes {
@@ -26,7 +26,7 @@ impl SigningKey {
         }
     }
 
-    /// The value of the header `webhook-signature`.
+    /// Returns the value of the `webhook-signature` header.
     pub fn sign(&self, id: &str, timestamp_s: u64, body: &str) -> String {
         let tag = hmac::sign(&self.0, format!("{id}.{timestamp_s}.{body}").as_bytes());
         format!("v1,{}", STANDARD.encode(tag))

@@ -1,7 +1,7 @@
-//! Posts JSON to a URL that a user has chosen.
+//! Posts JSON to a user-supplied URL.
 //!
-//! Each request resolves its host once, checks the addresses and connects to one that has passed. So a name cannot
-//! resolve to a public address for the check and to an inner one for the connection.
+//! Each request resolves its host once and connects only to an address that passed the check. This prevents DNS
+//! rebinding to an internal address.
 
 use crate::addresses::AllowedNetworks;
 use crate::error::DeliveryError;
@@ -22,12 +22,12 @@ use url::{Position, Url};
 
 const MAX_REDIRECTS: usize = 3;
 const MAX_URL_BYTES: usize = 2_000;
-/// For each address, so that a silent one leaves time for the next.
+/// Connect timeout per address, so that an unresponsive one leaves time for the next.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 static TLS: LazyLock<TlsConnector> = LazyLock::new(|| Arc::new(external_client_config()).into());
 
-/// Reads a URL, which may be relative to the one that has redirected to it.
+/// Parses and validates a URL. For a redirect, it may be relative to `base`.
 fn parse(text: &str, base: Option<&Url>) -> Result<Url, DeliveryError> {
     let invalid = |reason: &dyn Display| {
         DeliveryError::new(format!("invalid URL: {reason}")).hint("write it as https://HOST/PATH")
@@ -45,12 +45,11 @@ fn parse(text: &str, base: Option<&Url>) -> Result<Url, DeliveryError> {
     }
 }
 
-/// Host and port.
 fn authority(url: &Url) -> &str {
     &url[Position::BeforeHost..Position::AfterPort]
 }
 
-/// Without the brackets of an IPv6 address.
+/// Returns the host, without brackets around an IPv6 address.
 fn host(url: &Url) -> &str {
     url.host_str().unwrap_or_default().trim_matches(['[', ']'])
 }
@@ -59,7 +58,7 @@ fn failed(url: &Url, context: &str, error: &dyn Display) -> DeliveryError {
     DeliveryError::new(format!("{context} {}: {error}", authority(url)))
 }
 
-/// The addresses of a URL that may be reached: at least one.
+/// Resolves a URL to its allowed addresses, and fails if there are none.
 async fn resolve(url: &Url, allowed: &AllowedNetworks) -> Result<Vec<SocketAddr>, DeliveryError> {
     let port = url.port_or_known_default().unwrap_or_default();
     let resolved = lookup_host((host(url), port)).await;
@@ -128,10 +127,10 @@ async fn post_once(
     response.map_err(|error| failed(url, "no response from", &error))
 }
 
-/// Posts a body until a server answers with 2xx.
+/// Posts a body, following redirects, and succeeds on a 2xx response.
 ///
-/// Only the redirects 307 and 308 are followed. The others ask for a GET, and often lead to a login page whose 200
-/// would count as a delivery.
+/// Only 307 and 308 are followed. Other redirects switch to GET and often lead to a login page, whose 200 would count
+/// as a delivery.
 pub async fn post(
     url: &str,
     allowed: &AllowedNetworks,
@@ -169,7 +168,7 @@ mod tests {
 
     const BODY: &str = "{\"text\":\"news\"}";
 
-    /// A server on a loopback address. It answers each request with the next status line and headers, then with the last.
+    /// A loopback server that sends the given responses in order, then repeats the last one.
     struct Server {
         address: SocketAddr,
         requests: Arc<Mutex<Vec<String>>>,

@@ -1,6 +1,5 @@
-//! How many commands a lone coordinator makes durable per second, with real fdatasync, at 1, 16 and 256
-//! proposers, beside the disk's own rate. Prints one JSON line. An argument names the folder, which
-//! must be on the disk to measure.
+//! Measures durable commands per second on a single coordinator with 1, 16 and 256 proposers, and the disk's raw
+//! fdatasync rate. Prints one JSON line. The optional argument is a folder on the disk to measure.
 
 use coordinator_core::commands::{self, Command};
 use coordinator_driver::{DriverConfig, start};
@@ -31,7 +30,7 @@ fn main() {
     println!("{line}");
 }
 
-/// Overwrites 512 bytes and syncs, over and over: what one writer could do at best.
+/// Measures synced 512-byte overwrites per second, the upper bound for one writer.
 fn fdatasync_rate(folder: &std::path::Path) -> f64 {
     let mut file =
         std::fs::File::create(folder.join("probe")).expect("failed to create the probe file");
@@ -60,7 +59,7 @@ async fn measure(folder: &std::path::Path, proposers: usize) -> (f64, u64, u64) 
             let mut latencies_us = Vec::new();
             while started.elapsed() < DURATION {
                 let proposed_at = Instant::now();
-                // Refused by the state after the first, so that it stays small: the log is what is measured.
+                // Duplicates are rejected on apply, so the state stays small and only the log is measured.
                 let command = Command::CreateTenant(commands::CreateTenant {
                     tenant: TenantName::default_tenant(),
                     parent: None,

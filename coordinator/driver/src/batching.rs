@@ -1,23 +1,22 @@
-//! Which commands enter the log together.
+//! Batches commands for the Raft log (group commit).
 //!
-//! A round costs every coordinator a write and a few messages, however many commands are in it. So while
-//! one is on its way to the majority the next gathers, and what nobody waits for goes with whatever comes.
+//! A batch costs each coordinator one write and a few messages, regardless of its size. The next batch therefore
+//! accumulates while one is being replicated, and deferrable commands wait to join other commands.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Commands that may begin another round while one is under way.
+/// Batch size at which a batch is proposed even though another is in flight.
 const FULL_BATCH_SIZE: usize = 256;
-/// A command waits no longer than this for the round before its own: a follower may have stopped.
+/// Maximum wait for the batch in flight, which a stalled follower could delay.
 const MAX_BATCH_WAIT: Duration = Duration::from_millis(5);
-/// For so long a patient command waits for company.
+/// Maximum time that a deferrable command waits for other commands.
 const MAX_DEFERRAL: Duration = Duration::from_millis(50);
 
-/// Commands for the next round.
 #[derive(Debug)]
 struct PendingBatch<T> {
     commands: Vec<T>,
-    /// When the first of them wants to begin.
+    /// Earliest due time among the commands.
     due_at: Option<Instant>,
 }
 
@@ -31,7 +30,7 @@ impl<T> Default for PendingBatch<T> {
 }
 
 impl<T> PendingBatch<T> {
-    /// One more, that came now. Answers whether they may begin sooner by it.
+    /// Adds a command. Returns whether the batch may now be due earlier.
     fn add(&mut self, command: T, is_deferrable: bool, now: Instant) -> bool {
         let wanted_at = if is_deferrable {
             now + MAX_DEFERRAL
@@ -46,7 +45,7 @@ impl<T> PendingBatch<T> {
         is_sooner || self.commands.len() == FULL_BATCH_SIZE
     }
 
-    /// When they are to begin, if nothing else happens before.
+    /// Returns when the batch is due, or `None` if it is empty.
     fn flush_at(&self, is_in_flight: bool) -> Option<Instant> {
         let waits = is_in_flight && self.commands.len() < FULL_BATCH_SIZE;
         let due_at = self.due_at?;
@@ -57,7 +56,7 @@ impl<T> PendingBatch<T> {
         })
     }
 
-    /// All of them, if they are to begin now; `is_under_way` says whether a round before is not agreed on.
+    /// Takes all commands if the batch is due. `is_in_flight` is true while an earlier batch is uncommitted.
     fn take(&mut self, is_in_flight: bool, now: Instant) -> Vec<T> {
         if self.flush_at(is_in_flight).is_none_or(|at| at > now) {
             return Vec::new();
@@ -67,7 +66,7 @@ impl<T> PendingBatch<T> {
     }
 }
 
-/// Where whoever has a command leaves it for the driver, which wakes for the first of a round and not for each.
+/// Queue from proposers to the driver. It wakes the driver once per batch instead of once per command.
 pub(crate) struct BatchQueue<T>(Mutex<Option<PendingBatch<T>>>);
 
 impl<T> Default for BatchQueue<T> {
@@ -81,27 +80,27 @@ impl<T> BatchQueue<T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Leaves a command. Answers whether the driver has to be woken for it; `None` when there is none any more.
+    /// Queues a command. Returns whether to wake the driver, or `None` if the queue is closed.
     pub(crate) fn add(&self, command: T, is_deferrable: bool) -> Option<bool> {
         let mut next = self.lock();
         Some(next.as_mut()?.add(command, is_deferrable, Instant::now()))
     }
 
-    /// When the next round is to begin, if nothing else happens before.
+    /// Returns when the next batch is due, or `None` if it is empty.
     pub(crate) fn flush_at(&self, is_in_flight: bool) -> Option<Instant> {
         self.lock().as_ref()?.flush_at(is_in_flight)
     }
 
-    /// The commands of the next round, if it is to begin now.
+    /// Takes the next batch if it is due.
     pub(crate) fn take(&self, is_in_flight: bool) -> Vec<T> {
         let mut next = self.lock();
         next.as_mut()
             .map_or_else(Vec::new, |next| next.take(is_in_flight, Instant::now()))
     }
 
-    /// Takes no more commands, and drops those that are here.
+    /// Closes the queue and drops the pending commands.
     pub(crate) fn close(&self) {
-        // Dropped when the lock is released: who waits for a command may ask again at once.
+        // Drop the commands after releasing the lock, because a woken proposer may retry immediately.
         let pending = self.lock().take();
         drop(pending);
     }

@@ -3,11 +3,11 @@
 use platform_transport::{PreAuthGuard, Subject};
 use std::sync::Arc;
 
-/// Who is at the other end of a connection.
+/// The identity of a connection's peer.
 #[derive(Debug, Clone)]
 pub struct Caller {
-    /// Whom its certificate speaks for; absent for people, who bring a token.
+    /// Subject of the client certificate, or `None` for users, who authenticate with a token.
     pub subject: Option<Arc<Subject>>,
-    /// Whether it is known who they are.
+    /// Tracks whether the connection has authenticated yet.
     pub auth_state: Arc<PreAuthGuard>,
 }

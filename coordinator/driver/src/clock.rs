@@ -1,16 +1,15 @@
-//! The time that the leader gives its entries: the wall clock's, except that it neither goes back nor stands still when
-//! that is set back. What runs meanwhile is charged for its time.
+//! Timestamps for log entries. They follow the wall clock, but keep advancing when it steps back, so that runs are
+//! still charged for their time.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// While it is ahead of the wall clock it loses one part in so many, until both agree again.
+/// After the wall clock steps back, log time runs 1 % slow until the wall clock catches up.
 const SLEW_DIVISOR: u64 = 100;
 
-/// The last stamp given, and when.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LogClock {
     last_us: u64,
-    /// By a clock that nobody sets.
+    /// Monotonic clock reading at which `last_us` was issued.
     monotonic_us: u64,
 }
 
@@ -22,14 +21,14 @@ impl LogClock {
         }
     }
 
-    /// The stamp for now.
+    /// Returns the log timestamp for the given clock readings.
     pub(crate) fn timestamp_at(self, wall_us: u64, monotonic_us: u64) -> u64 {
         let elapsed_us = monotonic_us.saturating_sub(self.monotonic_us);
         let elapsed_us = elapsed_us - elapsed_us / SLEW_DIVISOR;
         wall_us.max(self.last_us.saturating_add(elapsed_us))
     }
 
-    /// After this one.
+    /// Records an issued timestamp, so that later ones are never smaller.
     pub(crate) fn advance_to(&mut self, stamp_us: u64, monotonic_us: u64) {
         if stamp_us > self.last_us {
             *self = Self::new(stamp_us, monotonic_us);
@@ -37,8 +36,7 @@ impl LogClock {
     }
 }
 
-/// Microseconds since the Unix epoch. What goes into the log is stamped by the driver, which never lets
-/// it go back.
+/// Returns wall-clock microseconds since the Unix epoch. Unlike log timestamps, this value can go backwards.
 pub fn now_us() -> u64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -56,7 +54,7 @@ mod tests {
         const HOUR_US: u64 = 3_600_000_000;
         let mut clock = LogClock::new(10 * HOUR_US, 0);
         let mut last_us = 0;
-        // Set back by an hour; an entry each minute for 200 hours.
+        // The wall clock steps back one hour, then one entry is written per minute for 200 hours.
         for minute in 1..12_000 {
             let monotonic_us = minute * HOUR_US / 60;
             let wall_us = 9 * HOUR_US + monotonic_us;

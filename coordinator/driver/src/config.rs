@@ -1,4 +1,4 @@
-//! How the driver behaves.
+//! Configuration of the Raft driver.
 
 use crate::storage::{Disk, RealDisk, StartMode};
 use coordinator_replica::ReplicaConfig;
@@ -7,49 +7,49 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The leader's clock, in microseconds of the Unix epoch.
+/// A clock that returns microseconds.
 pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// How the driver behaves.
+/// Configuration of the Raft driver.
 pub struct DriverConfig {
-    /// Folder of this member.
+    /// Data folder of this member.
     pub directory: PathBuf,
-    /// The replica's part.
+    /// Raft replica settings.
     pub replica: ReplicaConfig,
-    /// How it begins when the folder is empty.
+    /// Bootstrap mode, used when the data folder is empty.
     pub bootstrap: StartMode,
-    /// Length of raft's tick.
+    /// Raft tick interval.
     pub tick: Duration,
-    /// Proposals under way at once; more wait in the caller. Bounds memory and the longest batch.
+    /// Maximum proposals in flight; further callers wait. Bounds memory use and batch size.
     pub max_proposals: usize,
-    /// Proposals and messages taken in before the next write.
+    /// Maximum inputs processed per log write.
     pub batch_entries: usize,
-    /// A snapshot is due after this many commands, if the log since the last is also a quarter of its size.
+    /// Entry count that triggers a snapshot, provided that the new log is at least a quarter of the last snapshot's
+    /// size.
     pub snapshot_after_entries: u64,
-    /// A snapshot is due after this many bytes of log, on the same condition.
+    /// Log size that triggers a snapshot, subject to the same minimum as `snapshot_after_entries`.
     pub snapshot_after_bytes: u64,
-    /// Entries kept behind a snapshot, for members that lag a little.
+    /// Entries retained after compaction, so that slightly lagging members need no snapshot.
     pub keep_entries: u64,
-    /// With less free space than this, proposals are refused as [`ProposeError::DiskFull`]. They are
-    /// accepted again at a quarter more.
+    /// Free space below which proposals fail with [`ProposeError::DiskFull`]. They resume at 125 % of this value.
     pub min_free_bytes: u64,
-    /// Events kept for a slow subscriber before it is told that it lags.
+    /// Events buffered for a slow subscriber before it gets a lag error.
     pub event_buffer: usize,
-    /// The disk; tests give another.
+    /// Disk implementation, replaceable in tests.
     pub disk: Arc<dyn Disk>,
-    /// The clock; tests give another.
+    /// Wall clock since the Unix epoch, replaceable in tests.
     pub clock: Clock,
-    /// One that nobody sets, from any beginning; tests give another.
+    /// Monotonic clock with an arbitrary origin, replaceable in tests.
     pub monotonic_clock: Clock,
-    /// Messages to peers. A snapshot among them has no bytes: they are in the file of its index.
+    /// Sends messages to peers. Snapshot messages carry no data, which is in the snapshot file for their index.
     pub send: Box<dyn FnMut(Vec<Message>) + Send>,
-    /// Called once, on the driver's thread, when durability or the log has failed. By default it
-    /// writes the reason and ends the process: what the disk holds is then unknown.
+    /// Called once, on the driver's thread, after a fatal storage or log error. The default logs the reason and exits
+    /// the process, because the state on disk is unknown.
     pub on_fatal: Box<dyn FnOnce(String) + Send>,
 }
 
 impl DriverConfig {
-    /// Defaults for a member alone in its group.
+    /// Returns the defaults for a single-member cluster.
     pub fn new(directory: impl Into<PathBuf>) -> Self {
         let started = Instant::now();
         Self {

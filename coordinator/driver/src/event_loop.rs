@@ -1,10 +1,9 @@
-//! The one loop that drives the replica, on a thread of its own: gather inputs, make durable, send,
-//! apply, reply. [`Driver::pump`] is the only place where that order is kept.
+//! The event loop that drives the Raft replica on its own thread: collect inputs, persist, send, apply, reply.
+//! [`Driver::pump`] enforces that order.
 //!
-//! Architecture invariant: nothing but this thread writes the log or the state. Readers share the
-//! state by a lock that the thread takes for one batch at a time. What it deliberately lacks: the plan
-//! and every other duty of a leader (see `leader`), and the wire to peers, which it reaches by
-//! [`DriverConfig::send`] alone.
+//! Architecture invariant: only this thread writes the log or the state. Readers share the state through a lock that
+//! the thread holds for one batch at a time. Scheduling and other leader duties live in `leader`, and peers are reached
+//! only through [`DriverConfig::send`].
 
 use crate::batching::BatchQueue;
 use crate::clock::LogClock;
@@ -21,8 +20,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, broadcast, oneshot, watch};
 
-/// A leader without room lets another lead so often: theirs may be full too, and each election costs a
-/// moment in which nobody is served.
+/// Minimum interval between leadership transfers caused by a full disk. The other disks may be full too, and each
+/// election briefly interrupts service.
 const LEADER_TRANSFER_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Owns the thread; dropping it stops the loop and waits for it.
@@ -40,7 +39,7 @@ impl Drop for DriverThread {
     }
 }
 
-/// Opens the store, replays the log, and starts the loop. A lone member leads when this returns.
+/// Opens the store, replays the log, and starts the loop. A sole voter is the leader when this returns.
 pub fn start(config: DriverConfig) -> Result<(DriverHandle, DriverThread), StoreError> {
     let (store, restored) = Store::open(
         &config.directory,
@@ -101,7 +100,7 @@ pub fn start(config: DriverConfig) -> Result<(DriverHandle, DriverThread), Store
     driver.check_free_space();
     driver.pump().map_err(FatalError::into_store_error)?;
     if driver.replica.is_sole_voter() {
-        // Nobody else could win: do not wait for a timeout.
+        // A sole voter always wins, so skip the election timeout.
         driver
             .replica
             .input(Input::Campaign)
@@ -144,12 +143,11 @@ fn run(mut driver: Driver, inbox: &Receiver<Wakeup>) {
     driver.waiting.clear();
     driver.reads.clear();
     let on_fatal = std::mem::replace(&mut driver.config.on_fatal, Box::new(|_| {}));
-    // Not dropped: the log library would sync once more, and a failed sync must not be retried.
+    // Leak the store: dropping it would sync again, and a failed sync must not be retried.
     std::mem::forget(driver.store);
     on_fatal(reason);
 }
 
-/// Why the loop cannot go on.
 enum FatalError {
     Store(StoreError),
     Replica(coordinator_replica::FatalError),
@@ -186,21 +184,21 @@ struct Driver {
     reads: HashMap<u64, oneshot::Sender<Result<u64, ProposeError>>>,
     next_token: u64,
     log_clock: LogClock,
-    /// Free bytes when proposals began to be refused.
+    /// Free bytes on disk, set while proposals are rejected for lack of space.
     low_disk_bytes: Option<u64>,
-    /// When it last let another lead for want of room.
+    /// Time of the last leadership transfer caused by a full disk.
     last_transfer_at: Option<Instant>,
-    /// Effects that a full disk did not take.
+    /// Effects that could not be persisted because the disk is full.
     unpersisted: Option<coordinator_replica::Effects>,
-    /// What raft has to be told when it has.
+    /// Inputs deferred until `unpersisted` has been written.
     deferred_inputs: Vec<Input>,
     snapshot_index: u64,
     snapshot_in_progress: bool,
-    /// A member waits for one that knows it.
+    /// Whether a snapshot is needed now, e.g. for a member that the last snapshot does not include.
     snapshot_wanted: bool,
-    /// Who wants the file of the next one.
+    /// Callers waiting for the next snapshot's file.
     next_snapshot_waiters: Vec<SnapshotReply>,
-    /// Who gets the file of the one under way.
+    /// Callers waiting for the file of the snapshot in progress.
     snapshot_waiters: Vec<SnapshotReply>,
     /// Index of the last snapshot that the leader sent.
     received_index: u64,
@@ -225,7 +223,7 @@ impl Driver {
                 Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             };
-            // Whatever has come in meanwhile shares one write.
+            // Drain the inbox so that all pending inputs share one write.
             let mut handled = 0;
             while let Some(next) = wake {
                 if matches!(next, Wakeup::Stop) {
@@ -241,7 +239,7 @@ impl Driver {
             }
             let now = Instant::now();
             if now >= next_tick {
-                // A stalled process makes up for no lost ticks: they would only start elections.
+                // Skip ticks missed during a stall: replaying them would only trigger elections.
                 next_tick = now + self.config.tick;
                 self.check_free_space();
                 self.maybe_transfer_leadership(now);
@@ -263,7 +261,7 @@ impl Driver {
 
     fn handle_wake(&mut self, wake: Wakeup) -> Result<(), FatalError> {
         match wake {
-            // Looked at once all that came in is taken.
+            // The batch queue is checked after the inbox is drained.
             Wakeup::ProposalsQueued => {}
             Wakeup::Read(reply) => self.read(reply),
             Wakeup::Message(message) => {
@@ -327,11 +325,11 @@ impl Driver {
         self.next_token
     }
 
-    /// Gives raft what nobody waits for. While the disk owes a write it is dropped, as a wire might
-    /// have: raft asks and says everything again.
+    /// Passes an input that needs no reply to Raft. While a write is pending on a full disk, the input is dropped like
+    /// a lost packet, which Raft recovers from by retransmission.
     fn step(&mut self, input: Input) -> bool {
         if self.unpersisted.is_some() {
-            // But for this: a peer gets nothing more before raft knows what became of its snapshot.
+            // Never drop a snapshot result: Raft pauses replication to that peer until it arrives.
             if matches!(input, Input::SnapshotSent { .. }) {
                 self.deferred_inputs.push(input);
             }
@@ -344,7 +342,7 @@ impl Driver {
         result.is_ok()
     }
 
-    /// Gives the replica what somebody waits for.
+    /// Submits an input to the replica and registers its waiter. Returns whether it was accepted.
     fn submit(&mut self, token: u64, waiting: Waiter, input: Input) -> bool {
         match self
             .check_writable()
@@ -363,7 +361,7 @@ impl Driver {
 
     fn read(&mut self, reply: oneshot::Sender<Result<u64, ProposeError>>) {
         if self.replica.is_sole_voter() {
-            // Whatever was acknowledged is applied here, also when the disk is full.
+            // A sole voter has applied every acknowledged write, even when its disk is full.
             let _ = reply.send(Ok(self.replica.applied_index()));
             return;
         }
@@ -382,7 +380,7 @@ impl Driver {
         }
     }
 
-    /// Raft takes no input between effects and their persistence.
+    /// Fails while disk space is low or effects are unpersisted. Raft accepts no input until they are persisted.
     fn check_writable(&self) -> Result<(), ProposeError> {
         if self.low_disk_bytes.is_none() && self.unpersisted.is_none() {
             return Ok(());
@@ -397,8 +395,7 @@ impl Driver {
         }
     }
 
-    /// Takes no part until space returns: the others elect another, and nobody is kept waiting here for
-    /// what only they can do.
+    /// Steps down until disk space is available. Fails pending requests so that callers can retry on the new leader.
     fn step_down(&mut self) {
         if self.replica.is_sole_voter() {
             return;
@@ -414,7 +411,7 @@ impl Driver {
         self.role.send_replace(Role::Follower { leader: None });
     }
 
-    /// Lets another lead who may have room, when this member has none.
+    /// Transfers leadership to another member if this leader's disk is nearly full.
     fn maybe_transfer_leadership(&mut self, now: Instant) {
         let is_recent = |at: Instant| now.saturating_duration_since(at) < LEADER_TRANSFER_INTERVAL;
         if self.low_disk_bytes.is_none()
@@ -432,14 +429,14 @@ impl Driver {
         self.step(Input::TransferLeader { to: successor });
     }
 
-    /// Reads the past on a thread of its own: the log is not kept from going on.
+    /// Reconstructs the state at a past index on a separate thread, so that the log is not blocked.
     fn read_history(&self, index: u64, reply: oneshot::Sender<Result<PastState, StoreError>>) {
         let snapshotter = self.store.snapshotter();
         let spawned = std::thread::Builder::new()
             .name("past".to_owned())
             .spawn(move || {
                 let past = snapshotter.state_at(index);
-                // Dropped first, so that the log is closed by the driver alone.
+                // Drop before replying, so that the driver is always the one to close the log.
                 drop(snapshotter);
                 let _ = reply.send(past);
             });
@@ -474,12 +471,12 @@ impl Driver {
     /// Persist, then send, then apply and reply.
     fn pump(&mut self) -> Result<(), FatalError> {
         while let Some(mut effects) = self.unpersisted.take().or_else(|| self.replica.effects()) {
-            // 0. A leader's entries promise nothing: peers write them while we do.
+            // 0. A leader may send entries before persisting them, so peers write in parallel.
             let early = std::mem::take(&mut effects.early_messages);
             if !early.is_empty() {
                 (self.config.send)(early);
             }
-            // 1. Persist: one fdatasync for all that came in.
+            // 1. Persist, with one fdatasync for the entire batch.
             match self.store.persist(&effects) {
                 Ok(()) => {}
                 Err(StoreError::Full(reason)) => {
@@ -523,7 +520,7 @@ impl Driver {
                 if let Some(waiting) = entry.token.and_then(|token| self.waiting.remove(&token)) {
                     replies.push((waiting, applied.clone()));
                 }
-                // Fails when nobody subscribes.
+                // Sending fails if there are no subscribers.
                 let _ = self.events.send(applied);
             }
             self.applied.send_if_modified(|applied| {
@@ -576,7 +573,7 @@ impl Driver {
             return;
         }
         tracing::info!(?role, term = self.replica.term(), "Raft role changed");
-        // A new leader stamps no earlier than what it has applied.
+        // A new leader's timestamps must not precede those of applied entries.
         let monotonic_us = (self.config.monotonic_clock)();
         let applied_us = self.replica.state().time_us();
         self.log_clock.advance_to(applied_us, monotonic_us);
@@ -614,7 +611,7 @@ impl Driver {
     }
 }
 
-/// Raft speaks slog; we speak tracing.
+/// Forwards the raft crate's slog records to tracing.
 struct TracingDrain;
 
 impl slog::Drain for TracingDrain {
@@ -639,7 +636,7 @@ impl Driver {
     fn maybe_snapshot(&mut self) {
         let index = self.replica.applied_index();
         if self.replica.is_sole_voter() && !self.snapshot_wanted {
-            // Nobody will ask for older entries, and the disk has them.
+            // No peer needs older entries, and they remain on disk.
             self.replica
                 .compact(index.saturating_sub(self.config.keep_entries));
         }
@@ -661,7 +658,7 @@ impl Driver {
             .name("snapshot".to_owned())
             .spawn(move || {
                 let result = snapshotter.create(&metadata, compact_to);
-                // Dropped first, so that the log is closed by the driver alone.
+                // Drop before replying, so that the driver is always the one to close the log.
                 drop(snapshotter);
                 let _ = done.send(Wakeup::SnapshotSaved { metadata, result });
             });
@@ -687,12 +684,12 @@ impl Driver {
         let index = metadata.index;
         if result.is_ok() {
             for reply in self.snapshot_waiters.drain(..) {
-                // Opened here, before a newer one replaces it.
+                // Open the file now, before a newer snapshot replaces it.
                 let _ = reply.send(open_snapshot(&self.config.directory, index));
             }
         }
         match result {
-            // The leader's own has taken its place, and the log that it read with it.
+            // A snapshot received from the leader has superseded this one and the log that it was built from.
             _ if index < self.received_index => {}
             Ok(bytes) => {
                 tracing::info!(index, bytes, "snapshot saved, log compacted");
@@ -709,7 +706,7 @@ impl Driver {
                     reason,
                     "not enough disk space for a snapshot; the log keeps growing"
                 );
-                // Nobody is kept waiting for room.
+                // Fail the waiters instead of blocking them until space is freed.
                 for reply in self.snapshot_waiters.drain(..) {
                     let _ = reply.send(Err(StoreError::Full(reason.clone())));
                 }

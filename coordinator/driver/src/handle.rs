@@ -1,4 +1,4 @@
-//! What the rest of the process holds of the driver.
+//! The handle through which the rest of the process talks to the driver.
 
 use crate::batching::BatchQueue;
 use crate::storage::{PastState, ReceivedSnapshot, StoreError};
@@ -11,48 +11,48 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, oneshot, watch};
 
-/// A command that was applied: its log index and what happened.
+/// The log index and events of an applied command.
 #[derive(Debug, Clone)]
 pub struct AppliedCommand {
     /// Log index.
     pub index: u64,
-    /// What happened, in order.
+    /// Events that the command produced, in order.
     pub events: Arc<Vec<Event>>,
 }
 
 /// Why a command was not acknowledged.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ProposeError {
-    /// Surely not done: the disk is nearly full.
+    /// The disk is nearly full. The command was not applied.
     #[error(
         "unavailable: disk full: {free_bytes} bytes free, at least {floor_bytes} needed; free some space (no \
          data was lost)"
     )]
     DiskFull {
-        /// Free now.
+        /// Current free space.
         free_bytes: u64,
-        /// Needed.
+        /// Minimum free space required.
         floor_bytes: u64,
     },
-    /// Surely not done: another member leads, or none.
+    /// This member is not the leader. The command was not applied.
     #[error("unavailable: this member is not the leader")]
     NotLeader {
-        /// Who does, if known.
+        /// The current leader, if known.
         leader: Option<u64>,
     },
-    /// Surely not done: the command can never, or not now, enter the log.
+    /// The command was rejected, permanently or temporarily, before it entered the log.
     #[error("{0}")]
     Rejected(String),
-    /// Surely not done: a coordinator of an older version could not read the command from the log, and would stop.
+    /// The command was not applied, because an older coordinator would fail to decode it from the log and stop.
     #[error("this command needs feature level {needed}, but the cluster is at a lower level")]
     NotSupported {
-        /// Feature level that every coordinator needs for it.
+        /// Feature level that every coordinator must support.
         needed: u32,
     },
-    /// Surely not done: too many commands await agreement.
+    /// Too many commands are uncommitted. The command was not applied.
     #[error("unavailable: {0}")]
     Overloaded(String),
-    /// Perhaps done: ask again with the same idempotency key.
+    /// The command may have been applied. Retry with the same idempotency key.
     #[error("unavailable: the outcome is unknown: {0}; retry with the same idempotency key")]
     Unknown(String),
 }
@@ -76,16 +76,16 @@ pub(crate) struct Proposal {
     pub(crate) waiter: Waiter,
 }
 
-/// Who waits for an entry of the log.
+/// A caller waiting for a log entry to be applied.
 pub(crate) struct Waiter {
     pub(crate) reply: oneshot::Sender<Result<AppliedCommand, ProposeError>>,
-    // Released when the proposal is answered, even if its caller has gone: the bound holds for what is here.
+    // Held until the proposal completes, even if the caller is cancelled, to bound the proposals in flight.
     _permit: OwnedSemaphorePermit,
 }
 
-/// Everything the loop wakes for.
+/// An event that wakes the driver loop.
 pub(crate) enum Wakeup {
-    /// Proposals wait among the gatherings.
+    /// Proposals are waiting in the batch queue.
     ProposalsQueued,
     Read(oneshot::Sender<Result<u64, ProposeError>>),
     Message(Box<Message>),
@@ -94,7 +94,7 @@ pub(crate) enum Wakeup {
         message: Box<Message>,
         received: ReceivedSnapshot,
     },
-    /// Whether one of ours has reached a peer.
+    /// The result of sending a snapshot to a peer.
     SnapshotSent {
         to: u64,
         arrived: bool,
@@ -107,7 +107,7 @@ pub(crate) enum Wakeup {
     },
     TransferLeader(u64),
     Status(oneshot::Sender<GroupStatus>),
-    /// The file of a snapshot of now.
+    /// A request for a snapshot file of the current state.
     Snapshot(oneshot::Sender<Result<File, StoreError>>),
     StateAt {
         index: u64,
@@ -120,7 +120,7 @@ pub(crate) enum Wakeup {
     Stop,
 }
 
-/// What the rest of the process holds of the driver. Cheap to clone.
+/// A handle for reading the state and proposing commands. Cheap to clone.
 #[derive(Clone)]
 pub struct DriverHandle {
     pub(crate) wakeups: Sender<Wakeup>,
@@ -134,11 +134,7 @@ pub struct DriverHandle {
 }
 
 impl DriverHandle {
-    /// The state as it was at a log index that was applied, read beside the driver.
-    ///
-    /// # Errors
-    ///
-    /// What the disk says; it may be asked again.
+    /// Reconstructs the state at an applied log index without blocking the driver. Storage errors can be retried.
     pub async fn state_at(&self, index: u64) -> Result<PastState, ProposeError> {
         let (reply, response) = oneshot::channel();
         self.wakeups
@@ -148,8 +144,8 @@ impl DriverHandle {
         result.map_err(|error| ProposeError::Rejected(error.to_string()))
     }
 
-    /// Proposes a command and waits until it is durable and applied. A refusal by the state itself is
-    /// an [`Event::Rejected`] among the events. Dropping the future does not withdraw the command.
+    /// Proposes a command and waits until it is durable and applied. If the state machine rejects it, the events
+    /// contain [`Event::Rejected`]. Dropping the future does not cancel the command.
     pub async fn propose(
         &self,
         actor: impl Into<String>,
@@ -160,8 +156,8 @@ impl DriverHandle {
             .await
     }
 
-    /// The same for what nobody waits for: it goes with the next command that somebody does, or soon
-    /// without one, so that it delays none.
+    /// Proposes a background command. It is batched with the next foreground command, or written after a short delay,
+    /// so that it never delays one.
     pub async fn propose_background(
         &self,
         actor: impl Into<String>,
@@ -218,7 +214,7 @@ impl DriverHandle {
         Ok((waiter, response))
     }
 
-    /// Changes who belongs to the group, and waits until that is agreed on.
+    /// Proposes a membership change and waits until it is committed.
     pub async fn change_membership(
         &self,
         change: MembershipChange,
@@ -230,14 +226,14 @@ impl DriverHandle {
         response.await.map_err(|_| stopped())?
     }
 
-    /// Asks another member to lead. That it does is seen by [`DriverHandle::watch_role`].
+    /// Starts a leadership transfer. Use [`DriverHandle::watch_role`] to observe the result.
     pub fn transfer_leader(&self, to: u64) -> Result<(), ProposeError> {
         self.wakeups
             .send(Wakeup::TransferLeader(to))
             .map_err(|_| stopped())
     }
 
-    /// The group as this member sees it.
+    /// Returns this member's view of the Raft group.
     pub async fn status(&self) -> Result<GroupStatus, ProposeError> {
         let (reply, response) = oneshot::channel();
         self.wakeups
@@ -246,13 +242,13 @@ impl DriverHandle {
         response.await.map_err(|_| stopped())
     }
 
-    /// Reads the applied state. Keep it short: applies wait meanwhile.
+    /// Reads the applied state. Keep the closure short, because it blocks the applying of commands.
     pub fn read<R>(&self, reader: impl FnOnce(&State) -> R) -> R {
         reader(&self.state.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Waits until the state holds everything acknowledged before the call, by raft's ReadIndex; then
-    /// [`DriverHandle::read`] is linearizable. Answers the index.
+    /// Waits until all previously acknowledged commands are applied (Raft ReadIndex), so that the next
+    /// [`DriverHandle::read`] is linearizable. Returns the read index.
     pub async fn linearize(&self) -> Result<u64, ProposeError> {
         let (reply, response) = oneshot::channel();
         self.wakeups
@@ -267,14 +263,14 @@ impl DriverHandle {
         Ok(index)
     }
 
-    /// Hands in a peer's message, already authenticated.
+    /// Passes an authenticated peer message to Raft.
     pub fn step(&self, message: Message) -> Result<(), ProposeError> {
         self.wakeups
             .send(Wakeup::Message(Box::new(message)))
             .map_err(|_| stopped())
     }
 
-    /// Hands in the leader's snapshot: its message, and what was received of its file.
+    /// Passes a snapshot received from the leader to Raft.
     pub(crate) fn receive_snapshot(
         &self,
         message: Box<Message>,
@@ -285,28 +281,27 @@ impl DriverHandle {
             .map_err(|_| stopped())
     }
 
-    /// Says whether a snapshot has reached a peer: raft sends it nothing more before.
+    /// Reports the result of a snapshot transfer. Raft pauses replication to the peer until then.
     pub(crate) fn report_snapshot(&self, to: u64, arrived: bool) {
-        // A driver that has stopped wants to know nothing.
+        // Sending fails only if the driver has stopped.
         let _ = self.wakeups.send(Wakeup::SnapshotSent { to, arrived });
     }
 
-    /// Says that a peer cannot be reached.
     pub(crate) fn report_unreachable(&self, peer: u64) {
         let _ = self.wakeups.send(Wakeup::Unreachable(peer));
     }
 
-    /// Says that nobody listens at a peer's address.
+    /// Reports that the peer's address refuses connections.
     pub(crate) fn report_peer_down(&self, peer: u64) {
         let _ = self.wakeups.send(Wakeup::PeerDown(peer));
     }
 
-    /// Who leads, as far as this member knows.
+    /// Returns this member's current Raft role.
     pub fn role(&self) -> Role {
         *self.role.borrow()
     }
 
-    /// The file of a snapshot that holds everything acknowledged before the call.
+    /// Returns a snapshot file that includes all previously acknowledged commands.
     pub async fn snapshot(&self) -> Result<File, ProposeError> {
         let (reply, response) = oneshot::channel();
         self.wakeups
@@ -316,29 +311,28 @@ impl DriverHandle {
         file.map_err(|error| ProposeError::Rejected(error.to_string()))
     }
 
-    /// Index up to which the state is applied.
+    /// Returns the index of the last applied entry.
     pub fn applied_index(&self) -> u64 {
         *self.applied.borrow()
     }
 
-    /// Follows the applied index.
+    /// Watches the applied index.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.applied.clone()
     }
 
-    /// Follows in which term this member leads, if it does.
+    /// Watches the term in which this member is the leader (`None` while it is not).
     pub fn watch_leader_term(&self) -> watch::Receiver<Option<u64>> {
         self.leader_term.clone()
     }
 
-    /// Follows who leads.
+    /// Watches this member's Raft role.
     pub fn watch_role(&self) -> watch::Receiver<Role> {
         self.role.clone()
     }
 
-    /// Every applied command from now on, in order. A receiver that falls behind by more than
-    /// [`DriverConfig::event_buffer`] gets `Lagged` and must read the state anew; one that gets
-    /// `Closed` outlived the driver.
+    /// Subscribes to applied commands, in order. A receiver that is more than [`DriverConfig::event_buffer`] behind
+    /// gets `Lagged` and must reread the state. `Closed` means that the driver has stopped.
     pub fn subscribe(&self) -> broadcast::Receiver<AppliedCommand> {
         self.events
             .upgrade()

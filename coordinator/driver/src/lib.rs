@@ -1,7 +1,7 @@
-//! Runs the Raft replica of one coordinator: its event loop, its log and snapshots on disk, and its connections to peers.
+//! Runs one coordinator's Raft replica: the event loop, the on-disk log and snapshots, and peer connections.
 //!
-//! `coordinator-replica` decides, and this crate does the I/O. The rest of the process reads the state and proposes
-//! commands through a [`DriverHandle`].
+//! `coordinator-replica` contains the logic, and this crate performs the I/O. The rest of the process reads the state
+//! and proposes commands through a [`DriverHandle`].
 
 mod batching;
 mod caller;

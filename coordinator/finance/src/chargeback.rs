@@ -1,42 +1,42 @@
-//! Which cost centre pays what: its own runs, and its part of the shared cost.
+//! Chargeback: each cost centre pays for its own runs and a part of the shared cost.
 
 use crate::statement::Statement;
 use platform_spec::{SharedCost, cost_micro};
 use std::collections::BTreeMap;
 
-/// Cost that no run caused, in millionths of the currency.
+/// Cost not attributable to any run, in millionths of the currency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SharedCharges {
-    /// Devices that no run held, at list prices.
+    /// Cost of unallocated devices, at list prices.
     pub idle_micro: u64,
-    /// The platform's own.
+    /// Operating cost of the platform itself.
     pub platform_micro: u64,
 }
 
-/// What one cost centre pays.
+/// Charges of one cost centre.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct CentreCost {
-    /// Thousandths of devices times microseconds that its runs held.
+    /// GPU time of the cost centre's runs, in milli-GPU-microseconds.
     pub gpu_milli_us: u128,
-    /// What its runs were charged, after discounts, in millionths of the currency.
+    /// Usage charges after discounts, in millionths of the currency.
     pub usage_micro: u64,
-    /// The discounts that they got.
+    /// Total discounts, in millionths of the currency.
     pub discount_micro: u64,
-    /// Its part of the shared cost.
+    /// Shared cost allocated to this cost centre.
     pub shared: SharedCharges,
 }
 
 /// A month's cost by cost centre.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chargeback {
-    /// By cost centre; `None`: runs that match no rule.
+    /// Charges by cost centre. The key `None` covers runs that match no rule.
     pub centres: BTreeMap<Option<String>, CentreCost>,
-    /// Shared cost that is spread over nobody.
+    /// Shared cost not allocated to any cost centre.
     pub unallocated: SharedCharges,
 }
 
 impl Statement {
-    /// The cost of each cost centre. The parts and what is kept add up to the ledger plus the shared cost, exactly.
+    /// Computes each cost centre's charges. With `unallocated`, they sum exactly to the ledger plus the shared cost.
     pub fn chargeback(&self) -> Chargeback {
         let policy = &self.month.rules.policy;
         let mut centres: BTreeMap<Option<String>, CentreCost> = BTreeMap::new();
@@ -95,8 +95,8 @@ impl Statement {
     }
 }
 
-/// Divides an amount in proportion to weights. Millionths that rounding leaves over go to the largest remainders, the
-/// first of equal ones first. Without any weight nobody gets anything.
+/// Divides `amount` in proportion to `weights` by the largest remainder method; ties go to the lowest index. Returns
+/// all zeros if the weights sum to zero.
 pub(crate) fn apportion(amount: u64, weights: &[u64]) -> Vec<u64> {
     let total_weight: u128 = weights.iter().copied().map(u128::from).sum();
     if total_weight == 0 {
@@ -104,7 +104,7 @@ pub(crate) fn apportion(amount: u64, weights: &[u64]) -> Vec<u64> {
     }
     let exact = |index: usize| u128::from(amount) * u128::from(weights[index]);
     let mut order: Vec<usize> = (0..weights.len()).collect();
-    // No part is larger than the amount.
+    // The cast is lossless: no part exceeds `amount`.
     let mut parts: Vec<u64> = order
         .iter()
         .map(|index| (exact(*index) / total_weight) as u64)

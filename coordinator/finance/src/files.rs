@@ -14,15 +14,15 @@ const ROW_GROUP_SIZE: usize = 100_000;
 /// A file could not be encoded.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// As CSV.
+    /// CSV encoding failed.
     #[error("failed to write CSV: {0}")]
     Csv(#[from] csv::Error),
-    /// As Parquet.
+    /// Parquet encoding failed.
     #[error("failed to write Parquet: {0}")]
     Parquet(#[from] ParquetError),
 }
 
-/// UTF-8 by RFC 4180, with an empty field for null.
+/// Encodes the statement as RFC 4180 CSV in UTF-8. Nulls become empty fields.
 pub fn focus_csv(statement: &Statement) -> Result<Vec<u8>, FileError> {
     let mut writer = csv::WriterBuilder::new()
         .terminator(csv::Terminator::CRLF)
@@ -39,7 +39,7 @@ pub fn focus_csv(statement: &Statement) -> Result<Vec<u8>, FileError> {
     Ok(bytes.map_err(|error| csv::Error::from(error.into_error()))?)
 }
 
-/// A spreadsheet would compute text that begins like a formula, and users choose the names of runs.
+/// Prevents spreadsheet formula injection through user-chosen text such as run names.
 fn escape_formula(text: String) -> String {
     match text.starts_with(['=', '+', '-', '@', '\t', '\r']) {
         true => format!("'{text}"),
@@ -47,7 +47,7 @@ fn escape_formula(text: String) -> String {
     }
 }
 
-/// Always with a decimal point: readers that guess types would take a column of `15` for integers.
+/// Formats a number, always with a decimal point so that readers do not infer an integer column.
 fn decimal(number: i128) -> String {
     let (size, one) = (number.unsigned_abs(), 10_u128.pow(PLACES));
     let fraction = format!("{:0width$}", size % one, width = PLACES as usize);
@@ -69,7 +69,7 @@ fn timestamp(at_us: u64) -> String {
     )
 }
 
-/// Numbers are exact decimals, and times are timestamps in UTC.
+/// Encodes the statement as Parquet, with exact decimals and UTC timestamps.
 pub fn focus_parquet(statement: &Statement) -> Result<Vec<u8>, FileError> {
     let fields = COLUMNS.iter().map(|(name, column)| match column {
         Column::Text(_) => format!("OPTIONAL BYTE_ARRAY {name} (STRING);"),

@@ -1,12 +1,12 @@
-//! A statement as rows and columns of FOCUS 1.2, the FinOps Open Cost and Usage Specification.
+//! Maps a statement to the rows and columns of FOCUS 1.2, the FinOps Open Cost and Usage Specification.
 //!
-//! `BilledCost` adds up to the ledger. Usage is billed at its list price and a discount is a credit beside it. Idle devices
-//! are not in the ledger, so they bill nothing and show their worth in `ListCost`.
+//! `BilledCost` sums to the ledger total. Usage is billed at list price, and a discount is a separate credit row. Idle
+//! devices are not in the ledger, so they bill nothing and report their value in `ListCost`.
 
 use crate::statement::{Resource, Statement, UsageKey};
 use coordinator_core::budgets::CHARGE_PER_MICRO;
 
-/// Decimal places of every number: with fewer, price times quantity would not give the cost of a short run.
+/// Decimal places of every number. With fewer, price times quantity would not equal the cost of a short run.
 pub(crate) const PLACES: u32 = 12;
 const PER_MICRO: i128 = 10_i128.pow(PLACES - 6);
 const ONE: i128 = 10_i128.pow(PLACES);
@@ -24,7 +24,7 @@ enum ChargeKind {
 pub(crate) struct Row<'a> {
     statement: &'a Statement,
     kind: ChargeKind,
-    /// Absent for idle devices.
+    /// `None` for idle devices.
     used: Option<&'a UsageKey>,
     day: (u64, u64),
     device_model: &'a str,
@@ -33,17 +33,17 @@ pub(crate) struct Row<'a> {
     billed: i128,
 }
 
-/// How a column gets its values. `None` is null.
+/// Extracts a column's value from a row. `None` means null.
 #[derive(Clone, Copy)]
 pub(crate) enum Column {
     Text(fn(&Row<'_>) -> Option<String>),
     Number(fn(&Row<'_>) -> Option<i128>),
-    /// Microseconds since 1970, in whole seconds.
+    /// Unix time in microseconds, always a whole number of seconds.
     Time(fn(&Row<'_>) -> u64),
 }
 use Column::{Number, Text, Time};
 
-/// The columns of FOCUS that apply, then the platform's own.
+/// The applicable FOCUS columns, followed by the platform's custom `x_` columns.
 pub(crate) const COLUMNS: &[(&str, Column)] = &[
     ("BilledCost", Number(|row| Some(row.billed))),
     ("BillingAccountId", Text(|_| text("platform"))),
@@ -63,7 +63,7 @@ pub(crate) const COLUMNS: &[(&str, Column)] = &[
     ("ChargeFrequency", Text(|_| text("Usage-Based"))),
     ("ChargePeriodEnd", Time(|row| row.day.1)),
     ("ChargePeriodStart", Time(|row| row.day.0)),
-    // The rules for `ConsumedQuantity` read it.
+    // Required by the FOCUS validation rules for `ConsumedQuantity`.
     ("CommitmentDiscountStatus", Text(|_| None)),
     (
         "ConsumedQuantity",
@@ -145,7 +145,7 @@ fn text(text: &str) -> Option<String> {
     Some(text.to_owned())
 }
 
-/// The rows of a statement: usage with its discounts by day, then idle devices by day.
+/// Returns the daily usage and discount rows, followed by the daily idle rows.
 pub(crate) fn rows(statement: &Statement) -> Vec<Row<'_>> {
     let mut rows = Vec::new();
     for (used, amount) in &statement.usage {
@@ -210,7 +210,7 @@ impl Row<'_> {
         }
     }
 
-    /// A credit has no quantity and no unit price.
+    /// Returns the quantity in GPU-hours, or `None` for a credit, which has no quantity or unit price.
     fn hours(&self) -> Option<i128> {
         let hours = self.gpu_milli_us * ONE.unsigned_abs() / CHARGE_PER_MICRO;
         (self.kind != ChargeKind::Discount).then_some(hours.cast_signed())
@@ -225,7 +225,7 @@ impl Row<'_> {
         self.list_price().map(|price| self.zero_if_idle(price))
     }
 
-    /// FOCUS wants the product here, where the ledger rounds each of its rows down to a millionth.
+    /// Returns price times quantity, as FOCUS requires. The ledger instead rounds each row down to a millionth.
     fn list_cost(&self) -> i128 {
         let cost = |hours: i128| hours.saturating_mul(self.list_price_micro.into()) / 1_000_000;
         self.hours().map_or(self.billed, cost)
@@ -247,7 +247,7 @@ impl Row<'_> {
         }
     }
 
-    /// Name and user.
+    /// Returns the run's name and user.
     fn run(&self) -> Option<(&str, &str)> {
         match &self.used?.resource {
             Resource::Run { name, user, .. } => Some((name, user.as_str())),
@@ -265,14 +265,14 @@ impl Row<'_> {
         })
     }
 
-    /// The validator of FOCUS accepts only ASCII in its columns. `x_RunName` has every name as it is.
+    /// Falls back to the ID for non-ASCII names, which the FOCUS validator rejects. `x_RunName` has the original.
     fn resource_name(&self) -> Option<String> {
         let name = self.run().map(|(name, _)| name);
         let name = name.filter(|name| name.is_ascii() && !name.is_empty());
         name.map_or_else(|| self.resource_id(), text)
     }
 
-    /// JSON, with escapes for everything that is not ASCII.
+    /// Returns the tags as JSON with non-ASCII characters escaped.
     fn tags(&self) -> Option<String> {
         let tags = Some(&self.used?.tags).filter(|tags| !tags.is_empty())?;
         let json = serde_json::to_string(tags).ok()?;

@@ -1,6 +1,6 @@
-//! Costs as finance reads them: FOCUS files, chargeback and shared cost.
+//! Cost reporting for finance: FOCUS exports, chargeback and shared cost.
 //!
-//! Pure: the caller feeds ledger rows to a [`Statement`], and everything else is computed from that in integers.
+//! The caller feeds ledger rows to a [`Statement`]. The rest is integer arithmetic without I/O.
 
 mod chargeback;
 mod files;

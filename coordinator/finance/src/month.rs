@@ -1,19 +1,19 @@
-//! A month of the platform's calendar, with the prices, devices and rules that it had.
+//! A billing month, with the prices, devices and chargeback rules that applied during it.
 
 use coordinator_core::costs::{ChargebackRules, FinanceHistory, NodeDevices, PriceList};
 use platform_spec::{Date, NodeName, Zone};
 use std::collections::BTreeMap;
 
-/// A month, as far as it has passed.
+/// A billing month, possibly still in progress.
 #[derive(Debug, Clone)]
 pub struct Month {
-    /// `2026-11`.
+    /// Year and month, such as `2026-11`.
     pub name: String,
-    /// Its first moment, in microseconds since 1970.
+    /// Start of the month, in Unix microseconds.
     pub start_us: u64,
-    /// The first moment of the next month.
+    /// Start of the next month, in Unix microseconds.
     pub end_us: u64,
-    /// Its end, or the present while it lasts.
+    /// End of the month, or the current time if the month is in progress.
     pub until_us: u64,
     /// The rules in force at `until_us`.
     pub rules: ChargebackRules,
@@ -21,19 +21,19 @@ pub struct Month {
     pub(crate) devices: BTreeMap<NodeName, Vec<NodeDevices>>,
 }
 
-/// A day, or the part of one between changes of the price list.
+/// A day, or the part of a day between two price changes.
 #[derive(Debug, Clone)]
 pub(crate) struct PricePeriod {
     pub start_us: u64,
     pub end_us: u64,
-    /// Start and end of its day.
+    /// Start and end of the containing day.
     pub day: (u64, u64),
-    /// Absent: before prices were recorded.
+    /// `None` before the first recorded price list.
     pub prices: Option<PriceList>,
 }
 
 impl Month {
-    /// The month in which a date lies.
+    /// Builds the month that contains `date`.
     pub fn new(zone: &Zone, date: Date, now_us: u64, history: &FinanceHistory) -> Self {
         let name = date.month_text();
         let (start_us, end_us) = zone.month(date);

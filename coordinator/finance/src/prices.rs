@@ -1,23 +1,23 @@
-//! The history of prices and discounts as people list it: each value with its start and end.
+//! Price and discount history as a list of values with validity periods.
 
 use coordinator_core::costs::PriceList;
 use platform_spec::ScheduledPrice;
 use std::collections::BTreeMap;
 
-/// A value that something had for some time.
+/// A price or discount with its validity period.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Span<T> {
-    /// Whose value it is.
+    /// The device model or discount selector that the value applies to.
     pub key: String,
-    /// The value.
+    /// The price or discount.
     pub value: T,
-    /// From when, in microseconds since 1970.
+    /// Start of validity, in Unix microseconds.
     pub from_us: u64,
-    /// Until when; absent: no end is set.
+    /// End of validity, or `None` if open-ended.
     pub until_us: Option<u64>,
 }
 
-/// List prices with their currency, past and announced, by device model. The price of all other models has an empty name.
+/// Returns past and scheduled list prices, with currency, by device model. The default price has an empty `key`.
 pub fn price_spans(lists: &[PriceList], scheduled: &[ScheduledPrice]) -> Vec<Span<(u64, String)>> {
     let mut lists = lists.to_vec();
     for price in scheduled {
@@ -40,7 +40,7 @@ pub fn price_spans(lists: &[PriceList], scheduled: &[ScheduledPrice]) -> Vec<Spa
     })
 }
 
-/// Discounts in percent, by whom they are for.
+/// Returns the history of discounts in percent, by selector.
 pub fn discount_spans(lists: &[PriceList]) -> Vec<Span<u32>> {
     spans(lists, |list| list.discounts.clone())
 }

@@ -1,4 +1,4 @@
-//! A month's ledger rows, summed by day and by run or model version, and the time in which devices were held by nobody.
+//! Aggregates a month's ledger rows by day and by run or model version, and computes idle device time.
 
 use crate::month::{Month, PricePeriod};
 use coordinator_core::costs::{ChargebackRules, NodeDevices};
@@ -8,10 +8,10 @@ use platform_spec::{
 };
 use std::collections::BTreeMap;
 
-/// The runs that deployments made, each with its name and the version of the model that it served.
+/// Run name and model version of each run that a deployment created.
 pub type ServingRuns = BTreeMap<RunId, (String, u64)>;
 
-/// What used the devices.
+/// The workload that a charge is attributed to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Resource {
     Run {
@@ -23,7 +23,7 @@ pub(crate) enum Resource {
     ModelVersion(u64),
 }
 
-/// What the ledger rows of one sum have in common.
+/// Grouping key for ledger rows.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct UsageKey {
     pub day: (u64, u64),
@@ -43,12 +43,12 @@ pub(crate) struct UsageKey {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct UsageTotals {
     pub gpu_milli_us: u128,
-    /// What the ledger charged, after the discount.
+    /// Ledger charge after the discount.
     pub charged_micro: u64,
     pub discount_micro: u64,
 }
 
-/// Devices of one model that no run held, in one day and at one list price.
+/// Grouping key for idle device time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct IdleKey<'a> {
     pub day: (u64, u64),
@@ -56,23 +56,23 @@ pub(crate) struct IdleKey<'a> {
     pub list_price_micro: u64,
 }
 
-/// What was charged in a month.
+/// The charges of one month.
 #[derive(Debug, Clone)]
 pub struct Statement {
-    /// Its month.
+    /// The billing month.
     pub month: Month,
-    /// ISO 4217 code.
+    /// ISO 4217 currency code.
     pub currency: String,
-    /// Whether it gets the rows of all tenants. Only then does it know the shared cost.
+    /// Whether the statement receives every tenant's rows, which is required to compute the shared cost.
     pub has_all_tenants: bool,
     served: ServingRuns,
     pub(crate) usage: BTreeMap<UsageKey, UsageTotals>,
-    /// For each slice of the month, by node and device model.
+    /// Allocated GPU time in each price period, by node and device model.
     held: BTreeMap<(NodeName, String), Vec<u128>>,
 }
 
 impl Statement {
-    /// A statement without rows.
+    /// Creates an empty statement.
     pub fn new(month: Month, currency: String, served: ServingRuns, has_all_tenants: bool) -> Self {
         Self {
             month,
@@ -89,7 +89,7 @@ impl Statement {
         let Some(device_model) = &row.device_model else {
             return;
         };
-        // Names are compared because a database may hold runs of an earlier data folder, with the same ids.
+        // Also compare names: the database may hold runs with the same IDs from an earlier data folder.
         let resource = match self.served.get(&row.run) {
             Some((name, version)) if *name == row.run_name => Resource::ModelVersion(*version),
             _ => Resource::Run {
@@ -138,7 +138,7 @@ impl Statement {
         }
     }
 
-    /// Thousandths of devices times microseconds in which nodes were there and no run held them.
+    /// Returns the unallocated GPU time of available nodes, in milli-GPU-microseconds.
     pub(crate) fn idle(&self) -> BTreeMap<IdleKey<'_>, u128> {
         let mut idle = BTreeMap::new();
         if !self.has_all_tenants {
@@ -151,7 +151,7 @@ impl Statement {
             for (node, history) in &self.month.devices {
                 for (device_model, capacity) in capacity(history, period) {
                     let held = self.held.get(&(node.clone(), device_model.to_owned()));
-                    // A run that is kept on a lost node holds devices that do not count as present.
+                    // Saturate: a run that continues on a lost node holds devices that do not count as capacity.
                     let unused = capacity.saturating_sub(held.map_or(0, |held| held[index]));
                     if unused > 0 {
                         let key = IdleKey {
@@ -168,7 +168,7 @@ impl Statement {
     }
 }
 
-/// The cost centre of a ledger row: by the first of its tags that has one, else by its tenant or the nearest above.
+/// Returns a row's cost centre, from its first mapped tag or else its tenant or nearest mapped ancestor.
 fn cost_centre<'a>(rules: &'a ChargebackRules, row: &LedgerRow) -> Option<&'a str> {
     let tags = row
         .tags
@@ -182,8 +182,8 @@ fn cost_centre<'a>(rules: &'a ChargebackRules, row: &LedgerRow) -> Option<&'a st
     centre.map(String::as_str)
 }
 
-/// The list price behind a row, and its discount in percent. The ledger has only the price that was charged: where no
-/// discount of that time explains it, that price is the list price.
+/// Recovers a row's list price and discount percentage. The ledger stores only the charged price, which is taken as the
+/// list price if no discount of that period explains it.
 fn list_price(period: &PricePeriod, device_model: &str, row: &LedgerRow) -> (u64, u32) {
     let charged = row.price_per_gpu_hour_micro;
     let discounted = period.prices.as_ref().and_then(|prices| {
@@ -196,7 +196,7 @@ fn list_price(period: &PricePeriod, device_model: &str, row: &LedgerRow) -> (u64
     discounted.unwrap_or((charged, 0))
 }
 
-/// Thousandths of devices times microseconds that a node had within a slice, by model.
+/// Returns a node's capacity during a price period by device model, in milli-GPU-microseconds.
 fn capacity<'a>(history: &'a [NodeDevices], period: &PricePeriod) -> BTreeMap<&'a str, u128> {
     let mut capacity = BTreeMap::new();
     let started = history.partition_point(|devices| devices.from_us <= period.start_us);

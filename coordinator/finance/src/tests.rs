@@ -1,4 +1,4 @@
-//! Months with round figures, whose sums can be checked by hand, and months of awkward rows, whose sums must still agree.
+//! Tests statements with round figures that can be checked by hand, and with irregular rows that must reconcile.
 
 use crate::chargeback::apportion;
 use crate::*;
@@ -15,12 +15,12 @@ const OCTOBER: Date = Date {
     day: 1,
 };
 
-/// A moment of October 2026 in UTC.
+/// Returns a UTC timestamp in October 2026.
 fn at(day: u64, hour: u64) -> u64 {
     Date { day, ..OCTOBER }.start_us() + hour * HOUR_US
 }
 
-/// Its clocks go back on the 25th, so October has 745 hours.
+/// Daylight saving time ends on the 25th, so October has 745 hours in this zone.
 fn berlin() -> Zone {
     Zone {
         name: "Europe/Berlin".to_owned(),
@@ -45,7 +45,7 @@ fn devices(from_us: u64, count: u32) -> NodeDevices {
     }
 }
 
-/// Two devices at 2.00 an hour; `nlp` lies below `research`.
+/// Two devices at 2.00 an hour. Tenant `nlp` is a child of `research`.
 fn history(shared_cost: SharedCost) -> FinanceHistory {
     let centres = [
         ("tenant:research", "R"),
@@ -113,7 +113,7 @@ fn october(history: &FinanceHistory, rows: &[LedgerRow]) -> Statement {
     )
 }
 
-/// Some columns of the CSV file, a line for each row.
+/// Returns the named CSV columns of each row, joined by `|`.
 fn columns(statement: &Statement, names: &[&str]) -> Vec<String> {
     let file = focus_csv(statement).unwrap();
     let mut reader = csv::Reader::from_reader(file.as_slice());
@@ -229,7 +229,7 @@ fn allocates_shared_cost_by_monthly_rule() {
     ];
     // 2 devices for 745 hours, of which 50 are held.
     let idle = 2_880_000_000;
-    // Without a cost centre, A, P, R, and what is kept.
+    // Order: no cost centre, A, P, R, unallocated.
     for (rule, idle_parts, platform_parts) in [
         (
             SharedCost::Keep,
@@ -291,7 +291,7 @@ fn idle_cost_tracks_device_and_price_changes_in_current_month() {
     history.devices = [(NodeName::new("node-1").unwrap(), node)].into();
     let month = Month::new(&Zone::default(), OCTOBER, at(2, 0), &history);
     let unallocated = statement(month, &[], true).chargeback().unallocated;
-    // Nobody used anything, so there is no proportion to spread by.
+    // Without usage there are no weights, so the shared cost stays unallocated.
     let expected = SharedCharges {
         idle_micro: (8 * 2 + 4) * 2_000_000 + 12 * 4 * 3_000_000,
         platform_micro: 3_225_806,

@@ -1,6 +1,6 @@
-//! Files that MLflow's clients keep: those of a run are its artifacts, as everybody sees them.
+//! MLflow artifact endpoints. Files of a run are stored as its regular platform artifacts.
 //!
-//! They are sent as downloads, so that a page among them cannot act as whoever opens it.
+//! Files are served as attachments, so that an uploaded HTML page cannot run with the viewer's credentials.
 
 use crate::entities::respond;
 use crate::error::MlflowError;
@@ -24,7 +24,7 @@ use platform_spec::tracking::Artifact;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// What the files belong to, if the caller may see it.
+/// Resolves the run, model or trace that owns the files, checking read access.
 async fn resource(call: &Call, owner: &Owner) -> Result<Resource, MlflowError> {
     Ok(match owner {
         Owner::Run(run) => call.run_resource(&find(call, run).await?),
@@ -75,7 +75,7 @@ pub async fn write(
     save_file(&call.app, &target, file).await
 }
 
-/// The part of the path behind the version of the API.
+/// Returns the last path parameter. The first is the API version.
 fn last_param(params: Vec<(String, String)>) -> String {
     params
         .into_iter()
@@ -113,13 +113,13 @@ async fn send(app: &App, target: &ArtifactPath) -> Result<Response, MlflowError>
     Ok((headers, body).into_response())
 }
 
-/// A download under this name, whatever letters it has.
+/// Builds a `Content-Disposition` value that is safe for any file name.
 fn attachment(name: &str) -> String {
     let name: String = form_urlencoded::byte_serialize(name.as_bytes()).collect();
     format!("attachment; filename*=UTF-8''{}", name.replace('+', "%20"))
 }
 
-/// DELETE mlflow-artifacts/artifacts/PATH: a file, or a folder with all that is in it.
+/// DELETE mlflow-artifacts/artifacts/PATH. Deletes a file, or a folder recursively.
 pub async fn remove(
     call: Call,
     Path(params): Path<Vec<(String, String)>>,
@@ -144,14 +144,14 @@ pub async fn remove(
     Ok(respond(json!({})))
 }
 
-/// A folder.
+/// The artifact folder to list.
 #[derive(Deserialize)]
 pub struct ListArtifacts {
     #[serde(default)]
     path: String,
 }
 
-/// GET mlflow-artifacts/artifacts?path=. Paths of the answer are those in the folder.
+/// GET mlflow-artifacts/artifacts?path=. Returned paths are relative to the folder.
 pub async fn list(Args(call, folder): Args<ListArtifacts>) -> Result<Json<Value>, MlflowError> {
     let Some(target) = ArtifactPath::parse(&folder.path)? else {
         return Ok(respond(json!({})));
@@ -163,7 +163,7 @@ pub async fn list(Args(call, folder): Args<ListArtifacts>) -> Result<Json<Value>
     ))
 }
 
-/// A folder of a run.
+/// A path within a run's artifacts.
 #[derive(Deserialize)]
 pub struct RunPath {
     #[serde(flatten)]
@@ -172,7 +172,7 @@ pub struct RunPath {
     path: String,
 }
 
-/// GET artifacts/list. Paths of the answer are those in the run.
+/// GET artifacts/list. Returned paths are relative to the run's artifact root.
 pub async fn list_for_run(Args(call, args): Args<RunPath>) -> Result<Json<Value>, MlflowError> {
     let folder = args.path.trim_end_matches('/');
     check_relative(folder)?;
@@ -184,7 +184,7 @@ pub async fn list_for_run(Args(call, args): Args<RunPath>) -> Result<Json<Value>
     ))
 }
 
-/// GET /get-artifact: a file of a run, for the browser.
+/// GET /get-artifact. Serves a run's artifact to a browser.
 pub async fn download(Args(call, args): Args<RunPath>) -> Result<Response, MlflowError> {
     check_relative(&args.path)?;
     let run = find(&call, args.run.id()?).await?.run;

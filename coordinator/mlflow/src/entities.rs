@@ -1,4 +1,4 @@
-//! Parts that MLflow's entities have in common, as JSON.
+//! JSON and validation helpers shared by the MLflow endpoints.
 
 use crate::error::MlflowError;
 use coordinator_tracking::MAX_NAME_BYTES;
@@ -6,14 +6,14 @@ use coordinator_tracking::search::{Filter, Grammar, Order};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Longest texts that clients may send. Longer values of parameters and tags are cut, as MLflow does.
+/// Longer parameter values are truncated, as in MLflow.
 pub const MAX_PARAM_CHARS: usize = 6_000;
-/// See [`MAX_PARAM_CHARS`].
+/// Longer tag values are truncated, as in MLflow.
 pub const MAX_TAG_CHARS: usize = 8_000;
-/// Databases limit the terms of `ORDER BY`.
+/// Databases limit the number of `ORDER BY` terms.
 const MAX_ORDER_FIELDS: usize = 100;
 
-/// A list of keys and values.
+/// Converts a map to a JSON list of key-value objects.
 pub fn pairs<'a>(entries: impl IntoIterator<Item = (&'a String, &'a String)>) -> Value {
     let entries = entries.into_iter();
     entries
@@ -21,12 +21,12 @@ pub fn pairs<'a>(entries: impl IntoIterator<Item = (&'a String, &'a String)>) ->
         .collect()
 }
 
-/// Microseconds as milliseconds.
+/// Converts microseconds to milliseconds.
 pub fn ms(us: u64) -> u64 {
     us / 1000
 }
 
-/// A number, also one that JSON has no digits for.
+/// Converts a float to JSON, encoding NaN and infinities as strings.
 pub fn number(value: f64) -> Value {
     if value.is_finite() {
         value.into()
@@ -39,7 +39,7 @@ pub fn number(value: f64) -> Value {
     }
 }
 
-/// An answer without its fields that are null, empty lists among them: that is how clients know that there is nothing.
+/// Builds a JSON response without null fields and empty lists, which clients expect to be omitted.
 pub fn respond(value: Value) -> axum::Json<Value> {
     let Value::Object(mut fields) = value else {
         return axum::Json(value);
@@ -52,12 +52,12 @@ pub fn respond(value: Value) -> axum::Json<Value> {
     axum::Json(Value::Object(fields))
 }
 
-/// The same for something inside of an answer.
+/// Removes null fields and empty lists from a nested object.
 pub fn omit_empty(value: Value) -> Value {
     respond(value).0
 }
 
-/// A text of at most so many characters.
+/// Truncates `text` to `max_chars` characters.
 pub fn truncate(text: String, max_chars: usize) -> String {
     match text.char_indices().nth(max_chars) {
         Some((end, _)) => text[..end].to_owned(),
@@ -65,7 +65,7 @@ pub fn truncate(text: String, max_chars: usize) -> String {
     }
 }
 
-/// Refuses names that could not be the path of something.
+/// Rejects keys that are not safe relative paths.
 pub fn check_key(key: &str) -> Result<(), MlflowError> {
     let is_plain = |letter: char| letter.is_alphanumeric() || "_-. :/".contains(letter);
     let is_path =
@@ -80,7 +80,7 @@ pub fn check_key(key: &str) -> Result<(), MlflowError> {
     )))
 }
 
-/// Reads a filter and an order.
+/// Parses the filter and sort order of a search.
 pub fn parse_search(
     filter: Option<&str>,
     order_by: &[String],
@@ -101,7 +101,7 @@ pub fn parse_search(
     Ok((filter, order))
 }
 
-/// Tags that a request may change.
+/// Tag values by key.
 pub type Tags = BTreeMap<String, String>;
 
 #[cfg(test)]

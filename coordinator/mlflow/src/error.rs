@@ -1,4 +1,4 @@
-//! Errors as MLflow's clients read them: a code of MLflow's, and a message.
+//! Error responses in MLflow's format: an error code and a message.
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -8,7 +8,7 @@ use coordinator_services::credentials::secrets::RandomError;
 use coordinator_tracking::{BlobError, TrackingError};
 use serde_json::json;
 
-/// An answer that is an error.
+/// An MLflow error response.
 #[derive(Debug)]
 pub struct MlflowError {
     status: StatusCode,
@@ -25,28 +25,28 @@ impl MlflowError {
         }
     }
 
-    /// The request itself is wrong.
+    /// Returns the error for an invalid request.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "INVALID_PARAMETER_VALUE", message)
     }
 
-    /// There is nothing of that name.
+    /// Returns a not-found error with a custom message.
     pub fn not_found(message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "RESOURCE_DOES_NOT_EXIST", message)
     }
 
-    /// There is no such run, model or other thing.
+    /// Returns a not-found error for an entity of this kind and name.
     pub fn unknown(kind: &str, name: &str) -> Self {
         let excerpt: String = name.chars().take(80).collect();
         Self::not_found(format!("{kind} {excerpt:?} does not exist"))
     }
 
-    /// There is something of that name.
+    /// Returns the error for a name that is already in use.
     pub fn already_exists(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "RESOURCE_ALREADY_EXISTS", message)
     }
 
-    /// Clients fall back to an older endpoint when they read this code.
+    /// Returns the error code that makes clients fall back to an older endpoint.
     pub fn no_endpoint() -> Self {
         Self::new(
             StatusCode::NOT_FOUND,

@@ -1,5 +1,5 @@
-//! Experiments: names under which a tenant gathers runs. Runs of none are those of the default experiment, `0`, of which
-//! everybody sees their own and those of the platform.
+//! Experiments: named groups of a tenant's runs. Runs without an experiment, including those submitted to the platform,
+//! appear in the default experiment `0`.
 
 use crate::entities::{Tags, ms, pairs, parse_search, respond};
 use crate::error::MlflowError;
@@ -34,14 +34,13 @@ const GRAMMAR: Grammar = Grammar {
     is_strict: true,
 };
 
-/// What is stored of an experiment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct ExperimentData {
     name: String,
     /// The user who created it. Earlier releases recorded none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     owner: Option<String>,
-    /// Where its files are, if somebody keeps them elsewhere.
+    /// Custom artifact location outside the platform.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     location: Option<String>,
     #[serde(default)]
@@ -51,10 +50,10 @@ struct ExperimentData {
     deleted_us: Option<u64>,
 }
 
-/// An experiment.
+/// An MLflow experiment.
 #[derive(Debug, Clone)]
 pub struct Experiment {
-    /// Id, as clients write it.
+    /// The id that clients see.
     pub id: String,
     tenant: String,
     created_us: u64,
@@ -92,13 +91,13 @@ impl Experiment {
         }
     }
 
-    /// Where it keeps files.
+    /// Returns the root URI of the experiment's artifacts.
     pub fn location(&self) -> String {
         let custom = self.content.location.clone();
         custom.unwrap_or_else(|| format!("mlflow-artifacts:/{}", self.id))
     }
 
-    /// Refuses one that is deleted.
+    /// Fails if the experiment is deleted.
     pub fn require_active(&self) -> Result<(), MlflowError> {
         match self.content.deleted_us {
             None => Ok(()),
@@ -137,7 +136,7 @@ impl Entity for Experiment {
     }
 }
 
-/// Name of the document. Each tenant has a default experiment of its own.
+/// Returns the experiment's document id. Each tenant has its own default experiment.
 fn document_id(id: &str, identity: &Identity) -> String {
     match id {
         DEFAULT_ID => format!("{DEFAULT_ID}/{}", identity.tenant),
@@ -145,12 +144,12 @@ fn document_id(id: &str, identity: &Identity) -> String {
     }
 }
 
-/// What a run says of its experiment.
+/// Converts an experiment id to the form stored on a run, which is empty for the default experiment.
 pub fn stored_id(id: &str) -> &str {
     if id == DEFAULT_ID { "" } else { id }
 }
 
-/// The experiment that a run names.
+/// Reverses [`stored_id`].
 pub fn public_id(stored: &str) -> &str {
     if stored.is_empty() {
         DEFAULT_ID
@@ -159,7 +158,7 @@ pub fn public_id(stored: &str) -> &str {
     }
 }
 
-/// An experiment that the caller may see.
+/// Looks up an experiment, checking read access.
 pub async fn find(app: &App, identity: &Identity, id: &str) -> Result<Experiment, MlflowError> {
     let document = document_id(id, identity);
     let found = app
@@ -179,7 +178,7 @@ pub async fn find(app: &App, identity: &Identity, id: &str) -> Result<Experiment
     }
 }
 
-/// What lists the things of an experiment: those of the default one are each tenant's own.
+/// Returns the document scope of an experiment. It includes the tenant, because all tenants share the default id.
 pub fn scope(call: &Call, experiment: &str) -> String {
     format!("{experiment}/{}", call.identity.tenant)
 }
@@ -200,7 +199,7 @@ async fn list_all(app: &App, identity: &Identity) -> Result<Vec<Experiment>, Mlf
     Ok(found)
 }
 
-/// An experiment to create.
+/// Arguments of `experiments/create`.
 #[derive(Deserialize)]
 pub struct NewExperiment {
     name: String,
@@ -275,7 +274,7 @@ fn check_name_unused(found: &[Document], name: &str) -> Result<(), TrackingError
     Ok(())
 }
 
-/// An experiment by its id.
+/// Identifies an experiment by id.
 #[derive(Deserialize)]
 pub struct ExperimentId {
     experiment_id: String,
@@ -287,7 +286,7 @@ pub async fn show(Args(call, args): Args<ExperimentId>) -> Result<Json<Value>, M
     Ok(respond(json!({ "experiment": found.json() })))
 }
 
-/// An experiment by its name.
+/// Identifies an experiment by name.
 #[derive(Deserialize)]
 pub struct ByName {
     experiment_name: String,
@@ -304,7 +303,7 @@ pub async fn by_name(Args(call, args): Args<ByName>) -> Result<Json<Value>, Mlfl
     ))
 }
 
-/// A search for experiments.
+/// Arguments of `experiments/search`.
 #[derive(Deserialize)]
 pub struct Search {
     filter: Option<String>,
@@ -316,17 +315,17 @@ pub struct Search {
     page: Page,
 }
 
-/// Whether deleted things are searched.
+/// Selects whether a search returns active entities, deleted entities or both.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 pub enum ViewType {
-    /// Only others.
+    /// Active entities only.
     #[default]
     #[serde(rename = "ACTIVE_ONLY")]
     Active,
-    /// Only they.
+    /// Deleted entities only.
     #[serde(rename = "DELETED_ONLY")]
     Deleted,
-    /// Both.
+    /// Active and deleted entities.
     #[serde(rename = "ALL")]
     All,
 }
@@ -359,7 +358,7 @@ pub async fn search(Args(call, search): Args<Search>) -> Result<Json<Value>, Mlf
         };
         in_view && filter.matches(one)
     });
-    // The last to change first, where no order is asked for.
+    // The default order is most recently updated first.
     found.sort_by_key(|one| std::cmp::Reverse((one.content.changed_us, one.created_us)));
     found.sort_by(|one, other| compare(&order, one, other));
     let (page, next) = search.page.paginate(found, MAX_PAGE_SIZE, MAX_PAGE_SIZE)?;
@@ -369,12 +368,12 @@ pub async fn search(Args(call, search): Args<Search>) -> Result<Json<Value>, Mlf
     ))
 }
 
-/// An experiment as the audit log names it.
+/// Returns the experiment's subject in the audit log.
 pub fn subject(id: &str) -> String {
     format!("experiment-{id}")
 }
 
-/// An experiment that the caller may rename, delete or restore.
+/// Looks up an experiment, checking that the caller may rename, delete or restore it.
 async fn find_owned(call: &Call, id: &str) -> Result<Experiment, MlflowError> {
     let current = find(&call.app, &call.identity, id).await?;
     let resource = match &current.content.owner {
@@ -398,7 +397,7 @@ async fn find_owned(call: &Call, id: &str) -> Result<Experiment, MlflowError> {
     Ok(current)
 }
 
-/// Changes an experiment, and audits that.
+/// Updates an experiment and writes an audit entry.
 async fn change(
     call: &Call,
     current: Experiment,
@@ -439,7 +438,7 @@ fn reject_default(id: &str, action: &str) -> Result<(), MlflowError> {
     Ok(())
 }
 
-/// Another name.
+/// Arguments of `experiments/update`.
 #[derive(Deserialize)]
 pub struct Rename {
     experiment_id: String,
@@ -468,7 +467,7 @@ pub async fn rename(Args(call, args): Args<Rename>) -> Result<Json<Value>, Mlflo
     Ok(respond(json!({})))
 }
 
-/// POST experiments/delete. Its runs go with it, and can be restored with it.
+/// POST experiments/delete. Also deletes the experiment's runs, which are restored with it.
 pub async fn delete(Args(call, args): Args<ExperimentId>) -> Result<Json<Value>, MlflowError> {
     let id = args.experiment_id;
     reject_default(&id, "deleted")?;
@@ -523,7 +522,7 @@ pub async fn restore(Args(call, args): Args<ExperimentId>) -> Result<Json<Value>
     Ok(respond(json!({})))
 }
 
-/// A tag to set.
+/// An experiment tag to set or delete.
 #[derive(Deserialize)]
 pub struct SetTag {
     experiment_id: String,
@@ -531,7 +530,7 @@ pub struct SetTag {
     tag: Pair,
 }
 
-/// POST experiments/set-experiment-tag. Any member may: a team's shared script sets the tags on every run.
+/// POST experiments/set-experiment-tag. Open to all members, because shared scripts set these tags on every run.
 pub async fn set_tag(Args(call, args): Args<SetTag>) -> Result<Json<Value>, MlflowError> {
     let current = find(&call.app, &call.identity, &args.experiment_id).await?;
     let Pair { key, value } = args.tag.clone();

@@ -7,10 +7,9 @@ use coordinator_tracking::{Edits, Selector};
 use platform_spec::tracking::Artifact;
 use serde_json::{Value, json};
 
-/// Files of logged models and traces, by what they belong to and their path.
+/// Document kind for the files of logged models and traces, keyed by owner id and path.
 const KIND: &str = "file";
 
-/// The content address of the file at a place.
 pub(crate) async fn file_sha256(
     app: &App,
     target: &ArtifactPath,
@@ -26,7 +25,7 @@ pub(crate) async fn file_sha256(
     }
 }
 
-/// All files of something, by path.
+/// Lists the files of a run, model or trace, sorted by path.
 pub async fn files_of(app: &App, owner: &Owner) -> Result<Vec<Artifact>, MlflowError> {
     match owner {
         Owner::Run(run) => Ok(app.tracking.artifacts(run).await?),
@@ -85,7 +84,7 @@ pub(crate) async fn remove_files(
     Ok(())
 }
 
-/// Forgets all files of a logged model or a trace that is gone.
+/// Removes the file entries of a deleted logged model or trace.
 pub async fn remove_all_files(app: &App, owner: &Owner) -> Result<(), MlflowError> {
     let files = files_of(app, owner).await?;
     remove_files(
@@ -96,7 +95,7 @@ pub async fn remove_all_files(app: &App, owner: &Owner) -> Result<(), MlflowErro
     .await
 }
 
-/// Files and folders in a folder, with `before` before their paths.
+/// Lists the direct children of `folder` as JSON, prepending `prefix` to each path.
 pub fn list_folder(files: &[Artifact], folder: &str, prefix: &str) -> Vec<Value> {
     let files = files
         .iter()

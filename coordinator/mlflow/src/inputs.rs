@@ -1,4 +1,4 @@
-//! Data sets that a run has used, and models that it has used and made.
+//! A run's inputs (data sets and models) and outputs (models).
 
 use crate::entities::{omit_empty, respond};
 use crate::error::MlflowError;
@@ -8,13 +8,13 @@ use coordinator_tracking::{Document, Edits, Selector};
 use serde_json::{Map, Value, json};
 use std::collections::{HashMap, HashSet};
 
-/// The search for runs reads it, too.
+/// Run search also reads this document kind.
 const KIND: &str = "inputs";
 pub(crate) const DATASETS: &str = "datasets";
 pub(crate) const MODELS: &str = "models";
 pub(crate) const OUTPUTS: &str = "made";
 
-/// What was noted of runs, by their id.
+/// Loads the recorded inputs and outputs, keyed by run id.
 pub async fn load_for_runs(
     app: &App,
     runs: &[&str],
@@ -23,17 +23,17 @@ pub async fn load_for_runs(
     Ok(found.into_iter().map(|one| (one.id, one.body)).collect())
 }
 
-/// Data sets and models that a run has used.
+/// Returns a run's input data sets and models as MLflow JSON.
 pub fn inputs(lists: &Value) -> Value {
     omit_empty(json!({ "dataset_inputs": lists[DATASETS], "model_inputs": lists[MODELS] }))
 }
 
-/// Models that it has made.
+/// Returns a run's output models as MLflow JSON.
 pub fn outputs(lists: &Value) -> Value {
     omit_empty(json!({ "model_outputs": lists[OUTPUTS] }))
 }
 
-/// Adds to lists what is not in them yet, by what makes it the same thing.
+/// Appends items to a run's input and output lists, skipping duplicates.
 pub(crate) async fn record_lineage(
     call: &Call,
     run: String,

@@ -1,9 +1,8 @@
-//! The REST API of MLflow's tracking server, on the stores that the platform has: code that speaks to MLflow works with
-//! the platform's address in `MLFLOW_TRACKING_URI` and a token in `MLFLOW_TRACKING_TOKEN`.
+//! The MLflow tracking REST API, backed by the platform's stores. MLflow clients connect with the platform's address in
+//! `MLFLOW_TRACKING_URI` and a token in `MLFLOW_TRACKING_TOKEN`.
 //!
-//! Runs are the tracked runs of `/v1/tracking`, and models are those of its registry. What only MLflow knows (experiments,
-//! logged models, traces) is kept in documents beside them. Changes are authorised and audited by the native API's code.
-//! Behaviour that clients rely on is that of MLflow 3.18.
+//! Runs and models are the same as in `/v1/tracking`. MLflow-only entities (experiments, logged models, traces) are
+//! stored as documents. Authorisation and auditing are shared with the native API. Behaviour follows MLflow 3.18.
 
 mod artifacts;
 mod entities;
@@ -45,7 +44,7 @@ pub fn routes() -> ExtraRoutes {
             service(artifact_routes()),
         )
         .route("/get-artifact", get(artifacts::download));
-    // Clients identify the server by these.
+    // Clients probe these routes to identify the server.
     let public = Router::new()
         .route("/version", get(async || VERSION))
         .route("/health", get(async || "OK"));
@@ -65,7 +64,7 @@ fn service(routes: Vec<Route>) -> Router<App> {
         .layer(middleware::from_fn(run_to_completion))
 }
 
-/// Some changes take several steps. A client that leaves must not cut them off between two.
+/// Runs the handler in its own task, so that a client disconnect cannot cancel a multi-step change.
 async fn run_to_completion(request: Request, next: Next) -> Response {
     let response = tokio::spawn(next.run(request)).await;
     response.unwrap_or_else(|error| ApiError::internal(error.to_string()).into_response())

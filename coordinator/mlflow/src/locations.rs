@@ -1,31 +1,31 @@
-//! Where files of runs, logged models and traces are: `EXPERIMENT/RUN/artifacts/PATH`, `EXPERIMENT/models/ID/artifacts/PATH`
-//! and `EXPERIMENT/traces/ID/artifacts/PATH`. Clients ask for nothing but what an answer has named.
+//! Artifact paths: `EXPERIMENT/RUN/artifacts/PATH`, `EXPERIMENT/models/ID/artifacts/PATH` and
+//! `EXPERIMENT/traces/ID/artifacts/PATH`. Clients only request paths that the server has returned.
 
 use crate::error::MlflowError;
 use coordinator_tracking::is_tracked_run;
 use platform_spec::check_path;
 
-/// What files belong to.
+/// The entity that an artifact belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Owner {
-    /// A run.
+    /// A run id.
     Run(String),
-    /// A logged model.
+    /// A logged model id.
     Model(String),
-    /// A trace.
+    /// A trace id.
     Trace(String),
 }
 
-/// A file or a folder.
+/// The parsed path of an artifact file or folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ArtifactPath {
-    /// Whose it is.
+    /// The run, model or trace that contains the path.
     pub owner: Owner,
-    /// Path within, empty for everything.
+    /// Path relative to the owner's artifact root, or empty for the root itself.
     pub path: String,
 }
 
-/// Refuses a path that leads out of where it belongs.
+/// Rejects a path that escapes the artifact root.
 pub fn check_relative(path: &str) -> Result<(), MlflowError> {
     match path {
         "" => Ok(()),
@@ -34,7 +34,7 @@ pub fn check_relative(path: &str) -> Result<(), MlflowError> {
 }
 
 impl ArtifactPath {
-    /// Reads a path below `mlflow-artifacts:/`. `None`: nothing can be there.
+    /// Parses a path under `mlflow-artifacts:/`. Returns `None` if it names no run, model or trace.
     pub fn parse(path: &str) -> Result<Option<Self>, MlflowError> {
         let path = path.strip_suffix('/').unwrap_or(path);
         check_relative(path)?;
@@ -52,7 +52,7 @@ impl ArtifactPath {
     }
 }
 
-/// What the paths of all that is in a folder begin with.
+/// Returns the prefix shared by all paths in `folder`.
 pub fn folder_prefix(folder: &str) -> String {
     match folder {
         "" => String::new(),
@@ -60,7 +60,7 @@ pub fn folder_prefix(folder: &str) -> String {
     }
 }
 
-/// What is in a folder, from the paths of all files: each file with its size, and each folder once.
+/// Returns the direct children of `folder`: files with their size, and subfolders with `None`.
 pub fn entries<'a>(
     files: impl Iterator<Item = (&'a str, u64)>,
     folder: &str,

@@ -1,4 +1,4 @@
-//! Logged models: models that a run has saved, registered or not, with metrics of their own.
+//! Logged models: models saved by a run, with their own metrics. They need not be registered.
 
 use crate::entities::{Tags, ms, number, omit_empty, pairs, parse_search, respond};
 use crate::error::MlflowError;
@@ -20,9 +20,9 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 const KIND: &str = "logged-model";
-/// What the id of a logged model starts with.
+/// Prefix of logged model ids.
 pub const ID_PREFIX: &str = "m-";
-/// The tag that MLflow's client sets when it registers a logged model, which may be a colleague's.
+/// The tag that the MLflow client sets when it registers a logged model, which may belong to another user.
 const VERSIONS_TAG: &str = "mlflow.modelVersions";
 const PAGE_SIZE: usize = 100;
 const MAX_PAGE_SIZE: usize = 1_000;
@@ -44,11 +44,10 @@ const GRAMMAR: Grammar = Grammar {
     is_strict: true,
 };
 
-/// A metric of a model.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct ModelMetric {
     key: String,
-    /// As bits: JSON has no digits for some numbers.
+    /// The value as `f64` bits, because JSON cannot represent NaN or infinities.
     bits: u64,
     at_ms: i64,
     step: i64,
@@ -94,7 +93,7 @@ struct LoggedModelData {
     changed_us: u64,
 }
 
-/// A logged model.
+/// A model saved by a run.
 #[derive(Debug, Clone)]
 pub struct LoggedModel {
     id: String,
@@ -112,17 +111,17 @@ impl LoggedModel {
         })
     }
 
-    /// Its owner.
+    /// Returns the owner and tenant, for authorisation checks.
     pub fn resource(&self) -> Resource {
         Resource::new(&self.id, &self.content.user, &self.content.tenant)
     }
 
-    /// The run that has saved it.
+    /// Returns the run that saved the model.
     pub fn run(&self) -> Option<&str> {
         self.content.run.as_deref()
     }
 
-    /// Where its files are.
+    /// Returns the root URI of the model's artifacts.
     pub fn location(&self) -> &str {
         &self.content.location
     }
@@ -151,7 +150,7 @@ impl LoggedModel {
     }
 }
 
-/// A model with the data sets whose metrics count.
+/// A model being searched, with the data sets that its metrics are restricted to.
 struct Candidate<'a> {
     model: &'a LoggedModel,
     datasets: &'a [Dataset],
@@ -188,7 +187,7 @@ impl Entity for Candidate<'_> {
     }
 }
 
-/// A logged model that the caller may see.
+/// Looks up a logged model, checking read access.
 pub async fn find(call: &Call, id: &str) -> Result<LoggedModel, MlflowError> {
     let found = call.app.tracking.documents(KIND, Selector::Id(id)).await?;
     let found = found
@@ -200,13 +199,12 @@ pub async fn find(call: &Call, id: &str) -> Result<LoggedModel, MlflowError> {
     found.ok_or_else(|| MlflowError::unknown("logged model", id))
 }
 
-/// The owner of a logged model that the caller may see.
 async fn resource(call: &Call, id: &str) -> Result<Resource, MlflowError> {
     call.identity.require(Role::Member)?;
     Ok(find(call, id).await?.resource())
 }
 
-/// Stores a change that the caller has authorised.
+/// Updates a logged model. The caller must check authorisation first.
 async fn change(
     call: &Call,
     id: &str,
@@ -278,7 +276,7 @@ pub async fn create(Args(call, new): Args<NewLoggedModel>) -> Result<Json<Value>
     Ok(model_response(&find(&call, &id).await?))
 }
 
-/// A logged model by its id.
+/// Identifies a logged model by id.
 #[derive(Deserialize)]
 pub struct ModelId {
     model_id: String,
@@ -289,7 +287,7 @@ pub async fn show(Args(call, args): Args<ModelId>) -> Result<Json<Value>, Mlflow
     Ok(model_response(&find(&call, &args.model_id).await?))
 }
 
-/// What has become of the upload of a model.
+/// The new upload status of a logged model.
 #[derive(Deserialize)]
 pub struct Finalize {
     model_id: String,
@@ -404,7 +402,7 @@ pub async fn delete_tag(Args(call, args): Args<DeleteTag>) -> Result<Json<Value>
     Ok(respond(json!({})))
 }
 
-/// A folder of a model.
+/// The artifact folder of a logged model to list.
 #[derive(Deserialize)]
 pub struct ListFiles {
     model_id: String,
@@ -424,7 +422,7 @@ pub async fn list_files(Args(call, args): Args<ListFiles>) -> Result<Json<Value>
     ))
 }
 
-/// Notes metrics with the models that they are about. Of each, the last one for a data set counts.
+/// Records metrics on the models that they refer to, keeping the last value per key, run and data set.
 pub async fn record_metrics(
     call: &Call,
     run: &str,
@@ -458,14 +456,14 @@ pub async fn record_metrics(
             }
             Ok(())
         };
-        // Members evaluate each other's models. A run replaces only its own metrics.
+        // Read access is enough: members evaluate each other's models, and a run replaces only its own metrics.
         find(call, &model).await?;
         change(call, &model, add).await?;
     }
     Ok(())
 }
 
-/// A data set.
+/// A data set that restricts which metrics a search considers.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Dataset {
     dataset_name: String,
@@ -490,7 +488,7 @@ pub struct OrderBy {
     dataset: Option<Dataset>,
 }
 
-/// A search for models.
+/// Arguments of `logged-models/search`.
 #[derive(Deserialize)]
 pub struct Search {
     #[serde(default)]
@@ -530,7 +528,7 @@ pub async fn search(Args(call, search): Args<Search>) -> Result<Json<Value>, Mlf
     }
     let datasets = search.datasets.as_slice();
     found.retain(|model| filter.matches(&Candidate { model, datasets }));
-    // The newest first, where no order is asked for.
+    // The default order is newest first.
     found.reverse();
     found.sort_by(|one, other| {
         let mut by = orders.iter().map(|(order, datasets)| {

@@ -1,4 +1,4 @@
-//! Metrics, parameters and tags that MLflow's clients log. A call is stored whole or not at all, and may be repeated.
+//! Endpoints that log metrics, parameters and tags. Each request is atomic and safe to retry.
 
 use crate::entities::{MAX_PARAM_CHARS, MAX_TAG_CHARS, check_key, respond, truncate};
 use crate::error::MlflowError;
@@ -18,7 +18,7 @@ const MAX_METRICS: usize = 1_000;
 const MAX_PARAMS_OR_TAGS: usize = 100;
 const MAX_BATCH_ITEMS: usize = 1_000;
 
-/// What a client logs in one call.
+/// Arguments of `runs/log-batch`.
 #[derive(Deserialize)]
 pub struct LogBatch {
     #[serde(flatten)]
@@ -79,7 +79,7 @@ async fn log(
     Ok(respond(json!({})))
 }
 
-/// A metric of a run.
+/// Arguments of `runs/log-metric`.
 #[derive(Deserialize)]
 pub struct LogMetric {
     #[serde(flatten)]
@@ -126,7 +126,7 @@ pub async fn delete_tag(Args(call, args): Args<LogPair>) -> Result<Json<Value>, 
     Ok(respond(json!({})))
 }
 
-/// A model that a client of MLflow 2 has saved among the files of its run.
+/// A model that an MLflow 2 client saved in its run's artifacts.
 #[derive(Deserialize)]
 pub struct LogModel {
     #[serde(flatten)]
@@ -157,7 +157,7 @@ pub async fn model(Args(call, args): Args<LogModel>) -> Result<Json<Value>, Mlfl
     Ok(respond(json!({})))
 }
 
-/// What a run has used.
+/// Data sets and models to record as inputs or outputs of a run.
 #[derive(Deserialize)]
 pub struct LogInputs {
     #[serde(flatten)]

@@ -1,6 +1,6 @@
-//! Makes a model that MLflow has saved into one that the platform serves: with a manifest, as the platform's own SDK writes.
+//! Generates a platform manifest for an MLflow model, so that it can be served like one saved by the SDK.
 //!
-//! Requirements are those that MLflow has noted. All else is read by the model server, which loads it with MLflow.
+//! Requirements come from MLflow's metadata files. The model server loads everything else with MLflow.
 
 use crate::error::MlflowError;
 use coordinator_api::server::App;
@@ -10,15 +10,15 @@ use platform_spec::tracking::Artifact;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// File by which a folder is known to be a model of MLflow's.
+/// The file that marks a folder as an MLflow model.
 const MODEL: &str = "MLmodel";
 const REQUIREMENTS: &str = "requirements.txt";
 const ENVIRONMENT: &str = "python_env.yaml";
 const MANIFEST: &str = "manifest.json";
-/// Longest of these files that is read.
+/// Larger metadata files are ignored.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// The manifest of a model's files, which is added to them. Files that are no model of MLflow's stay as they are.
+/// Adds a manifest to `files` if they are an MLflow model. Returns the framework name and the manifest.
 pub async fn generate(
     app: &App,
     name: &str,
@@ -56,7 +56,7 @@ pub async fn generate(
     Ok(("mlflow", manifest))
 }
 
-/// What these files say, each read line by line: their form is MLflow's own.
+/// Builds the manifest. Line-based parsing is enough, because MLflow generates these files in a fixed layout.
 fn manifest(model: &str, requirements: &str, environment: &str) -> Value {
     let lines = requirements.lines().map(|line| {
         let line = line.split(" #").next().unwrap_or_default();

@@ -4,28 +4,28 @@ use crate::request::{Float64, Int64, Time};
 use platform_spec::tracking::Point;
 use serde::Deserialize;
 
-/// A value of a metric.
+/// One logged metric value.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Metric {
-    /// Name.
+    /// Metric name.
     pub key: String,
-    /// Value.
+    /// Measured value.
     pub value: Float64,
-    /// When it was measured.
+    /// Time of the measurement.
     pub timestamp: Time,
-    /// Step at which it was measured.
+    /// Training step of the measurement.
     #[serde(default)]
     pub step: Int64,
-    /// The logged model that it is about.
+    /// The logged model that the metric refers to.
     pub model_id: Option<String>,
-    /// The data set on which it was measured.
+    /// Name of the evaluation data set.
     pub dataset_name: Option<String>,
-    /// Digest of that.
+    /// Digest of the evaluation data set.
     pub dataset_digest: Option<String>,
 }
 
 impl Metric {
-    /// As the tracking store takes it.
+    /// Converts the value to the tracking store's point type.
     pub fn point(&self) -> Point {
         Point {
             step: self.step.0,

@@ -1,7 +1,6 @@
-//! Versions of registered models as MLflow's clients know them.
+//! MLflow model version endpoints.
 //!
-//! A version whose files the platform has can be deployed, however it was registered. Of one whose files are elsewhere only
-//! their address is known.
+//! Any version whose files are on the platform can be deployed. For external files only the URI is stored.
 
 use crate::entities::{parse_search, respond};
 use crate::error::MlflowError;
@@ -43,7 +42,7 @@ const GRAMMAR: Grammar = Grammar {
     is_strict: true,
 };
 
-/// A version by its number.
+/// Identifies a model version by name and number.
 #[derive(Deserialize)]
 pub struct VersionRef {
     name: String,
@@ -65,7 +64,7 @@ async fn version_response(
     Ok(respond(json!({ "model_version": version.json(&model) })))
 }
 
-/// Changes the description or tags of a version, and audits that. The owner of its model may do so, too.
+/// Updates a version's description or tags and writes an audit entry. Requires owning the version or the model.
 async fn edit(
     call: &Call,
     args: &VersionRef,
@@ -81,7 +80,7 @@ async fn edit(
     call.audited(action, &version.name, details, stored).await
 }
 
-/// Stores a change that the caller has authorised.
+/// Updates a version's metadata. The caller must check authorisation first.
 async fn store(
     call: &Call,
     name: &str,
@@ -119,7 +118,7 @@ pub struct CreateVersion {
     tags: Vec<Pair>,
 }
 
-/// Files that a source names, and the run that has made them.
+/// Resolves a source URI to its files and the run that produced them.
 async fn resolve_source(
     call: &Call,
     source: &str,
@@ -175,7 +174,7 @@ pub async fn create(Args(call, args): Args<CreateVersion>) -> Result<Json<Value>
     let above = registry::find(&call, &name).await?.content.last_version;
     let (mut files, source_run) = resolve_source(&call, &args.source).await?;
     let run = match args.run_id.filter(|run| !run.is_empty()).or(source_run) {
-        // It may be one of another server.
+        // The run may belong to another tracking server.
         Some(run) => runs::find(&call, &run)
             .await
             .map_or_else(|_| String::new(), |run| run.run),
@@ -226,7 +225,7 @@ pub async fn show(Args(call, args): Args<VersionRef>) -> Result<Json<Value>, Mlf
     version_response(&call, &args.name, args.number()).await
 }
 
-/// GET model-versions/search. By name, the newest first, where no order is asked for.
+/// GET model-versions/search. The default order is by name, then newest first.
 pub async fn search(Args(call, search): Args<Search>) -> Result<Json<Value>, MlflowError> {
     let (filter, order) = parse_search(search.filter.as_deref(), &search.order_by.0, &GRAMMAR)?;
     let models = registry::list_models(&call).await?;
@@ -248,7 +247,7 @@ pub async fn search(Args(call, search): Args<Search>) -> Result<Json<Value>, Mlf
     ))
 }
 
-/// What changes about a version.
+/// Arguments of `model-versions/update`.
 #[derive(Deserialize)]
 pub struct Update {
     #[serde(flatten)]
@@ -267,7 +266,7 @@ pub async fn update(Args(call, args): Args<Update>) -> Result<Json<Value>, Mlflo
     version_response(&call, &name, number).await
 }
 
-/// Another stage.
+/// Arguments of `model-versions/transition-stage`.
 #[derive(Deserialize)]
 pub struct Transition {
     #[serde(flatten)]
@@ -312,12 +311,12 @@ pub async fn transition(Args(call, args): Args<Transition>) -> Result<Json<Value
         }
     }
     set_stage(&call, &version, stage).await?;
-    // The model shows when that was.
+    // Bump the model's last-updated time.
     registered_models::store(&call, &name, |_| ()).await?;
     version_response(&call, &name, number).await
 }
 
-/// DELETE model-versions/delete. Its aliases go with it, and its number is not used again.
+/// DELETE model-versions/delete. Also deletes the version's aliases. Its number is never reused.
 pub async fn delete(Args(call, args): Args<VersionRef>) -> Result<Json<Value>, MlflowError> {
     let number = args.number();
     let (model, version) = find_version(&call, &args.name, number).await?;
@@ -333,7 +332,7 @@ pub async fn delete(Args(call, args): Args<VersionRef>) -> Result<Json<Value>, M
     check_not_deployed(&call.app, &args.name, Some(number))?;
     let remove = async {
         registered_models::store(&call, &args.name, move |content| {
-            // The model must not pass to the owner of the next version.
+            // Pin the owner, or ownership of the model would pass to the owner of the next version.
             content.owner = Some(model_resource.user);
             content.last_version = content.last_version.max(number);
             content.aliases.retain(|_, version| *version != number);
@@ -361,7 +360,7 @@ pub async fn download_uri(Args(call, args): Args<VersionRef>) -> Result<Json<Val
     Ok(respond(json!({ "artifact_uri": uri })))
 }
 
-/// A tag of a version.
+/// A model version tag to set or delete.
 #[derive(Deserialize)]
 pub struct Tag {
     #[serde(flatten)]
@@ -393,7 +392,7 @@ pub async fn delete_tag(Args(call, args): Args<Tag>) -> Result<Json<Value>, Mlfl
     Ok(respond(json!({})))
 }
 
-/// Stages whose newest versions are asked for.
+/// Arguments of `registered-models/get-latest-versions`.
 #[derive(Deserialize)]
 pub struct LatestQuery {
     name: String,
@@ -412,7 +411,7 @@ pub async fn latest(Args(call, args): Args<LatestQuery>) -> Result<Json<Value>, 
     Ok(respond(json!({ "model_versions": latest })))
 }
 
-/// A version by its alias.
+/// Identifies a model version by alias.
 #[derive(Deserialize)]
 pub struct ByAlias {
     name: String,

@@ -1,5 +1,4 @@
-//! Registered models as MLflow's clients know them. Models and versions are those of the platform's registry; descriptions,
-//! tags and aliases are kept beside them.
+//! MLflow registered model endpoints, backed by the platform's model registry.
 
 use crate::entities::{parse_search, respond};
 use crate::error::MlflowError;
@@ -34,14 +33,14 @@ const GRAMMAR: Grammar = Grammar {
     is_strict: true,
 };
 
-/// A model that the caller may change.
+/// Looks up a model, checking that the caller may modify it.
 pub async fn find_owned(call: &Call, name: &str) -> Result<Model, MlflowError> {
     let model = find(call, name).await?;
     call.require_owner(&model.resource(call).await?)?;
     Ok(model)
 }
 
-/// A model that the caller may delete or rename, which affects every version.
+/// Looks up a model to delete or rename. The caller must own every version, and none may be deployed.
 async fn find_removable(call: &Call, name: &str) -> Result<Model, MlflowError> {
     let model = find_owned(call, name).await?;
     for version in &model.versions {
@@ -51,7 +50,7 @@ async fn find_removable(call: &Call, name: &str) -> Result<Model, MlflowError> {
     Ok(model)
 }
 
-/// Changes a model that the caller owns, and audits that.
+/// Updates a model that the caller owns and writes an audit entry.
 async fn edit(
     call: &Call,
     name: &str,
@@ -63,7 +62,7 @@ async fn edit(
         .await
 }
 
-/// Stores a change that the caller has authorised.
+/// Updates a model's metadata. The caller must check authorisation first.
 pub async fn store(
     call: &Call,
     name: &str,
@@ -84,7 +83,7 @@ pub async fn store(
         .await?)
 }
 
-/// Refuses to take away what serves requests.
+/// Fails if the model, or the given version of it, is deployed.
 pub fn check_not_deployed(app: &App, model: &str, version: Option<u64>) -> Result<(), MlflowError> {
     let is_deployed = app.driver.read(|state| {
         let mut all = state
@@ -148,7 +147,7 @@ pub async fn create(Args(call, args): Args<NewModel>) -> Result<Json<Value>, Mlf
     model_response(&call, &args.name).await
 }
 
-/// A model by its name.
+/// Identifies a registered model by name.
 #[derive(Deserialize)]
 pub struct ByName {
     name: String,
@@ -162,17 +161,17 @@ pub async fn show(Args(call, args): Args<ByName>) -> Result<Json<Value>, MlflowE
 /// A search for models or versions.
 #[derive(Deserialize)]
 pub struct Search {
-    /// What they have to fit.
+    /// Filter expression.
     pub filter: Option<String>,
     /// Fields to sort by.
     #[serde(default)]
     pub order_by: StringList,
-    /// The page.
+    /// Pagination parameters.
     #[serde(flatten)]
     pub page: Page,
 }
 
-/// GET registered-models/search. By name, where no order is asked for.
+/// GET registered-models/search. The default order is by name.
 pub async fn search(Args(call, search): Args<Search>) -> Result<Json<Value>, MlflowError> {
     let (filter, order) = parse_search(search.filter.as_deref(), &search.order_by.0, &GRAMMAR)?;
     let mut found = list_models(&call).await?;
@@ -185,7 +184,7 @@ pub async fn search(Args(call, search): Args<Search>) -> Result<Json<Value>, Mlf
     ))
 }
 
-/// What changes about a model.
+/// Arguments of `registered-models/update`.
 #[derive(Deserialize)]
 pub struct Update {
     name: String,
@@ -202,7 +201,7 @@ pub async fn update(Args(call, args): Args<Update>) -> Result<Json<Value>, Mlflo
     model_response(&call, &args.name).await
 }
 
-/// Another name.
+/// Arguments of `registered-models/rename`.
 #[derive(Deserialize)]
 pub struct Rename {
     name: String,
@@ -245,7 +244,7 @@ pub async fn delete(Args(call, args): Args<ByName>) -> Result<Json<Value>, Mlflo
     Ok(respond(json!({})))
 }
 
-/// A tag of a model.
+/// A model tag to set or delete.
 #[derive(Deserialize)]
 pub struct Tag {
     name: String,
@@ -283,7 +282,7 @@ pub async fn delete_tag(Args(call, args): Args<Tag>) -> Result<Json<Value>, Mlfl
     Ok(respond(json!({})))
 }
 
-/// An alias of a version.
+/// A version alias to set or delete.
 #[derive(Deserialize)]
 pub struct Alias {
     name: String,
@@ -291,7 +290,7 @@ pub struct Alias {
     version: Option<Int64>,
 }
 
-/// POST registered-models/alias. It moves, if another version has it.
+/// POST registered-models/alias. Reassigns the alias if another version has it.
 pub async fn set_alias(Args(call, args): Args<Alias>) -> Result<Json<Value>, MlflowError> {
     let alias = args.alias.clone();
     let is_plain = |letter: char| letter.is_alphanumeric() || "_-".contains(letter);

@@ -13,23 +13,23 @@ use std::collections::{BTreeMap, HashMap};
 
 pub const KIND: &str = "model";
 
-/// Tag of models that are no models but prompts.
+/// The tag that marks a registered model as a prompt.
 const IS_PROMPT_TAG: &str = "mlflow.prompt.is_prompt";
 
-/// What is kept beside a model.
+/// MLflow-only metadata of a registered model.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ModelMetadata {
-    /// The user who owns it. Absent: whoever registered its first version.
+    /// The owning user. Defaults to the user who registered the first version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
     #[serde(default)]
     pub description: String,
     #[serde(default)]
     pub tags: Tags,
-    /// Versions by their alias.
+    /// Version numbers by alias.
     #[serde(default)]
     pub aliases: BTreeMap<String, u64>,
-    /// The highest version that there ever was.
+    /// The highest version number ever assigned, including deleted versions.
     #[serde(default)]
     pub last_version: u64,
     #[serde(default)]
@@ -40,18 +40,18 @@ pub struct ModelMetadata {
 
 /// A registered model.
 pub struct Model {
-    /// Name.
+    /// Model name.
     pub name: String,
-    /// The tenant that it belongs to.
+    /// Tenant that owns the model.
     pub tenant: String,
-    /// What is kept beside it.
+    /// MLflow-only metadata.
     pub content: ModelMetadata,
-    /// Oldest first.
+    /// The model's versions, oldest first.
     pub versions: Vec<Version>,
 }
 
 impl Model {
-    /// Its owner.
+    /// Returns the owner and tenant, for authorisation checks.
     pub async fn resource(&self, call: &Call) -> Result<Resource, MlflowError> {
         let user = match (&self.content.owner, self.versions.first()) {
             (Some(owner), _) => owner.clone(),
@@ -65,7 +65,7 @@ impl Model {
         ))
     }
 
-    /// Versions that are the last of their stage.
+    /// Returns the newest version in each stage.
     pub fn latest(&self) -> Vec<&Version> {
         let mut latest: BTreeMap<&str, &Version> = BTreeMap::new();
         for version in &self.versions {
@@ -110,7 +110,7 @@ impl Entity for Model {
             }
             Field::Attribute("changed") => Some(FieldValue::Number(ms(self.changed_us()) as f64)),
             Field::Tag(name) => match self.content.tags.get(name) {
-                // Clients ask for it with every search.
+                // Clients filter on this tag in every search.
                 None if name == IS_PROMPT_TAG => Some(FieldValue::text("false")),
                 tag => tag.map(FieldValue::text),
             },
@@ -123,7 +123,7 @@ pub fn content(document: Option<Document>) -> Result<ModelMetadata, TrackingErro
     document.map_or_else(|| Ok(ModelMetadata::default()), |document| document.read())
 }
 
-/// The tenant of a model that the caller may see.
+/// Returns a model's tenant, checking read access.
 pub async fn tenant_of(call: &Call, name: &str) -> Result<String, MlflowError> {
     let owner = call.app.tracking.model_owner(name).await?;
     let may_see = |owner: &String| call.identity.may_see_named(owner);
@@ -132,7 +132,7 @@ pub async fn tenant_of(call: &Call, name: &str) -> Result<String, MlflowError> {
         .ok_or_else(|| MlflowError::unknown("registered model", name))
 }
 
-/// A model that the caller may see, with its versions.
+/// Loads a model and its versions, checking read access.
 pub async fn find(call: &Call, name: &str) -> Result<Model, MlflowError> {
     let tracking = &call.app.tracking;
     let tenant = tenant_of(call, name).await?;
@@ -146,7 +146,7 @@ pub async fn find(call: &Call, name: &str) -> Result<Model, MlflowError> {
     })
 }
 
-/// All models that the caller may see, by name.
+/// Lists the models visible to the caller, sorted by name.
 pub async fn list_models(call: &Call) -> Result<Vec<Model>, MlflowError> {
     let tracking = &call.app.tracking;
     let mut names = tracking.model_names().await?;
@@ -176,18 +176,18 @@ pub const VERSION_KIND: &str = "model-version";
 
 pub const STAGES: [&str; 4] = ["None", "Staging", "Production", "Archived"];
 
-/// What is kept beside a version.
+/// MLflow-only metadata of a model version.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct VersionMetadata {
-    /// The user who registered it. Absent: the owner of its run.
+    /// The user who registered the version. Defaults to the owner of its run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
     #[serde(default)]
     pub source: String,
-    /// The logged model that it is.
+    /// The logged model that the version was created from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model_id: Option<String>,
-    /// A run elsewhere.
+    /// Link to a run on another tracking server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run_link: Option<String>,
     #[serde(default)]
@@ -200,7 +200,7 @@ pub struct VersionMetadata {
     pub changed_us: u64,
 }
 
-/// A version of a model.
+/// A model version with its MLflow metadata.
 #[derive(Clone)]
 pub struct Version {
     pub record: ModelVersion,
@@ -208,7 +208,7 @@ pub struct Version {
 }
 
 impl Version {
-    /// Its owner.
+    /// Returns the owner and tenant, for authorisation checks.
     pub async fn resource(&self, call: &Call, model: &Model) -> Result<Resource, MlflowError> {
         let user = match &self.content.owner {
             Some(owner) => owner.clone(),
@@ -226,7 +226,7 @@ impl Version {
         ))
     }
 
-    /// When it was registered.
+    /// Returns the registration time.
     pub fn created_us(&self) -> u64 {
         self.record.created_us
     }
@@ -238,13 +238,13 @@ impl Version {
 
     pub fn source(&self) -> String {
         match self.content.source.as_str() {
-            // One that the platform's SDK has registered.
+            // Versions registered by the platform SDK have no source URI.
             "" => format!("platform:/{}/{}", self.record.name, self.record.version),
             source => source.to_owned(),
         }
     }
 
-    /// As clients read it, with the aliases that its model gives it.
+    /// Returns the version as MLflow JSON, including its aliases.
     pub fn json(&self, model: &Model) -> Value {
         let aliases = model.content.aliases.iter();
         let aliases = aliases.filter(|(_, version)| **version == self.record.version);
@@ -283,7 +283,7 @@ impl Entity for Version {
     }
 }
 
-/// Versions of a model with what is kept beside them.
+/// Joins a model's versions with their MLflow metadata.
 pub async fn load_versions(
     app: &App,
     name: &str,
@@ -310,7 +310,7 @@ pub async fn load_versions(
     Ok(found)
 }
 
-/// A model with one of its versions.
+/// Loads a model and one of its versions, checking read access.
 pub async fn find_version(
     call: &Call,
     name: &str,
@@ -328,7 +328,7 @@ pub async fn find_version(
     Ok((model, version))
 }
 
-/// A version as the audit log names it.
+/// Returns the version's subject in the audit log.
 pub fn subject(name: &str, version: u64) -> String {
     format!("{name}/v{version}")
 }

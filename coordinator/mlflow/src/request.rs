@@ -1,5 +1,4 @@
-//! Requests of MLflow's clients: fields of a JSON body, of the query or of the path, whichever the endpoint takes. Unknown
-//! ones are ignored, and those that are null are not there.
+//! Parses MLflow requests by merging the query, JSON body and path. Unknown and null fields are ignored.
 
 use crate::error::MlflowError;
 use axum::body::Bytes;
@@ -17,7 +16,7 @@ const MAX_LIST_ITEMS: usize = 10_000;
 /// Times are stored as signed 64-bit microseconds.
 const MAX_TIME_MS: i64 = i64::MAX / 1000;
 
-/// Who asks, and what for.
+/// Extracts the authenticated caller and the request's arguments.
 pub struct Args<T>(pub Call, pub T);
 
 impl<T: DeserializeOwned> FromRequest<App> for Args<T> {
@@ -73,7 +72,7 @@ fn check_size(value: &Value, depth: usize) -> Result<(), String> {
     }
 }
 
-/// Fields of a query. One that comes several times is a list.
+/// Parses a query string. Repeated parameters become lists.
 fn parse_query(query: &str) -> Map<String, Value> {
     let mut fields = Map::new();
     for (name, value) in form_urlencoded::parse(query.as_bytes()) {
@@ -87,7 +86,7 @@ fn parse_query(query: &str) -> Map<String, Value> {
     fields
 }
 
-/// A whole number. Some clients write 64-bit numbers as text, as protocol buffers do.
+/// An integer, which clients may send as a string following the protobuf JSON mapping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Int64(pub i64);
 
@@ -107,7 +106,7 @@ impl<'de> Deserialize<'de> for Int64 {
     }
 }
 
-/// A time, which clients send in milliseconds since 1970.
+/// A timestamp, which clients send in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Time {
     /// Microseconds since 1970; 0 for earlier times.
@@ -128,7 +127,7 @@ impl<'de> Deserialize<'de> for Time {
     }
 }
 
-/// A number, also one that JSON has no digits for.
+/// A float, which clients may send as a string such as `"NaN"`.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Float64(pub f64);
 
@@ -144,7 +143,7 @@ impl<'de> Deserialize<'de> for Float64 {
     }
 }
 
-/// Texts: of a query with a single one it is that.
+/// A deduplicated list of strings. A single string is accepted as a list of one.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StringList(pub Vec<String>);
 
@@ -161,17 +160,17 @@ impl<'de> Deserialize<'de> for StringList {
     }
 }
 
-/// A name with its value.
+/// A tag or parameter.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Pair {
-    /// Name.
+    /// Tag or parameter name.
     pub key: String,
-    /// Value.
+    /// Value, empty if omitted.
     #[serde(default)]
     pub value: String,
 }
 
-/// Pairs as a map; the last of a name counts.
+/// Collects pairs into a map. The last value of a key wins.
 pub fn into_map(pairs: Vec<Pair>) -> BTreeMap<String, String> {
     pairs
         .into_iter()
@@ -179,17 +178,17 @@ pub fn into_map(pairs: Vec<Pair>) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// A request for things by their place in a list.
+/// Offset-based pagination parameters.
 #[derive(Debug, Clone, Default, Deserialize)]
 pub struct Page {
-    /// Most things to return.
+    /// Requested page size.
     pub max_results: Option<Int64>,
-    /// Where the page begins.
+    /// Token returned with the previous page.
     pub page_token: Option<String>,
 }
 
 impl Page {
-    /// How many things to return.
+    /// Returns the page size, checking it against `max`.
     pub fn limit(&self, default: usize, max: usize) -> Result<usize, MlflowError> {
         match self.max_results {
             None => Ok(default),
@@ -202,7 +201,7 @@ impl Page {
         }
     }
 
-    /// How many things to pass over.
+    /// Returns the offset encoded in the page token.
     pub fn offset(&self) -> Result<usize, MlflowError> {
         match self.page_token.as_deref() {
             None | Some("") => Ok(0),
@@ -212,7 +211,7 @@ impl Page {
         }
     }
 
-    /// Cuts the page out of a whole list, and names the one that follows.
+    /// Returns the requested page of `all` and the token of the next page.
     pub fn paginate<T>(
         &self,
         all: Vec<T>,

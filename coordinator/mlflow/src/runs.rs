@@ -1,7 +1,7 @@
-//! Runs of MLflow's clients: the tracked runs of the platform.
+//! MLflow run endpoints, backed by the platform's tracked runs.
 //!
-//! A script that runs on the platform gets the run that it is part of, so that its metrics, its log and its cost are one
-//! run's. Further runs that it begins are nested in that one.
+//! In a script on the platform, the first MLflow run is the platform run itself, so that metrics, log and cost stay
+//! together. Further runs are nested under it.
 
 use crate::entities::{MAX_TAG_CHARS, check_key, ms, number, parse_search, respond, truncate};
 use crate::error::MlflowError;
@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// From 3.4 on clients would send traces as protocol buffers, and not as files of the trace.
+/// The advertised server version. From 3.4 on, clients would send traces as protobuf instead of as artifacts.
 pub const VERSION: &str = "3.3.2";
 const PAGE_SIZE: usize = 1_000;
 const MAX_PAGE_SIZE: usize = 50_000;
@@ -46,7 +46,7 @@ pub async fn server_info(Args(..): Args<Value>) -> Json<Value> {
     }))
 }
 
-/// A run by its id, which clients write in two ways.
+/// A run id, which clients send as either `run_id` or `run_uuid`.
 #[derive(Debug, Clone, Deserialize)]
 pub struct RunRef {
     run_id: Option<String>,
@@ -54,7 +54,7 @@ pub struct RunRef {
 }
 
 impl RunRef {
-    /// The id.
+    /// Returns the run id, or an error if neither field is set.
     pub fn id(&self) -> Result<&str, MlflowError> {
         let id = self.run_id.as_deref().or(self.run_uuid.as_deref());
         id.filter(|id| !id.is_empty())
@@ -62,14 +62,14 @@ impl RunRef {
     }
 }
 
-/// A run that the caller may see.
+/// Looks up a run, checking read access.
 pub async fn find(call: &Call, run: &str) -> Result<RunSummary, MlflowError> {
     let found = call.app.tracking.summary(check_run_id(run)?).await?;
     let found = found.filter(|found| is_visible(call, found));
     found.ok_or_else(|| MlflowError::unknown("run", run))
 }
 
-/// A run that the caller may change.
+/// Looks up a run, checking that the caller may modify it.
 pub async fn find_owned(call: &Call, run: &str) -> Result<RunSummary, MlflowError> {
     call.identity.require(Role::Member)?;
     let found = find(call, run).await?;
@@ -77,7 +77,7 @@ pub async fn find_owned(call: &Call, run: &str) -> Result<RunSummary, MlflowErro
     Ok(found)
 }
 
-/// A run that the caller may log to.
+/// Looks up a run, checking that the caller may log to it.
 pub async fn find_for_logging(call: &Call, run: &str) -> Result<RunSummary, MlflowError> {
     call.identity.require(Role::Member)?;
     let found = find(call, run).await?;
@@ -92,7 +92,7 @@ pub async fn log_authorized(
     batch: impl Fn() -> Batch,
 ) -> Result<(), MlflowError> {
     call.identity.require(Role::Member)?;
-    // The owner is recognised inside the write transaction, which saves a read. The error `None` means somebody else.
+    // Checking ownership inside the write transaction saves a read. `Err(None)` means the caller is not the owner.
     let caller = call.clone();
     let permit = move |found: Option<&RunSummary>| match found {
         Some(run) if is_visible(&caller, run) && caller.owns(&caller.run_resource(run)) => Ok(()),
@@ -112,7 +112,6 @@ pub async fn log_authorized(
     }
 }
 
-/// Refuses what cannot be the id of a run.
 fn check_run_id(run: &str) -> Result<&str, MlflowError> {
     match is_tracked_run(run) {
         true => Ok(run),
@@ -124,7 +123,7 @@ fn is_visible(Call { app, identity }: &Call, run: &RunSummary) -> bool {
     app.driver.read(|state| may_see_run(state, identity, run))
 }
 
-/// Where the files of a run are.
+/// Returns the root URI of a run's artifacts.
 pub fn artifact_uri(run: &RunSummary) -> String {
     let custom = run.context["artifact_uri"].as_str().map(str::to_owned);
     custom.unwrap_or_else(|| {
@@ -133,7 +132,7 @@ pub fn artifact_uri(run: &RunSummary) -> String {
     })
 }
 
-/// A run as clients read it. It borrows its texts: to copy a page of runs into a [`Value`] takes longer than to find them.
+/// A run in MLflow's format. It borrows strings, because copying a page into a [`Value`] is slower than the query.
 #[derive(Serialize)]
 struct RunJson<'a> {
     data: RunData<'a>,
@@ -247,7 +246,6 @@ fn run_json<'a>(run: &'a TrackedRun, info: RunInfo<'a>, lineage: Option<&Value>)
     }
 }
 
-/// Runs as clients read them.
 async fn runs_json<'a>(app: &App, runs: &'a [TrackedRun]) -> Result<Vec<RunJson<'a>>, MlflowError> {
     let ids: Vec<&str> = runs.iter().map(|run| run.summary.run.as_str()).collect();
     let lineage = inputs::load_for_runs(app, &ids).await?;
@@ -272,7 +270,7 @@ async fn run_response(app: &App, run: &str) -> Result<Response, MlflowError> {
     Ok(Json(RunResponse { run }).into_response())
 }
 
-/// A run to begin.
+/// Arguments of `runs/create`.
 #[derive(Deserialize)]
 pub struct CreateRun {
     experiment_id: Option<String>,
@@ -334,7 +332,7 @@ pub async fn create(Args(call, args): Args<CreateRun>) -> Result<Response, Mlflo
         tags,
     };
     let location = experiment.location();
-    // The run of the platform itself, if its script has not begun it yet.
+    // Try the platform run's own id first. If the script has already started that run, create a nested one.
     for is_first in [true, false] {
         run.run = new_id(identity, is_first)?;
         if !is_first && identity.run().is_some() {
@@ -365,7 +363,7 @@ fn new_id(identity: &Identity, is_first: bool) -> Result<String, MlflowError> {
     })
 }
 
-/// A name for people to tell runs by.
+/// Generates a readable run name such as `calm-otter-42`.
 fn random_name() -> Result<String, MlflowError> {
     const ADJECTIVES: [&str; 16] = [
         "amber", "bold", "brisk", "calm", "clear", "crisp", "eager", "fair", "keen", "light",
@@ -386,7 +384,7 @@ pub async fn show(Args(call, args): Args<RunRef>) -> Result<Response, MlflowErro
     run_response(&call.app, &run.run).await
 }
 
-/// A search for runs.
+/// Arguments of `runs/search`.
 #[derive(Deserialize)]
 pub struct Search {
     #[serde(default)]
@@ -400,7 +398,6 @@ pub struct Search {
     page: Page,
 }
 
-/// A page of runs.
 #[derive(Serialize)]
 struct RunPage<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -440,7 +437,7 @@ pub async fn search(Args(call, search): Args<Search>) -> Result<Response, Mlflow
     Ok(Json(page).into_response())
 }
 
-/// What becomes of a run.
+/// Arguments of `runs/update`.
 #[derive(Deserialize)]
 pub struct Update {
     #[serde(flatten)]
@@ -512,7 +509,7 @@ pub async fn restore(Args(call, run): Args<RunRef>) -> Result<Json<Value>, Mlflo
     set_deleted(&call, &run, false).await
 }
 
-/// A metric of a run.
+/// Arguments of `metrics/get-history`.
 #[derive(Deserialize)]
 pub struct HistoryQuery {
     #[serde(flatten)]

@@ -1,4 +1,4 @@
-//! Traces of calls: what MLflow's clients say of each is kept as it is; its spans are a file of the trace.
+//! MLflow trace endpoints. Trace metadata is stored verbatim, and the spans are stored as an artifact.
 
 use crate::entities::{Tags, ms, parse_search, respond};
 use crate::error::MlflowError;
@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const KIND: &str = "trace";
 const PAGE_SIZE: usize = 100;
 const MAX_PAGE_SIZE: usize = 500;
-/// Tag by which clients find the file with the spans.
+/// The tag that points clients to the artifact with the spans.
 const LOCATION_TAG: &str = "mlflow.artifactLocation";
 const NAME_TAG: &str = "mlflow.traceName";
 const RUN_KEY: &str = "mlflow.sourceRun";
@@ -46,7 +46,7 @@ const GRAMMAR: Grammar = Grammar {
     is_strict: true,
 };
 
-/// What a client says of a trace.
+/// Trace metadata sent by the client.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct TraceInfo {
     trace_id: String,
@@ -56,12 +56,12 @@ struct TraceInfo {
     trace_metadata: Tags,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     assessments: Vec<Value>,
-    /// What is only kept.
+    /// Remaining fields, stored verbatim.
     #[serde(flatten)]
     other: Map<String, Value>,
 }
 
-/// A trace.
+/// A stored trace with its ownership information.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Trace {
     #[serde(skip)]
@@ -89,7 +89,7 @@ impl Trace {
         self.scope.split_once('/').map_or("", |(_, tenant)| tenant)
     }
 
-    /// Its owner.
+    /// Returns the owner and tenant, for authorisation checks.
     pub fn resource(&self) -> Resource {
         Resource::new(&self.info.trace_id, &self.owner, self.tenant())
     }
@@ -102,7 +102,7 @@ impl Trace {
         exists.then(|| Resource::new(format!("{}/{id}", self.info.trace_id), user, self.tenant()))
     }
 
-    /// Carries over what sending a trace again must not change: its owner, and the assessments added since.
+    /// Preserves the owner and any later assessments when a trace is sent again.
     fn inherit(&mut self, stored: Self) {
         let is_added = |one: &Value| {
             let id = one["assessment_id"].as_str();
@@ -118,7 +118,7 @@ impl Trace {
         self.info.other.get(name)?.as_str()
     }
 
-    /// When it began, in milliseconds.
+    /// Returns the start time in milliseconds since the Unix epoch.
     fn time(&self) -> Option<f64> {
         let time: jiff::Timestamp = self.text("request_time")?.parse().ok()?;
         Some(time.as_millisecond() as f64)
@@ -145,7 +145,7 @@ impl Entity for Trace {
     }
 }
 
-/// A trace that the caller may see.
+/// Looks up a trace, checking read access.
 pub async fn find(call: &Call, id: &str) -> Result<Trace, MlflowError> {
     let found = call.app.tracking.documents(KIND, Selector::Id(id)).await?;
     let found = found
@@ -167,7 +167,7 @@ fn is_trace_id(id: &str) -> bool {
         && !id.starts_with(logged_models::ID_PREFIX)
 }
 
-/// Stores a change that the caller has authorised.
+/// Updates a trace. The caller must check authorisation first.
 async fn change<T: Send + 'static>(
     call: &Call,
     id: &str,
@@ -188,19 +188,18 @@ async fn change<T: Send + 'static>(
         .await?)
 }
 
-/// A trace that has ended.
+/// A completed trace to store.
 #[derive(Deserialize)]
 pub struct StartTrace {
     trace: NewTrace,
 }
 
-/// What is said of it. Its spans follow as a file.
 #[derive(Deserialize)]
 struct NewTrace {
     trace_info: TraceInfo,
 }
 
-/// POST traces. Sent again it is the same trace.
+/// POST traces. Resending a trace updates it in place.
 pub async fn start(Args(call, args): Args<StartTrace>) -> Result<Json<Value>, MlflowError> {
     let Call { app, identity } = &call;
     identity.require(Role::Member)?;
@@ -251,7 +250,7 @@ pub async fn start(Args(call, args): Args<StartTrace>) -> Result<Json<Value>, Ml
     Ok(respond(json!({ "trace": { "trace_info": trace.info } })))
 }
 
-/// A trace by its id.
+/// Identifies a trace by id.
 #[derive(Deserialize)]
 pub struct TraceId {
     trace_id: String,
@@ -263,7 +262,7 @@ pub async fn show(Args(call, args): Args<TraceId>) -> Result<Json<Value>, Mlflow
     Ok(respond(json!({ "trace": { "trace_info": trace.info } })))
 }
 
-/// Traces by their ids.
+/// Arguments of `traces/batchGetInfos`.
 #[derive(Deserialize)]
 pub struct TraceIds {
     trace_ids: StringList,
@@ -280,7 +279,7 @@ pub async fn batch_get(Args(call, args): Args<TraceIds>) -> Result<Json<Value>, 
     Ok(respond(json!({ "trace_infos": found })))
 }
 
-/// A search for traces.
+/// Arguments of `traces/search`.
 #[derive(Deserialize)]
 pub struct Search {
     #[serde(default)]
@@ -292,7 +291,7 @@ pub struct Search {
     page: Page,
 }
 
-/// POST traces/search. The newest first, where no order is asked for.
+/// POST traces/search. The default order is newest first.
 pub async fn search(Args(call, search): Args<Search>) -> Result<Json<Value>, MlflowError> {
     let (filter, order) = parse_search(search.filter.as_deref(), &search.order_by.0, &GRAMMAR)?;
     let mut found = Vec::new();
@@ -320,7 +319,7 @@ pub async fn search(Args(call, search): Args<Search>) -> Result<Json<Value>, Mlf
     Ok(respond(json!({ "traces": page, "next_page_token": next })))
 }
 
-/// Traces to delete: these, or the oldest ones.
+/// Selects the traces to delete, by id or by age.
 #[derive(Deserialize)]
 pub struct DeleteTraces {
     experiment_id: String,
@@ -375,7 +374,7 @@ pub async fn delete(Args(call, args): Args<DeleteTraces>) -> Result<Json<Value>,
     Ok(Json(json!({ "traces_deleted": removed.len() })))
 }
 
-/// A tag of a trace.
+/// A trace tag to set or delete.
 #[derive(Deserialize)]
 pub struct Tag {
     trace_id: String,
@@ -409,7 +408,7 @@ pub async fn delete_tag(Args(call, args): Args<Tag>) -> Result<Json<Value>, Mlfl
     Ok(respond(json!({})))
 }
 
-/// What somebody thinks of a trace, or expects of it.
+/// Feedback on a trace, or its expected result.
 #[derive(Deserialize)]
 pub struct Assessment {
     trace_id: String,
@@ -429,7 +428,7 @@ async fn require_assessor(call: &Call, args: &Assessment) -> Result<String, Mlfl
     Ok(found.name)
 }
 
-/// POST traces/ID/assessments. Members review each other's traces.
+/// POST traces/ID/assessments. Open to all members, who review each other's traces.
 pub async fn assess(Args(call, args): Args<Assessment>) -> Result<Json<Value>, MlflowError> {
     call.identity.require(Role::Member)?;
     let mut one = args.assessment;
@@ -460,7 +459,7 @@ pub async fn assess(Args(call, args): Args<Assessment>) -> Result<Json<Value>, M
         trace.assessors.insert(id, user);
         let one = Value::Object(one);
         let all = &mut trace.info.assessments;
-        // Sent again it is the same.
+        // Replace an assessment with the same id, so that retries are idempotent.
         all.retain(|existing| existing["assessment_id"] != one["assessment_id"]);
         all.push(one.clone());
         Ok(one)
@@ -481,7 +480,7 @@ pub async fn change_assessment(
             return Err(no_assessment(&args.assessment_id));
         };
         existing.extend(args.assessment);
-        // The id decides who owns it.
+        // The id determines ownership, so the client must not change it.
         existing.insert("assessment_id".to_owned(), args.assessment_id.into());
         existing.insert(
             "last_update_time".to_owned(),

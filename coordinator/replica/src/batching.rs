@@ -1,16 +1,14 @@
-//! What a leader says to a peer at once, in one message. Raft makes an append for each entry that is
-//! proposed, and one more for each step of the commit index; every one of them would cost its way there, a
-//! look at the log and an answer. Raft can join them itself (`batch_append`), but knows no bound, and a peer takes
-//! no message of any size.
+//! Merges consecutive appends to a peer into one message. Raft emits an append per proposed entry and per commit index
+//! update, and each costs a round trip and a log lookup. Raft's own `batch_append` is not used because it could exceed
+//! the peer's message size limit.
 
 use raft::eraftpb::{Message, MessageType};
 use std::collections::BTreeMap;
 
-/// Joins each append to the newest before it to the same peer, where the log goes on from one to the other
-/// and both together hold no more than so many bytes of entries.
+/// Merges each append into the previous one to the same peer, if they are contiguous and fit in `max_bytes`.
 pub(crate) fn merge_appends(messages: Vec<Message>, max_bytes: u64) -> Vec<Message> {
     let mut merged: Vec<Message> = Vec::new();
-    // Of each peer: where its newest message stands, and the bytes in it.
+    // For each peer, the position of its last message and the entry bytes in that message.
     let mut newest: BTreeMap<u64, (usize, u64)> = BTreeMap::new();
     for mut message in messages {
         let bytes = entry_bytes(&message);
@@ -35,7 +33,6 @@ fn entry_bytes(message: &Message) -> u64 {
     entries.map(|entry| entry.data.len() as u64).sum()
 }
 
-/// Whether an append begins where an earlier one ends.
 fn is_contiguous(earlier: &Message, later: &Message) -> bool {
     let is_append = |message: &Message| message.get_msg_type() == MessageType::MsgAppend;
     let end = earlier
@@ -57,7 +54,7 @@ mod tests {
 
     const BYTES: usize = 10;
 
-    /// An append of entries of term 2 after `index`, up to and with `last`.
+    /// Builds an append with the entries `index + 1..=last` in term 2.
     fn append(to: u64, index: u64, last: u64, commit: u64) -> Message {
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgAppend);

@@ -1,5 +1,4 @@
-//! The bytes of log entries and snapshots. Each begins with a version, and an unknown one is refused
-//! loudly: a record that cannot be read must never be skipped.
+//! Versioned encoding of log entries and snapshots. An unknown version is an error: records must never be skipped.
 
 use coordinator_core::commands::Entry;
 use coordinator_core::state::State;
@@ -13,53 +12,52 @@ pub const ENTRY_VERSION: u8 = 1;
 /// First byte of every snapshot written by this version.
 pub const SNAPSHOT_VERSION: u8 = 1;
 
-/// Longest metadata that a snapshot may announce: a membership of thousands fits in it.
+/// Large enough for the metadata of a group with thousands of members.
 const MAX_METADATA_BYTES: u32 = 64 * 1024;
 
-/// Why bytes could not be turned into an entry or a snapshot, or the other way about.
+/// An error encoding or decoding a log entry or snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
-    /// Nothing there.
+    /// The record is empty.
     #[error("empty record where a version byte was expected")]
     Empty,
-    /// Written by a newer or foreign version.
+    /// The record has an unsupported format version.
     #[error(
         "unknown {what} version {found}, this binary reads version {known}; run the version that wrote it"
     )]
     UnknownVersion {
         /// `log entry` or `snapshot`.
         what: &'static str,
-        /// What was found.
+        /// Version of the record.
         found: u8,
-        /// What is understood.
+        /// Version that this binary supports.
         known: u8,
     },
-    /// The body does not decode.
+    /// The body could not be decoded.
     #[error("failed to decode {what}: {source}")]
     Decode {
         /// `log entry` or `snapshot`.
         what: &'static str,
-        /// The decoder's reason.
+        /// Underlying decoder error.
         source: rmp_serde::decode::Error,
     },
-    /// The body does not encode.
+    /// The body could not be encoded.
     #[error("failed to encode {what}: {source}")]
     Encode {
         /// `log entry` or `snapshot`.
         what: &'static str,
-        /// The encoder's reason.
+        /// Underlying encoder error.
         source: rmp_serde::encode::Error,
     },
     /// The metadata of a snapshot is malformed.
     #[error("malformed snapshot metadata: {0}")]
     Metadata(String),
-    /// Reading or writing failed underneath.
+    /// The underlying reader or writer failed.
     #[error(transparent)]
     Io(#[from] std::io::Error),
 }
 
-/// An entry as it stands in the log: version byte, then MessagePack with named fields, so that a
-/// field added later with a default reads older entries.
+/// Encodes a log entry as a version byte and MessagePack. Fields are named, so new ones can have defaults.
 pub fn encode_entry(entry: &Entry) -> Result<Vec<u8>, CodecError> {
     let mut bytes = Vec::with_capacity(256);
     bytes.push(ENTRY_VERSION);
@@ -70,7 +68,7 @@ pub fn encode_entry(entry: &Entry) -> Result<Vec<u8>, CodecError> {
     Ok(bytes)
 }
 
-/// The reverse of [`encode_entry`].
+/// Decodes an entry written by [`encode_entry`].
 pub fn decode_entry(bytes: &[u8]) -> Result<Entry, CodecError> {
     let (&version, body) = bytes.split_first().ok_or(CodecError::Empty)?;
     if version != ENTRY_VERSION {
@@ -86,8 +84,8 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, CodecError> {
     })
 }
 
-/// Writes a snapshot: version byte, length and bytes of raft's metadata (index, term, membership),
-/// then the state as MessagePack with named fields. Streams; the whole is never held in memory.
+/// Streams a snapshot: a version byte, the length-prefixed Raft metadata (index, term, membership), and the state as
+/// MessagePack with named fields.
 pub fn write_snapshot(
     mut writer: impl Write,
     metadata: &SnapshotMetadata,
@@ -114,7 +112,7 @@ pub fn write_snapshot(
     Ok(())
 }
 
-/// The reverse of [`write_snapshot`].
+/// Reads a snapshot written by [`write_snapshot`].
 pub fn read_snapshot(mut reader: impl Read) -> Result<(SnapshotMetadata, State), CodecError> {
     let mut version = [0; 1];
     reader.read_exact(&mut version)?;
@@ -144,7 +142,7 @@ pub fn read_snapshot(mut reader: impl Read) -> Result<(SnapshotMetadata, State),
     Ok((metadata, state))
 }
 
-/// A snapshot in memory, as carried between members.
+/// Encodes a snapshot into a byte vector.
 pub fn encode_snapshot(metadata: &SnapshotMetadata, state: &State) -> Result<Vec<u8>, CodecError> {
     let mut bytes = Vec::new();
     write_snapshot(&mut bytes, metadata, state)?;

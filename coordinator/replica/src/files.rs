@@ -13,7 +13,7 @@ pub fn write_quorum(coordinators: usize) -> usize {
     coordinators / 2 + 1
 }
 
-/// Where the files are, as one coordinator sees it.
+/// One coordinator's view of which members store which files.
 #[derive(Debug, Clone, Default)]
 pub struct FileLocations {
     members: BTreeSet<u64>,
@@ -24,7 +24,7 @@ pub struct FileLocations {
 /// A summary of a [`FileLocations`]. Only copies on coordinators that responded count.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Health {
-    /// All known files.
+    /// Number of known files.
     pub total: usize,
     /// Files with a copy, but not one on every coordinator.
     pub under_replicated: usize,
@@ -41,11 +41,11 @@ pub struct Health {
 /// Why removing a coordinator could lose files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RemovalRisk {
-    /// It has the only reachable copy of so many files.
+    /// The coordinator has the only reachable copy of this many files.
     LastCopy(usize),
-    /// It does not respond, and so many files have no reachable copy.
+    /// The coordinator is unreachable, and this many files have no reachable copy.
     PossiblyLastCopy(usize),
-    /// Neither it nor a majority of the remaining voters responded.
+    /// Neither the coordinator nor a majority of the remaining voters responded.
     Unknown,
 }
 
@@ -100,7 +100,7 @@ impl FileLocations {
         repairs
     }
 
-    /// Counts the copies.
+    /// Summarises the replication status of all files.
     pub fn health(&self) -> Health {
         let total = self.files.len();
         let missing = self
@@ -127,7 +127,7 @@ impl FileLocations {
         health
     }
 
-    /// Checks that no file is lost with a member. `voters` are the voters that remain.
+    /// Checks that removing `member` loses no file. `voters` are the remaining voters.
     pub fn check_removal(&self, member: u64, voters: &[u64]) -> Result<(), RemovalRisk> {
         if let Some(files) = self.stored.get(&member) {
             return match files
@@ -154,7 +154,7 @@ impl FileLocations {
 mod tests {
     use super::*;
 
-    /// Three members, of which the first ones respond with these files. Files 1 and 2 are expected.
+    /// Builds a three-member cluster that expects files 1 and 2. Only the members in `stored` respond.
     fn survey(stored: &[&[u8]]) -> FileLocations {
         let ids = |files: &[u8]| {
             files

@@ -1,13 +1,10 @@
-//! A replica without I/O: raft's `RawNode` beside the [`State`](coordinator_core::state::State), inputs in, effects out.
+//! A sans-I/O Raft replica that combines a `RawNode` with the [`State`](coordinator_core::state::State) machine.
 //!
-//! The shell feeds ticks, proposals and peers' messages, takes [`Effects`], makes them durable, sends
-//! their messages, and hands them back with [`Replica::persisted`]; only then are commands applied and
-//! answered. So the order "persist, send, reply" is the shell's to keep and ours to demand.
+//! The driver feeds in ticks, proposals and peer messages. It then takes the [`Effects`], persists them, sends their
+//! messages and calls [`Replica::persisted`], in that order. Only then are commands applied and acknowledged.
 //!
-//! Architecture invariant: no file, socket, clock or thread is touched here, and equal inputs give
-//! equal effects (but for raft's election timeout, which a simulation pins by
-//! [`ReplicaConfig::pinned_election_ticks`]). What it deliberately lacks: the log on disk, the wire
-//! between members, and time.
+//! Architecture invariant: this crate uses no files, sockets, clocks or threads. It is deterministic except for the
+//! election timeout, which simulations fix with [`ReplicaConfig::pinned_election_ticks`].
 
 mod batching;
 mod codec;

@@ -1,12 +1,11 @@
-//! The part of the log that raft may still ask for, in memory: from the last compaction on. The shell
-//! keeps the same entries on disk; raft itself never waits for a disk to read.
+//! An in-memory copy of the log since the last compaction, so that Raft never waits for a disk read.
 
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use raft::{Error, GetEntriesContext, RaftState, Result, Storage, StorageError};
 use std::cell::Cell;
 use std::collections::VecDeque;
 
-/// Entries after `compacted`, and what raft asks at its start.
+/// The entries after `compacted_index`, and Raft's initial state.
 pub(crate) struct MemoryLog {
     initial: RaftState,
     compacted_index: u64,
@@ -38,7 +37,7 @@ impl MemoryLog {
             .map_or(self.compacted_index, |entry| entry.index)
     }
 
-    /// Appends, replacing a suffix that a new leader has overruled.
+    /// Appends entries, replacing any conflicting suffix.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         while self
@@ -52,7 +51,7 @@ impl MemoryLog {
         self.entries.extend(entries.iter().cloned());
     }
 
-    /// Forgets entries up to and including `index`.
+    /// Discards entries up to and including `index`.
     pub(crate) fn compact(&mut self, index: u64) {
         while let Some(entry) = self.entries.front() {
             if entry.index > index {
@@ -71,7 +70,7 @@ impl MemoryLog {
         }
     }
 
-    /// Replaces everything by a snapshot from the leader.
+    /// Resets the log to a snapshot from the leader.
     pub(crate) fn restore(&mut self, metadata: &SnapshotMetadata) {
         self.entries.clear();
         self.staged = None;
@@ -85,7 +84,7 @@ impl MemoryLog {
         self.staged = Some(snapshot);
     }
 
-    /// Whether a member asked for a snapshot that was not there, since last asked.
+    /// Returns whether Raft has requested an unavailable snapshot since the last call.
     pub(crate) fn take_snapshot_needed(&self) -> bool {
         self.snapshot_needed.take()
     }
@@ -95,7 +94,7 @@ impl MemoryLog {
     }
 }
 
-/// Whether a member belongs to a group. It refuses the snapshot of a group that does not know it.
+/// A peer rejects any snapshot whose membership does not include it.
 fn is_member(conf_state: &ConfState, id: u64) -> bool {
     conf_state.voters.contains(&id) || conf_state.learners.contains(&id)
 }

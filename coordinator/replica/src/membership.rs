@@ -1,15 +1,15 @@
-//! Who belongs to the group, and how far each member is.
+//! Raft group membership and replication progress.
 
 use raft::eraftpb::{ConfChange, ConfChangeType};
 
-/// A change of the group, one at a time.
+/// A single-member change to the Raft group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MembershipChange {
-    /// It gets the log and does not vote.
+    /// Add a learner, which replicates the log but does not vote.
     Add(u64),
-    /// It votes from now on.
+    /// Promote a learner to a voter.
     Promote(u64),
-    /// It belongs to the group no more.
+    /// Remove a member from the group.
     Remove(u64),
 }
 
@@ -27,49 +27,48 @@ impl MembershipChange {
     }
 }
 
-/// Who leads, as far as this member knows.
+/// A member's Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// This member.
+    /// This member is the leader.
     Leader,
-    /// Another, or none known.
+    /// This member is not the leader.
     Follower {
-        /// Who.
+        /// The current leader, if known.
         leader: Option<u64>,
     },
 }
 
-/// The group as one member sees it.
+/// One member's view of the Raft group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupStatus {
-    /// This member.
+    /// Id of this member.
     pub id: u64,
-    /// Who leads.
+    /// Role of this member.
     pub role: Role,
-    /// Term.
+    /// Current Raft term.
     pub term: u64,
-    /// Everything up to here is agreed on.
+    /// Index of the last committed entry.
     pub commit_index: u64,
-    /// Everything up to here is in the state.
+    /// Index of the last applied entry.
     pub applied_index: u64,
-    /// The log ends here.
+    /// Index of the last entry in the log.
     pub last_index: u64,
-    /// Everybody, by id.
+    /// All members, sorted by id.
     pub members: Vec<MemberStatus>,
 }
 
-/// A member this near to the end of the log keeps up with it.
+/// Maximum replication lag at which a member counts as caught up.
 const MAX_LAG_ENTRIES: u64 = 1_000;
 
 impl GroupStatus {
-    /// Whether the leader hears a member that has nearly all of the log.
+    /// Returns whether a member is active and has replicated nearly all of the log.
     pub fn is_caught_up(&self, member: &MemberStatus) -> bool {
         member.is_active == Some(true)
             && member.matched_index.unwrap_or(0) + MAX_LAG_ENTRIES >= self.last_index
     }
 
-    /// Who is to lead when this leader should not: the next voter that it hears and that keeps up, in a
-    /// circle, so that each has its turn if several hand over.
+    /// Picks the target of a leadership transfer: the next caught-up voter by id, so that transfers go round-robin.
     pub fn successor(&self) -> Option<u64> {
         let is_eligible = |member: &&MemberStatus| {
             member.id != self.id && member.is_voter && self.is_caught_up(member)
@@ -85,16 +84,16 @@ impl GroupStatus {
     }
 }
 
-/// One member of the group.
+/// The status of one Raft member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Which.
+    /// Member id.
     pub id: u64,
-    /// Whether it votes.
+    /// Whether the member is a voter rather than a learner.
     pub is_voter: bool,
-    /// What it surely holds of the log. The leader knows it of everybody, others of themselves.
+    /// Highest index known to be replicated on the member. A follower knows only its own.
     pub matched_index: Option<u64>,
-    /// Whether it was heard lately: known to the leader, and to everybody while there is none.
+    /// Whether the member sent a message recently. A follower knows this for peers only while there is no leader.
     pub is_active: Option<bool>,
 }
 

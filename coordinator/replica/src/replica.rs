@@ -1,4 +1,4 @@
-//! The replica: one `RawNode`, one `State`, and who waits for which log index.
+//! The replica: a `RawNode`, the `State`, and the pending proposals.
 
 use crate::batching::merge_appends;
 use crate::codec::{CodecError, decode_entry, encode_entry};
@@ -16,27 +16,27 @@ use raft::{Config, RawNode, ReadOnlyOption, SnapshotStatus, StateRole, Storage a
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
-/// Names a proposal between [`Input::Propose`] and its outcome; the shell chooses it.
+/// A driver-assigned id that matches an [`Input::Propose`] to its outcome.
 pub type Token = u64;
 
-/// Names a linearizable read; the shell chooses it.
+/// A driver-assigned id of a linearizable read.
 pub type ReadToken = u64;
 
-/// Entries that one message carries, but for one that is larger.
+/// Maximum entry bytes per message. A single entry may exceed it.
 const MAX_MESSAGE_BYTES: u64 = 1024 * 1024;
 
-/// How a replica behaves; the same on every member but for `id`.
+/// Replica settings. All except `id` must be the same on every member.
 #[derive(Debug, Clone)]
 pub struct ReplicaConfig {
-    /// This member, never 0.
+    /// Id of this member. Must not be 0.
     pub id: u64,
     /// Ticks without a leader before an election.
     pub election_ticks: usize,
     /// Ticks between heartbeats.
     pub heartbeat_ticks: usize,
-    /// Proposals beyond this many uncommitted bytes are refused.
+    /// Limit on uncommitted bytes, above which proposals are rejected.
     pub max_uncommitted_bytes: u64,
-    /// One entry, at most.
+    /// Maximum size of an encoded entry.
     pub max_entry_bytes: usize,
     /// Fixes the randomised election timeout, for simulations.
     pub pinned_election_ticks: Option<usize>,
@@ -56,11 +56,11 @@ impl ReplicaConfig {
     }
 }
 
-/// What the disk held.
+/// The persistent state loaded from disk at start-up.
 pub struct RestoredState {
-    /// Term, vote, commit.
+    /// Raft's term, vote and commit index.
     pub hard_state: HardState,
-    /// Of the snapshot that `state` is.
+    /// Metadata of the snapshot that `state` was loaded from.
     pub snapshot: SnapshotMetadata,
     /// The state at the snapshot's index.
     pub state: State,
@@ -68,8 +68,7 @@ pub struct RestoredState {
     pub entries: Vec<RaftEntry>,
 }
 
-/// The metadata of the first snapshot of a new group: index 1, with `voters`. Every founding member
-/// begins from the same one.
+/// Returns the metadata of a new group's initial snapshot, at index 1. All initial members must use the same.
 pub fn bootstrap_metadata(voters: &[u64]) -> SnapshotMetadata {
     let mut conf_state = ConfState::default();
     conf_state.set_voters(voters.to_vec());
@@ -80,137 +79,135 @@ pub fn bootstrap_metadata(voters: &[u64]) -> SnapshotMetadata {
     metadata
 }
 
-/// The metadata before the first entry of a member that joins: it knows nobody, and gets a snapshot.
+/// Returns the empty metadata with which a joining member starts until it receives a snapshot.
 pub fn joining_metadata() -> SnapshotMetadata {
     SnapshotMetadata::default()
 }
 
-/// What goes in.
+/// An input to the replica.
 pub enum Input {
-    /// A tick of the shell's clock.
+    /// A tick of the driver's clock.
     Tick,
-    /// A command to be agreed on.
+    /// Propose a command.
     Propose {
-        /// Comes back with the outcome.
+        /// Id that is returned with the outcome.
         token: Token,
-        /// Stamped by the shell.
+        /// The command, timestamped by the driver.
         entry: Box<Entry>,
     },
-    /// A linearizable read: when may it be served?
+    /// Request a read index for a linearizable read.
     Read(ReadToken),
-    /// From a peer, authenticated by the shell. Snapshots come by [`Input::Snapshot`].
+    /// A peer message that the driver has authenticated. Snapshots use [`Input::Snapshot`].
     Message(Box<Message>),
-    /// A snapshot from the leader, with the state that the shell has read from its bytes.
+    /// A snapshot from the leader, already decoded by the driver.
     Snapshot {
-        /// Its message.
+        /// The Raft message that carried the snapshot.
         message: Box<Message>,
-        /// The state that it holds.
+        /// The decoded state.
         state: Box<State>,
     },
-    /// Change who belongs to the group.
+    /// Propose a membership change.
     ChangeMembership {
-        /// Comes back with the outcome.
+        /// Id that is returned with the outcome.
         token: Token,
-        /// What changes.
+        /// The change to make.
         change: MembershipChange,
     },
-    /// Let another member lead.
+    /// Transfer leadership to another member.
     TransferLeader {
-        /// Which.
+        /// Id of the new leader.
         to: u64,
     },
-    /// A peer cannot be reached: raft probes it before it sends much.
+    /// A peer is unreachable, so Raft probes it before resuming replication.
     Unreachable(u64),
-    /// The machine of a peer says that nobody listens there. If that peer leads, its process has ended,
-    /// and there is nothing to wait for: an election begins at once. So it does if nobody leads and this
-    /// member has voted for nobody: whoever sought election had less in its log. Were it wrong, it would
-    /// cost an election and no more.
+    /// A peer's host refuses connections, so its process has exited. Starts an election immediately if that peer was
+    /// the leader, or if there is no leader and this member has not voted (the last candidate's log was behind). A
+    /// false report only costs one election.
     PeerDown(u64),
-    /// Seek election now, rather than at the end of a timeout.
+    /// Start an election without waiting for the timeout.
     Campaign,
-    /// Whether a snapshot has reached a peer. Raft sends that peer nothing more before it is told.
+    /// The result of a snapshot transfer. Raft pauses replication to the peer until it is reported.
     SnapshotSent {
-        /// Which peer.
+        /// Id of the receiving peer.
         to: u64,
-        /// Whether it arrived.
+        /// Whether the transfer succeeded.
         arrived: bool,
     },
 }
 
-/// Why an input was not taken. The replica is as it was.
+/// The reason an input was rejected. The replica is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum InputError {
-    /// Another member leads, or none.
+    /// This member is not the leader.
     #[error("this member is not the leader")]
     NotLeader {
-        /// Who does, if known.
+        /// The current leader, if known.
         leader: Option<u64>,
     },
-    /// Nothing of this leader's term is agreed on yet, so it cannot know how far its predecessors were.
+    /// The leader has not committed an entry in its term yet, so its commit index may be stale.
     #[error("the leader was just elected; try again shortly")]
     JustElected,
-    /// One change of the group at a time.
+    /// Only one membership change may be in progress at a time.
     #[error("another membership change is in progress; try again shortly")]
     ChangeInProgress,
-    /// Too many bytes await agreement.
+    /// Too many bytes are uncommitted.
     #[error("more than {limit} bytes of commands are waiting to be committed; try again shortly")]
     Overloaded {
-        /// The ceiling.
+        /// Maximum uncommitted bytes.
         limit: u64,
     },
-    /// One entry is too large.
+    /// The entry exceeds the size limit.
     #[error("command of {bytes} bytes exceeds the log entry limit of {limit} bytes")]
     TooLarge {
-        /// Its size.
+        /// Size of the encoded entry.
         bytes: usize,
-        /// The ceiling.
+        /// Maximum entry size in bytes.
         limit: usize,
     },
-    /// The entry does not encode.
+    /// The entry could not be encoded.
     #[error(transparent)]
     Codec(#[from] CodecError),
-    /// A peer's message that raft must not see.
+    /// A peer message failed validation.
     #[error("invalid peer message: {0}")]
     BadMessage(String),
-    /// This member holds more than the snapshot. The leader is told so.
+    /// This member is already ahead of the snapshot. Raft notifies the leader.
     #[error("snapshot at index {index} is older than the local state")]
     StaleSnapshot {
-        /// Its index.
+        /// Index of the snapshot.
         index: u64,
     },
-    /// Raft's own refusal.
+    /// An error from the Raft library.
     #[error("raft error: {0}")]
     Raft(String),
 }
 
-/// The replica cannot go on: a committed entry or snapshot is unreadable. Ends the process.
+/// A committed entry or snapshot is unreadable. The process must exit.
 #[derive(Debug, thiserror::Error)]
 #[error("log index {index}: {source}")]
 pub struct FatalError {
-    /// Where.
+    /// Log index of the unreadable record.
     pub index: u64,
-    /// Why.
+    /// Underlying codec error.
     pub source: CodecError,
 }
 
-/// What the shell owes, in this order: make durable, send, call [`Replica::persisted`].
+/// Work for the driver, which must persist it, send the messages and then call [`Replica::persisted`].
 #[must_use = "effects must be persisted and passed to `Replica::persisted`"]
 #[derive(Debug)]
 pub struct Effects {
-    /// To be kept; never to go back.
+    /// Hard state to persist. It must never regress.
     pub hard_state: Option<HardState>,
-    /// To be appended, replacing any suffix from the first one's index on.
+    /// Entries to append, replacing any existing entries from the first index on.
     pub entries: Vec<RaftEntry>,
-    /// To be saved in place of the whole log so far.
+    /// Snapshot to install in place of the existing log.
     pub snapshot: Option<Snapshot>,
-    /// Whether the disk must confirm; else `hard_state` may wait for the next write.
+    /// Whether an fsync is required. If not, `hard_state` may be deferred to the next write.
     pub must_sync: bool,
-    /// To be sent at once: a leader's entries, which promise nothing, so that peers write them while
-    /// this member does (Ongaro's thesis, section 10.2.1).
+    /// Leader messages to send before persisting, so that peers write in parallel (Ongaro's thesis, 10.2.1).
     pub early_messages: Vec<Message>,
-    /// To be sent once the above is durable.
+    /// Messages to send after persisting.
     pub messages: Vec<Message>,
-    /// A member needs a snapshot: see [`Replica::offer_snapshot`].
+    /// Whether a peer needs a snapshot. See [`Replica::offer_snapshot`].
     pub snapshot_needed: bool,
     restored: Option<Box<State>>,
     ready_number: u64,
@@ -220,26 +217,26 @@ pub struct Effects {
 
 /// A command that was applied.
 pub struct AppliedEntry {
-    /// Its log index.
+    /// Log index of the command.
     pub index: u64,
-    /// Who waits for it here, if anyone.
+    /// Token of the proposal, if this member made it.
     pub token: Option<Token>,
-    /// What happened.
+    /// Events that the command produced.
     pub events: Vec<Event>,
 }
 
-/// What came of handing effects back.
+/// The result of [`Replica::persisted`].
 #[derive(Default)]
 pub struct Outcome {
-    /// Commands applied, by index.
+    /// Applied commands, in log order.
     pub applied: Vec<AppliedEntry>,
-    /// Proposals overruled by another leader's entry at the same index: surely not done.
+    /// Proposals that were not applied, because another leader's entry replaced them.
     pub overwritten: Vec<Token>,
-    /// Proposals whose fate this member can no longer tell, as it lost the lead.
+    /// Proposals whose outcome is unknown, because this member lost leadership.
     pub unknown: Vec<Token>,
-    /// Reads that may be served once the index beside each is applied.
+    /// Reads, each with the index that must be applied before serving it.
     pub reads: Vec<(ReadToken, u64)>,
-    /// The state was replaced by a snapshot.
+    /// Whether a snapshot replaced the state.
     pub restored: bool,
 }
 
@@ -249,7 +246,7 @@ struct PendingProposal {
     token: Token,
 }
 
-/// See the crate's page.
+/// A Raft replica and its state machine. See the crate documentation for usage.
 pub struct Replica {
     raw: RawNode<MemoryLog>,
     config: ReplicaConfig,
@@ -259,16 +256,15 @@ pub struct Replica {
     applied_term: u64,
     pending: VecDeque<PendingProposal>,
     was_leader: bool,
-    /// The state of a snapshot that raft has taken and not handed out yet.
+    /// The state of a snapshot that Raft has accepted but not yet returned in a `Ready`.
     received: Option<Box<State>>,
     ticks: u64,
-    /// At which tick each peer was last heard. Raft's own mark is wiped at every look at the quorum, so
-    /// whoever asks in step with it would never hear anybody.
+    /// Tick of each peer's last message. Raft's `recent_active` is unreliable here, as every quorum check resets it.
     last_seen: BTreeMap<u64, u64>,
 }
 
 impl Replica {
-    /// A replica as the disk held it. Entries after the snapshot are applied through the first effects.
+    /// Creates a replica from persisted state. The first effects apply the entries after the snapshot.
     pub fn new(
         config: ReplicaConfig,
         restored: RestoredState,
@@ -307,8 +303,8 @@ impl Replica {
             applied: snapshot.index,
             max_size_per_msg: MAX_MESSAGE_BYTES,
             max_inflight_msgs: 256,
-            // Followers hear of it with the next entries, or with a heartbeat: nobody is answered from their
-            // state, and a message for it alone would double what a round costs everybody.
+            // Followers learn the commit index from the next append or heartbeat. They serve no reads, and a separate
+            // broadcast would double the messages per round.
             skip_bcast_commit: true,
             check_quorum: true,
             pre_vote: true,
@@ -335,7 +331,7 @@ impl Replica {
         })
     }
 
-    /// Takes one input.
+    /// Processes one input.
     pub fn input(&mut self, input: Input) -> Result<(), InputError> {
         match input {
             Input::Tick => {
@@ -358,7 +354,7 @@ impl Replica {
                 if self.role() != Role::Leader {
                     return Err(self.not_leader());
                 }
-                // Raft would drop the question without a word.
+                // Raft would silently drop the read request.
                 if !self.raw.raft.commit_to_current_term() {
                     return Err(InputError::JustElected);
                 }
@@ -366,7 +362,7 @@ impl Replica {
                 Ok(())
             }
             Input::Message(message) => {
-                // A proposal forwarded by a peer would lose its token and its stamp.
+                // A forwarded proposal would lose its token and timestamp.
                 let reason = match message.get_msg_type() {
                     MessageType::MsgPropose => "proposals are not forwarded between members",
                     MessageType::MsgSnapshot => "snapshot message has no decoded state",
@@ -415,15 +411,15 @@ impl Replica {
         let raft = &self.raw.raft;
         let can_campaign =
             raft.leader_id == 0 && raft.vote == 0 && raft.state == StateRole::Follower;
-        // A newcomer knows of no group yet, and would win an election among nobody.
+        // A joining member has an empty configuration and would win an election trivially.
         if can_campaign && raft.promotable() {
-            // Peers are asked first whether they would vote, so that an heir who is not known here yet leads on.
+            // Pre-vote avoids disrupting a new leader that this member does not know about yet.
             return self.campaign();
         }
         if raft.leader_id != peer || raft.state == StateRole::Leader {
             return Ok(());
         }
-        // What a leader says to its heir. Peers that heard it lately vote all the same.
+        // Simulate a leadership transfer, so that peers vote even though they saw the leader recently.
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgTimeoutNow);
         (message.from, message.to) = (peer, self.config.id);
@@ -446,7 +442,7 @@ impl Replica {
         if self.role() != Role::Leader {
             return Err(self.not_leader());
         }
-        // Raft would turn the second of two into an entry that changes nothing.
+        // Raft would silently turn a second pending change into a no-op.
         if self.raw.raft.has_pending_conf() {
             return Err(InputError::ChangeInProgress);
         }
@@ -457,7 +453,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Whoever asked for the newest entry is told of its outcome.
+    /// Registers `token` to receive the outcome of the entry that was just proposed.
     fn track_proposal(&mut self, token: Token) {
         self.pending.push_back(PendingProposal {
             index: self.raw.raft.raft_log.last_index(),
@@ -482,7 +478,7 @@ impl Replica {
                 self.track_proposal(token);
                 Ok(())
             }
-            // Raft says the same word for "too much uncommitted" and "leadership is on its way elsewhere".
+            // Raft returns this error both for too much uncommitted data and during a leadership transfer.
             Err(raft::Error::ProposalDropped) => Err(InputError::Overloaded {
                 limit: self.config.max_uncommitted_bytes,
             }),
@@ -499,7 +495,7 @@ impl Replica {
         }
     }
 
-    /// What the shell owes now, if anything. Many inputs may come before: they share one write.
+    /// Takes the pending effects, if any. All inputs since the last call share one write.
     pub fn effects(&mut self) -> Option<Effects> {
         if !self.raw.has_ready() {
             return None;
@@ -537,7 +533,7 @@ impl Replica {
         Some(effects)
     }
 
-    /// The effects are durable and their messages are on their way: apply what is agreed.
+    /// Applies committed entries. Call this after the effects are persisted and their messages are sent.
     pub fn persisted(&mut self, effects: Effects) -> Result<Outcome, FatalError> {
         self.raw.on_persist_ready(effects.ready_number);
         let mut outcome = Outcome {
@@ -554,7 +550,7 @@ impl Replica {
             self.conf_state = self.raw.store().conf_state().clone();
             self.applied_index = metadata.index;
             self.applied_term = metadata.term;
-            // Else raft would look for what the snapshot holds among the entries when it seeks election.
+            // Otherwise Raft would try to read compacted entries when it starts an election.
             self.raw.advance_apply_to(metadata.index);
             outcome.restored = true;
         }
@@ -577,7 +573,7 @@ impl Replica {
         let Some(last) = committed.last().map(|entry| entry.index) else {
             return Ok(());
         };
-        // Decoded before the lock is taken, which readers share.
+        // Decode before taking the write lock, which blocks readers.
         let mut decoded = Vec::with_capacity(committed.len());
         for entry in committed {
             let fatal = |source| FatalError {
@@ -621,7 +617,7 @@ impl Replica {
                     outcome.overwritten.push(pending.token);
                 }
             }
-            // Of an entry of raft's own nothing happens in the state, but somebody may wait for it.
+            // Raft-internal entries do not change the state, but a caller may be waiting for one.
             if command.is_some() || token.is_some() {
                 let events = command.map_or_else(Vec::new, |entry| state.apply(index, &entry));
                 outcome.applied.push(AppliedEntry {
@@ -638,28 +634,28 @@ impl Replica {
     }
 
     fn change_membership(&mut self, change: &impl raft_change::Change) {
-        // Raft checked the change when it was proposed; one that it now refuses changes nothing.
+        // Raft validated the change when it was proposed. If it rejects it now, the change is a no-op.
         if let Some(conf_state) = change.apply(&mut self.raw) {
             self.conf_state = conf_state;
         }
     }
 
-    /// The applied state. The replica writes it within [`Replica::persisted`] alone.
+    /// Returns the applied state. Only [`Replica::persisted`] modifies it.
     pub fn state(&self) -> RwLockReadGuard<'_, State> {
         self.state.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The same, to be shared with readers in other threads, who must only read.
+    /// Returns the applied state for sharing with other threads, which must not modify it.
     pub fn shared_state(&self) -> Arc<RwLock<State>> {
         Arc::clone(&self.state)
     }
 
-    /// Index up to which the state is applied.
+    /// Returns the index of the last applied entry.
     pub fn applied_index(&self) -> u64 {
         self.applied_index
     }
 
-    /// What a snapshot of the state as it is now would say of itself.
+    /// Returns the metadata for a snapshot of the current state.
     pub fn snapshot_metadata(&self) -> SnapshotMetadata {
         let mut metadata = SnapshotMetadata::default();
         metadata.set_conf_state(self.conf_state.clone());
@@ -668,12 +664,12 @@ impl Replica {
         metadata
     }
 
-    /// A snapshot for members whose log has fallen behind, after [`Effects::snapshot_wanted`].
+    /// Provides a snapshot for lagging members, in response to [`Effects::snapshot_needed`].
     pub fn offer_snapshot(&mut self, snapshot: Snapshot) {
         self.raw.mut_store().stage(snapshot);
     }
 
-    /// Entries up to `index` are within a durable snapshot: forget them.
+    /// Discards entries up to `index`, which a durable snapshot must cover.
     pub fn compact(&mut self, index: u64) {
         self.raw.mut_store().compact(index.min(self.applied_index));
     }
@@ -683,7 +679,7 @@ impl Replica {
         self.raw.store().first_index().unwrap_or(1)
     }
 
-    /// Who leads.
+    /// Returns this member's Raft role.
     pub fn role(&self) -> Role {
         if self.raw.raft.state == StateRole::Leader {
             Role::Leader
@@ -694,7 +690,7 @@ impl Replica {
         }
     }
 
-    /// The group as this member sees it.
+    /// Returns this member's view of the Raft group.
     pub fn status(&self) -> GroupStatus {
         let role = self.role();
         let last_index = self.raw.raft.raft_log.last_index();
@@ -705,9 +701,9 @@ impl Replica {
         let is_active = |id| match role {
             _ if id == self.config.id => Some(true),
             Role::Leader => Some(self.seen_within(id, self.config.election_ticks)),
-            // Only the leader writes to followers.
+            // Followers only receive messages from the leader.
             Role::Follower { leader: Some(_) } => None,
-            // It asks for votes after up to two election timeouts, and whoever is there answers.
+            // Without a leader, this member requests votes within two election timeouts, and live peers respond.
             Role::Follower { leader: None } => {
                 Some(self.seen_within(id, 2 * self.config.election_ticks))
             }
@@ -746,13 +742,13 @@ impl Replica {
         self.raw.raft.term
     }
 
-    /// Whether this member is the only voter, so that it need not wait for anyone to seek election.
+    /// Returns whether this member is the only voter, in which case it can elect itself immediately.
     pub fn is_sole_voter(&self) -> bool {
         self.conf_state.voters == [self.config.id] && self.conf_state.voters_outgoing.is_empty()
     }
 }
 
-/// Both kinds of membership change, under one name.
+/// A common interface for `ConfChange` and `ConfChangeV2`.
 mod raft_change {
     use super::{ConfChange, ConfChangeV2, ConfState, MemoryLog, RawNode};
 

@@ -1,9 +1,8 @@
-//! What a peer's message must satisfy before raft sees it: raft ends the process on a malformed one,
-//! and a bad peer must never do that.
+//! Validates peer messages. Raft panics on malformed ones, and a faulty peer must not crash this process.
 
 use raft::eraftpb::{Message, MessageType};
 
-/// Refuses what would make raft panic. `last_index` is the end of our log.
+/// Rejects messages that would make Raft panic. `last_index` is the end of the local log.
 pub(crate) fn validate(message: &Message, own_id: u64, last_index: u64) -> Result<(), String> {
     if message.to != own_id {
         return Err(format!(

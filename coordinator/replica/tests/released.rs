@@ -25,14 +25,14 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Commands that version 0.1.0 knows.
+/// Number of command types in version 0.1.0.
 const COMMANDS: usize = 35;
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released")
 }
 
-/// A history in which each command occurs.
+/// Builds a log that contains every command type.
 fn history() -> Vec<Entry> {
     let mut world = World::with_nodes(&[("a", "4xA100-80G"), ("b", "4xA100-80G")]);
     settings(&mut world);
@@ -150,7 +150,7 @@ fn membership(world: &mut World) {
 }
 
 fn runs(world: &mut World) {
-    // One that borrows gives way to one whose quota it uses.
+    // The quota's owner preempts a borrowing run.
     let borrower = world.submit(gpus(4));
     world.place_on(borrower, &[("a", &[0, 1, 2, 3])]);
     world.report(borrower, 0, RankPhase::Running);
@@ -233,7 +233,7 @@ fn replay(entries: &[Entry]) -> State {
     state
 }
 
-/// Each entry behind its length.
+/// Decodes a sequence of length-prefixed entries.
 fn read_log(bytes: &[u8]) -> Vec<Entry> {
     let mut entries = Vec::new();
     let mut rest = bytes;

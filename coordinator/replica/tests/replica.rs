@@ -1,5 +1,4 @@
-//! Replicas on scripted networks: what three of them agree on, and that a snapshot plus its tail is
-//! the whole replay.
+//! Tests of replication, elections, membership changes and snapshots on a scripted network.
 
 use coordinator_core::commands;
 use coordinator_core::commands::{Command, Entry};
@@ -51,7 +50,7 @@ fn start_replica(id: u64, snapshot: SnapshotMetadata) -> Replica {
     .expect("create replica")
 }
 
-/// Runs a replica until it owes nothing; answers its messages and outcomes.
+/// Processes all pending effects and returns the messages and outcomes.
 fn pump(replica: &mut Replica) -> (Vec<Message>, Vec<Outcome>) {
     let (mut messages, mut outcomes) = (Vec::new(), Vec::new());
     while let Some(mut effects) = replica.effects() {
@@ -75,7 +74,7 @@ fn offer_snapshot_if_needed(replica: &mut Replica, effects: &Effects) {
     replica.offer_snapshot(snapshot);
 }
 
-/// As the shell does it: a snapshot is read before the replica sees its message.
+/// Delivers a message, decoding snapshots first as the driver does.
 fn deliver(replica: &mut Replica, message: Message) {
     let message = Box::new(message);
     let input = if message.get_msg_type() == MessageType::MsgSnapshot {
@@ -90,7 +89,7 @@ fn deliver(replica: &mut Replica, message: Message) {
     let _ = replica.input(input);
 }
 
-/// Delivers messages among the members for which `up` holds, until silence.
+/// Delivers messages between the members for which `up` is true, until none remain.
 fn settle(replicas: &mut [Replica], up: impl Fn(u64) -> bool) {
     loop {
         let mut in_flight = Vec::new();
@@ -204,7 +203,7 @@ fn member_can_campaign_right_after_installing_snapshot() {
     }
     let applied = replicas[0].applied_index();
     replicas[0].compact(applied);
-    // Of everything that reaches member 3, the snapshot is the last: no entry follows it.
+    // Stop as soon as member 3 has the snapshot, before it receives any further entry.
     while replicas[2].applied_index() < applied {
         tick(&mut replicas, 1, |_| true);
     }
@@ -224,7 +223,7 @@ fn partitioned_leader_reports_unknown_and_drops_uncommitted_proposal() {
         })
         .expect("propose on leader");
     let mut unknown = Vec::new();
-    // Its peers are deaf: check_quorum makes it step down.
+    // No peer responds, so check_quorum makes the leader step down.
     for _ in 0..40 {
         let _ = replicas[0].input(Input::Tick);
         unknown.extend(
@@ -288,7 +287,7 @@ fn member_can_be_added_promoted_and_removed() {
     settle(&mut replicas, |_| true);
     change(&mut replicas, MembershipChange::Add(2));
     propose(&mut replicas[0], 2).expect("propose on leader");
-    // What is agreed on is told with the next heartbeat.
+    // Followers learn the commit index from the next heartbeat.
     tick(&mut replicas, 2, |_| true);
     assert_eq!(replicas[1].state().digest(), replicas[0].state().digest());
     let status = replicas[0].status();
@@ -355,7 +354,7 @@ fn leader_exit_triggers_immediate_election() {
     tick(&mut replicas, 15, |_| true);
     assert_eq!(replicas[0].role(), Role::Leader);
     let term = replicas[0].term();
-    // One that does not lead is no reason for an election.
+    // A follower going down must not trigger an election.
     replicas[1]
         .input(Input::PeerDown(3))
         .expect("report peer down");
@@ -372,7 +371,7 @@ fn leader_exit_triggers_immediate_election() {
 fn up_to_date_member_campaigns_after_rejecting_stale_candidate() {
     let mut replicas: Vec<_> = (1..=3).map(|id| bootstrap(id, &[1, 2, 3])).collect();
     tick(&mut replicas, 15, |_| true);
-    // The last word of the leader reaches the third alone.
+    // Only member 3 receives the leader's last entry.
     propose(&mut replicas[0], 1).expect("propose on leader");
     settle(&mut replicas, |id| id != 2);
     replicas[1]
@@ -440,7 +439,7 @@ fn rejects_malformed_peer_messages_without_panicking() {
     }
 }
 
-/// Bytes that version 1 wrote. They must decode for ever; a change of these bytes is a new version.
+/// An entry in format version 1. It must always decode, and any encoding change needs a new version.
 const GOLDEN_ENTRY: &str = "0184a87374616d705f757301a56163746f72a8757365723a616e61af6964656d706f74656e63795f6b6579a56b65792d31a7636f6d6d616e6481ad6372656174655f74656e616e7481a674656e616e74a27431";
 
 #[test]
@@ -474,7 +473,7 @@ fn rejects_unknown_format_versions() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// I11: snapshot + tail = replay.
+    /// Invariant I11: restoring a snapshot and applying the log tail equals a full replay.
     #[test]
     fn snapshot_plus_log_tail_equals_full_replay(numbers in prop::collection::vec(0u64..40, 1..60), cut in 0usize..60) {
         let mut whole = State::default();

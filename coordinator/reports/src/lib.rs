@@ -1,4 +1,4 @@
-//! Figures of adoption and friction, computed from events without I/O.
+//! Adoption and friction metrics, computed from events without I/O.
 
 pub mod adoption;
 pub mod friction;

@@ -1,6 +1,5 @@
-//! Which nodes a claim has to ask: those that have room as they are, those that somebody is leaving, and
-//! those with runs that it might take from. On a full cluster these are few, whatever its size. And who has to
-//! leave such a node.
+//! Finds candidate nodes for preemption, and the runs that must leave them. A candidate has free capacity, a stopping
+//! run or a preemptible run. A full cluster has few candidates regardless of its size.
 
 use crate::fit::fits_without;
 use coordinator_core::nodes::Node;
@@ -9,8 +8,7 @@ use coordinator_core::state::State;
 use platform_spec::{NodeName, PoolName, RankDemand, TenantName};
 use std::collections::BTreeSet;
 
-/// Every node that could come to hold one more member of this demand, if none but runs of these tenants
-/// were stopped for it. Some of them will not.
+/// Returns a superset of the nodes that could fit one rank after preempting tenants that match `can_preempt`.
 pub fn candidate_nodes<'a>(
     state: &'a State,
     pool: &'a PoolName,
@@ -28,7 +26,7 @@ pub fn candidate_nodes<'a>(
     with_room.chain(preemptible.flat_map(nodes_of)).collect()
 }
 
-/// Every node that could come to hold one more member if nobody else were stopped, some of them twice.
+/// Returns the nodes that might fit one rank without further preemption. May contain duplicates.
 pub fn nodes_with_room_soon<'a>(
     state: &'a State,
     pool: &'a PoolName,
@@ -39,7 +37,7 @@ pub fn nodes_with_room_soon<'a>(
         .chain(state.stopping_runs().flat_map(nodes_of))
 }
 
-/// The nodes of a run's last attempt.
+/// Returns the nodes of a run's last attempt.
 pub fn nodes_of(run: &Run) -> impl Iterator<Item = &NodeName> {
     run.last_attempt()
         .into_iter()
@@ -47,8 +45,8 @@ pub fn nodes_of(run: &Run) -> impl Iterator<Item = &NodeName> {
         .map(|rank| &rank.node)
 }
 
-/// Adds candidates to the runs that are gone, in their order, until a member fits the node, and only those that are needed
-/// for it. False: all of them are not enough.
+/// Appends `candidates` to `gone` in order until a rank fits the node, then drops the unnecessary ones. Returns `false`
+/// if removing all candidates is not enough.
 pub fn make_room<'a>(
     node: &Node,
     demand: &RankDemand,
@@ -62,7 +60,7 @@ pub fn make_room<'a>(
             None => return false,
         }
     }
-    // A later one may free what earlier ones were taken for.
+    // A later victim may make earlier ones unnecessary.
     for position in (already..gone.len()).rev() {
         let run = gone.remove(position);
         if !fits_without(node, demand, gone) {

@@ -1,8 +1,7 @@
-//! Decisions kept for whoever asks later: what of a plan came to pass, who was first in line and had to
-//! wait, and whether the same state and time decide the same again.
+//! Records scheduling decisions for audit, and replays them to check that they are deterministic.
 //!
-//! A wait is told once, and again only when its reason changes, so that a queue of a week does not fill
-//! the books; a count in the reason is not a reason.
+//! A waiting run is recorded once, and again only when its reason changes, so long waits do not fill the database.
+//! Changes to the numbers in a reason are ignored.
 
 use crate::explain::{WaitKind, explain};
 use crate::plan::Plan;
@@ -14,11 +13,10 @@ use coordinator_core::state::{Event, State};
 use platform_spec::{Decision, GrantedRank, RunId, TenantName, Verdict};
 use std::collections::BTreeMap;
 
-/// First runs that are looked at each time. Explaining one takes up to a millisecond at ten thousand
-/// nodes, under the lock that the log waits for.
+/// Maximum queue heads explained per poll. Each takes up to 1 ms at 10,000 nodes, under a lock that blocks the log.
 const MAX_QUEUE_HEADS: usize = 16;
 
-/// The digest of what a plan proposes: equal plans, equal digests.
+/// Returns a hash of the plan's placements and preemptions.
 pub fn digest(plan: &Plan) -> String {
     let mut hasher = blake3::Hasher::new();
     rmp_serde::encode::write_named(&mut hasher, &(&plan.placements, &plan.preemptions))
@@ -26,7 +24,7 @@ pub fn digest(plan: &Plan) -> String {
     hasher.finalize().to_hex().to_string()
 }
 
-/// What a plan on this state decides, by run, in its order.
+/// Returns one decision for each placement and preemption, in plan order.
 pub fn from_plan(state: &State, now_us: u64, plan: &Plan, version: &str) -> Vec<Decision> {
     if plan.is_empty() {
         return Vec::new();
@@ -72,7 +70,7 @@ fn lost_gpu_us(run: &Run, now_us: u64) -> u64 {
     u64::try_from(run.unsaved_work(now_us) / 1000).unwrap_or(u64::MAX)
 }
 
-/// Whether what was decided is what the state shows after the plan was applied: a stale item is not.
+/// Returns whether the decision took effect in `state`. Stale plan items do not.
 pub fn was_applied(state: &State, decision: &Decision) -> bool {
     let attempt = |number: u32| state.runs().get(&decision.run?)?.attempt(number);
     match &decision.verdict {
@@ -86,14 +84,14 @@ pub fn was_applied(state: &State, decision: &Decision) -> bool {
     }
 }
 
-/// Remembers what the first of each line was last told.
+/// Tracks the last recorded wait reason of each queue head.
 #[derive(Debug, Default)]
 pub struct WaitTracker {
     last_reasons: BTreeMap<RunId, String>,
 }
 
 impl WaitTracker {
-    /// Who is first of its tenant in its pool and has to wait, where the reason is new.
+    /// Returns a decision for each tenant's first waiting run in each pool whose wait reason has changed.
     pub fn poll(&mut self, state: &State, now_us: u64, version: &str) -> Vec<Decision> {
         self.last_reasons.retain(|id, _| {
             state
@@ -134,7 +132,7 @@ impl WaitTracker {
     }
 }
 
-/// Why a run waits; `None` when the next plan takes it, or it does not wait.
+/// Returns why a run is waiting, or `None` if it is not waiting or the next plan will place it.
 fn wait_verdict(state: &State, run: &Run) -> Option<Verdict> {
     let waiting = explain(state, run);
     (!matches!(waiting.tier, WaitKind::NextPlan | WaitKind::NotWaiting)).then(|| Verdict::Waits {
@@ -144,7 +142,7 @@ fn wait_verdict(state: &State, run: &Run) -> Option<Verdict> {
     })
 }
 
-/// What a wait says, whatever it counts.
+/// Returns the wait reason without digits, for deduplication.
 fn reason_key(verdict: &Verdict) -> String {
     match verdict {
         Verdict::Waits {
@@ -161,7 +159,7 @@ fn reason_key(verdict: &Verdict) -> String {
     }
 }
 
-/// The decision that a refused submit is.
+/// Builds the decision record for a rejected submission.
 pub fn from_rejection(
     index: u64,
     now_us: u64,
@@ -183,12 +181,11 @@ pub fn from_rejection(
     }
 }
 
-/// Decides again: on the state at the decision's index and, for a refused submit, with the log entry
-/// that came next. Answers what is decided now where that is something else.
+/// Replays a decision on the state at its log index. A rejected submission also needs the `next` log entry.
 ///
 /// # Errors
 ///
-/// What this program decides instead, in words.
+/// Returns a description of the new outcome if it differs from the recorded one.
 pub fn replay_decision(
     state: &State,
     next: Option<&Entry>,
@@ -236,7 +233,6 @@ pub fn replay_decision(
     }
 }
 
-/// What a plan says about a run.
 fn describe_outcome(plan: &Plan, run: Option<RunId>) -> String {
     let placed = plan
         .placements

@@ -1,6 +1,5 @@
-//! A state to try things on, with a clock of its own: the same commands, the same plans, and runs that
-//! end when the trial says so. What a change would do, when a run would start and what a whole history
-//! would have become are all asked of this.
+//! Runs real commands and plans on a copy of the state with a simulated clock. The caller decides when runs end. Used
+//! for change previews, start estimates and trace replay.
 
 use crate::plan::Plan;
 use crate::planner::Planner;
@@ -9,7 +8,7 @@ use coordinator_core::runs::{EndKind, RankEnd};
 use coordinator_core::state::{Event, State};
 use platform_spec::{NodeName, RankKey, RankPhase, RunId, WorkloadSpec};
 
-/// A copy of the state, best a [`State::live_copy`], and the time there.
+/// A copy of the state, preferably a [`State::live_copy`], with a simulated clock.
 pub struct DryRun {
     state: State,
     planner: Planner,
@@ -17,14 +16,14 @@ pub struct DryRun {
 }
 
 impl Clone for DryRun {
-    /// The copy goes its own way: what was derived of the one is not of the other.
+    /// Starts with an empty planner cache, because the two states will diverge.
     fn clone(&self) -> Self {
         Self::new(self.state.clone(), self.now_us)
     }
 }
 
 impl DryRun {
-    /// Begins at `now_us`, or at the state's own time if that is later.
+    /// Starts the clock at `now_us`, or at the state's time if that is later.
     pub fn new(state: State, now_us: u64) -> Self {
         let now_us = now_us.max(state.time_us());
         Self {
@@ -34,27 +33,27 @@ impl DryRun {
         }
     }
 
-    /// As it is now.
+    /// Returns the simulated state.
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// The time there.
+    /// Returns the simulated time.
     pub fn now_us(&self) -> u64 {
         self.now_us
     }
 
-    /// The state and the time there, when nothing more is tried.
+    /// Consumes the dry run and returns its state and time.
     pub fn into_parts(self) -> (State, u64) {
         (self.state, self.now_us)
     }
 
-    /// Moves the clock; it never goes back.
+    /// Advances the clock. Earlier times are ignored.
     pub fn advance_to(&mut self, now_us: u64) {
         self.now_us = self.now_us.max(now_us);
     }
 
-    /// Applies a command now.
+    /// Applies a command at the simulated time.
     pub fn apply(&mut self, command: Command) -> Vec<Event> {
         let entry = Entry {
             stamp_us: self.now_us,
@@ -65,7 +64,7 @@ impl DryRun {
         self.state.apply(self.state.index() + 1, &entry)
     }
 
-    /// Has a waiting run ask for something else, as [`State::supposing`] does.
+    /// Replaces the spec of a waiting run without changing its queue position.
     pub fn with_spec(self, run: RunId, spec: WorkloadSpec) -> Self {
         Self {
             state: self.state.with_run_spec(run, spec),
@@ -73,17 +72,17 @@ impl DryRun {
         }
     }
 
-    /// Replaces the predicted duration of a run that was just submitted, for traces that bring their own.
+    /// Overrides the predicted duration of a newly submitted run, for traces that include predictions.
     pub fn set_prediction(&mut self, run: RunId, duration_ms: u64) {
         self.state.set_prediction(run, duration_ms);
     }
 
-    /// Makes one plan as if it were so late, and applies nothing of it.
+    /// Computes a plan at `at_us` without applying it.
     pub fn propose(&mut self, at_us: u64) -> Plan {
         self.planner.plan(&self.state, at_us)
     }
 
-    /// Makes one plan and applies its placements alone.
+    /// Computes a plan and applies only its placements.
     pub fn place(&mut self) -> Plan {
         let plan = self.propose(self.now_us);
         if !plan.placements.is_empty() {
@@ -94,8 +93,7 @@ impl DryRun {
         plan
     }
 
-    /// Makes one plan and applies what it proposes. Runs that it stops are told to; they end when
-    /// [`Self::end`] says so.
+    /// Computes and applies a plan. Preempted runs keep their devices until [`Self::end`] is called.
     pub fn plan(&mut self) -> Plan {
         let plan = self.place();
         if !plan.preemptions.is_empty() {
@@ -106,12 +104,12 @@ impl DryRun {
         plan
     }
 
-    /// Every member of the run's last attempt begins to work.
+    /// Reports every rank of the run's last attempt as running.
     pub fn start(&mut self, run: RunId) {
         self.report(run, RankPhase::Running, None);
     }
 
-    /// Every member of the run's last attempt ends like this.
+    /// Reports every rank of the run's last attempt as ended with `kind`.
     pub fn end(&mut self, run: RunId, kind: &EndKind) {
         self.report(run, RankPhase::Ended, Some(kind));
     }

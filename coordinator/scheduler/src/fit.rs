@@ -6,13 +6,13 @@ use coordinator_core::runs::Run;
 use platform_spec::RankDemand;
 use std::collections::BTreeMap;
 
-/// Whether the demand would fit the node if nothing else ran there, on the devices that are fit.
+/// Checks whether the demand would fit the healthy devices of an otherwise empty node.
 pub fn fits_empty(node: &Node, demand: &RankDemand) -> Result<(), Shortfall> {
     let is_healthy = |position: usize| !node.devices[position].is_withheld;
     fits(&node.description, demand, is_healthy, 0, 0)
 }
 
-/// Whether the demand fits beside what is granted now, once these runs have left the node.
+/// Returns whether the demand would fit the node once the runs in `gone` have exited.
 pub fn fits_without(node: &Node, demand: &RankDemand, gone: &[&Run]) -> bool {
     let name = &node.description.name;
     let ranks = gone.iter().flat_map(|run| run.live_ranks());
@@ -42,7 +42,7 @@ pub fn fits_without(node: &Node, demand: &RankDemand, gone: &[&Run]) -> bool {
     fits(&node.description, demand, is_free, cpu_milli, memory_mib).is_ok()
 }
 
-/// [`fits_now`] for people: says so where nothing but the driver's reserve is in the way.
+/// Like [`fits_now`], but reports separately when only the driver's memory reserve prevents the fit.
 pub fn explain_now(node: &Node, demand: &RankDemand) -> Result<(), Shortfall> {
     let verdict = fits_now(node, demand);
     let without_reserve = || RankDemand {

@@ -1,20 +1,15 @@
-//! Who gets which devices next: [`plan()`] proposes, [`coordinator_core::state::State::apply`] decides.
+//! The GPU scheduler. [`plan()`] proposes changes, and [`coordinator_core::state::State::apply`] commits them.
 //!
-//! Reads the state and changes nothing. A plan may be stale or cut short without harm, for every
-//! item is checked again when it is applied. In each pool runs for which others were stopped come first,
-//! then what is within a guarantee, then what borrows ([`allocation`]); what is guaranteed and finds no room
-//! takes it back from whoever has borrowed it ([`preemption`]), and nobody else starts where it will. Where members go is [`placement`]'s.
-//! In a pool that shares time, small runs move to make room for a larger one.
+//! Planning is read-only. Stale or partial plans are safe, because `apply` revalidates every item. Each pool schedules
+//! preemptors first, then runs within quota, then borrowers ([`allocation`]). A run within quota that does not fit
+//! reclaims capacity from borrowers ([`preemption`]). [`placement`] selects nodes and devices. Time-sharing pools also
+//! move small runs to make room for larger ones.
 //!
-//! A run that names several pools starts in the first of them that has room: every pool is looked at for
-//! those that name it first, then for those that name one before it, and so on. Others give way to it, and
-//! devices are kept for it, in its first pool alone, and nobody is stopped for one that has room elsewhere.
+//! A run that lists several pools starts in the first with capacity. All first choices are scheduled before all second
+//! choices, and so on. A run reserves and preempts only in its first pool, and never preempts if it fits elsewhere. A
+//! queue head that waits too long gets a reservation, which short runs may [`backfill`].
 //!
-//! A run of the front that finds no room for too long has devices kept for it ([`backfill`]), and others
-//! use them until they are complete.
-//!
-//! Deliberately lacks a memory of its own: the same state and time give the same plan on every machine.
-//! What a [`Planner`] keeps between plans it only keeps so as not to derive it again.
+//! Planning is deterministic: the same state and time give the same plan. A [`Planner`] holds only caches.
 
 mod allocation;
 pub mod backfill;

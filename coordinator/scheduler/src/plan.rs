@@ -4,36 +4,33 @@ use crate::backfill::Reservation;
 use coordinator_core::placement::{Placement, Preemption};
 use platform_spec::RunId;
 
-/// Placements proposed in one plan at most: one log entry stays small, and the next plan sees what
-/// became of them.
+/// Maximum placements per plan. Keeps log entries small and lets the next plan see the results.
 pub const MAX_PLACEMENTS: usize = 256;
 
-/// Lines of one tenant that may find no room in one pool before the pass gives up on that tenant. Each
-/// costs a look at the pool; people ask for a few dozen different shapes.
+/// Maximum blocked queues per tenant before a pass skips that tenant. Each costs one search of the pool, and users
+/// typically request only a few dozen shapes.
 pub const MAX_BLOCKED_QUEUES: usize = 256;
 
-/// Proposed changes, not yet fact.
+/// Proposed scheduling changes that have not been applied yet.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Plan {
-    /// Devices for waiting runs.
+    /// Device assignments for waiting runs.
     pub placements: Vec<Placement>,
-    /// Runs to be stopped and queued again, so that others can start.
+    /// Runs to stop and requeue so that others can start.
     pub preemptions: Vec<Preemption>,
-    /// Devices kept for runs that wait: nobody behind them in the order was placed there who would
-    /// not be gone in time.
+    /// Devices reserved for waiting runs. Later runs are placed on them only as backfill.
     pub reservations: Vec<Reservation>,
-    /// When to plan again even if nothing changes until then: a run that is left alone for its first
-    /// while may be stopped from then on, and one that is held may be tried again.
+    /// When to plan again even if the state is unchanged, such as when a minimum run time or a hold expires.
     pub replan_at_us: Option<u64>,
 }
 
 impl Plan {
-    /// Whether it proposes nothing.
+    /// Returns whether the plan has no placements or preemptions.
     pub fn is_empty(&self) -> bool {
         self.placements.is_empty() && self.preemptions.is_empty()
     }
 
-    /// Whether it gives a run devices, in whatever pool.
+    /// Returns whether the plan places `run` in any pool.
     pub(crate) fn places(&self, run: RunId) -> bool {
         self.placements.iter().any(|placed| placed.run == run)
     }

@@ -1,13 +1,9 @@
-//! Plans, and keeps between plans what it derived of the nodes, so that a plan costs what has changed
-//! and not what there is.
+//! Incremental planner. Caches node data so that a plan's cost depends on what changed, not on cluster size.
 //!
-//! What is kept cannot lie. It is the free capacity of each pool, taken from one state at one log index,
-//! and a state is the same wherever it stands at that index (I11). Before each plan the nodes that an
-//! entry has changed since are read again, and so is every node on which the plan before tried
-//! something, for a proposal is not yet fact. Who holds what and until when ([`crate::backfill`], [`crate::preemption`]) is
-//! of the state alone, and read again where something changed once it is asked for. Choices do not depend on what was kept for how long: a
-//! property test holds a kept planner to what a new one proposes, plan by plan. And were it wrong all the
-//! same, `apply` checks every item.
+//! Each pool's free capacity is cached at a log index, which identifies the state exactly (I11). Before each plan, the
+//! planner reloads the nodes changed by later entries or touched by the previous plan, which may not have been applied.
+//! The [`crate::backfill`] and [`crate::preemption`] caches are refreshed on demand. A property test checks that a
+//! reused planner proposes the same plans as a new one, and `apply` revalidates every item.
 
 use crate::allocation::Pass;
 use crate::backfill::AvailabilityCache;
@@ -18,20 +14,19 @@ use coordinator_core::state::State;
 use platform_spec::PoolName;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Plans on the successive states of one log. For the states of another, make another.
+/// Plans on successive states of one log. Use a new planner for a different log.
 #[derive(Default)]
 pub struct Planner {
-    /// Log index of the state that was planned on last.
+    /// Log index of the most recently planned state.
     index: u64,
     pools: BTreeMap<PoolName, PoolCache>,
 }
 
-/// What is kept of one pool.
 struct PoolCache {
     inventory: Inventory,
-    /// Who holds what of its nodes, and when they come free: it follows the state when it is asked.
+    /// Refreshed only when a reservation is made.
     availability: AvailabilityCache,
-    /// Who may be stopped there: it follows the state when somebody claims.
+    /// Refreshed only when preemption is attempted.
     occupancy: Occupancy,
 }
 
@@ -45,7 +40,7 @@ impl PoolCache {
     }
 }
 
-/// The pools in which a plan places somebody, or whose first in line it places elsewhere.
+/// Returns the pools in which the plan places a run, and the first-choice pools of those runs.
 fn changed_pools<'a>(state: &'a State, plan: &Plan) -> BTreeSet<&'a PoolName> {
     let mut pools = BTreeSet::new();
     for placement in &plan.placements {
@@ -59,12 +54,12 @@ fn changed_pools<'a>(state: &'a State, plan: &Plan) -> BTreeSet<&'a PoolName> {
 }
 
 impl Planner {
-    /// Proposes devices for waiting runs, and which runs give way to them: the same as [`plan`].
+    /// Proposes placements and preemptions. The result equals that of [`plan`].
     pub fn plan(&mut self, state: &State, now_us: u64) -> Plan {
         self.plan_counted(state, now_us).0
     }
 
-    /// The plan, and how often it looked for room: its cost, which tests hold down.
+    /// Returns the plan and its number of capacity searches, which tests use to bound its cost.
     pub fn plan_counted(&mut self, state: &State, now_us: u64) -> (Plan, usize) {
         self.refresh_caches(state);
         let mut plan = Plan {
@@ -87,7 +82,7 @@ impl Planner {
         let mut searches = 0;
         for (pool, (mut pass, occupancy)) in passes {
             searches += pass.searches();
-            // Who gives way is asked of what stands: the next plan sees what this one has placed.
+            // Victim selection reads the applied state, so defer it in pools that this plan changes.
             if !changed.contains(pool) {
                 let before = plan.preemptions.len();
                 let waiting = (pass.blocked_heads(), pass.nominated());
@@ -103,7 +98,7 @@ impl Planner {
         (plan, searches)
     }
 
-    /// A look at each pool in which a run that waits may start.
+    /// Starts a pass for each pool that a waiting run can use.
     fn begin_passes<'a>(
         &'a mut self,
         state: &'a State,
@@ -135,10 +130,9 @@ impl Planner {
             .collect()
     }
 
-    /// Brings what is kept up to the state.
     fn refresh_caches(&mut self, state: &State) {
         if state.index() < self.index {
-            // Not the log that was followed.
+            // The state comes from a different log, so the caches are invalid.
             self.pools.clear();
         }
         for PoolCache { inventory, .. } in self.pools.values_mut() {
@@ -155,8 +149,7 @@ impl Planner {
     }
 }
 
-/// Proposes devices for waiting runs, and which runs give way to them. Who plans often keeps a
-/// [`Planner`], which proposes the same and does not read every node each time.
+/// Proposes placements and preemptions. For repeated planning use a [`Planner`], which avoids reading every node.
 pub fn plan(state: &State, now_us: u64) -> Plan {
     Planner::default().plan(state, now_us)
 }

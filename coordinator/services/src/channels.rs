@@ -1,4 +1,4 @@
-//! Converts between channels as the state stores them, sealed, and what `coordinator_delivery` sends to.
+//! Converts stored, encrypted notification channels into `coordinator_delivery` destinations.
 
 use crate::credentials::encryption::SecretCipher;
 use crate::credentials::secrets::RandomError;
@@ -9,7 +9,7 @@ use coordinator_delivery::{
 };
 use platform_spec::TenantName;
 
-/// The labels of this file contain a `/`, which no name of a tenant's secret can. So no run can ask for these values.
+/// These labels contain `/`, which secret names cannot, so no run can request the values.
 const PASSWORD_LABEL: &str = "notifications/mail-password";
 const CHANNEL_LABEL: &str = "notifications/channel";
 
@@ -21,7 +21,7 @@ fn decrypt(cipher: &SecretCipher, label: &str, ciphertext: &[u8]) -> Option<Stri
     String::from_utf8(cipher.decrypt(&TenantName::default_tenant(), label, ciphertext)?).ok()
 }
 
-/// Seals a destination.
+/// Encrypts a channel's destination.
 pub fn encrypt_destination(
     cipher: &SecretCipher,
     destination: &Destination,
@@ -30,12 +30,12 @@ pub fn encrypt_destination(
     encrypt(cipher, CHANNEL_LABEL, &text)
 }
 
-/// Seals the password of the mail server.
+/// Encrypts the mail server password.
 pub fn encrypt_password(cipher: &SecretCipher, password: &str) -> Result<Vec<u8>, RandomError> {
     encrypt(cipher, PASSWORD_LABEL, password)
 }
 
-/// The settings in force. A mail server whose password another cluster has sealed counts as not set.
+/// Returns the delivery settings. Omits a mail server whose password was encrypted by another cluster.
 pub fn settings(state: &State, cipher: &SecretCipher) -> Settings {
     let stored = state.notifications();
     let mail = stored.mail.as_ref().and_then(|mail| {
@@ -58,14 +58,14 @@ pub fn settings(state: &State, cipher: &SecretCipher) -> Settings {
     Settings { allowed, mail }
 }
 
-/// Everything that a delivery to one channel needs, so that the state is not locked meanwhile.
+/// A channel's destination and settings, copied so that delivery does not hold the state lock.
 pub struct Receiver {
     destination: Option<Destination>,
     settings: Settings,
 }
 
 impl Receiver {
-    /// Opens a channel's destination.
+    /// Decrypts a channel's destination.
     pub fn new(state: &State, cipher: &SecretCipher, channel: &Channel) -> Self {
         let plaintext = decrypt(cipher, CHANNEL_LABEL, &channel.target.sealed);
         Self {
@@ -84,7 +84,7 @@ impl Receiver {
     }
 }
 
-/// A stored message as it is sent.
+/// Converts a stored message for delivery.
 pub fn message(stored: &ChannelMessage) -> Message {
     let notices = stored.notices.iter().map(|notice| Notice {
         at_us: notice.at_us,

@@ -1,5 +1,5 @@
-//! The times of a schedule in its time zone. The rules of zones change with releases, so only the leader reads them, and
-//! the log has the resulting times.
+//! Cron evaluation in a schedule's time zone. Zone rules vary between releases, so only the leader evaluates them, and
+//! the log stores the resulting times.
 
 use coordinator_admission::Rejection;
 use coordinator_core::schedules::MAX_PENDING_STARTS;
@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use platform_spec::Triggers;
 
-/// A time that is seen later than this was missed. A change of leader takes less.
+/// An occurrence noticed later than this counts as missed. A leader change takes less time.
 const MISFIRE_THRESHOLD_US: u64 = 10_000_000;
 
 /// A schedule's time zone, and its cron expression if it has one.
@@ -18,17 +18,17 @@ pub struct CronSchedule {
     cron: Option<Cron>,
 }
 
-/// Times that have come.
+/// Cron occurrences that are due.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct DueTimes {
-    /// Those that were missed, oldest first.
+    /// Missed occurrences, oldest first.
     pub missed_us: Vec<u64>,
-    /// The one that has just come.
+    /// The latest occurrence, if it is within the misfire threshold.
     pub on_time_us: Option<u64>,
 }
 
 impl CronSchedule {
-    /// Reads zone and expression.
+    /// Parses the time zone and cron expression.
     pub fn parse(triggers: &Triggers) -> Result<Self, Rejection> {
         let name = &triggers.time_zone;
         let zone = TimeZone::get(name).map_err(|_| {
@@ -59,7 +59,7 @@ impl CronSchedule {
         Some(at.to_zoned_datetime(self.zone.clone()))
     }
 
-    /// A time in this zone, as RFC 3339.
+    /// Formats a time in this zone as RFC 3339.
     pub fn local(&self, at_us: u64) -> String {
         let zoned = self.zoned(at_us);
         zoned.map_or_else(String::new, |at| {
@@ -67,7 +67,7 @@ impl CronSchedule {
         })
     }
 
-    /// The times after this one.
+    /// Returns the occurrences after `at_us`.
     pub fn after(&self, at_us: u64) -> impl Iterator<Item = u64> {
         let next = |after: &jiff::ZonedDateTime| {
             self.cron.as_ref()?.find_next_occurrence(after, false).ok()
@@ -77,7 +77,7 @@ impl CronSchedule {
             .map(|at| micros(&at))
     }
 
-    /// The times after `handled_us` that have come. Of a long outage only the latest ones count.
+    /// Returns the due occurrences after `handled_us`. After a long outage, only the latest are returned.
     pub fn due_times(&self, handled_us: u64, now_us: u64) -> DueTimes {
         if self
             .after(handled_us)
@@ -179,7 +179,7 @@ mod tests {
             let times: Vec<u64> = calendar.after(at(after)).take(2).collect();
             let local: Vec<String> = times.iter().map(|at_us| calendar.local(*at_us)).collect();
             assert_eq!(local, expected, "{expression}");
-            // A leader that looks every ten minutes, or only afterwards, finds the same times.
+            // Polling every ten minutes and polling once at the end must find the same times.
             for interval_us in [600_000_000, times[1] - at(after)] {
                 let (mut handled_us, mut found) = (at(after), Vec::new());
                 let polls = (at(after)..times[1]).step_by(interval_us as usize);

@@ -4,11 +4,10 @@ use coordinator_core::commands::{self, Command};
 use coordinator_driver::DriverHandle;
 use platform_spec::{Decision, LEADER};
 
-/// Version of this program: decisions say which made them.
+/// Coordinator version, recorded with each decision.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Keeps decisions in the log, on their way to the books. Where that fails they are lost and nothing
-/// else is.
+/// Appends decisions to the log for export. Best effort: a failure loses only these records.
 pub async fn record_decisions(driver: &DriverHandle, decisions: Vec<Decision>) {
     if decisions.is_empty() {
         return;

@@ -1,6 +1,6 @@
-//! The service layer of a coordinator: long-lived components and stores below both the API and the leader.
+//! The coordinator's service layer: long-lived components and stores used by both the API and the leader.
 //!
-//! Nothing here handles an HTTP request or knows who leads.
+//! Nothing here handles HTTP requests or depends on leadership.
 
 pub mod agents;
 pub mod blobs;

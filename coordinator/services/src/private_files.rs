@@ -27,7 +27,7 @@ pub fn private_folder(folder: &Path) -> Result<(), FileError> {
         })
 }
 
-/// Writes a file for its owner alone, whole or not at all.
+/// Atomically writes a file with mode 0600.
 pub fn write_private(path: &Path, content: &[u8]) -> std::io::Result<()> {
     let temporary = path.with_extension("new");
     let mut file: File = OpenOptions::new()

@@ -1,11 +1,11 @@
-//! The platform's one time zone, between the time zone database and the table of offsets that the log carries.
+//! Converts the platform's time zone between the tz database and the offset table stored in the log.
 
 use coordinator_core::state::State;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use platform_spec::{Date, InvalidValue, Zone};
 
-/// The years whose changes of offset the log carries. Before and after them the nearest offset applies.
+/// Range of years covered by the offset table. Outside it, the nearest offset applies.
 const YEARS: [u64; 2] = [2020, 2100];
 
 /// Looks a zone up in this machine's database.
@@ -41,8 +41,8 @@ pub fn look_up(name: &str) -> Result<Zone, InvalidValue> {
     })
 }
 
-/// The platform's time zone: UTC unless the policy names one. It has the offsets of the log, not those of this machine's
-/// database, so that every coordinator has the same days.
+/// Returns the policy's time zone, UTC by default. Uses the replicated offsets instead of the local tz database, so
+/// that all coordinators agree on day boundaries.
 pub fn zone(state: &State) -> TimeZone {
     from_table(&state.policy().time_zone)
 }
@@ -54,7 +54,7 @@ fn from_table(zone: &Zone) -> TimeZone {
     TimeZone::tzif(&zone.name, &tzif(zone)).expect("offset table encodes to valid TZif")
 }
 
-/// The table in the format of RFC 8536, version 2, which is how jiff accepts one.
+/// Encodes the table as TZif version 2 (RFC 8536), the format that jiff accepts.
 fn tzif(zone: &Zone) -> Vec<u8> {
     let mut kinds: Vec<i32> = Vec::new();
     let (mut times, mut indexes, mut records, mut names) = (vec![], vec![], vec![], vec![]);
@@ -77,7 +77,7 @@ fn tzif(zone: &Zone) -> Vec<u8> {
         let counts = [0, 0, 0, times, kinds, names].map(|count| (count as u32).to_be_bytes());
         [b"TZif2".as_slice(), &[0; 15], counts.as_flattened()].concat()
     };
-    // Readers of version 2 skip the first block, which has one empty kind.
+    // Version 2 readers skip the first block, so it has just one empty local time type.
     let first_block = [header(0, 1, 1), vec![0; 7]].concat();
     let header = header(indexes.len(), kinds.len(), names.len());
     [

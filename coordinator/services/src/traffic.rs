@@ -1,5 +1,5 @@
-//! What gateways have told of the traffic lately. Nothing here is replicated: a new leader begins anew, and a
-//! release on trial waits for as many requests again.
+//! Traffic statistics reported by gateways. They are not replicated, so after a leader change a canary has to collect
+//! its requests again.
 
 use coordinator_scheduler::monitors::canary::RequestStats;
 use platform_proto::http::{TrafficReport, VersionTraffic, latency_bucket_end_us};
@@ -8,34 +8,34 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// A gateway that has told nothing for so long is gone: it tells every second.
+/// Gateways report every second.
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// All of it.
+/// Shared traffic statistics of all gateways.
 #[derive(Clone, Default)]
 pub struct Traffic(Arc<Mutex<Inner>>);
 
 #[derive(Default)]
 struct Inner {
     gateways: HashMap<String, Gateway>,
-    /// Since this coordinator leads.
+    /// Cumulative statistics by model and version, since this coordinator became leader.
     totals: BTreeMap<(String, u64), RequestStats>,
 }
 
 struct Gateway {
     last_seen: Instant,
     url: String,
-    /// Requests that it had under way then.
+    /// In-flight requests by model and version, as of the last report.
     in_flight: BTreeMap<(String, u64), u64>,
 }
 
 impl Traffic {
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        // Every update below leaves the maps whole, so a panic elsewhere does not spoil them.
+        // Poisoning is harmless: every update leaves the maps consistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes what a gateway tells.
+    /// Records a gateway's report.
     pub fn record(&self, report: TrafficReport) {
         let mut inner = self.inner();
         let now = Instant::now();
@@ -56,7 +56,7 @@ impl Traffic {
         inner.gateways.insert(report.gateway, gateway);
     }
 
-    /// Where people reach served models; `None` while no gateway is there. The same one while it is.
+    /// Returns the URL of a live gateway, chosen deterministically, or `None` if there is none.
     pub fn url(&self) -> Option<String> {
         let inner = self.inner();
         let alive = inner
@@ -66,12 +66,12 @@ impl Traffic {
         alive.map(|gateway| gateway.url.clone()).min()
     }
 
-    /// Whether every gateway that there was has fallen silent. It may serve nevertheless.
+    /// Returns whether all known gateways have stopped reporting. They may still be serving.
     pub fn all_gateways_timed_out(&self) -> bool {
         !self.inner().gateways.is_empty() && self.url().is_none()
     }
 
-    /// Requests that are under way for a version, or wait for a replica of it.
+    /// Returns the number of in-flight or queued requests for a version.
     pub fn in_flight(&self, model: &ModelName, version: u64) -> u64 {
         let key = (model.to_string(), version);
         let inner = self.inner();
@@ -84,14 +84,14 @@ impl Traffic {
             .sum()
     }
 
-    /// How many requests that were.
+    /// Returns the total number of completed requests for a version.
     pub fn requests(&self, model: &ModelName, version: u64) -> u64 {
         let key = (model.to_string(), version);
         let inner = self.inner();
         inner.totals.get(&key).map_or(0, |stats| stats.requests)
     }
 
-    /// What a version has answered since this coordinator leads.
+    /// Returns a version's cumulative statistics since this coordinator became leader.
     pub fn totals(&self, model: &ModelName, version: u64) -> RequestStats {
         let key = (model.to_string(), version);
         self.inner().totals.get(&key).cloned().unwrap_or_default()

@@ -1,5 +1,5 @@
-//! How much faster than it passed a month is replayed: a hundred nodes of eight devices, six tenants,
-//! thirty thousand runs that ask for nine tenths of what there is. One JSON line.
+//! Benchmarks history replay against real time: one month, 100 nodes of 8 GPUs, 6 tenants, and 30,000 runs at 90 %
+//! load. Prints one JSON line.
 
 use coordinator_admission::{DeviceDescription, DeviceTopology, NodeDescription};
 use coordinator_core::commands::{self, Command, QuotaChange};
@@ -94,7 +94,7 @@ fn initial_state() -> State {
     sim.state().replay_baseline(0)
 }
 
-/// Numbers that look drawn, the same each time (Knuth's MMIX generator, its upper half).
+/// Returns a deterministic pseudo-random number: the upper bits of Knuth's MMIX generator.
 fn next_random(state: &mut u64) -> u64 {
     *state = state
         .wrapping_mul(6_364_136_223_846_793_005)
@@ -110,7 +110,7 @@ fn history() -> History {
     arrivals.sort_unstable();
     let runs = (1..).zip(arrivals).map(|(id, arrival_us)| {
         let gpus = [1, 1, 1, 1, 2, 2, 4, 8][(next_random(&mut seed) % 8) as usize];
-        // A few minutes mostly, and a tail of days: 24,000 s of 2.5 devices on average.
+        // Mostly a few minutes, with a tail of days. The mean run takes 24,000 s on 2.5 GPUs.
         let duration_s = match next_random(&mut seed) % 10 {
             0..=4 => next_random(&mut seed) % 1_200,
             5..=7 => next_random(&mut seed) % 14_400,

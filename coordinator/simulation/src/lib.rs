@@ -1,7 +1,6 @@
-//! Histories and public traces replayed through the coordinator's own core: the policies judged here are the ones
-//! that place and order real runs, never copies of them.
+//! Replays cluster histories and public traces through the production state machine and scheduler.
 //!
-//! Readers and writers are given by the caller; there is no clock, no randomness and no tokio.
+//! The caller supplies readers and writers. This crate uses no clock, randomness or tokio.
 
 pub mod history;
 pub mod placement;

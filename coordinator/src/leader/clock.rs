@@ -1,12 +1,11 @@
-//! Lets time pass where nothing else happens: what takes effect at a moment (a price, the end of a
-//! budget's period) does so with the first log entry after it, and this proposes one when none comes.
-//! While runs hold something it also does so each minute, so that the log says until when the platform was at work.
+//! Proposes `Tick` entries to advance log time. Timed changes, such as a new price or budget period, take effect only
+//! with the next entry. While runs are active, a tick every minute also records that the platform was up.
 
 use super::context::{Leader, every};
 use coordinator_core::commands::Command;
 use std::time::Duration;
 
-/// Prices and budgets speak of days; a reader of a report does not see half a second.
+/// Precise enough for prices and budgets, which have day granularity.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub async fn run(leader: &Leader) {

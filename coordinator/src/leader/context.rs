@@ -1,4 +1,4 @@
-//! What every duty of the leader works with: the shared components, a way to propose commands, and a timer.
+//! Context shared by the leader's background tasks: components, proposal helpers and a timer.
 
 use coordinator_core::commands::Command;
 use coordinator_core::state::State;
@@ -22,7 +22,7 @@ pub(crate) struct Leader {
     pub sso: Arc<SsoClient>,
     pub token_uses: TokenUses,
     pub cipher: SecretCipher,
-    /// Length of the lease that agents are granted.
+    /// Lease duration granted to agents.
     pub lease: Duration,
 }
 
@@ -32,9 +32,8 @@ impl Leader {
         self.driver.read(read)
     }
 
-    /// Proposes a command and waits until it is applied. Logs a warning and returns `None` if that fails.
-    ///
-    /// It does not retry: a duty that still needs the command derives it from the state again in its next pass.
+    /// Proposes a command and waits until it is applied. On failure, logs a warning and returns `None`. Does not retry:
+    /// a task that still needs the command derives it again in its next pass.
     pub async fn propose(&self, command: Command) -> Option<AppliedCommand> {
         let action = command.action().to_owned();
         warn_on_error(&action, self.driver.propose(LEADER, None, command).await)
@@ -57,7 +56,7 @@ fn warn_on_error(
         .ok()
 }
 
-/// Ticks at once and then every `period`. Ticks that a slow pass has missed are not made up.
+/// Returns a timer that ticks immediately and then every `period`, without catching up on missed ticks.
 pub(crate) fn every(period: Duration) -> Interval {
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -1,12 +1,12 @@
-//! Keeps who is first in line and has to wait, and why, whenever the reason is new. A loop of its own:
-//! explaining waits is no part of a plan's time.
+//! Records why the run at the head of each queue is waiting, whenever the reason changes. This is a separate task so
+//! that it adds no planning latency.
 
 use super::context::Leader;
 use coordinator_scheduler::decisions::WaitTracker;
 use coordinator_services::decisions::{VERSION, record_decisions};
 use std::time::Duration;
 
-/// Between two looks: who waits for less was not kept waiting.
+/// Shorter waits are not worth recording.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub async fn run(leader: &Leader) {

@@ -1,16 +1,14 @@
-//! Exports the outbox to the tracking store, in order, each record once, and then lets the state
-//! forget it. With the store down records wait; scheduling goes on.
+//! Exports the outbox to the tracking store, in order and exactly once, then acknowledges the records. While the store
+//! is down, records accumulate and scheduling continues.
 
 use super::context::Leader;
 use coordinator_core::commands::{self, Command};
 use platform_spec::OutboxRecord;
 use std::time::Duration;
 
-/// Records in one transaction.
 const MAX_BATCH_RECORDS: usize = 4_096;
-/// Between two exports, so that many small changes become one transaction.
+/// Pause between exports, so that small changes share a transaction.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
-/// After the store failed.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 pub async fn run(leader: &Leader) {

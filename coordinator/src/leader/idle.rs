@@ -1,7 +1,6 @@
-//! Watches whether live runs use their devices, and says so in the log where something changes or is due.
+//! Feeds GPU readings to the idle detector and proposes the resulting changes.
 //!
-//! Readings are judged in the core; this only carries them there. A new leader has no readings and so
-//! begins every stretch anew: what it has not seen costs nobody a run.
+//! A new leader has no readings and restarts all idle periods, so no run is stopped for unobserved time.
 
 use super::context::{Leader, every};
 use coordinator_core::commands::{self, Command};
@@ -22,7 +21,7 @@ pub async fn run(leader: &Leader) {
             detector.record(device, reading);
         }
         let now_us = coordinator_driver::now_us();
-        // A clock that went back must not hide what is heard from now on.
+        // If the clock stepped back, rewind the cursor so that new readings are not skipped.
         last_reading_us = last_reading_us.min(now_us);
         let uses = leader.read(|state| detector.poll(state, now_us.max(state.time_us())));
         if uses.is_empty() {

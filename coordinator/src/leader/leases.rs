@@ -1,7 +1,7 @@
-//! Expires the leases of nodes that are not heard, and the deadlines of drains.
+//! Expires node leases and enforces drain deadlines.
 //!
-//! Leases live in the leader's memory: only their loss is a command. A new leader has heard nobody
-//! yet, so it first waits one full lease and its margin before it believes anyone dead.
+//! Leases exist only in the leader's memory, and only their expiry is replicated. A new leader therefore waits a full
+//! lease plus the margin before it declares any node lost.
 
 use super::context::{Leader, every};
 use coordinator_core::commands::{self, Command};
@@ -10,17 +10,16 @@ use coordinator_core::state::State;
 use platform_spec::{ACTUAL_END_TIME_LEVEL, NodeName, RESULTS_LEVEL};
 use std::time::{Duration, Instant};
 
-/// Past its lease a node is given this much more: its agent stops what it must at the lease's end
-/// less a margin of its own, so that the two never overlap.
+/// Extra wait after a lease expires. The agent fences its runs before expiry, so attempts never overlap.
 pub const MARGIN: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Most runs have sent everything that they recorded so soon after their end.
+/// Most runs finish uploading their data within this time after they end.
 const UPLOAD_WINDOW_US: u64 = 60 * 1_000_000;
 
 pub(super) async fn run(leader: &Leader) {
     let mut leading_since = Instant::now();
     let mut last_poll = leading_since;
-    // The last entry before the platform was down, where it was.
+    // After an outage, this is the time of the last entry before it.
     let mut silent_since_us = leader.read(State::time_us);
     let mut last_poll_us = coordinator_driver::now_us();
     let mut ticks = every(POLL_INTERVAL);
@@ -59,8 +58,8 @@ pub(super) async fn run(leader: &Leader) {
                 Command::LoseNode(commands::LoseNode { node, .. }) => Some(node.clone()),
                 _ => None,
             };
-            // Before the loss is proposed. A lost node takes runs again when its agent says hello, and one
-            // whose session still stood, silent for a while, would never say it.
+            // Disconnect before proposing the loss. A lost node rejoins only through a hello, which an agent with an
+            // open session would never send.
             if let Some(node) = &lost
                 && !leader
                     .sessions
@@ -83,8 +82,8 @@ pub(super) async fn run(leader: &Leader) {
     }
 }
 
-/// Has the log say what a silent node has not sent, so that whoever leads later can tell: of ended runs what it said, or
-/// where this leader has never heard it, those that ended last; and of live ones all.
+/// Records which ranks of an unresponsive node may have unsent data, for later leaders: all live ranks, plus the ended
+/// ranks that it reported or, without a report, those that ended recently.
 async fn record_unsent(leader: &Leader, node: &NodeName, silent_since_us: u64) {
     let reported = leader.sessions.unsent_on(node);
     let unsent = leader.read(|state| {
@@ -104,20 +103,20 @@ async fn record_unsent(leader: &Leader, node: &NodeName, silent_since_us: u64) {
     leader.propose(command).await;
 }
 
-/// By what a leader judges leases: never by the wall clock.
+/// Inputs for lease expiry, which uses only the monotonic clock.
 #[derive(Debug, Clone, Copy)]
 pub struct LeaseClock {
-    /// This moment.
+    /// Current time.
     pub now: Instant,
-    /// Since when this member leads, or was last at a standstill.
+    /// Time at which this member became leader or last resumed from a pause.
     pub leading_since: Instant,
-    /// When the platform was last at work before, by the wall clock.
+    /// Last wall-clock time before `leading_since` at which the platform was known to be up.
     pub silent_since_us: u64,
-    /// Length of a lease.
+    /// Lease duration.
     pub lease: Duration,
 }
 
-/// What is due: nodes whose lease is over are lost, and drained ones past their deadline are evicted.
+/// Returns `LoseNode` for each expired lease and `Evict` for each drain past its deadline.
 pub fn due_commands(
     state: &State,
     last_seen_at: impl Fn(&NodeName) -> Option<Instant>,
@@ -157,19 +156,17 @@ pub fn due_commands(
         .collect()
 }
 
-/// Whether this process itself stood still between two looks: what agents said meanwhile waits
-/// unread, so nobody is believed silent before one more full lease.
+/// Returns whether this process was paused between polls. Heartbeats may then be unread, so leases restart.
 fn was_paused(last_poll: Instant, now: Instant) -> bool {
     now.saturating_duration_since(last_poll) > MARGIN
 }
 
-/// Whether the wall clock was set forward between two looks, and did not only drift.
+/// Returns whether the wall clock jumped forward between polls by more than drift can explain.
 fn clock_jumped(elapsed: Duration, last_poll_us: u64, now_us: u64) -> bool {
     Duration::from_micros(now_us.saturating_sub(last_poll_us)) > elapsed + Duration::from_secs(60)
 }
 
-/// Whether a node's lease is over: unheard for a lease and the margin, counted from when it was last
-/// heard or from when this leader began, whichever is later.
+/// Returns whether a lease plus the margin has passed since both the last heartbeat and `leading_since`.
 fn is_expired(last_seen: Option<Instant>, clock: &LeaseClock) -> bool {
     let leading_since = clock.leading_since;
     let since = last_seen.map_or(leading_since, |last_seen| last_seen.max(leading_since));

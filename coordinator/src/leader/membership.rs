@@ -1,22 +1,20 @@
-//! Makes raft's group what the state says it should be, one change at a time: who has joined gets the
-//! log, who has caught up votes, who was removed is let go.
-//!
-//! Takes no hints: whatever was half done when a leader ended is seen by the next.
+//! Reconciles the Raft configuration with the replicated member list, one change at a time: adds learners, promotes
+//! those that have caught up, and removes members. It is stateless, so a new leader resumes the work.
 
 use super::context::Leader;
 use coordinator_replica::{GroupStatus, MembershipChange};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A newcomer's progress is looked at so often; it is no change of the state.
+/// Learner progress causes no state change, so it has to be polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What is to be done next.
+/// The next reconciliation action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MembershipStep {
-    /// Change the group.
+    /// Change the Raft configuration.
     Change(MembershipChange),
-    /// The leader itself was removed: another leads first.
+    /// Transfer leadership to this member, because the leader itself is being removed.
     TransferLeadership(u64),
 }
 
@@ -48,7 +46,7 @@ pub(super) async fn run(leader: &Leader) {
             None if desired.len() == status.members.len()
                 && status.members.iter().all(|peer| peer.is_voter) =>
             {
-                // All is as it should be until the state says otherwise.
+                // Membership has converged. Wait for the next state change.
                 if applied.changed().await.is_err() {
                     return;
                 }
@@ -60,7 +58,7 @@ pub(super) async fn run(leader: &Leader) {
     }
 }
 
-/// The next step towards the group that the state knows; none where it knows none.
+/// Returns the next step towards the `desired` members, if any. `desired` is empty in standalone mode.
 pub fn next_step(desired: &BTreeSet<u64>, status: &GroupStatus) -> Option<MembershipStep> {
     if desired.is_empty() {
         return None;
@@ -120,7 +118,7 @@ mod tests {
     fn raft_membership_converges_one_step_at_a_time() {
         let change = |change| Some(MembershipStep::Change(change));
         let cases = [
-            // Serves alone, without a cluster.
+            // Standalone coordinator.
             (vec![], status(&[(1, true, 50_000)]), None),
             (vec![1], status(&[(1, true, 50_000)]), None),
             (
@@ -128,7 +126,7 @@ mod tests {
                 status(&[(1, true, 50_000)]),
                 change(MembershipChange::Add(2)),
             ),
-            // Has nothing yet, is far behind, has caught up.
+            // The learner is empty, then lagging, then caught up.
             (
                 vec![1, 2],
                 status(&[(1, true, 50_000), (2, false, 0)]),
@@ -149,7 +147,7 @@ mod tests {
                 status(&[(1, true, 50_000), (2, true, 50_000), (3, true, 50_000)]),
                 change(MembershipChange::Remove(2)),
             ),
-            // The leader itself goes: whoever is heard and furthest leads.
+            // The leader is removed: the most up-to-date reachable voter takes over.
             (
                 vec![2, 3],
                 status(&[(1, true, 50_000), (2, true, 0), (3, true, 49_000)]),

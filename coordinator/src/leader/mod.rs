@@ -1,8 +1,6 @@
-//! What only a leader does: plan, tell agents, renew and expire leases, evict, export, let time pass,
-//! watch for devices that idle, start scheduled runs, deliver notifications, let coordinators in and out.
+//! Leader-only background tasks, such as planning, dispatch, leases, export, schedules and notifications.
 //!
-//! Each is a loop of its own that reads the state, proposes, and holds nothing that another leader
-//! would miss.
+//! Each task is a loop that reads the state and proposes commands. None has state that must survive failover.
 
 mod clock;
 mod context;
@@ -33,10 +31,9 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// A new leader asks so often whether it may begin.
 const LEADERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// A loop that runs as a task of its own for one term.
+/// A background loop that runs for one Raft term.
 type LeaderTask = fn(&Leader) -> BoxFuture<'_, ()>;
 
 const TASKS: &[LeaderTask] = &[
@@ -71,8 +68,7 @@ const TASKS: &[LeaderTask] = &[
     },
 ];
 
-/// Leads whenever this coordinator is the leader, until `shutdown`. Each term begins anew: nothing that
-/// an earlier one believed of agents holds.
+/// Runs the tasks whenever this coordinator is leader, until `shutdown`. Agent sessions are reset between terms.
 pub(crate) async fn run(leader: Arc<Leader>, shutdown: CancellationToken) {
     let mut leader_term = leader.driver.watch_leader_term();
     loop {
@@ -96,7 +92,7 @@ pub(crate) async fn run(leader: Arc<Leader>, shutdown: CancellationToken) {
                 changed = leader_term.changed() => if changed.is_err() {
                     return;
                 },
-                // Elected just now: nothing of its term is agreed on yet.
+                // Newly elected, and no entry of this term is committed yet.
                 () = tokio::time::sleep(LEADERSHIP_POLL_INTERVAL), if term.is_some() => {}
             }
         }
@@ -106,7 +102,7 @@ pub(crate) async fn run(leader: Arc<Leader>, shutdown: CancellationToken) {
     }
 }
 
-/// Whether a majority says so now; then the state holds all that any leader before acknowledged.
+/// Confirms leadership with a quorum. On success, the state includes every write acknowledged by earlier leaders.
 async fn confirm_leadership(driver: &DriverHandle) -> bool {
     driver.linearize().await.is_ok()
 }
@@ -116,8 +112,8 @@ async fn run_task(task: LeaderTask, leader: Arc<Leader>, shutdown: CancellationT
     tokio::select! {
         () = shutdown.cancelled() => {}
         ended = work => if ended.is_err() {
-            // A coordinator that answers and places nothing looks healthy and is not. What is
-            // acknowledged is on disk, so the next start goes on from here.
+            // Exit, or the coordinator would look healthy while scheduling nothing. Acknowledged writes are on disk,
+            // so a restart loses nothing.
             tracing::error!("leader task panicked; exiting");
             eprintln!("error: coordinator is exiting because a leader task panicked");
             // EX_SOFTWARE of sysexits.h.

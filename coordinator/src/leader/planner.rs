@@ -1,5 +1,5 @@
-//! Plans whenever the state has changed, or the plan said to look again, and proposes what it says.
-//! Before that it lets the time pass for what is due by it alone: runs held back, start deadlines.
+//! Runs the planner on every state change and at its replan time, and proposes the result. Each pass first advances log
+//! time if a held run or a start deadline is due.
 
 use super::context::Leader;
 use coordinator_core::commands::{self, Command};
@@ -9,7 +9,7 @@ use coordinator_services::decisions::{VERSION, record_decisions};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// After a plan of which nothing was accepted: a clock that went back, or a change that came between.
+/// Delay after a fully rejected plan, caused by a backward clock step or a concurrent change.
 const RETRY_DELAY_US: u64 = 100_000;
 
 pub async fn run(leader: &Leader) {
@@ -33,7 +33,7 @@ pub async fn run(leader: &Leader) {
             ..
         } = plan;
         metrics::histogram!("coordinator_plan_seconds").record(started.elapsed().as_secs_f64());
-        // What is due and has not come to pass is not asked for at once again.
+        // Ignore replan times in the past, to avoid a busy loop.
         let again_at_us = again_at_us
             .into_iter()
             .filter(|at_us| *at_us > now_us)
@@ -64,11 +64,11 @@ pub async fn run(leader: &Leader) {
             }
         }
         leader.read(|state| decisions.retain(|decision| decisions::was_applied(state, decision)));
-        // The next plan does not wait for the books.
+        // Record decisions in the background, so that the next plan is not delayed.
         let driver = leader.driver.clone();
         tokio::spawn(async move { record_decisions(&driver, decisions).await });
         tracing::debug!(placed = planned.0, preempted = planned.1, "plan applied");
-        // A plan that changed nothing would be made again at once, and again: one log entry each.
+        // Back off, or the same rejected plan would be appended to the log in a tight loop.
         if !changed_something {
             applied.borrow_and_update();
             if !wait_for_change(&mut applied, now_us, Some(now_us + RETRY_DELAY_US)).await {
@@ -78,7 +78,7 @@ pub async fn run(leader: &Leader) {
     }
 }
 
-/// Lets the state know the time when something is due by it, and says when the next such thing is.
+/// Proposes a `Tick` if a timer is due, and returns the next due time.
 async fn tick_if_due(leader: &Leader) -> Option<u64> {
     let now_us = coordinator_driver::now_us();
     let due_us = leader.read(|state| state.next_due_us())?;
@@ -86,13 +86,12 @@ async fn tick_if_due(leader: &Leader) -> Option<u64> {
         return Some(due_us);
     }
     leader.propose(Command::Tick).await;
-    // A clock that went back after this look would make one entry after another.
+    // Enforce a minimum delay, or a backward clock step would cause a stream of ticks.
     let next_us = leader.read(|state| state.next_due_us())?;
     Some(next_us.max(now_us + RETRY_DELAY_US))
 }
 
-/// Waits for the next change, or for the time at which the plan would say something else. False when
-/// the driver is gone.
+/// Waits for a state change or the replan time. Returns `false` if the driver has stopped.
 async fn wait_for_change(
     applied: &mut watch::Receiver<u64>,
     now_us: u64,

@@ -1,5 +1,4 @@
-//! Has entries applied by the newest rules that every coordinator supports. After an upgrade that is once the last of
-//! them has started with the new program.
+//! Upgrades the state machine's rules to the highest feature level that all coordinators support.
 
 use super::context::Leader;
 use coordinator_core::commands::{AdoptRules, Command};
@@ -29,7 +28,7 @@ pub async fn run(leader: &Leader) {
     }
 }
 
-/// The level to go on with, if it is a newer one.
+/// Returns the level to adopt, if it is above the current one.
 fn pending_level(state: &State) -> Option<u32> {
     let cluster = state.cluster();
     let supported = match cluster.coordinators.is_empty() {

@@ -1,4 +1,4 @@
-//! Drives schedules: notes their times, checks their data, starts their runs, and pauses those that cannot go on.
+//! Drives schedules: records cron occurrences, checks for new data, starts runs, and pauses broken schedules.
 
 use super::context::{Leader, every};
 use coordinator_core::commands::{
@@ -12,9 +12,9 @@ use platform_spec::{PEOPLE_LEVEL, RunId};
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The result of a check that has not arrived this long after its end is lost.
+/// Time after a data check ends at which a missing result counts as lost.
 const CHECK_RESULT_TIMEOUT_US: u64 = 600 * 1_000_000;
-/// Longest fingerprint that enters the log. The tag is written by a user's run.
+/// Fingerprints come from user code and are stored in the log, so their size is limited.
 const MAX_FINGERPRINT_BYTES: usize = 128;
 
 pub async fn run(leader: &Leader) {
@@ -26,13 +26,12 @@ pub async fn run(leader: &Leader) {
             let next = |(key, schedule)| next_command(state, key, schedule, now_us);
             state.schedules().filter_map(next).collect()
         });
-        // Together, so that they share one write to the disk.
+        // Propose concurrently, so that the commands share one disk write.
         futures::future::join_all(commands.into_iter().map(|command| leader.propose(command)))
             .await;
     }
 }
 
-/// What is to be done with a schedule now.
 fn next_command(
     state: &State,
     key: ScheduleKey,
@@ -79,8 +78,7 @@ fn next_command(
         .then_some(Command::CheckData(CheckData { key }))
 }
 
-/// Brings the results of checks from the tracking store into the log. It is a loop of its own, so that a store which is
-/// down delays no cron time.
+/// Copies data check results into the log. A separate task, so that a database outage cannot delay cron runs.
 pub async fn collect_checks(leader: &Leader) {
     let mut ticks = every(POLL_INTERVAL);
     loop {
@@ -111,7 +109,7 @@ pub async fn collect_checks(leader: &Leader) {
     }
 }
 
-/// Checks that have ended and whose result is not in the log, each with the time at which it succeeded.
+/// Returns the ended data checks with no result in the log, each with its end time if it succeeded.
 fn ended_checks(state: &State) -> Vec<(ScheduleKey, RunId, Option<u64>)> {
     let ended = state.schedules().filter_map(|(key, schedule)| {
         let run = schedule.check.run.filter(|_| schedule.check.is_open)?;

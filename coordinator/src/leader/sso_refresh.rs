@@ -1,5 +1,5 @@
-//! Asks the provider about everybody who has signed on, halfway through the life of their tokens. Its answer extends the
-//! tokens, changes their tenant and role, or ends them. While it gives none, the tokens expire.
+//! Refreshes each SSO account halfway through its token lifetime. The provider's response extends the tokens, changes
+//! their tenant and role, or revokes them. If the provider stays unreachable, the tokens expire.
 
 use super::context::Leader;
 use coordinator_core::commands::{Command, EndAccess, RenewAccount};
@@ -12,9 +12,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Requests to the provider at a time.
 const MAX_CONCURRENT_REFRESHES: usize = 8;
-/// After a failure the next try is this part of a token's life later: ten tries fit before the token expires.
+/// Sets the retry interval. Refreshing starts at half the lifetime, so ten attempts fit before expiry.
 const RETRIES_PER_LIFETIME: u64 = 20;
 
 pub async fn run(leader: &Leader) {
@@ -101,7 +100,7 @@ async fn renew(leader: &Leader, user: &UserName) -> Result<(), String> {
             profile,
             sealed_refresh,
         };
-        // The state rejects this if the person has signed on again meanwhile, which needs no handling.
+        // Rejected if the user has logged in again in the meantime, which is harmless.
         leader.propose(Command::RenewAccount(renewal)).await;
     }
     failure.map_or(Ok(()), Err)

@@ -1,4 +1,4 @@
-//! Passes the activity that nodes report to the stall rule, and proposes what it finds.
+//! Feeds node activity reports to the stall detector and proposes the result.
 
 use super::context::Leader;
 use coordinator_core::commands::Command;

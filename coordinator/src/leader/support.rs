@@ -1,7 +1,7 @@
-//! Gives newcomers a buddy, tells buddies, and counts failed first runs and abandoned deployments.
+//! Assigns and notifies onboarding buddies, and records failed first runs and abandoned deployments.
 //!
-//! All of it is derived from the last week of the state. A new leader finds the same again, which changes nothing: an event
-//! is stored once, and the key of a notification is taken once.
+//! Everything is derived from the last week of state. A new leader can safely repeat the work, because events and
+//! notification keys are deduplicated.
 
 use super::context::Leader;
 use coordinator_core::commands::{ChangeSupport, Command, Notify};
@@ -18,10 +18,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
-/// A failed release is replaced when its version is deployed again, which takes a person longer than this.
+/// Short enough to see a failed release before a user replaces it by redeploying.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
-/// Runs that one look reads. It bounds how long a new leader holds the state.
+/// Bounds how long a new leader holds the state lock.
 const MAX_RUNS_PER_POLL: usize = 20_000;
 
 /// Assigns buddies and notifies them.
@@ -77,8 +77,7 @@ fn has_served(steps: &[ReleaseStep]) -> bool {
     })
 }
 
-/// What buddies are to be told: that they have a newcomer, and that a deployment has failed of a user who has never had
-/// one that served.
+/// Returns buddy notifications: new pairings, and failed deployments of users with no successful one.
 fn notifications(state: &State, now_us: u64) -> Vec<Notify> {
     let pairs = &state.support().buddies;
     if pairs.is_empty() {
@@ -140,7 +139,7 @@ fn notifications(state: &State, now_us: u64) -> Vec<Notify> {
     due
 }
 
-/// Stores the friction that only the state shows. While the tracking store is down, the next look tries again.
+/// Records friction events derived from the state. Failed writes are retried on the next poll.
 pub async fn record_friction(leader: &Leader) {
     let (mut first_runs, mut stored) = (FirstRuns::default(), BTreeSet::new());
     loop {
@@ -171,7 +170,7 @@ pub async fn record_friction(leader: &Leader) {
     }
 }
 
-/// Deletes expired friction and requests for help.
+/// Deletes expired friction events and help requests.
 pub async fn expire(leader: &Leader) {
     loop {
         tokio::time::sleep(EXPIRY_INTERVAL).await;
@@ -247,8 +246,8 @@ fn failure_cause(end: Option<&RankEnd>) -> FrictionCause {
     }
 }
 
-/// Models whose newest release has never served. Each counts as abandoned a week after that release last moved, which
-/// may be in the future.
+/// Returns an event for each model whose latest release never served. It is dated a week after the release's last step,
+/// which may be in the future.
 fn abandoned(state: &State) -> impl Iterator<Item = (UserName, FrictionEvent)> {
     state.deployments().values().filter_map(|deployment| {
         let start_us = |release: &&Release| release.steps.first().map(|step| step.at_us);
@@ -258,7 +257,7 @@ fn abandoned(state: &State) -> impl Iterator<Item = (UserName, FrictionEvent)> {
     })
 }
 
-/// When and why a release with these steps counts as abandoned, if nothing follows them.
+/// Returns when and why a release counts as abandoned if it makes no further progress.
 fn abandonment(steps: &[ReleaseStep]) -> Option<(u64, FrictionCause)> {
     let last = steps.last().filter(|_| !has_served(steps))?;
     let was_started = steps.iter().any(|step| {

@@ -1,4 +1,4 @@
-//! Verifies an ID token, and reads a person from the claims of different providers.
+//! Verifies ID tokens and extracts the user's identity from provider-specific claims.
 
 use crate::ClientRegistration;
 use crate::SsoError::{self, Invalid};
@@ -11,21 +11,21 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
-/// The groups of a person are written to the coordinators' log at every renewal.
+/// Bounded because a user's groups are written to the replicated log on every refresh.
 const MAX_GROUPS: usize = 1_000;
 
-/// Who the provider says somebody is.
+/// A user's identity as asserted by the provider.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SsoIdentity {
-    /// The provider's permanent id of the person.
+    /// The provider's stable id for the user.
     pub subject: String,
-    /// A user name: lower case, without a domain. People can often choose it, so it proves nothing.
+    /// Lowercase user name without a domain. Often chosen by the user, so it must not be trusted.
     pub suggested_name: String,
-    /// E-mail address, unless the provider says that it is not verified.
+    /// Email address, unless the provider marks it as unverified.
     pub email: Option<String>,
     /// Full name.
     pub name: Option<String>,
-    /// Groups.
+    /// Group names.
     pub groups: BTreeSet<String>,
 }
 
@@ -44,7 +44,7 @@ type SignedIdToken = IdToken<
     CoreJwsSigningAlgorithm,
 >;
 
-/// The claims of an ID token whose signature, issuer, audience and expiry are right, and its nonce if one was sent.
+/// Verifies an ID token's signature, issuer, audience, expiry and nonce (if one was sent) and returns its claims.
 pub(crate) fn verify(
     registration: &ClientRegistration,
     keys: Value,
@@ -70,7 +70,7 @@ pub(crate) fn verify(
     serde_json::to_value(claims.map_err(|error| invalid(&error))?).map_err(|error| invalid(&error))
 }
 
-/// A claim by its name, or else by a path with dots, such as `realm_access.roles`.
+/// Looks up a claim by name, falling back to a dotted path such as `realm_access.roles`.
 pub(crate) fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
     let nested = || {
         name.split('.')
@@ -90,7 +90,7 @@ pub(crate) fn parse_identity(
     };
     let groups_claim = &registration.groups_claim;
     let groups: BTreeSet<String> = match claim(claims, groups_claim) {
-        // Providers leave the claim out for a person in no group, and some write a single group without a list.
+        // Providers omit the claim for a user without groups, and some send a single group as a string.
         None | Some(Value::Null) => BTreeSet::new(),
         Some(Value::String(group)) => BTreeSet::from([group.clone()]),
         Some(Value::Array(groups)) if groups.len() <= MAX_GROUPS => {

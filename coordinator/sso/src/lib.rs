@@ -1,8 +1,8 @@
-//! The platform's client of an OpenID Connect provider: authorization code with PKCE, device code, and refresh.
+//! OpenID Connect client: authorization code flow with PKCE, device code flow and token refresh.
 //!
-//! It stores nothing and decides nothing about access: it reports who the provider says a person is. `openidconnect`
-//! verifies ID tokens. The requests are made here, because that crate's device flow blocks until the person has answered,
-//! and a coordinator must not hold a login in memory.
+//! This crate only reports the identity that the provider asserts. It stores nothing and makes no access decisions.
+//! `openidconnect` verifies ID tokens but does not send the requests: its device flow blocks until the user responds,
+//! and a coordinator must not hold login state in memory.
 
 mod claims;
 mod provider;
@@ -12,19 +12,19 @@ pub use claims::SsoIdentity;
 pub use provider::{CodeSecrets, DeviceLogin, DevicePoll, Grant, Provider, RefreshOutcome};
 pub use requests::{check_issuer, check_public_url};
 
-/// How the platform is registered at the provider, and how it reads the provider's claims.
+/// The platform's OIDC client registration and claim mapping.
 pub struct ClientRegistration {
-    /// The issuer URL, exactly as the provider writes it.
+    /// Issuer URL, exactly as the provider reports it.
     pub issuer: String,
     /// Client id.
     pub client_id: String,
     /// Client secret. Absent for a public client.
     pub client_secret: Option<String>,
-    /// The one address to which the provider sends browsers back.
+    /// Redirect URI for browser logins.
     pub redirect_url: String,
     /// Scopes besides `openid`.
     pub scopes: Vec<String>,
-    /// The `prompt` parameter of a login in a browser. Empty: none.
+    /// The `prompt` parameter for browser logins. Omitted if empty.
     pub prompt: String,
     /// The claim that suggests a user name.
     pub user_claim: String,
@@ -32,10 +32,10 @@ pub struct ClientRegistration {
     pub groups_claim: String,
 }
 
-/// Why the provider has not identified a person.
+/// A failure to authenticate a user with the provider.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SsoError {
-    /// The provider answered with an OAuth error.
+    /// The provider returned an OAuth error.
     #[error("the provider rejected the request: {code}{}", if description.is_empty() { String::new() } else { format!(" ({description})") })]
     Rejected {
         /// The error code, such as `invalid_grant`.
@@ -43,16 +43,16 @@ pub enum SsoError {
         /// The provider's explanation. It may be empty.
         description: String,
     },
-    /// An address or an answer fails a check.
+    /// A URL or a response failed validation.
     #[error("{0}")]
     Invalid(String),
-    /// The provider did not answer, or has failed.
+    /// The provider is unreachable or returned a server error.
     #[error("{0}")]
     Unavailable(String),
 }
 
 impl SsoError {
-    /// An OAuth error. Its texts are shortened and lose control characters, because they are logged and shown.
+    /// Creates an OAuth error. Truncates the strings and strips control characters, since they are logged and shown.
     pub fn rejected(code: &str, description: &str) -> Self {
         let sanitize = |text: &str| {
             let printable = text.chars().filter(|letter| !letter.is_control());
@@ -64,7 +64,7 @@ impl SsoError {
         }
     }
 
-    /// Whether the provider refuses the person. Other errors, such as an expired client secret, say nothing about them.
+    /// Returns whether the provider rejected the user, as opposed to, for example, an expired client secret.
     pub fn is_user_rejected(&self) -> bool {
         matches!(self, Self::Rejected { code, .. } if code == "invalid_grant" || code == "access_denied")
     }

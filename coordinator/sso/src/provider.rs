@@ -1,4 +1,4 @@
-//! The conversations with the provider: discovery, the two ways to log in, and refresh.
+//! OIDC flows: discovery, browser login, device login and refresh.
 
 use crate::ClientRegistration;
 use crate::SsoError::{self, Invalid, Rejected};
@@ -12,12 +12,10 @@ use serde_json::Value;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long the provider's description of itself is reused.
 const DISCOVERY_TTL: Duration = Duration::from_secs(300);
-/// Scopes that give what the platform needs. Some providers refuse a login that names one which they do not know.
+/// Scopes to request if supported. Some providers reject a login that requests an unknown scope.
 const DESIRED_SCOPES: [&str; 4] = ["profile", "email", "groups", "offline_access"];
 
-/// The provider's description of itself.
 #[derive(Deserialize)]
 struct DiscoveryDocument {
     issuer: String,
@@ -31,22 +29,22 @@ struct DiscoveryDocument {
     token_endpoint_auth_methods_supported: Vec<String>,
 }
 
-/// What ties the provider's answer to one login in a browser.
+/// The nonce and PKCE verifier that bind the provider's response to one browser login.
 #[derive(Serialize, Deserialize)]
 pub struct CodeSecrets {
     nonce: String,
     verifier: String,
 }
 
-/// A login that the person confirms on another device.
+/// A login that the user confirms on another device.
 pub struct DeviceLogin {
-    /// The secret with which to poll.
+    /// Secret code for polling.
     pub device_code: String,
-    /// The code that the person types or compares.
+    /// Code that the user enters or confirms.
     pub user_code: String,
-    /// The page that the person opens.
+    /// Verification URL for the user to open.
     pub url: String,
-    /// Seconds between two polls.
+    /// Polling interval in seconds.
     pub interval_s: u64,
     /// Seconds until the codes expire.
     pub expires_in_s: u64,
@@ -54,31 +52,31 @@ pub struct DeviceLogin {
 
 /// A completed login.
 pub struct Grant {
-    /// Who has logged in.
+    /// The authenticated user.
     pub identity: SsoIdentity,
-    /// With it the provider can be asked about the person later.
+    /// Token for revalidating the user later.
     pub refresh_token: Option<String>,
 }
 
 /// The state of a device login.
 pub enum DevicePoll {
-    /// The person has not answered yet.
+    /// The user has not responded yet.
     Pending,
-    /// The same, and the provider wants to be asked less often.
+    /// The login is still pending, and the client must poll less often.
     SlowDown,
-    /// The person has logged in.
+    /// The user has logged in.
     Done(Grant),
 }
 
 /// The result of a refresh.
 pub struct RefreshOutcome {
-    /// What the provider says about the person now.
+    /// The user's current identity.
     pub identity: Result<SsoIdentity, SsoError>,
-    /// A refresh token that replaces the old one. Store it even if `person` is an error: the old one may be used up.
+    /// Rotated refresh token. Store it even if `identity` is an error, since the old token may be spent.
     pub refresh_token: Option<String>,
 }
 
-/// Talks to the provider that a [`Registration`] names.
+/// Client for the provider configured in a [`ClientRegistration`].
 #[derive(Default)]
 pub struct Provider {
     http: ProviderHttpClient,
@@ -101,7 +99,7 @@ fn scope(registration: &ClientRegistration) -> String {
 }
 
 impl Provider {
-    /// Checks that a provider answers at this issuer URL, and returns the useful scopes that it offers.
+    /// Runs discovery on `issuer` and returns the desired scopes that the provider supports.
     pub async fn probe(&self, issuer: &str) -> Result<Vec<String>, SsoError> {
         let discovery = self.discover(issuer).await?;
         let offered = discovery.scopes_supported.as_ref();
@@ -149,7 +147,7 @@ impl Provider {
         }
     }
 
-    /// Posts a form as the platform's client.
+    /// Posts a form with client authentication.
     async fn post(
         &self,
         registration: &ClientRegistration,
@@ -182,7 +180,6 @@ impl Provider {
         self.http.send(&url, authorization, Some(form)).await
     }
 
-    /// Asks the token endpoint.
     async fn request_tokens(
         &self,
         registration: &ClientRegistration,
@@ -193,7 +190,7 @@ impl Provider {
             .await
     }
 
-    /// The person of an answer of the token endpoint. Only a refresh, where `subject` is known, may lack the ID token.
+    /// Extracts the identity from a token response. Only a refresh, where `subject` is known, may omit the ID token.
     async fn identity(
         &self,
         registration: &ClientRegistration,
@@ -206,7 +203,7 @@ impl Provider {
         let mut claims = match subject {
             Some(subject) if tokens["id_token"].is_null() => serde_json::json!({ "sub": subject }),
             _ => {
-                // The keys are fetched each time, so that their rotation needs no handling.
+                // Fetch the keys every time, so that key rotation needs no special handling.
                 let url = endpoint(issuer, &discovery.jwks_uri)?;
                 let keys = self.http.send(&url, None, None).await?;
                 claims::verify(registration, keys, &required(tokens, "id_token")?, nonce)?
@@ -254,7 +251,7 @@ impl Provider {
         })
     }
 
-    /// Begins a login in a browser. Returns the provider's page, and what [`Self::redeem`] needs.
+    /// Starts a browser login. Returns the authorization URL and the secrets for [`Self::redeem`].
     pub async fn begin(
         &self,
         registration: &ClientRegistration,
@@ -284,7 +281,7 @@ impl Provider {
         Ok((url.into(), secrets))
     }
 
-    /// Completes a login in a browser with the code that the provider has sent back.
+    /// Completes a browser login by exchanging the authorization code.
     pub async fn redeem(
         &self,
         registration: &ClientRegistration,
@@ -302,7 +299,7 @@ impl Provider {
             .await
     }
 
-    /// Begins a login by device code (RFC 8628). `None`: the provider does not offer it.
+    /// Starts a device code login (RFC 8628). Returns `None` if the provider does not support it.
     pub async fn begin_device(
         &self,
         registration: &ClientRegistration,
@@ -326,7 +323,7 @@ impl Provider {
         }))
     }
 
-    /// Asks once whether the person has confirmed a device login.
+    /// Polls once for the result of a device login.
     pub async fn poll_device(
         &self,
         registration: &ClientRegistration,
@@ -349,7 +346,7 @@ impl Provider {
         }
     }
 
-    /// Asks the provider whether it still accepts a person, and what their groups are now.
+    /// Checks that the provider still accepts a user and fetches their current groups.
     pub async fn refresh(
         &self,
         registration: &ClientRegistration,

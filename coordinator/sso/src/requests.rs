@@ -1,4 +1,4 @@
-//! HTTP requests to the provider: TLS by the machine's authorities, no redirects, limits on time and size.
+//! HTTP requests to the provider, using the system's root CAs, no redirects, and time and size limits.
 
 use crate::SsoError::{self, Invalid, Unavailable};
 use http::{Request, StatusCode, header};
@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// A token with a thousand groups is a tenth of this.
+/// About ten times the size of a token with 1,000 groups.
 const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
 
 fn is_loopback(url: &Url) -> bool {
@@ -22,7 +22,7 @@ fn is_loopback(url: &Url) -> bool {
     }
 }
 
-/// A URL to which secrets may be sent.
+/// Parses a URL and checks that it is safe to send secrets to.
 fn secure_url(label: &str, text: &str) -> Result<Url, SsoError> {
     let url = Url::parse(text).map_err(|error| Invalid(format!("{label} {text:?}: {error}")))?;
     if !url.username().is_empty() || url.password().is_some() {
@@ -50,7 +50,7 @@ pub fn check_issuer(text: &str) -> Result<(), SsoError> {
     }
 }
 
-/// Checks the address at which browsers reach the platform, and returns it as scheme, host and port.
+/// Validates the platform's public URL and returns its origin.
 pub fn check_public_url(text: &str) -> Result<String, SsoError> {
     let url = secure_url("the public URL", text)?;
     if url.path() != "/" || url.query().or(url.fragment()).is_some() || text.contains(',') {
@@ -61,7 +61,7 @@ pub fn check_public_url(text: &str) -> Result<String, SsoError> {
     Ok(url.origin().ascii_serialization())
 }
 
-/// An address that the provider has named. A provider on another machine cannot direct requests to this one's loopback.
+/// Validates an endpoint advertised by the provider. A remote provider may not point to a loopback address.
 pub(crate) fn endpoint(issuer: &str, text: &str) -> Result<Url, SsoError> {
     let url = secure_url("the provider's address", text)?;
     if is_loopback(&url) && !is_loopback(&secure_url("the issuer", issuer)?) {
@@ -72,7 +72,7 @@ pub(crate) fn endpoint(issuer: &str, text: &str) -> Result<Url, SsoError> {
     Ok(url)
 }
 
-/// Sends requests. The machine's authorities are read at the first one, since most platforms make none.
+/// HTTP client that loads the system's root CAs on first use, since most installations do not use SSO.
 #[derive(Default)]
 pub(crate) struct ProviderHttpClient(OnceLock<HttpClient>);
 

@@ -1,4 +1,4 @@
-//! Delegated tokens, the removal of a person, and the visibility of runs tracked outside the platform.
+//! Delegated tokens, user removal, and the visibility of runs tracked outside the platform.
 
 use crate::harness::Platform;
 use platform_spec::Role::{Member, TenantAdmin};
@@ -130,7 +130,7 @@ async fn removing_user_disables_tokens_invitations_and_schedules() {
         assert_eq!(is_running, dry_run);
     }
     assert!(is_token_valid(&platform, &namesake.secret).await);
-    // Her return revives nothing.
+    // Adding the user again does not restore the old tokens or invitations.
     platform.caller("", "lea", "nlp", TenantAdmin).await;
     assert_eq!(accept("again").await, 404);
     assert!(!is_token_valid(&platform, &nested).await);

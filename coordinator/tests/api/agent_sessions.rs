@@ -1,4 +1,4 @@
-//! A coordinator over its real port, with agents that a test plays: what each side may believe.
+//! Tests the agent protocol with fake agents against a coordinator on a real port.
 
 use coordinator::{Coordinator, CoordinatorConfig, DEFAULT_LEASE};
 use http_body_util::{BodyExt as _, Full};
@@ -122,7 +122,6 @@ impl Platform {
         request
     }
 
-    /// With the key of this agent.
     fn with_agent_key<T>(&self, key: &str, message: T) -> Request<T> {
         let mut request = self.authenticated(message);
         let key = MetadataValue::try_from(key).unwrap();
@@ -250,7 +249,7 @@ impl FakeAgent {
         }
     }
 
-    /// Whatever was said before has been taken: messages of a session are taken in order.
+    /// Round-trips a heartbeat. Messages are handled in order, so all earlier ones have then been processed.
     async fn sync(&mut self) {
         self.send(agent_message::Message::Heartbeat(Heartbeat {
             sent_boottime_us: 42,
@@ -378,7 +377,7 @@ async fn duplicate_agent_is_denied_runs_and_secrets() {
         .agent_with_boot_id("boot-2", "one", Vec::new())
         .await;
     assert_eq!(copied.err().unwrap().code(), Code::FailedPrecondition);
-    // The first one is where it was, and comes back at once.
+    // The first agent keeps its session and can reconnect immediately.
     agent.sync().await;
     drop(agent);
     let reconnected = platform
@@ -559,7 +558,7 @@ async fn stalled_log_reader_does_not_block_heartbeats() {
     let mut agent = platform.agent(Vec::new()).await;
     let run = platform.submit().await;
     agent.assignment().await;
-    // A socket that asks for the log and never reads the answer.
+    // Request the log and never read the response.
     let mut socket = tokio::net::TcpStream::connect(platform.coordinator.address)
         .await
         .unwrap();
@@ -665,7 +664,7 @@ async fn parent_tenant_admin_sees_child_runs_and_final_status() {
         .unwrap();
     agent.report(1, vec![exited(&assignment, 3)]).await;
     agent.retired().await;
-    // Until then the script may have said how it ended, and its node not have sent it yet.
+    // The status is final only after `Drained`, since the node may still hold the script's own end record.
     let drained = Drained {
         key: assignment.key,
     };
@@ -689,7 +688,7 @@ async fn parent_tenant_admin_sees_child_runs_and_final_status() {
             is_visible,
             "{role}: {cost}"
         );
-        // A tag that the run is charged by is not changed by its script.
+        // A script cannot override its run's cost tags.
         for (tag, found) in [
             ("kind=baseline", is_visible),
             ("cost=a", is_visible),

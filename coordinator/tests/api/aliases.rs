@@ -1,4 +1,4 @@
-//! Released names of routes and JSON fields mean the same as the names that replaced them.
+//! Deprecated route and JSON field names behave like their replacements.
 
 use crate::harness::Platform;
 use coordinator_api::routes::table;

@@ -1,5 +1,5 @@
-//! Access rights: every operation, called by every role, in the tenant of the thing concerned and in another one. An
-//! operation without a line in the table fails, and so does a response that shows data of another tenant.
+//! Calls every operation with every role, from the resource's tenant and from another one. Fails if an operation has no
+//! row in the table, or if a response leaks another tenant's data.
 
 use super::table::table;
 use crate::harness::{ENV_VALUE, PRIVATE, Platform};
@@ -9,8 +9,8 @@ use platform_spec::Role::{self, Member, PlatformAdmin, TenantAdmin, Viewer};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Paths whose things do not exist here, because there is no agent, no cluster and no mail server. Callers
-/// without the right are refused all the same.
+/// Returns whether the resource cannot exist in this test, which has no agent, cluster or mail server. Unauthorized
+/// callers must still be rejected.
 fn is_missing(path: &str) -> bool {
     let missing = [
         "/nodes/",
@@ -27,7 +27,7 @@ fn is_missing(path: &str) -> bool {
     missing.iter().any(matches_part) && !path.contains("/tracking/")
 }
 
-/// A path without the names of its parameters.
+/// Replaces each path parameter with `*`.
 pub fn path_pattern(path: &str) -> String {
     let parts = path.split('/');
     let shape = parts.map(|part| if part.starts_with('{') { "*" } else { part });
@@ -41,14 +41,14 @@ fn access_table_matches_declared_access_of_every_operation() {
     let mut rows = BTreeMap::new();
     for (method, path, _, _, required_access) in table(&Value::Null) {
         let path = path_pattern(path);
-        // One operation is all that is done to a deployment.
+        // All deployment actions share one operation.
         let is_change = method == "POST" && path.starts_with(DEPLOYMENT_ACTION_PREFIX);
         let path = if is_change {
             format!("{DEPLOYMENT_ACTION_PREFIX}*")
         } else {
             path
         };
-        // Further lines are of things for which something else holds.
+        // Later rows for the same operation cover special cases.
         rows.entry((method, path)).or_insert(required_access);
     }
     for (operation, _) in table::all() {
@@ -119,7 +119,7 @@ async fn enforces_roles_and_tenant_isolation() {
             assert!(status < 500, "{context}");
             if caller.is_allowed(required_access) {
                 assert!(status != 401 && status != 403, "{context}");
-                // Another caller with the right has removed it before.
+                // An earlier authorized caller may have deleted the resource.
                 let is_gone = method == "DELETE" || is_missing(template);
                 assert!(status != 404 || is_gone, "{context}");
             } else if required_access == Certified {

@@ -1,4 +1,4 @@
-//! Sessions of the console.
+//! Console sessions.
 
 use crate::harness::Platform;
 use axum::http::{Request, Response, header};

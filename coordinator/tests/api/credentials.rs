@@ -1,5 +1,4 @@
-//! Who is let in by what: people by tokens, agents and coordinators by certificates, each to what is
-//! theirs and to nothing else.
+//! Users authenticate with tokens, agents and coordinators with certificates. Each can access only its own APIs.
 
 use coordinator::{Certificate, Coordinator, CoordinatorConfig, DEFAULT_LEASE};
 use coordinator_services::credentials::member::Member;
@@ -33,7 +32,7 @@ struct Founder {
     folder: tempfile::TempDir,
 }
 
-/// What somebody brings along.
+/// A client and its credentials.
 struct Caller {
     name: &'static str,
     connector: Connector,
@@ -47,7 +46,7 @@ async fn bootstrap() -> Founder {
 async fn bootstrap_with(certificate: Option<Certificate>) -> Founder {
     let folder = tempfile::tempdir().unwrap();
     let data_folder = folder.path().join("coordinator");
-    // Taken and let go: the address stands in the cluster's state before the coordinator listens.
+    // Pick a free port first, because the address is stored in the cluster state before the coordinator listens.
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let listen = free.local_addr().unwrap();
     drop(free);
@@ -107,7 +106,7 @@ impl Founder {
             .connect_with_connector_lazy(caller.connector.clone())
     }
 
-    /// What asking for a blob that nobody has gives an agent: `NotFound` for whoever may ask.
+    /// Requests a missing blob from the agent service. Authorized callers get `NotFound`.
     async fn as_agent(&self, caller: &Caller) -> Code {
         let sha256 = MISSING_BLOB.to_owned();
         let mut client = AgentServiceClient::new(self.channel(caller));
@@ -130,7 +129,7 @@ impl Founder {
         }
     }
 
-    /// The agent of a node, which has joined by a token.
+    /// Joins an agent with a join token and returns its credentials.
     async fn agent(&self, node: &str) -> Caller {
         let body = json!({"role": "agent", "node": node});
         let (status, created) = self
@@ -197,7 +196,7 @@ async fn each_credential_grants_only_its_own_apis() {
         connector: member.connector().unwrap(),
         token: None,
     };
-    // Certified by the right authority, for a credential that the cluster never gave or has revoked.
+    // Signed by the cluster CA, but for an unknown or revoked credential.
     let unknown_agent = caller_with_certificate(
         &member.ca,
         "stranger",
@@ -208,7 +207,7 @@ async fn each_credential_grants_only_its_own_apis() {
         caller_with_certificate(&member.ca, "former coordinator", Party::Coordinator(9), "x");
     let announcement = json!({"address": member.info.address, "feature_level": 1});
     let renewal = json!({"certificate_request": "not one"});
-    // Runs, an agent's blob, a coordinator's blob, a new certificate, announcing oneself.
+    // Columns: caller, list runs, agent blob, peer blob, renew certificate, announce.
     let table = [
         (
             founder.administrator(),
@@ -326,7 +325,7 @@ async fn rejects_revoked_agent_despite_valid_certificate() {
 #[tokio::test(flavor = "multi_thread")]
 async fn client_skips_unresponsive_coordinator() {
     let founder = bootstrap().await;
-    // Its machine takes connections, and nobody ever speaks on them.
+    // This listener accepts connections but never responds.
     let unresponsive = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let addresses = [
         unresponsive.local_addr().unwrap(),

@@ -1,4 +1,4 @@
-//! A coordinator without agents, its callers, and things that they can ask for.
+//! Test harness: a coordinator without agents, API callers and fixture resources.
 
 use axum::http::{Request, header};
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
-/// A word in everything that only the tenant nlp may read.
+/// Marker included in all data that only the tenant nlp may read.
 pub const PRIVATE: &str = "classified";
 /// The value of an environment variable, which viewers may not read.
 pub const ENV_VALUE: &str = "for-members";
@@ -54,7 +54,7 @@ impl Platform {
         platform
     }
 
-    /// The same after a restart of the process.
+    /// Restarts the coordinator on the same data folder.
     pub async fn restarted(self) -> Self {
         self.shutdown.cancel();
         self.coordinator.wait().await.unwrap();
@@ -81,7 +81,7 @@ impl Platform {
         }
     }
 
-    /// Returns status and body. Of a lasting response: its first part.
+    /// Returns the status and body. For a streaming response, returns only the first frame.
     pub async fn send(
         &self,
         method: &str,
@@ -100,7 +100,7 @@ impl Platform {
         let mut body = response.into_body();
         let mut read = Vec::new();
         if path.ends_with("/logs") && status == 200 {
-            // The response would wait for the agent of the node, which does not run here.
+            // Reading the body would block, because no agent is running.
             return (status, String::new());
         }
         while let Some(Ok(frame)) = body.frame().await {
@@ -137,7 +137,7 @@ impl Platform {
         }
     }
 
-    /// A member of the tenant nlp, to whom things belong. There is a tenant vision beside it.
+    /// Creates the tenants nlp and vision, and returns the member of nlp who owns the fixtures.
     pub async fn owner_in_nlp(&self) -> Caller {
         let admin = self.coordinator.admin_token.clone().unwrap();
         for tenant in ["nlp", "vision"] {
@@ -164,7 +164,7 @@ impl Platform {
         }
     }
 
-    /// The token of the programs of a run.
+    /// Returns the API token issued to the processes of a run.
     pub fn run_token(&self, run: RunId, epoch: Epoch) -> String {
         let folder = self.folder.path().join("coordinator");
         let material =
@@ -172,7 +172,7 @@ impl Platform {
         RunTokens::new(&material).token(run.0, epoch.0)
     }
 
-    /// Creates everything that paths of the API can name. `owner` creates what a member can.
+    /// Creates a resource for every API path parameter, as `owner` wherever a member is allowed to.
     pub async fn create_resources(&self, owner: &Caller) -> BTreeMap<&'static str, String> {
         let admin = self.coordinator.admin_token.clone().unwrap();
         let secret = &owner.secret;

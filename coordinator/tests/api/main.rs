@@ -1,4 +1,4 @@
-//! The routes, asked over a coordinator's real port.
+//! API tests against a coordinator on a real port.
 
 mod access;
 mod agent_sessions;

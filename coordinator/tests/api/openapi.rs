@@ -1,4 +1,4 @@
-//! Whether the API describes all of itself, and in words that help.
+//! Checks that the OpenAPI document is complete and matches the server.
 
 use crate::authorization::path_pattern;
 use crate::harness::Platform;
@@ -11,12 +11,12 @@ use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::read_to_string;
 
-/// From the folder of this crate.
+/// Paths are relative to this crate's root.
 const PAGE: &str = "../docs/reference/http.md";
 const RELEASED: &str = "../tests/released/surface.json";
 const TYPES: &str = "../proto/src/http";
 
-/// Methods by path.
+/// Returns the documented methods by path.
 fn documented() -> BTreeMap<String, BTreeSet<String>> {
     let document = document(table::all());
     let paths = document["paths"].as_object().unwrap().iter();
@@ -35,7 +35,7 @@ async fn server_routes_match_openapi_document() {
     let admin = platform.coordinator.admin_token.clone().unwrap();
     for (path, methods) in documented() {
         let address = platform.coordinator.address;
-        // No route takes it, so each answers with what it takes.
+        // No route accepts PATCH, so each response lists the supported methods in `Allow`.
         let request = Request::patch(format!(
             "http://{address}{}",
             path_pattern(&path).replace('*', "x")
@@ -85,7 +85,7 @@ fn documents_every_released_route() {
 fn documents_every_request_and_response_type() {
     let document = document(table::all());
     let schemas = document["components"]["schemas"].as_object().unwrap();
-    // The first is a wrapper whose fields the reports have themselves, the second a file.
+    // Exceptions: a wrapper that is flattened into the reports, and a file format.
     let exempt = ["ReportWithGaps", "FileList"];
     let mut paths = vec![std::path::PathBuf::from(TYPES)];
     while let Some(path) = paths.pop() {
@@ -111,7 +111,7 @@ fn documents_every_request_and_response_type() {
 fn openapi_has_descriptions_and_no_dangling_references() {
     fn has_description(part: &Value) -> bool {
         let text = part["description"].as_str().unwrap_or_default();
-        // Links of the code mean nothing to users.
+        // Rustdoc links are meaningless to API users.
         text.len() > 3 && !text.contains("[`")
     }
     fn check_references(document: &Value, part: &Value) {

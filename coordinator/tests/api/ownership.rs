@@ -1,4 +1,4 @@
-//! Access to blobs, names of models and lasting responses, where a test needs several requests.
+//! Multi-request tests of access to blobs, model names and streaming responses.
 
 use crate::harness::{Caller, PRIVATE, Platform};
 use axum::http::{Request, header};
@@ -51,7 +51,7 @@ async fn knowing_hash_does_not_grant_blob_access() {
         404,
         "referencing a blob should not grant access"
     );
-    // Nobody learns that the blob exists: other bytes are refused, and the right ones are accepted as if they were new.
+    // The blob's existence must not leak: wrong content is rejected, and correct content is accepted as new.
     let put = async |bytes: &str| {
         let bytes = bytes.as_bytes().to_vec();
         platform.send("PUT", &blob, &outsider.secret, bytes).await.0
@@ -98,7 +98,7 @@ async fn model_name_belongs_to_first_registering_tenant() {
         "a rejected registration should not consume a version"
     );
     assert_eq!(register(&red, 4, "churn-red").await["version"], 1);
-    // Everybody can read the names of models. Only the tenant can read the content of a version.
+    // Model names are visible to all users, but version contents only to the owning tenant.
     let manifest_for = async |caller: &Caller| {
         let model = platform.json("GET", "/v1/models/churn", &caller.secret, &Value::Null);
         let model = model.await;
@@ -136,7 +136,7 @@ async fn revoking_token_aborts_its_streaming_responses() {
     let path = format!("/v1/tokens/{}", created["token"]["id"].as_str().unwrap());
     platform.json("DELETE", &path, &admin, &Value::Null).await;
     for body in responses {
-        // The response breaks off instead of ending, so that the client asks again.
+        // The stream is aborted rather than ended cleanly, so that the client retries.
         assert!(body.collect().await.is_err());
     }
     let retried = platform.send("GET", "/v1/whoami", secret, Vec::new()).await;

@@ -1,4 +1,4 @@
-//! Every operation with a request for it, and who may call it. The MLflow routes are in `mlflow/table.txt`.
+//! A sample request and the required access for every operation. The MLflow routes are in `mlflow/table.txt`.
 
 use crate::harness::Caller;
 use coordinator_api::routes::builder::Access::{
@@ -7,7 +7,7 @@ use coordinator_api::routes::builder::Access::{
 use platform_spec::Role::{self, Member, PlatformAdmin, TenantAdmin, Viewer};
 use serde_json::{Value, json};
 
-/// Method, path, query, body, and who may call it.
+/// Method, path, query, body and required access.
 pub type AccessRow = (&'static str, &'static str, &'static str, Value, Access);
 
 pub fn table(policy: &Value) -> Vec<AccessRow> {
@@ -687,7 +687,7 @@ pub fn table(policy: &Value) -> Vec<AccessRow> {
             json!({"address": "a:1", "feature_level": 1}),
             Certified,
         ),
-        // These end or remove what the others read, so they come last.
+        // Destructive operations come last, because earlier rows read the same resources.
         ("PUT", "/v1/blobs/{sha256}", "", none(), Anyone(Member)),
         ("POST", "/v1/runs/{run}/cancel", "", json!({}), Owner),
         ("POST", "/v1/arrays/{array}/cancel", "", json!({}), Owner),

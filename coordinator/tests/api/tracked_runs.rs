@@ -6,7 +6,7 @@ use platform_spec::Role::Member;
 use platform_spec::{NodeName, RankKey};
 use serde_json::{Value, json};
 
-/// Loses the node as a new leader does that has never heard of it.
+/// Marks the node as lost, like a new leader that never received a heartbeat from it.
 async fn lose_node(platform: &Platform, unsent: impl IntoIterator<Item = RankKey>) {
     let node = NodeName::new("node-1").unwrap();
     let commands = [

@@ -1,8 +1,8 @@
-//! Points ingested per second through [`Tracking::append_journal`], JSON parse and commit to disk
-//! included. Prints one JSON line. Into an SQLite, or the PostgreSQL whose URL is the argument.
+//! Measures points ingested per second by [`Tracking::append_journal`], including JSON parsing and commit, and prints
+//! one JSON line. Uses SQLite, or PostgreSQL if a URL is given as the argument.
 //!
-//! Sixteen metrics of four runs, 250 points a record and some 1 MiB a call: what agents send on a busy
-//! platform. The lines are made beforehand, so that only the store is measured.
+//! The load resembles a busy cluster: four runs, sixteen metrics, 250 points per record and about 1 MiB per call. The
+//! input is generated up front, so that only the store is measured.
 
 use bytes::Bytes;
 use coordinator_tracking::{Author, Database, Tracking};

@@ -1,4 +1,4 @@
-//! What the adoption report reads: logins and deployments from the audit, tracked runs, and GPU use outside the platform.
+//! Queries for the adoption report: logins, deployments, tracked runs and off-platform GPU use.
 
 use crate::database::column;
 use crate::error::TrackingError;
@@ -7,29 +7,29 @@ use futures::TryStreamExt as _;
 use platform_spec::without_tenant;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Tracked runs that a script has opened: no nested ones, and none copied from another tracking server.
+/// Selects runs opened by a script, excluding nested and imported runs.
 const LOGGED: &str = "FROM tracked_run r WHERE parent IS NULL AND status <> 'unknown' AND NOT EXISTS \
     (SELECT 1 FROM run_tag t WHERE t.run_id = r.id AND t.name = 'platform.import.origin')";
 
 /// Logins and deployments since the platform was installed, each as user and time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Milestones {
-    /// Logins.
+    /// User logins.
     pub logins: Vec<(String, u64)>,
     /// Requests for a deployment.
     pub requests: Vec<(String, u64)>,
-    /// When each model version first answered requests, with the user who had last asked for it.
+    /// Time at which each model version first served requests, with the user who last requested its deployment.
     pub deployments: Vec<(String, u64)>,
 }
 
 /// A tracked run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoggedRun {
-    /// Its id.
+    /// Run id.
     pub run: String,
-    /// Who logged it.
+    /// User who logged the run.
     pub user: String,
-    /// When it started.
+    /// Start time of the run.
     pub started_us: u64,
 }
 
@@ -37,13 +37,13 @@ pub struct LoggedRun {
 pub type OffPlatformHours = BTreeMap<(String, String, String), BTreeMap<u64, u64>>;
 
 impl Tracking {
-    /// Reads the whole audit once. The state has only the latest deployment of each version.
+    /// Collects milestones by scanning the audit log, because the state has only each version's latest deployment.
     pub async fn milestones(&self) -> Result<Milestones, TrackingError> {
         let rows: Vec<(i64, String, String, String)> = self
             .read()
             .await?
             .query(
-                // The second pattern is the detail as earlier releases wrote it.
+                // The second pattern matches the `detail` format of earlier releases.
                 "SELECT at_us, actor, action, subject FROM audit \
                  WHERE action IN ('user.login', 'deployment.deploy') OR (action = 'release.step' \
                  AND (detail LIKE '{\"phase\":\"staged\"%' OR detail LIKE 'phase=staged%')) ORDER BY sequence",
@@ -73,8 +73,7 @@ impl Tracking {
         Ok(result)
     }
 
-    /// The tracked runs that started at `since_us` or later. Of earlier runs outside the platform, each user's last one
-    /// is added, with an empty id.
+    /// Returns the runs started since `since_us`, plus each user's last earlier off-platform run with an empty id.
     pub async fn logged_runs(&self, since_us: u64) -> Result<Vec<LoggedRun>, TrackingError> {
         let statement = format!(
             "SELECT run, user_name, started_us {LOGGED} AND started_us >= $1 UNION ALL \

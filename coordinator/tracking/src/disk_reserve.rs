@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Bounds of the headroom in which the log and its snapshots grow. Between them it is 2 % of the disk.
+/// Bounds on the headroom for the log and its snapshots, which is otherwise 2 % of the disk.
 const MIN_HEADROOM_BYTES: u64 = 16 << 20;
 const MAX_HEADROOM_BYTES: u64 = 1 << 30;
 
@@ -86,7 +86,7 @@ impl DiskReserve {
         })
     }
 
-    /// Gives up half of the headroom, so that metrics are still stored when files no longer are.
+    /// Halves the headroom, so that metrics can still be stored after file uploads are rejected.
     pub(crate) fn with_half_headroom(mut self) -> Self {
         self.reserve_bytes -= self.reserve_bytes.saturating_sub(self.log_floor_bytes) / 2;
         self
@@ -111,7 +111,7 @@ impl DiskReserve {
         Ok(reservation)
     }
 
-    /// Whether so many bytes fit now. If the file system reports no size, the write itself has to find out.
+    /// Returns whether `bytes` fit above the reserve. Returns true if the file system reports no size.
     pub fn fits(&self, bytes: u64) -> bool {
         let space = DiskSpace::measure(&self.folder, self.reserve_bytes).unwrap_or_default();
         space.total_bytes == 0 || space.usable_bytes() > bytes

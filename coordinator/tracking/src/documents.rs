@@ -1,7 +1,6 @@
-//! Small records that the API reads and writes as a whole: experiments, inputs of runs, logged models, traces.
+//! A store for small JSON documents: experiments, run inputs, logged models and traces.
 //!
-//! What a document says is the API's business. It changes by a function from what is there to what is to be there, which
-//! nothing can come between.
+//! The API layer defines their contents. Updates are atomic read-modify-write operations.
 
 use crate::database::{Transaction, column, placeholders, record};
 use crate::error::TrackingError;
@@ -13,25 +12,21 @@ use serde_json::Value;
 use sqlx::AssertSqlSafe;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// A document.
+/// A stored JSON document.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Document {
-    /// Name among those of its kind.
+    /// Id, unique within the document's kind.
     pub id: String,
-    /// What it belongs to.
+    /// Key of the parent entity, by which documents are listed.
     pub scope: String,
-    /// When it was first stored.
+    /// Creation time.
     pub created_us: u64,
-    /// Content.
+    /// JSON content.
     pub body: Value,
 }
 
 impl Document {
-    /// Its content as a type.
-    ///
-    /// # Errors
-    ///
-    /// Somebody has changed it.
+    /// Deserialises the body. Fails if the stored JSON does not match `T`.
     pub fn read<T: DeserializeOwned>(&self) -> Result<T, TrackingError> {
         T::deserialize(&self.body).map_err(|error| {
             let id = &self.id;
@@ -40,7 +35,7 @@ impl Document {
     }
 }
 
-/// What becomes of documents.
+/// A batch of document writes and deletions.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Edits {
     put: Vec<(String, String, Value)>,
@@ -48,11 +43,7 @@ pub struct Edits {
 }
 
 impl Edits {
-    /// Stores a document, in place of the one with this id. Its scope never changes.
-    ///
-    /// # Errors
-    ///
-    /// It cannot be written as JSON.
+    /// Inserts or replaces a document. An existing document keeps its scope. Fails if `body` cannot be serialised.
     pub fn put(
         mut self,
         id: impl Into<String>,
@@ -73,18 +64,17 @@ impl Edits {
     }
 }
 
-/// Documents of one kind.
+/// Selects documents of one kind.
 #[derive(Debug, Clone, Copy)]
 pub enum Selector<'a> {
-    /// The one with this id.
+    /// The document with this id.
     Id(&'a str),
-    /// All of this scope, oldest first.
+    /// All documents in this scope, oldest first.
     Scope(&'a str),
-    /// Those with these ids, where they are.
+    /// The documents with these ids. Missing ones are skipped.
     Ids(&'a [&'a str]),
 }
 
-/// Ids that one statement asks for.
 const MAX_IDS_PER_QUERY: usize = 500;
 
 record! {
@@ -174,7 +164,7 @@ pub(crate) async fn write(
     Ok(())
 }
 
-/// The document with this id as a type, or the type's default if there is none.
+/// Loads and deserialises a document, or returns the default if it does not exist.
 pub(crate) async fn load<T: DeserializeOwned + Default>(
     transaction: &mut Transaction<'_>,
     kind: &str,
@@ -188,7 +178,7 @@ pub(crate) async fn load<T: DeserializeOwned + Default>(
     }
 }
 
-/// Stores a document that is its own scope.
+/// Stores a document, using its id as its scope.
 pub(crate) async fn save(
     transaction: &mut Transaction<'_>,
     kind: &str,
@@ -210,11 +200,7 @@ pub(crate) fn now_us() -> u64 {
 }
 
 impl Tracking {
-    /// Documents of a kind.
-    ///
-    /// # Errors
-    ///
-    /// What the database says.
+    /// Returns the selected documents of a kind.
     pub async fn documents(
         &self,
         kind: &str,
@@ -223,11 +209,8 @@ impl Tracking {
         Ok(read(&mut self.read().await?, kind, selector).await?)
     }
 
-    /// Changes documents of a kind: `change` gets those that there are, and how many of the kind there are in all.
-    ///
-    /// # Errors
-    ///
-    /// Those of `change`, which then has changed nothing, and what the database says.
+    /// Updates documents atomically. `change` receives the selected documents and, when selecting by scope, the total
+    /// number of this kind. Nothing is written if it fails.
     pub async fn update_documents<T: Send + 'static>(
         &self,
         kind: &'static str,
@@ -242,7 +225,7 @@ impl Tracking {
                 return Err(TrackingError::Invalid(message));
             }
         };
-        // All of a kind are changed one after another, or two could get the same number.
+        // Lock the entire kind, or two new documents could be assigned the same number.
         self.change(format!("documents {kind}"), move |transaction| {
             Box::pin(async move {
                 let selector = match by_id {

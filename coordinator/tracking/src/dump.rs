@@ -60,7 +60,7 @@ impl Column {
     }
 }
 
-/// Empty if this version of the schema has no such table.
+/// Returns a table's columns, or none if the table does not exist in this schema version.
 async fn columns_of(
     transaction: &mut Transaction<'_>,
     table: &str,
@@ -101,7 +101,7 @@ fn spawn_dump(snapshot: Transaction<'static>) -> BoxStream<'static, Result<Bytes
     let (sender, mut chunks) = mpsc::channel(4);
     tokio::spawn(async move {
         let last = write_dump(snapshot, &sender).await;
-        // A reader that has left needs no result.
+        // Sending fails only if the reader has disconnected.
         let _ = sender.send(last).await;
     });
     futures::stream::poll_fn(move |context| chunks.poll_recv(context)).boxed()
@@ -112,7 +112,7 @@ async fn write_dump(
     mut snapshot: Transaction<'static>,
     sender: &mpsc::Sender<Result<Bytes, TrackingError>>,
 ) -> Result<Bytes, TrackingError> {
-    // Not this program's version: a newer coordinator may have migrated a shared database.
+    // Read the version from the database, because a newer coordinator may have migrated it.
     let (schema,): (i64,) = snapshot
         .query("SELECT MAX(version) FROM _sqlx_migrations")
         .fetch_one()
@@ -168,7 +168,7 @@ struct DumpReader<'a> {
 }
 
 impl<'a> DumpReader<'a> {
-    /// Also returns the schema version.
+    /// Reads the header, and returns the reader and the schema version.
     fn open(dump: &'a mut dyn BufRead) -> Result<(Self, i64), TrackingError> {
         let mut reader = Self {
             lines: dump.lines(),

@@ -5,68 +5,68 @@ use sqlx::migrate::MigrateError;
 /// Why a call to the tracking store failed. A failed call has stored nothing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TrackingError {
-    /// The lines do not continue what is stored; send again from `watermark + 1`.
+    /// The journal lines skip a sequence number. Resend from `watermark + 1`.
     #[error(
         "sequence {given} of writer {writer} does not follow {watermark}; send again from {}",
         watermark + 1
     )]
     Gap {
-        /// Who wrote the lines.
+        /// Id of the journal writer.
         writer: String,
-        /// First sequence that does not follow.
+        /// First sequence number after the gap.
         given: u64,
-        /// Highest sequence stored.
+        /// Highest sequence number stored.
         watermark: u64,
     },
-    /// The call itself is malformed: a run id, a writer, or a line that carries no sequence.
+    /// The request is malformed, for example an invalid run id or a line without a sequence number.
     #[error("{0}")]
     Invalid(String),
-    /// There is nothing of that name.
+    /// The entity does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// There is something of that name already.
+    /// An entity with that name already exists.
     #[error("{0}")]
     Exists(String),
-    /// More bytes than one call may carry.
+    /// The request exceeds the size limit.
     #[error("request of {given} bytes exceeds the limit of {limit}; send fewer lines at a time")]
     TooLarge {
-        /// What came.
+        /// Request size in bytes.
         given: usize,
-        /// What is allowed.
+        /// Maximum size in bytes.
         limit: usize,
     },
-    /// The disk under the store is full. Nothing was stored; send again once there is room.
+    /// The disk is full. Nothing was stored, and the request can be retried.
     #[error("the disk of the tracking store is full; free some space (no data was lost)")]
     DiskFull,
-    /// The store could not answer. Nothing is known to be stored.
+    /// The database is unavailable. The write cannot be assumed to have succeeded.
     #[error("the tracking store is unavailable: {0}")]
     Unavailable(String),
-    /// The database cannot be used as it stands, and waiting does not change that.
+    /// The database cannot be used until an operator fixes it.
     #[error("the tracking store cannot be used: {0}")]
     Unusable(String),
-    /// The disk has damaged a part of the database. The rest can be used.
+    /// Part of the database is corrupt. The rest is usable.
     #[error("{0}")]
     Damaged(String),
-    /// The database lacks records that the cluster has deleted since: it is older than the cluster's state.
+    /// The database is older than the cluster state, and lacks records that the outbox has already dropped.
     #[error(
         "outbox record {first} does not follow {stored}: the database was restored from a backup that is \
          older than the cluster, or belongs to another cluster; export is paused: see \"Restore\" in \
          docs/maintain.md"
     )]
     Behind {
-        /// The last record that the database has.
+        /// Sequence number of the last record in the database.
         stored: u64,
-        /// The first that can still be sent.
+        /// Sequence number of the first record still in the outbox.
         first: u64,
     },
-    /// The database has another record under the same number: it is newer than the cluster's state.
+    /// The database is newer than the cluster state, and has a different record with the same sequence number.
     #[error(
         "accounting record {sequence} in the database differs from this cluster's: the cluster was restored \
          from an older snapshot, or the database belongs to another cluster; no data is lost, but export is \
          paused until the conflicting records are removed: see \"Restore\" in docs/maintain.md"
     )]
     Diverged {
-        /// The first record that is not the same.
+        /// Sequence number of the first conflicting record.
         sequence: u64,
     },
 }
@@ -99,7 +99,7 @@ impl From<sqlx::Error> for TrackingError {
         match code.as_deref() {
             // SQLITE_FULL, and PostgreSQL's disk_full.
             Some("13" | "53100") => Self::DiskFull,
-            // SQLITE_CORRUPT, with its kinds, and SQLITE_NOTADB.
+            // SQLITE_CORRUPT with its extended codes, and SQLITE_NOTADB.
             Some("11" | "267" | "523" | "779" | "26") => Self::Unusable(format!(
                 "the database file is damaged ({error}); restore the folder from a backup, or move it away \
                  to start with an empty database"
@@ -109,7 +109,7 @@ impl From<sqlx::Error> for TrackingError {
                 "part of the tracking database is damaged ({error}); other data is unaffected. Restore it \
                  from a backup: see \"Restore\" in docs/maintain.md"
             )),
-            // Wrong user or password, no such database, not allowed.
+            // Authentication failure, unknown database or insufficient privilege.
             Some("28000" | "28P01" | "3D000" | "42501") => Self::Unusable(error.to_string()),
             _ => Self::Unavailable(error.to_string()),
         }

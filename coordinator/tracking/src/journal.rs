@@ -1,7 +1,7 @@
-//! Journal lines to records, checked as far as a line can be checked by itself.
+//! Parses and validates journal lines, without database access.
 //!
-//! Pure: no database. A line that is wrong but carries its sequence becomes a record that says so, and
-//! never blocks the good ones behind it; a line without a sequence refuses the whole call.
+//! An invalid line with a sequence number becomes an error record and does not block later lines. A line without a
+//! sequence number fails the entire request.
 
 use crate::error::TrackingError;
 use crate::limits::MAX_KEYS_PER_RUN;
@@ -17,24 +17,24 @@ use serde::de::{self, Deserializer, Error as _, IgnoredAny, SeqAccess, Unexpecte
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// The kind by which a sender tells of records that it can never give us.
+/// The record kind with which a sender reports permanently lost records.
 const LOST: &str = "lost";
-/// Most records that one line tells the loss of.
+/// Maximum number of records that one `lost` record may cover.
 const MAX_LOST_RECORDS: u64 = 1 << 33;
 
 /// One line of a journal.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Record {
-    /// From 1, without a gap within a writer.
+    /// Sequence number, contiguous from 1 for each writer.
     pub sequence: u64,
-    /// The last that it stands for: its own, but where a sender tells of records that are lost.
+    /// Last sequence number covered. Equals `sequence` except in `lost` records.
     pub through: u64,
-    /// What it says, or why it cannot be taken at its word.
+    /// The parsed content, or the validation error.
     pub body: Result<Body, String>,
 }
 
 impl Record {
-    /// The blobs that it refers to.
+    /// Returns the blobs that the record references.
     pub(crate) fn files(&self) -> &[Artifact] {
         match &self.body {
             Ok(Body::Artifact(artifact)) => std::slice::from_ref(artifact),
@@ -45,7 +45,7 @@ impl Record {
         }
     }
 
-    /// Turns it into an error if it would replace the stored log of the run.
+    /// Marks the record invalid if it would overwrite the run's stored log.
     pub(crate) fn protect_log(&mut self, run: &str) {
         if matches!(self.body, Ok(Body::Artifact(_) | Body::Outputs { .. })) {
             let mut files = self.files().iter();
@@ -55,7 +55,7 @@ impl Record {
         }
     }
 
-    /// Turns it into an error when it refers to one of these blobs.
+    /// Marks the record invalid if it references one of the given blobs.
     pub(crate) fn reject_files(&mut self, foreign: &BTreeSet<String>) {
         let mut files = self.files().iter();
         if let Some(file) = files.find(|file| foreign.contains(&file.sha256)) {
@@ -67,7 +67,6 @@ impl Record {
     }
 }
 
-/// What a record says.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Body {
     Open {
@@ -104,7 +103,7 @@ pub(crate) enum Body {
         framework: String,
         manifest: String,
         files: Vec<Artifact>,
-        /// Its number, where the platform has given it one.
+        /// The version number, if the replicated state has assigned one.
         version: Option<u64>,
     },
     Close {
@@ -117,16 +116,15 @@ pub(crate) enum Body {
 /// Points of several metrics, in the order logged.
 #[derive(Debug, PartialEq)]
 pub(crate) struct PointBatch {
-    /// Names; `None` where the name is outside the grammar and its points cannot be kept.
+    /// Metric names. An invalid name is `None`, and its points are dropped.
     pub keys: Vec<Option<String>>,
-    /// Index into `keys`, and the point. The index is always within.
+    /// Points, each with a valid index into `keys`.
     pub points: Vec<(u32, Point)>,
-    /// What is wrong with the names that cannot be kept.
+    /// The error for the first invalid name.
     pub error: Option<String>,
 }
 
-/// Splits whole lines into records. Bytes behind the last newline are a torn line: not a record yet.
-/// Blank lines are skipped.
+/// Parses complete lines into records. Ignores blank lines and a partial line after the last newline.
 pub(crate) fn parse(lines: &[u8]) -> Result<Vec<Record>, TrackingError> {
     let end = lines
         .iter()
@@ -149,7 +147,7 @@ pub(crate) fn parse(lines: &[u8]) -> Result<Vec<Record>, TrackingError> {
     Ok(records)
 }
 
-/// `None` when not even a sequence can be read.
+/// Parses one line. Returns `None` if it has no readable sequence number.
 fn parse_line(line: &[u8]) -> Option<Record> {
     let invalid = |reason: String| {
         let sequence = sequence_of(line)?;
@@ -173,13 +171,12 @@ fn parse_line(line: &[u8]) -> Option<Record> {
     }
 }
 
-/// Text borrowed from the line where it has no escapes.
+/// A string that is borrowed from the line unless it contains escapes.
 #[derive(Deserialize)]
 #[serde(transparent)]
 struct Text<'a>(#[serde(borrow)] std::borrow::Cow<'a, str>);
 
-/// Every field of every kind: kinds do not disagree about a field, and a flat struct is read as it
-/// streams by, where an enum tagged inside would be buffered first.
+/// The fields of all record kinds. Serde parses a flat struct in one pass, but buffers an internally tagged enum.
 #[derive(Deserialize)]
 struct RawRecord<'a> {
     s: u64,
@@ -216,8 +213,7 @@ struct RawRecord<'a> {
 }
 
 impl RawRecord<'_> {
-    /// A sender tells of lost records as one, however many; no other kind stands for more than itself,
-    /// and no process logs so many that the number could run out.
+    /// Returns the last sequence number covered. Only `lost` records cover a range, which is capped to avoid overflow.
     fn through(&self) -> u64 {
         let lost = self.k.as_ref().is_some_and(|kind| kind.0 == LOST);
         let through = self.through.unwrap_or(self.s).max(self.s);
@@ -333,7 +329,7 @@ impl RawRecord<'_> {
                     ended_us: required("ended_us", self.ended_us)?,
                 })
             }
-            // Taken, and answered with what its sender could not give us.
+            // Accept the record, and report the sender's reason for the loss as its error.
             LOST => Err(required("why", self.why)?.chars().take(1000).collect()),
             other => Err(format!(
                 "unknown record kind {:?}",
@@ -351,7 +347,7 @@ fn check_keys<V>(kind: &str, named: &BTreeMap<String, V>) -> Result<(), String> 
     named.keys().try_for_each(|name| check_key(kind, name))
 }
 
-/// Its paths are not checked here: the node resolves them beneath the working directory.
+/// Validates a shard's hashes. Paths are checked by the node, which confines them to the working directory.
 fn check_shard(shard: Box<Shard>) -> Result<Body, String> {
     if let Some(file) = shard.files.iter().find(|file| !is_sha256(&file.sha256)) {
         return Err(format!(
@@ -520,7 +516,7 @@ mod tests {
         assert!(readings.points[1].1.value.is_nan());
         assert_eq!(readings.points[2].1.value, f64::NEG_INFINITY);
         assert_eq!(readings.points[3].1.value, 3.0);
-        // A clock that jumped back is kept as it is.
+        // Timestamps that go backwards are preserved.
         assert_eq!(readings.points[1].1.time_us, 4);
     }
 

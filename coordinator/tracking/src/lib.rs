@@ -1,19 +1,15 @@
-//! Experiments, metrics, registry and ledger on SQL; artifacts on an object store.
+//! Stores experiments, metrics, the model registry and the ledger in SQL, and artifacts in an object store.
 //!
-//! Three things are kept here and nowhere else: what the SDK's journals say of runs ([`Tracking`],
-//! format in `docs/reference/journal.md`), the books that leave the replicated state through its
-//! outbox ([`Tracking::export`]), and the bytes that both refer to ([`BlobStore`]).
+//! This crate owns run data from SDK journals ([`Tracking`], see `docs/reference/journal.md`), accounting records from
+//! the replicated state's outbox ([`Tracking::export`]), and the files that they reference ([`BlobStore`]). It does not
+//! handle authorisation, HTTP or protobuf types, or open allocations, which callers add to a [`CostReport`].
 //!
-//! What this crate deliberately lacks: who may read or write what (the coordinator's API decides),
-//! open allocations (only the replicated state knows them; a caller adds them to a
-//! [`CostReport`]), and HTTP or protobuf types.
-//!
-//! Architecture invariants: a watermark moves in the transaction that stores what it counts, and is
-//! told to a caller only after that transaction is on disk. All writes of a process go through one task,
-//! which takes what waits and commits it together. Nothing that the database holds is remembered between
-//! two transactions: with a PostgreSQL other coordinators write to the same runs and the same books, and
-//! what a transaction reads to write it again it has locked before. Scheduling never waits for anything in
-//! here.
+//! Architecture invariants:
+//! - A watermark advances in the same transaction as its data, and is returned only after the commit is durable.
+//! - All writes of a process go through one task, which commits them in groups.
+//! - Nothing is cached between transactions, because other coordinators may write to the same PostgreSQL database.
+//! - A read-modify-write transaction takes its locks before reading.
+//! - Scheduling never waits for this crate.
 
 mod accounting;
 mod adoption;

@@ -1,14 +1,13 @@
 //! Size limits of names, runs, requests and responses.
 
-/// Most bytes of a metric's, parameter's or tag's name.
+/// Maximum length of a metric, parameter or tag name.
 pub const MAX_NAME_BYTES: usize = 250;
 
-/// Most metric names of one run.
+/// Maximum number of distinct metrics per run.
 pub const MAX_KEYS_PER_RUN: usize = 10_000;
 
-/// Most bytes of one call of [`Tracking::append_journal`]. Senders stop at 4 MiB; the double leaves
-/// room for one largest record behind others.
+/// Maximum input of [`Tracking::append_journal`]: the senders' 4 MiB batch limit plus one maximum-size record.
 pub const MAX_CALL_BYTES: usize = 8 << 20;
 
-/// Most points that one read of a series returns.
+/// Maximum number of points returned by one series query.
 pub const MAX_SERIES_POINTS: usize = 100_000;

@@ -1,5 +1,4 @@
-//! Grammar of what journals and callers name. A name is checked where it enters, and is then known to
-//! be harmless in a path, a URL and a terminal.
+//! Validates names on input, so that they are safe to use in paths, URLs and terminals.
 
 use crate::limits::MAX_NAME_BYTES;
 
@@ -8,8 +7,8 @@ fn is_lower_hex(text: &str) -> bool {
         .all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte))
 }
 
-/// Whether `text` names a tracked run: `run-17`, `local-` and 26 letters or digits, `dev-` and 8
-/// hexadecimal digits, or a nested run of one: `.` and hexadecimal digits behind it.
+/// Returns whether `text` is a run id: `run-17`, `local-` with 26 alphanumerics, or `dev-` with 8 hex digits. A nested
+/// run appends `.` and hex digits.
 pub fn is_tracked_run(text: &str) -> bool {
     if text.len() > 128 {
         return false;
@@ -50,7 +49,6 @@ pub(crate) fn check_key(kind: &str, key: &str) -> Result<(), String> {
     }
 }
 
-/// Checks the name of a model.
 pub(crate) fn check_model(name: &str) -> Result<(), String> {
     if platform_spec::is_name(name) {
         Ok(())

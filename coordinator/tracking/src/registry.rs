@@ -1,5 +1,4 @@
-//! The model registry, as records of runs and the API change it. What the API keeps beside models and their versions are
-//! documents of the kinds `model` and `model-version`, which share their fate.
+//! The model registry. Metadata documents (`model`, `model-version`) are renamed and deleted with their model.
 
 use crate::database::{Transaction, column};
 use crate::documents::now_us;
@@ -9,28 +8,27 @@ use crate::store::requests::MODELS_LOCK;
 use crate::views::{Author, Registration};
 use platform_spec::tracking::Artifact;
 
-/// A version of a model that somebody registers by the API.
+/// A model version to register through the API.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NewVersion {
-    /// Model.
+    /// Model name.
     pub model: String,
-    /// Who registers it.
+    /// User who registers the version.
     pub author: Author,
-    /// Run that has trained it; empty: not known.
+    /// Run that trained the model, or empty if unknown.
     pub run: String,
-    /// Framework.
+    /// ML framework of the model.
     pub framework: String,
     /// Manifest: a JSON object.
     pub manifest: serde_json::Value,
     /// Files, the manifest included.
     pub files: Vec<Artifact>,
-    /// Its number is above this one.
+    /// Exclusive lower bound for the new version number.
     pub above: u64,
-    /// The same for the same version, however often it is sent.
+    /// Idempotency key.
     pub key: String,
 }
 
-/// A version to store.
 pub(crate) struct VersionInsert<'a> {
     pub run_id: i64,
     pub tenant: &'a str,
@@ -38,14 +36,13 @@ pub(crate) struct VersionInsert<'a> {
     pub framework: &'a str,
     pub manifest: &'a str,
     pub files: &'a [Artifact],
-    /// The number that the platform has given it. It is kept unless it is taken, also when a higher one was stored first:
-    /// the audit has it.
+    /// Number assigned by the replicated state. It is already audited, so it is used unless taken, even out of order.
     pub number: Option<u64>,
-    /// Otherwise its number is above this one, and above all that are stored.
+    /// Exclusive lower bound for a fallback number, which also exceeds all stored versions.
     pub above: u64,
 }
 
-/// Stores a new version under its number or the next one. Models are locked, so nobody else can take the number.
+/// Stores a version under its assigned number or the next free one. The caller must hold the models lock.
 pub(crate) async fn store_version(
     transaction: &mut Transaction<'_>,
     new: VersionInsert<'_>,
@@ -99,16 +96,12 @@ pub(crate) async fn store_version(
 }
 
 impl Tracking {
-    /// Registers a version, and answers with its number.
-    ///
-    /// # Errors
-    ///
-    /// The model is another tenant's, the run is missing, or what the database says.
+    /// Registers a version and returns its number. Fails if another tenant owns the model or the run does not exist.
     pub async fn register(&self, new: NewVersion) -> Result<u64, TrackingError> {
         let number = self.assign_number(&new).await?;
         self.change(MODELS_LOCK, move |transaction| {
             Box::pin(async move {
-                // Versions refer to a run. One that stands for none has no id.
+                // Every version references a run, so use a placeholder run with an empty id.
                 let (run_id,): (i64,) = if new.run.is_empty() {
                     let statement = transaction.query(
                         "INSERT INTO tracked_run (run, user_name, tenant) VALUES ('', '', '') \
@@ -140,7 +133,7 @@ impl Tracking {
         .await
     }
 
-    /// The number that the platform gives it. Names that the platform does not have are numbered by the database.
+    /// Requests a version number from the replicated state. Returns `None` if the database should assign one.
     async fn assign_number(&self, new: &NewVersion) -> Result<Option<u64>, TrackingError> {
         let Some(numbering) = &self.version_allocator else {
             return Ok(None);
@@ -160,22 +153,14 @@ impl Tracking {
         .await
     }
 
-    /// Names of all models with the tenants that own them, also of those without versions.
-    ///
-    /// # Errors
-    ///
-    /// What the database says.
+    /// Returns the name and tenant of every model, including models without versions.
     pub async fn model_names(&self) -> Result<Vec<(String, String)>, TrackingError> {
         let mut snapshot = self.read().await?;
         let query = snapshot.query("SELECT name, tenant FROM model ORDER BY name");
         Ok(query.fetch_all().await?)
     }
 
-    /// The tenant that owns a model; empty: not known. `None`: there is no such model.
-    ///
-    /// # Errors
-    ///
-    /// What the database says.
+    /// Returns the tenant that owns a model (empty if unknown), or `None` if the model does not exist.
     pub async fn model_owner(&self, name: &str) -> Result<Option<String>, TrackingError> {
         let mut snapshot = self.read().await?;
         let query = snapshot.query("SELECT tenant FROM model WHERE name = $1");
@@ -183,11 +168,7 @@ impl Tracking {
         Ok(owner.map(|(tenant,)| tenant))
     }
 
-    /// Takes a name for the models of a tenant.
-    ///
-    /// # Errors
-    ///
-    /// [`TrackingError::Exists`], or what the database says.
+    /// Creates a model without versions. Fails with [`TrackingError::Exists`] if the name is taken.
     pub async fn create_model(&self, name: &str, tenant: &str) -> Result<(), TrackingError> {
         let (name, tenant) = (name.to_owned(), tenant.to_owned());
         self.change(MODELS_LOCK, move |transaction| {
@@ -204,11 +185,7 @@ impl Tracking {
         .await
     }
 
-    /// Gives a model another name.
-    ///
-    /// # Errors
-    ///
-    /// [`TrackingError::Exists`], or what the database says.
+    /// Renames a model. Fails with [`TrackingError::Exists`] if the new name is taken.
     pub async fn rename_model(&self, name: &str, new: &str) -> Result<(), TrackingError> {
         let (name, new) = (name.to_owned(), new.to_owned());
         self.change(MODELS_LOCK, move |transaction| {
@@ -232,11 +209,7 @@ impl Tracking {
         .await
     }
 
-    /// Removes a version of a model, or without one the model with all of them. Their runs keep their files.
-    ///
-    /// # Errors
-    ///
-    /// What the database says.
+    /// Removes one version, or the entire model if `version` is `None`. The runs keep their files.
     pub async fn remove_model(
         &self,
         name: &str,

@@ -1,130 +1,129 @@
-//! What reads answer with. Plain values; the coordinator's API turns them into its own.
+//! Plain data types returned by queries. The coordinator's API converts them to its response types.
 
 use platform_spec::tracking::{Artifact, ModelVersion, Point, Progress};
 use std::collections::BTreeMap;
 
-/// On whose behalf lines are appended.
+/// The identity under which records are written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Author {
-    /// User, remembered for a run seen for the first time.
+    /// User name, stored as the owner of a new run.
     pub user: String,
-    /// Tenant that the run belongs to: it owns the names of models that the run is first to register.
+    /// The run's tenant, which becomes the owner of any new model name that the run registers.
     pub tenant: String,
 }
 
-/// A new version of a model, which is to have a number.
+/// A request for a new model version number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Registration {
-    /// Model.
+    /// Model name.
     pub model: String,
-    /// Who registers it.
+    /// User and tenant registering the version.
     pub author: Author,
-    /// From which run.
+    /// Id of the registering run.
     pub run: String,
-    /// The last version that the database has; 0: none.
+    /// Latest version in the database, or 0 if there is none.
     pub last_known: u64,
-    /// The same for the same record, however often it is sent.
+    /// Idempotency key, stable across retries of the same record.
     pub key: String,
 }
 
-/// What an attempt that is over may still say of its run. All of it by default.
+/// Restrictions on records from an attempt that has ended. The default imposes none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct AttemptFence {
-    /// It held its devices until then, by the clock of its node: what it recorded later is refused.
+    /// When the attempt lost its devices, by its node's clock. Later records are rejected.
     pub until_us: Option<u64>,
-    /// Another attempt has begun: what that may have said itself is not written over.
+    /// Whether a newer attempt has started. If so, this attempt cannot overwrite its values.
     pub is_superseded: bool,
 }
 
-/// Answer to [`crate::Tracking::append_journal`].
+/// The result of [`crate::Tracking::append_journal`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AppendResult {
-    /// Highest sequence of this writer that the store holds, on disk.
+    /// Highest sequence number durably stored for this writer.
     pub watermark: u64,
-    /// One JSON object for each record of the call that has an answer, in order of sequence:
-    /// `{"sequence":5,"model":"digits","version":2}` or `{"sequence":6,"error":"..."}`. A record sent
-    /// again is answered the same.
+    /// One JSON object per record that has a result, in sequence order. A resent record gets the same result.
+    /// Examples: `{"sequence":5,"model":"digits","version":2}` and `{"sequence":6,"error":"..."}`.
     pub results: Vec<String>,
 }
 
 /// A run, without its metrics, parameters, artifacts and models.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RunSummary {
-    /// `run-17`, or the id that an SDK outside made.
+    /// Run id: `run-17`, or an SDK-generated id for a run outside the platform.
     pub run: String,
-    /// Name; empty while no SDK has opened it.
+    /// Display name. Empty until an SDK opens the run.
     pub name: String,
-    /// Parent, when nested.
+    /// Parent run id, for a nested run.
     pub parent: Option<String>,
-    /// `running`, `finished`, `failed`, or `unknown` while no SDK has opened it.
+    /// `running`, `finished`, `failed`, or `unknown` until an SDK opens the run.
     pub status: String,
-    /// User that wrote its first record.
+    /// User who wrote the run's first record.
     pub user: String,
-    /// Tenant of that user, or of the run of the platform that it is; empty when an older version recorded it.
+    /// Tenant of the platform run, or else of the user. Empty for runs recorded by older releases.
     pub tenant: String,
-    /// When it was opened; 0 while no SDK has opened it.
+    /// Start time in microseconds since the Unix epoch, or 0 until an SDK opens the run.
     pub started_us: u64,
-    /// When it was closed.
+    /// End time in microseconds since the Unix epoch.
     pub ended_us: Option<u64>,
-    /// Traceback, when the block raised.
+    /// Traceback, if the run ended with an exception.
     pub error: Option<String>,
-    /// Script, Python, SDK and host, as the SDK wrote them: a JSON object.
+    /// JSON object from the SDK that describes the script, host, and Python and SDK versions.
     pub context: serde_json::Value,
-    /// Tags.
+    /// Tag values by name.
     pub tags: BTreeMap<String, String>,
     /// Progress last reported.
     pub progress: Option<Progress>,
-    /// Experiment that it belongs to; empty: none.
+    /// Experiment id, or empty if there is none.
     pub experiment: String,
-    /// Deleted runs are kept, and shown to who asks for them.
+    /// Whether the run is soft-deleted. Deleted runs are only listed on request.
     pub is_deleted: bool,
-    /// Whether its tenant may read it. Applies only to runs outside the platform.
+    /// Whether the run's tenant may read it. Applies only to runs outside the platform.
     pub is_shared: bool,
 }
 
-/// Everything tracked of a run but its points.
+/// All tracked data of a run except its metric history.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TrackedRun {
-    /// The run itself.
+    /// Run metadata.
     pub summary: RunSummary,
-    /// Parameters, JSON scalars.
+    /// Parameters as JSON scalars.
     pub params: BTreeMap<String, serde_json::Value>,
-    /// Newest point of each series.
+    /// Latest point of each metric.
     pub metrics: BTreeMap<String, LatestPoint>,
     /// Artifacts by path.
     pub artifacts: Vec<Artifact>,
-    /// Model versions registered from it.
+    /// Model versions that the run registered.
     pub models: Vec<ModelVersion>,
 }
 
-/// The newest point of a series: the last that arrived, whatever its clock says.
+/// The most recently received point of a series, regardless of its timestamp.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct LatestPoint {
-    /// The point.
+    /// The latest point.
     pub point: Point,
-    /// How many points the series holds.
+    /// Number of points in the series.
     pub count: u64,
 }
 
 /// Points of one metric of one run, in the order logged.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Series {
-    /// Points stored; more than `points` when thinned.
+    /// Number of stored points. Exceeds the length of `points` after downsampling.
     pub count: u64,
-    /// The points: all, or the first, the last and the extremes of equal stretches between.
+    /// All points or, after downsampling, the first, the last and the extremes of equal-sized buckets.
     pub points: Vec<Point>,
 }
 
 /// A run that refers to a blob, or registered a model that does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BlobReferrer {
-    /// `run-17`, or the id that an SDK outside made.
+    /// Run id: `run-17`, or an SDK-generated id for a run outside the platform.
     pub run: String,
-    /// User that wrote its first record.
+    /// User who wrote the run's first record.
     pub user: String,
-    /// As [`RunSummary::tenant`].
+    /// See [`RunSummary::tenant`].
     pub tenant: String,
-    /// The tenant that owns the model; absent where the blob is an artifact of the run.
+    /// Tenant that owns the model, or `None` if the blob is a run artifact.
     pub model_owner: Option<String>,
     /// Whether the blob is an artifact of a run that was shared with its tenant.
     pub is_shared: bool,
@@ -133,15 +132,15 @@ pub struct BlobReferrer {
 /// A registered model.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RegisteredModel {
-    /// Tenant whose members add versions; empty when not known.
+    /// Owning tenant, whose members may add versions. Empty if unknown.
     pub tenant: String,
-    /// Name.
+    /// Model name.
     pub name: String,
-    /// Oldest first, at least one.
+    /// Versions, oldest first. Never empty.
     pub versions: Vec<ModelVersion>,
 }
 
-/// A parameter as MLflow writes it: text as it is, and scalars as Python prints them.
+/// Formats a parameter like MLflow: strings verbatim, and other scalars as Python prints them.
 pub fn format_param(value: &serde_json::Value) -> String {
     match value {
         serde_json::Value::String(text) => text.clone(),
@@ -152,7 +151,7 @@ pub fn format_param(value: &serde_json::Value) -> String {
     }
 }
 
-/// The same for a parameter as it is stored.
+/// Applies [`format_param`] to a stored, JSON-encoded parameter.
 pub(crate) fn param_text(json: &str) -> String {
     serde_json::from_str(json).map_or_else(|_| json.to_owned(), |value| format_param(&value))
 }

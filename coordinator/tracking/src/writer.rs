@@ -1,8 +1,7 @@
-//! The one task that writes: takes what waits, stores it in one transaction, then answers.
+//! The single writer task. It commits queued writes in one transaction (group commit), then replies.
 //!
-//! A call that is refused (a gap) has written nothing when that is found out, so it does not cost the
-//! others in its transaction. A database error fails them all: none of them is acknowledged, and each
-//! sender still has its lines.
+//! A rejected write, such as one with a gap, has written nothing and does not affect the rest of its group. A database
+//! error fails the entire group: nothing is acknowledged, so senders can retry.
 
 use crate::accounting::export;
 use crate::database::{Connection, Database};
@@ -22,18 +21,15 @@ use std::time::Duration;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// Writes committed together at most: enough to share one sync between all that wait on a busy
-/// platform, few enough that the first does not wait for long.
+/// Large enough to amortize the sync under load, and small enough to bound the latency of the first write.
 const MAX_GROUP_SIZE: usize = 64;
-/// Writes that may wait for the writer; the limit on pending bytes is reached first.
+/// In practice, the limit on pending bytes is reached first.
 const WRITE_QUEUE_CAPACITY: usize = 256;
-/// Run ids that a slow listener of [`Tracking::changed`] may lag behind before it is told that it
-/// missed some.
+/// Number of run ids that a [`Tracking::changed`] subscriber can fall behind before it gets a lag error.
 const CHANGED_BACKLOG: usize = 1024;
-/// How often a database that is away is asked for.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What to tell whom once the transaction is on disk.
+/// A reply to send once the transaction is durable.
 enum PendingReply {
     Append(
         oneshot::Sender<Result<AppendResult, TrackingError>>,
@@ -55,7 +51,7 @@ impl PendingReply {
         }
     }
 
-    /// A caller that has gone away does not need its answer.
+    /// Sends the reply, ignoring callers that were cancelled.
     fn send(self) {
         match self {
             Self::Append(reply, response) => drop(reply.send(response)),
@@ -65,18 +61,17 @@ impl PendingReply {
     }
 }
 
-/// The task that writes, with the one connection that it writes by.
 pub(crate) struct Writer {
     pub database: Database,
-    /// Absent while the database is away.
+    /// The write connection, or `None` while the database is unavailable.
     pub connection: Option<Connection>,
-    /// Told to those who read, so that they need not find out for themselves.
+    /// Publishes connection errors so that readers can fail fast.
     pub outage: watch::Sender<Option<TrackingError>>,
     pub changed: broadcast::Sender<String>,
 }
 
 impl Writer {
-    /// Writes until the last sender is gone, or asks to close.
+    /// Processes writes until all senders are dropped or a close request arrives.
     pub(crate) async fn run(mut self, mut queue: mpsc::Receiver<WriteRequest>) {
         let mut group = Vec::with_capacity(MAX_GROUP_SIZE);
         let mut closing = None;
@@ -105,7 +100,7 @@ impl Writer {
         }
     }
 
-    /// Stores what came together, answers it, and says whether to close.
+    /// Commits a group of writes and replies to each. Returns the reply channel of a close request, if any.
     async fn store(&mut self, group: &mut Vec<WriteRequest>) -> Option<oneshot::Sender<()>> {
         let mut closing = None;
         let mut replies = Vec::with_capacity(group.len());
@@ -133,7 +128,7 @@ impl Writer {
                     });
                     replies.push(PendingReply::Change(change));
                 }
-                // What came behind it in the same group is still written.
+                // Later writes in the same group are still committed.
                 WriteRequest::Close { reply } => closing = Some(reply),
             }
         }
@@ -162,18 +157,17 @@ impl Writer {
         }
         replies.into_iter().for_each(PendingReply::send);
         for run in runs {
-            // Nobody listening is no error.
+            // Having no subscribers is not an error.
             let _ = self.changed.send(run);
         }
         closing
     }
 
-    /// Asks for a connection once, and tells readers how that went.
+    /// Makes one connection attempt and publishes the outcome to readers.
     ///
-    /// No connection is used again after an error, whatever the error was. A session with a server may be
-    /// lost or in the middle of an answer, and SQLite may have ended the transaction without sqlx knowing.
-    /// The old one is closed only after the new one is open: the last to close an SQLite removes files that
-    /// opening it again has to create, which a full disk does not allow.
+    /// A connection is never reused after an error: a server session may be lost or mid-response, and SQLite may have
+    /// ended the transaction without sqlx noticing. The old connection is closed after the new one opens, because
+    /// closing the last SQLite connection deletes files that cannot be recreated on a full disk.
     async fn connect(&mut self) {
         let connected = self.database.connect().await;
         self.connection = None;
@@ -197,7 +191,7 @@ fn not_attempted() -> TrackingError {
     TrackingError::Unavailable("the write was not attempted".to_owned())
 }
 
-/// A write without its reply.
+/// A write request without its reply channel.
 enum WriteOp {
     Append {
         run: String,
@@ -215,8 +209,7 @@ enum WriteOp {
 }
 
 impl WriteOp {
-    /// What no other coordinator may write meanwhile. Runs are locked as a whole: their writers share
-    /// their metrics.
+    /// Returns the cross-coordinator locks to hold. Locks are per run, because a run's writers share its metrics.
     fn locks(&self) -> impl Iterator<Item = &str> {
         let (first, second) = match self {
             Self::Append { run, records, .. } => {
@@ -270,7 +263,7 @@ async fn commit(
                     runs.insert(lock);
                 }
             }
-            // Built side by side above.
+            // `Writer::store` builds both lists in lockstep.
             _ => unreachable!("write and reply variants must match"),
         }
     }
@@ -281,12 +274,11 @@ async fn commit(
 }
 
 impl Tracking {
-    /// Opens the store, creating it or bringing its schema up to date.
+    /// Opens the store, creating or migrating its schema as needed.
     ///
-    /// A PostgreSQL that does not answer yet is no error: calls fail as
-    /// [`TrackingError::Unavailable`] until it does.
+    /// Succeeds even if PostgreSQL is unreachable. Calls then fail with [`TrackingError::Unavailable`] until it is up.
     pub fn open(database: &Database) -> BoxFuture<'_, Result<Self, TrackingError>> {
-        // In a box: whoever awaits it would compile all of it anew.
+        // Boxed so that the future is not compiled again for each caller.
         Box::pin(async move {
             let (connection, outage) = match database.connect().await {
                 Ok(connection) => (Some(connection), None),
@@ -360,7 +352,7 @@ mod tests {
             .unwrap();
         tracking.close().await;
 
-        // A database that may not grow answers as one on a full disk does.
+        // Simulate a full disk by capping the database size.
         let options = SqliteConnectOptions::new().filename(folder.path().join("tracking.sqlite"));
         let connection = options
             .pragma("max_page_count", "1")
@@ -383,7 +375,7 @@ mod tests {
             "x".repeat(200_000)
         );
         assert_eq!(append(&writes, &large).await, Err(TrackingError::DiskFull));
-        // It answers on: what it holds is still what it held.
+        // The writer keeps serving, and its watermark is unchanged.
         assert_eq!(append(&writes, first).await.unwrap().watermark, 1);
         drop(writes);
 

@@ -1,4 +1,4 @@
-//! The certificate that nodes of a cluster are shown, so that they let the gateway to their replicas.
+//! Obtains and renews the client certificate that the gateway presents to nodes to reach their replicas.
 
 use crate::coordinator::CallError;
 use crate::state::Shared;
@@ -11,7 +11,6 @@ use tokio_util::sync::CancellationToken;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Why there is none.
 #[derive(Debug, thiserror::Error)]
 enum CertificateError {
     #[error(transparent)]
@@ -20,8 +19,8 @@ enum CertificateError {
     Key(#[from] TransportError),
 }
 
-/// Gets a certificate, however long it takes. A coordinator that serves alone gives none and needs none: it has no
-/// nodes elsewhere.
+/// Obtains a certificate, retrying on transient errors. A standalone coordinator has no remote nodes, so none is
+/// needed.
 pub async fn obtain(shared: &Shared) {
     let Some(ca_pem) = shared.coordinator.ca_pem.as_deref() else {
         return;
@@ -30,14 +29,14 @@ pub async fn obtain(shared: &Shared) {
         tracing::warn!(%error, "failed to obtain the gateway's client certificate");
         if matches!(&error, CertificateError::Call(CallError::Rejected { status, .. }) if status.is_client_error())
         {
-            // It will not be given one soon, and can serve the models of its own machine.
+            // Retrying will not help, and local replicas are reachable without a certificate.
             return;
         }
         sleep(RETRY_DELAY).await;
     }
 }
 
-/// Gets another one whenever half of a life is over, until told to stop.
+/// Renews the certificate at half its lifetime, until shutdown.
 pub async fn renew(shared: Arc<Shared>, shutdown: CancellationToken) {
     let renewed = async {
         loop {
@@ -58,7 +57,7 @@ async fn request_certificate(shared: &Shared, ca_pem: &str) -> Result<(), Certif
         Some(identity) => identity.renew(&certificate, &key_pem)?,
         None => {
             let identity = Identity::new(ca_pem, &certificate, &key_pem)?;
-            // One at a time is asked for: nobody else has set it.
+            // Certificate requests do not overlap, so the cell is still empty.
             let _ = shared.identity.set(identity);
         }
     }

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// A coordinator that restarts is found again within the maximum delay.
+/// The maximum delay bounds the time to reconnect after a coordinator restart.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
-/// A token that is refused is refused until a person acts.
+/// A rejected token needs operator action, so retry slowly.
 const REJECTED_RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Keeps to the newest table until told to stop. While nobody answers, the last one holds.
+/// Keeps the routing table current until shutdown. The last table stays in use during a coordinator outage.
 pub async fn watch(shared: Arc<Shared>, shutdown: CancellationToken) {
-    // Before it has one, the replicas of other machines are out of reach.
+    // Remote replicas are unreachable without a client certificate.
     let certified = certificate::obtain(&shared);
     if shutdown.run_until_cancelled(certified).await.is_none() {
         return;
@@ -42,7 +42,7 @@ pub async fn watch(shared: Arc<Shared>, shutdown: CancellationToken) {
                 BACKOFF.delay(0)
             }
             Err(error) => {
-                // Once for each outage, or a night of it fills the log.
+                // Log once per outage to avoid flooding the log.
                 if failures == 0 {
                     tracing::warn!(%error, "failed to fetch the routing table; using the last known one");
                 }

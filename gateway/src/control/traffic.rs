@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Tells each second what was seen, and once more at the end.
+/// Reports traffic every second, and once more at shutdown.
 pub async fn report(shared: Arc<Shared>, shutdown: CancellationToken) {
     let mut unreported = Vec::new();
     let mut ticker = tokio::time::interval(REPORT_INTERVAL);

@@ -1,63 +1,63 @@
-//! What is happening on a caller's connection, to decide when it is closed. HTTP/2 has many requests on one.
+//! Tracks activity on a client connection to decide when to close it. With HTTP/2, many requests share one.
 
 use std::collections::BTreeSet;
 
-/// A point in the history of one connection.
+/// A logical timestamp within one connection.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark(u64);
 
-/// The requests and answers of one connection. It counts events, so that no request has to read a clock.
+/// Request and response activity on one connection. Counts events so that requests need not read the clock.
 #[derive(Debug, Default)]
 pub struct Activity {
     latest: Mark,
-    /// Requests for which the gateway has nothing to send yet. Their waits have timeouts of their own.
+    /// Number of requests with no response data ready. These have their own timeouts.
     waiting: usize,
-    /// When each chunk was queued that has not been written yet.
+    /// Queue times of the chunks that are not written yet.
     unsent: BTreeSet<Mark>,
 }
 
 impl Activity {
-    /// The present.
+    /// Returns the current logical timestamp.
     pub fn mark(&self) -> Mark {
         self.latest
     }
 
-    /// A request waits for its answer, or for the next chunk of it.
+    /// Records that a request is waiting for its response or the next chunk of it.
     pub fn begin_wait(&mut self) {
         self.latest.0 += 1;
         self.waiting += 1;
     }
 
-    /// It waits no longer.
+    /// Records that a request has stopped waiting.
     pub fn end_wait(&mut self) {
         self.latest.0 += 1;
         self.waiting -= 1;
     }
 
-    /// A chunk of an answer is ready to be written.
+    /// Records that a response chunk is ready to be written.
     pub fn queue(&mut self) -> Mark {
         self.latest.0 += 1;
         self.unsent.insert(self.latest);
         self.latest
     }
 
-    /// That chunk was written or discarded.
+    /// Records that a chunk was written or discarded.
     pub fn dequeue(&mut self, queued: Mark) {
         self.latest.0 += 1;
         self.unsent.remove(&queued);
     }
 
-    /// Whether nothing has happened, and not because of the gateway: the caller neither asks nor reads.
+    /// Returns whether the client has neither sent nor read since `since`, and no request is waiting on the gateway.
     pub fn is_inactive(&self, since: Mark) -> bool {
         self.latest == since && self.waiting == 0
     }
 
-    /// Whether it is quiet, and closing it would lose no answer.
+    /// Returns whether the connection is inactive and has no unsent data.
     pub fn is_idle(&self, since: Mark) -> bool {
         self.is_inactive(since) && self.unsent.is_empty()
     }
 
-    /// Whether the caller has left one answer unread, whatever it does with the others.
+    /// Returns whether any chunk has been left unread since `since`, regardless of other streams.
     pub fn is_stalled(&self, since: Mark) -> bool {
         self.unsent.first().is_some_and(|queued| *queued <= since)
     }

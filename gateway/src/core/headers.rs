@@ -1,10 +1,10 @@
-//! Which headers pass: those between two neighbours stay there, and the caller's token stays here.
+//! Header forwarding. Hop-by-hop headers and the client's token are stripped.
 
 use bytes::Bytes;
 use http::Uri;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 
-/// Names a request on its whole way, so that it is found in every log.
+/// The header that correlates a request across logs.
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -13,16 +13,16 @@ const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
 const MAX_REQUEST_ID_LEN: usize = 128;
 
-/// Where a request came from.
+/// The client side of a request, for the `x-forwarded-*` headers.
 #[derive(Debug, Clone)]
 pub struct Origin {
-    /// Address of the caller.
+    /// Client IP address.
     pub address: HeaderValue,
     /// `http` or `https`.
     pub scheme: HeaderValue,
 }
 
-/// The name by which a request goes on: the caller's own, or one that is made for it.
+/// Returns the client's request id if it is valid, or else generates one.
 pub fn request_id(incoming: &HeaderMap, generate: impl FnOnce() -> HeaderValue) -> HeaderValue {
     let incoming = incoming
         .get(REQUEST_ID)
@@ -30,7 +30,7 @@ pub fn request_id(incoming: &HeaderMap, generate: impl FnOnce() -> HeaderValue) 
     incoming.cloned().unwrap_or_else(generate)
 }
 
-/// `GATEWAY-NUMBER`, with the number in hexadecimal. Written by hand: `format!` took 2 % of a request's instructions.
+/// Formats `GATEWAY-NUMBER` with a hexadecimal number. Avoids `format!`, which took 2 % of a request's instructions.
 pub fn numbered_request_id(gateway: &str, number: u64) -> HeaderValue {
     let digits = number.max(1).ilog2() / 4 + 1;
     let mut id = Vec::with_capacity(gateway.len() + 32);
@@ -58,7 +58,6 @@ pub fn from_http2(headers: &mut HeaderMap, uri: &Uri) {
     }
 }
 
-/// Whether a header is for the next neighbour alone.
 fn is_hop_by_hop(name: &HeaderName) -> bool {
     matches!(
         *name,
@@ -73,11 +72,11 @@ fn is_hop_by_hop(name: &HeaderName) -> bool {
         || *name == PROXY_CONNECTION
 }
 
-/// What a replica is sent of a caller's headers. The map that came stays whole: it may be needed again.
+/// Builds the headers to send to a replica. The original map is left intact for retries.
 pub fn upstream_headers(incoming: &HeaderMap, origin: &Origin, id: HeaderValue) -> HeaderMap {
     let mut headers = HeaderMap::with_capacity(incoming.len() + 4);
     for (name, value) in incoming {
-        // The token opens the platform, and the model is somebody's code. `expect` is answered here.
+        // Models are untrusted code and must not see the platform token. The gateway handles `expect` itself.
         let is_stripped = is_hop_by_hop(name)
             || *name == header::AUTHORIZATION
             || *name == header::EXPECT
@@ -105,9 +104,9 @@ pub fn upstream_headers(incoming: &HeaderMap, origin: &Origin, id: HeaderValue) 
     headers
 }
 
-/// Leaves in a replica's answer what is for the caller.
+/// Strips hop-by-hop headers from a replica's response.
 pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
-    // Most answers have none, and one pass over a few names is cheaper than a lookup for each of these.
+    // Most responses have none, and one pass over the names is cheaper than a lookup per header.
     if !headers.keys().any(is_hop_by_hop) {
         return;
     }
@@ -127,16 +126,16 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     }
 }
 
-/// Removes what the `connection` headers of a message name.
+/// Removes the headers listed in the `connection` headers of `message`.
 fn remove_connection_options(headers: &mut HeaderMap, message: &HeaderMap) {
     for value in message.get_all(header::CONNECTION) {
         for name in value.as_bytes().split(|byte| *byte == b',') {
             let name = name.trim_ascii();
-            // What nearly every client sends. That header is removed in any case.
+            // Fast path for the most common value. The `keep-alive` header is always removed.
             if name.eq_ignore_ascii_case(b"keep-alive") {
                 continue;
             }
-            // Whoever names these wants to have a message misread.
+            // Removing these would let an attacker change how the message is parsed.
             let protected = [header::HOST, header::CONTENT_LENGTH, header::CONTENT_TYPE];
             if let Ok(name) = HeaderName::from_bytes(name)
                 && !protected.contains(&name)

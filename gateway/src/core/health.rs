@@ -1,58 +1,56 @@
-//! Which replica takes the next request, and which is left alone for a while because it has just failed.
+//! Least-requests load balancing with passive health checks, which temporarily eject failing replicas.
 
 use super::SECOND_US;
 
-/// How long a replica is left alone after its first failure; twice as long after each further one. Enough for
-/// a process that starts anew, short enough that a single stumble costs nothing.
+/// Doubles with each further failure. Long enough for a restart, and short enough that one glitch costs little.
 const BASE_EJECTION_US: u64 = SECOND_US / 4;
 const MAX_EJECTION_US: u64 = 30 * SECOND_US;
-/// A failure that comes later than this after the one before is a first one.
+/// Time without failures after which the ejection time resets.
 const FAILURE_RESET_US: u64 = 60 * SECOND_US;
-/// Errors of the model itself, one after the other, that look like a spoilt replica rather than odd input.
+/// Number of consecutive model errors that suggests a broken replica rather than bad input.
 const MAX_CONSECUTIVE_ERRORS: u32 = 5;
 
-/// What a replica made of a request.
+/// The outcome of a request, for health tracking.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// It answered.
+    /// The replica returned a status below 500.
     Success,
-    /// It answered that the model failed.
+    /// The replica returned a server error.
     Error,
-    /// It refused before it began: it has too much to do, or is not ready.
+    /// The replica was overloaded or not ready, and did not process the request.
     Rejected,
-    /// It was not there, broke off or said nothing.
+    /// The replica was unreachable, disconnected or timed out.
     Unreachable,
 }
 
-/// What is known of one replica.
+/// The load and health of one replica.
 #[derive(Debug, Clone, Default)]
 pub struct ReplicaHealth {
-    /// Requests under way.
+    /// Number of in-flight requests.
     pub in_flight: u32,
     consecutive_errors: u32,
     failures: u32,
     failed_us: u64,
     ejected_until_us: Option<u64>,
-    /// One request has been sent to see whether it is back.
+    /// Whether a request is in flight to test for recovery.
     is_probing: bool,
-    /// It has refused a request, and others are asked first for a moment: refusing is quick, so that it would
-    /// always look the least busy.
+    /// End of the back-off after a rejection. Rejecting is fast, so the replica would otherwise seem the least loaded.
     backoff_until_us: u64,
 }
 
-/// The other replicas of the same version.
+/// A health summary of the other replicas of the same version.
 #[derive(Debug, Clone, Copy)]
 pub struct PeerHealth {
-    /// How many there are.
+    /// Number of peers.
     pub count: usize,
-    /// Of those: set aside.
+    /// Number of ejected peers.
     pub ejected: usize,
-    /// Whether any of them answers without errors.
+    /// Whether any peer is serving without errors.
     pub any_healthy: bool,
 }
 
 impl PeerHealth {
-    /// Looks at them.
+    /// Summarizes the given replicas.
     pub fn summarize<'a>(peers: impl Iterator<Item = &'a ReplicaHealth>) -> Self {
         let mut summary = Self {
             count: 0,
@@ -67,14 +65,14 @@ impl PeerHealth {
         summary
     }
 
-    /// At most half of all are ever set aside: when more fail, it is not for their own sake.
+    /// At most half of the replicas may be ejected. If more fail, the cause is probably elsewhere.
     fn allows_ejection(self) -> bool {
         (self.ejected + 1) * 2 <= self.count + 1
     }
 }
 
 impl ReplicaHealth {
-    /// Whether it is left alone.
+    /// Returns whether the replica is ejected.
     pub fn is_ejected(&self) -> bool {
         self.ejected_until_us.is_some()
     }
@@ -86,13 +84,13 @@ impl ReplicaHealth {
                 .is_some_and(|until_us| until_us <= now_us)
     }
 
-    /// It is given a request.
+    /// Records the start of a request.
     pub fn begin(&mut self, now_us: u64) {
         self.in_flight += 1;
         self.is_probing |= self.is_probe_due(now_us);
     }
 
-    /// A request that began then has ended; `None`: nobody waited for what would have come of it.
+    /// Records the end of a request. `outcome` is `None` if the request was cancelled.
     pub fn end(
         &mut self,
         outcome: Option<Outcome>,
@@ -101,7 +99,7 @@ impl ReplicaHealth {
         peers: PeerHealth,
     ) {
         self.in_flight = self.in_flight.saturating_sub(1);
-        // What was under way when it failed tells nothing new.
+        // Requests that were in flight at the time of the ejection carry no new information.
         if self.is_ejected() && started_us < self.failed_us {
             return;
         }
@@ -138,15 +136,14 @@ impl ReplicaHealth {
         self.ejected_until_us = Some(now_us + duration_us.min(MAX_EJECTION_US));
     }
 
-    /// It takes requests again, whatever was said of it.
+    /// Ends the replica's ejection.
     pub fn reinstate(&mut self) {
         self.ejected_until_us = None;
     }
 }
 
-/// Which of these replicas takes the next request: one that was left alone for long enough, to see whether it
-/// is back; else the one with the least under way; and one that is set aside only where there is no other. Of
-/// equals the first, so that whoever asks begins with another each time.
+/// Picks a replica. Prefers one whose ejection has expired, to test it, then the one with the fewest in-flight
+/// requests. Ejected replicas are a last resort. Ties go to the first, so callers should rotate the order.
 pub fn pick<'a>(
     replicas: impl Iterator<Item = (usize, &'a ReplicaHealth)>,
     now_us: u64,

@@ -1,8 +1,7 @@
-//! What a gateway decides: which version and replica a request goes to, whether it may be repeated, who may
-//! call and how often.
+//! Pure gateway logic: routing, retries, token caching and rate limits.
 //!
-//! Architecture invariant: no tokio, no clock, no randomness, no I/O. Time is passed in, in microseconds
-//! since any moment; whoever asks holds the lock.
+//! Architecture invariant: no tokio, clock, randomness or I/O. Callers handle locking, and pass in the time in
+//! microseconds since an arbitrary epoch.
 
 mod activity;
 mod headers;
@@ -29,5 +28,4 @@ pub use routing::{Completion, RetryState, RouteError, Routing, Selection, Ticket
 pub use token_cache::{Caller, TokenCache, TokenHash, TokenStatus, Validation};
 pub use traffic::{TrafficCounters, merge};
 
-/// Microseconds of a second.
 const SECOND_US: u64 = 1_000_000;

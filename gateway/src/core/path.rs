@@ -1,18 +1,18 @@
-//! What a path asks for: `/NAME`, `/NAME/vN`, and what follows of it for the replica.
+//! Parses request paths: `/NAME` or `/NAME/vN`, followed by the path to forward to the replica.
 
-/// What a request asks for.
+/// A parsed request path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestTarget<'a> {
-    /// Model.
+    /// Model name.
     pub model: &'a str,
-    /// Version, where it names one; else it follows production.
+    /// Requested version, or `None` for production traffic.
     pub version: Option<u64>,
-    /// Path at the replica, from its `/` on; empty where none follows.
+    /// Path to forward to the replica, including the leading `/`. May be empty.
     pub rest: &'a str,
 }
 
-/// Routes of protocols whose clients are given `/NAME` as their address and put a version of the protocol behind
-/// it. No replica has them without that version, so that they cannot be meant for a version of the model.
+/// Routes of inference protocols whose clients append a protocol version to the base URL `/NAME`. Replicas only serve
+/// them with that prefix, so it cannot be a model version.
 const PROTOCOLS: [(&str, &[&str]); 2] = [
     (
         "v1",
@@ -28,8 +28,8 @@ const PROTOCOLS: [(&str, &[&str]); 2] = [
 ];
 
 impl<'a> RequestTarget<'a> {
-    /// Reads a path. `vN` right after the name is a version of the model, but for the routes of [`PROTOCOLS`].
-    /// Those of one version are behind it: `/NAME/v7/v2/models/NAME/infer`.
+    /// Parses a path. `vN` after the name is a model version, except in the routes of [`PROTOCOLS`]. To pin a version
+    /// for those, put it first: `/NAME/v7/v2/models/NAME/infer`.
     pub fn parse(path: &'a str) -> Self {
         let path = path.strip_prefix('/').unwrap_or(path);
         let (model, rest) = path.split_at(path.find('/').unwrap_or(path.len()));
@@ -59,7 +59,7 @@ fn is_protocol_route(version: &str, suffix: &str) -> bool {
         .any(|(name, routes)| *name == version && routes.iter().any(is_route))
 }
 
-/// `v7`, and neither `v07` nor `v0`: each version has one address.
+/// Parses `v7`, but not `v07` or `v0`, so that each version has one URL.
 fn version(segment: &str) -> Option<u64> {
     let digits = segment.strip_prefix('v')?;
     let is_canonical = digits.bytes().all(|byte| byte.is_ascii_digit()) && !digits.starts_with('0');

@@ -1,25 +1,24 @@
-//! When a version on trial sees too few requests to be judged by, and the gateway asks it itself.
+//! Decides when to send synthetic probes to a canary that has too little traffic to be evaluated.
 
 use super::SECOND_US;
 use std::collections::VecDeque;
 
-/// Requests a second by which a version can be judged within a minute. With as many, nothing is asked.
+/// Request rate at which a version can be evaluated within a minute. No probes are sent at or above it.
 const TARGET_REQUESTS_PER_SECOND: usize = 20;
-/// A version that was registered without an example gets none while it is served; this is for what comes and
-/// goes, such as a replica that was being replaced.
+/// Delay after a version reports no example input. Retrying only covers transient cases, such as a replaced replica.
 const NO_EXAMPLE_BACKOFF_US: u64 = 60 * SECOND_US;
 
-/// What a version has seen lately.
+/// The recent traffic and probe state of one version.
 #[derive(Debug, Default)]
 pub struct ProbeSchedule {
-    /// When the last requests began, trials among them; no more than are enough.
+    /// Start times of the last `TARGET_REQUESTS_PER_SECOND` requests, including probes.
     started_us: VecDeque<u64>,
     is_probing: bool,
     not_before_us: u64,
 }
 
 impl ProbeSchedule {
-    /// A request begins.
+    /// Records the start of a request.
     pub fn record_request(&mut self, now_us: u64) {
         if self.started_us.len() == TARGET_REQUESTS_PER_SECOND {
             self.started_us.pop_front();
@@ -27,7 +26,7 @@ impl ProbeSchedule {
         self.started_us.push_back(now_us);
     }
 
-    /// Whether the gateway is to ask.
+    /// Returns whether a probe should be sent now.
     pub fn is_due(&self, now_us: u64) -> bool {
         let is_enough = self.started_us.len() == TARGET_REQUESTS_PER_SECOND
             && self
@@ -37,13 +36,12 @@ impl ProbeSchedule {
         !is_enough && !self.is_probing && now_us >= self.not_before_us
     }
 
-    /// The gateway asks.
+    /// Records the start of a probe.
     pub fn begin_probe(&mut self) {
         self.is_probing = true;
     }
 
-    /// A trial that began then has ended. The next waits for as long as this one took, so that trials never
-    /// take more than half of a slow model's time.
+    /// Ends a probe and delays the next by its duration, so that probes use at most half of a slow model's time.
     pub fn end_probe(&mut self, started_us: u64, now_us: u64, has_example: bool) {
         self.is_probing = false;
         let delay_us = match has_example {
@@ -58,7 +56,7 @@ impl ProbeSchedule {
 mod tests {
     use super::*;
 
-    /// Asks whenever it is due, at every twentieth of a second; answers how often that was.
+    /// Simulates the 50 ms probe loop and returns the number of probes sent.
     fn count_probes(
         schedule: &mut ProbeSchedule,
         seconds: u64,

@@ -1,13 +1,11 @@
-//! How many requests a tenant may send: a bucket that fills steadily and holds one second's worth.
+//! Per-tenant rate limiting, using a token bucket that holds one second of requests.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// What each tenant may still send.
-///
-/// A bucket is kept as the time at which it will be full again: one number a tenant, and nothing to fill.
+/// A token bucket per tenant. Each is stored as the time at which it will be full, so it needs no refill step.
 #[derive(Debug)]
 pub struct RateLimiter {
     interval_ns: u64,
@@ -15,7 +13,7 @@ pub struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// So many a second for each tenant.
+    /// Creates a limiter that allows each tenant `per_second` requests per second.
     pub fn new(per_second: NonZeroU32) -> Self {
         Self {
             interval_ns: SECOND_NS / u64::from(per_second.get()),
@@ -23,11 +21,7 @@ impl RateLimiter {
         }
     }
 
-    /// Takes one request out of the tenant's bucket.
-    ///
-    /// # Errors
-    ///
-    /// It is empty, and has one again after so many microseconds.
+    /// Takes a token from the tenant's bucket. If it is empty, returns the microseconds to wait as the error.
     pub fn try_acquire(&mut self, tenant: &str, now_us: u64) -> Result<(), u64> {
         let now_ns = now_us * 1_000;
         let full_at_ns = match self.full_at_ns.get_mut(tenant) {

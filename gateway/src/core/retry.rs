@@ -1,4 +1,4 @@
-//! What may be asked of another replica after one has failed.
+//! Decides whether a failed request can be retried on another replica.
 
 use http::Method;
 
@@ -9,18 +9,18 @@ pub enum Failure {
     NoConnection,
     /// The replica's machine is up, but its agent does not listen, as during a restart.
     AgentDown,
-    /// The connection closed before the replica had read the whole request.
+    /// The connection closed before the replica had read the entire request.
     NotTaken,
-    /// The replica refused it before it began: it starts, drains or has too much to do.
+    /// The replica did not process the request, because it is starting, draining or overloaded.
     Refused,
-    /// It was taken, and the connection closed before an answer had come.
+    /// The request was delivered, but the connection closed before a response arrived.
     NoAnswer,
-    /// It was taken, and no answer came in time.
+    /// The request was delivered, but the response timed out.
     Silent,
 }
 
 impl Failure {
-    /// Whether the replica surely has not begun with the request.
+    /// Returns whether the replica is known not to have started processing the request.
     pub fn is_unprocessed(self) -> bool {
         matches!(
             self,
@@ -29,10 +29,9 @@ impl Failure {
     }
 }
 
-/// Whether the same request may be sent to another replica. `whole`: all of it is still at hand.
+/// Returns whether a request can be retried on another replica. This requires a buffered body.
 ///
-/// A model may have side effects, so that only what surely was not begun is asked again; what only reads may
-/// be asked twice. Whoever waited in vain has waited long enough.
+/// Models may have side effects, so only unprocessed and read-only requests are retried. Timeouts never are.
 pub fn is_retryable(method: &Method, is_buffered: bool, failure: Failure) -> bool {
     let is_read_only = *method == Method::GET || *method == Method::HEAD;
     is_buffered && (failure.is_unprocessed() || (is_read_only && failure == Failure::NoAnswer))

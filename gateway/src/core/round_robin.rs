@@ -1,15 +1,15 @@
-//! Whose turn it is among versions with weights: exact over every hundred requests, and evenly mixed.
+//! Smooth weighted round-robin over versions: evenly interleaved, and exact over every 100 requests.
 
-/// One of those that take turns.
+/// A weighted candidate.
 pub struct Share<'a> {
-    /// How much of the whole it is given; with 0 it gets no turn.
+    /// Relative weight. A candidate with weight 0 is never picked.
     pub weight: u32,
-    /// What it is owed; kept between turns.
+    /// Accumulated credit, carried over between picks.
     pub credit: &'a mut i64,
 }
 
-/// Whose turn it is: each is owed its weight a turn, and whoever is owed most pays for all. After as many
-/// turns as the weights sum up to, nobody owes anything and each has had exactly its part.
+/// Adds each candidate's weight to its credit, picks the highest, and subtracts the total weight from it. After as many
+/// picks as the total weight, all credits are zero and each candidate has had exactly its share.
 pub fn next<'a>(shares: impl Iterator<Item = Share<'a>>) -> Option<usize> {
     let (mut sum, mut best): (i64, Option<(usize, &mut i64)>) = (0, None);
     for (position, share) in shares.enumerate().filter(|(_, share)| share.weight > 0) {

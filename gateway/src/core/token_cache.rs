@@ -1,57 +1,56 @@
-//! Who may call: what the coordinator has said of each token, kept for a short while by its hash.
+//! A short-lived cache of token validation results, keyed by token hash.
 
 use super::SECOND_US;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A token that is revoked opens nothing after so long.
+/// Bounds how long a revoked token keeps working.
 const TTL_US: u64 = 30 * SECOND_US;
-/// From then on the coordinator is asked again beside the requests, so that none of them waits for it.
+/// Age at which an entry is refreshed in the background, so that no request waits for the coordinator.
 const REFRESH_AFTER_US: u64 = 20 * SECOND_US;
-/// While nobody answers, a token known good stays so for this long: an outage of the coordinator is none of
-/// the models.
+/// Extended TTL while the coordinator is unreachable, so that its outage does not take models down.
 const OUTAGE_TTL_US: u64 = 600 * SECOND_US;
-/// While nobody answers, this often is tried.
+/// Minimum time between refresh attempts for one token.
 const REFRESH_INTERVAL_US: u64 = SECOND_US;
-/// A token that was refused is not asked for again at once: whoever guesses would ask as often.
+/// Rejections are cached so that repeating an invalid token does not flood the coordinator.
 const NEGATIVE_TTL_US: u64 = 5 * SECOND_US;
-/// Tokens that are kept of each kind; of more, those known longest are asked for again.
+/// Capacity for valid tokens and for rejected tokens, each. The oldest entries are evicted.
 const MAX_ENTRIES: usize = 10_000;
 
-/// BLAKE3 of a token: the token itself is not kept.
+/// BLAKE3 hash of a token. The token itself is never cached.
 pub type TokenHash = [u8; 32];
 
-/// Who a token speaks for.
+/// The identity behind a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {
-    /// Tenant whose allowance is used.
+    /// Tenant whose rate limit applies.
     pub tenant: String,
 }
 
-/// What the coordinator said of a token.
+/// The result of validating a token with the coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Validation {
-    /// It speaks for this caller.
+    /// The token is valid for this caller.
     Valid(Arc<Caller>),
-    /// It opens nothing here.
+    /// The token was rejected.
     Rejected,
-    /// Nobody answered.
+    /// The coordinator was unavailable.
     Unavailable,
 }
 
-/// What is known of a token.
+/// The result of a cache lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TokenStatus {
-    /// It is good; where `ask_again`, this request is to have it asked for, and not to wait for that.
+    /// The token is valid.
     Valid {
-        /// Who calls.
+        /// The authenticated caller.
         caller: Arc<Caller>,
-        /// The coordinator is to be asked again.
+        /// Whether this request should start a background refresh.
         needs_refresh: bool,
     },
-    /// It was refused a moment ago.
+    /// The token was rejected recently.
     Rejected,
-    /// The coordinator must be asked.
+    /// The token must be validated with the coordinator.
     Unknown,
 }
 
@@ -62,17 +61,17 @@ struct CacheEntry {
     last_attempt_us: u64,
 }
 
-/// What the coordinator has said of tokens.
+/// Cached token validation results.
 #[derive(Debug, Default)]
 pub struct TokenCache {
     valid: BTreeMap<TokenHash, CacheEntry>,
-    /// Apart from the good ones, so that no stranger can push those out.
+    /// Rejection times. Stored separately so that invalid tokens cannot evict valid ones.
     rejected: BTreeMap<TokenHash, u64>,
     in_outage: bool,
 }
 
 impl TokenCache {
-    /// Looks a token up.
+    /// Looks up a token.
     pub fn lookup(&mut self, token: &TokenHash, now_us: u64) -> TokenStatus {
         if let Some(valid) = self.valid.get_mut(token) {
             let age_us = now_us.saturating_sub(valid.validated_us);
@@ -100,7 +99,7 @@ impl TokenCache {
         }
     }
 
-    /// Takes note of what the coordinator said, or that it said nothing. Answers who calls, if that is known.
+    /// Records a validation result and returns the token's new status.
     pub fn record(
         &mut self,
         token: TokenHash,
@@ -130,7 +129,7 @@ impl TokenCache {
     }
 }
 
-/// Forgets the older half of what is full, so that it is not looked through for each newcomer.
+/// Evicts the older half of a full map, which amortizes the scan over many inserts.
 fn evict_if_full<T>(entries: &mut BTreeMap<TokenHash, T>, validated_us: impl Fn(&T) -> u64) {
     if entries.len() < MAX_ENTRIES {
         return;
@@ -220,7 +219,7 @@ mod tests {
             TokenStatus::Unknown
         );
         assert_eq!(cache.lookup(&ANA, OUTAGE_TTL_US), TokenStatus::Unknown);
-        // It is back: its word is needed again.
+        // Once the coordinator is back, the normal TTL applies again.
         cache.record(
             UNKNOWN_TOKEN,
             &Validation::Rejected,

@@ -1,23 +1,23 @@
-//! What is counted of each version between two reports.
+//! Per-version traffic counters.
 
 use platform_proto::http::{VersionTraffic, latency_bucket};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What one version has seen since it was last taken.
+/// One version's traffic since the last report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TrafficCounters {
-    /// Model.
+    /// Model name.
     pub model: Arc<str>,
-    /// Version.
+    /// Model version.
     pub version: u64,
-    /// Requests that ended, by the status that the caller was given.
+    /// Completed requests by response status.
     pub statuses: BTreeMap<u16, u64>,
-    /// The same requests by how long they took, in buckets of [`latency_bucket`].
+    /// Completed requests by [`latency_bucket`].
     pub latencies: BTreeMap<u32, u64>,
-    /// Of those: asked by the gateway itself.
+    /// Number of completed requests that were gateway probes.
     pub probes: u64,
-    /// Under way now.
+    /// Number of requests currently in flight.
     pub in_flight: u64,
 }
 
@@ -46,7 +46,7 @@ impl TrafficCounters {
         self.statuses.is_empty() && self.in_flight == 0
     }
 
-    /// As the coordinator is told.
+    /// Converts the counters to the coordinator's report format.
     pub fn to_report(&self) -> VersionTraffic {
         let errors = self.statuses.range(500..).map(|(_, count)| count).sum();
         VersionTraffic {
@@ -61,12 +61,12 @@ impl TrafficCounters {
     }
 }
 
-/// Adds newer counts to those that the coordinator has not taken yet.
+/// Merges newer counts into those not yet reported to the coordinator.
 pub fn merge(
     unreported: &mut Vec<VersionTraffic>,
     newer: impl IntoIterator<Item = VersionTraffic>,
 ) {
-    // Whatever is not named again has nothing under way any more.
+    // A version missing from `newer` has no requests in flight.
     unreported
         .iter_mut()
         .for_each(|version| version.in_flight = 0);

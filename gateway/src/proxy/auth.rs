@@ -1,4 +1,4 @@
-//! Who calls: the token is looked up here, and asked for at the coordinator where it is not known.
+//! Authenticates requests from the token cache, falling back to the coordinator.
 
 use crate::core::{Caller, TokenHash, TokenStatus};
 use crate::rejection::Rejection;
@@ -6,11 +6,7 @@ use crate::state::Shared;
 use http::{HeaderMap, HeaderValue, header};
 use std::sync::Arc;
 
-/// The caller behind a request's token.
-///
-/// # Errors
-///
-/// It has none, or one that opens nothing, or nobody can say so now.
+/// Returns the request's caller. Fails if the token is missing, invalid or cannot be validated right now.
 pub async fn authenticate(
     shared: &Arc<Shared>,
     headers: &HeaderMap,
@@ -41,7 +37,7 @@ pub async fn authenticate(
             let Ok(_permit) = shared.validations.acquire().await else {
                 return Err(Rejection::auth_unavailable());
             };
-            // Whoever asked before may have been told.
+            // Another request may have validated the token while this one waited.
             let mut status = shared.token_cache().lookup(&token, shared.now_us());
             if status == TokenStatus::Unknown {
                 status = validate(shared, token, bearer).await;
@@ -62,7 +58,6 @@ async fn validate(shared: &Shared, token: TokenHash, bearer: &HeaderValue) -> To
         .record(token, &validation, shared.now_us())
 }
 
-/// The secret of an `Authorization: Bearer` header.
 fn bearer_token(bearer: &HeaderValue) -> Option<&[u8]> {
     let (scheme, secret) = bearer.as_bytes().split_at_checked("bearer ".len())?;
     let secret = secret.trim_ascii();

@@ -1,4 +1,4 @@
-//! One request: who calls, who answers, and whom else to ask when that fails.
+//! The request handler: authentication, replica selection and retries.
 
 use super::auth::authenticate;
 use super::in_flight::InFlightRequest;
@@ -23,24 +23,23 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// A small body that has not come by then is not coming.
+/// Time allowed to receive the buffered part of a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a request waits for a first replica. Long enough for one that is being replaced; a model that is
-/// just being loaded may take minutes, which no caller would wait for.
+/// How long a request waits for a first replica. Covers a replacement, but not a model load, which can take minutes.
 const REPLICA_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same for a version that sleeps: it was asked before, so that its environment is likely there.
+/// How long a request waits for a version that is scaled to zero. Its environment is probably still cached.
 const COLD_START_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a request waits for a restarting agent: 30 s for the old one's last requests, and a default lease for
 /// the new one to start.
 const AGENT_RESTART_TIMEOUT: Duration = Duration::from_secs(60);
-/// Pause between attempts to connect to a restarting agent.
+/// Delay between attempts to connect to a restarting agent.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
-/// Replicas that one request is sent to at most: when so many refuse, the next would too.
+/// Maximum number of replicas tried per request. Further ones would probably fail too.
 const MAX_ATTEMPTS: usize = 4;
-/// Headers of one request. In HTTP/1.1 hyper has the same limit by default.
+/// Matches hyper's default limit for HTTP/1.1.
 const MAX_HEADERS: usize = 100;
 
-/// Answers a request.
+/// Handles one request.
 pub async fn handle(
     shared: &Arc<Shared>,
     origin: &Origin,
@@ -59,17 +58,17 @@ pub async fn handle(
     };
     let mut response =
         result.unwrap_or_else(|rejection| rejection.into_response().map(ResponseBody::Buffered));
-    // Keeps a value that never recurs out of the compression table of HTTP/2.
+    // Keep this unique value out of the HPACK table.
     id.set_sensitive(true);
     response.headers_mut().entry(REQUEST_ID).or_insert(id);
-    // hyper leaves the body out by itself only in HTTP/1.1.
+    // hyper only omits the body of a HEAD response in HTTP/1.1.
     if is_http2 && parts.method == Method::HEAD {
         *response.body_mut() = ResponseBody::Buffered(Bytes::new());
     }
     response
 }
 
-/// Whether this gateway is to be sent requests: not before it knows where they go, and not when it leaves.
+/// Serves `/healthz`, which fails before the first routing table and while draining.
 fn health(shared: &Shared) -> Response<ResponseBody> {
     let is_healthy = !shared.is_draining() && *shared.tables.borrow() > 0;
     let (status, body) = match is_healthy {
@@ -81,7 +80,7 @@ fn health(shared: &Shared) -> Response<ResponseBody> {
     response
 }
 
-/// A request while replicas are asked for its answer.
+/// The state of a request that is being proxied.
 struct Exchange<'a> {
     shared: &'a Arc<Shared>,
     origin: &'a Origin,
@@ -110,7 +109,7 @@ impl<'a> Exchange<'a> {
         auth_guard.mark_authenticated();
         let permit = shared.admit()?;
         shared.check_rate_limit(&caller.tenant)?;
-        // Before a replica is chosen: one that waits for a slow caller would be busy with nothing.
+        // Read the body before choosing a replica, so that a slow client does not tie one up.
         let read = timeout(
             BODY_TIMEOUT,
             RequestBody::read(body, shared.config.max_body_bytes),
@@ -136,7 +135,7 @@ impl<'a> Exchange<'a> {
         Ok(response)
     }
 
-    /// Asks another version the same. Whatever it answers, nobody is told.
+    /// Mirrors the request to a shadow version and discards the response.
     fn mirror(&self, body: RequestBody, selection: Selection<Arc<ConnectionPool>>) {
         let shared = Arc::clone(self.shared);
         let template = self.request(RequestBody::Buffered(Bytes::new()));
@@ -155,9 +154,9 @@ impl<'a> Exchange<'a> {
     async fn forward(&self, mut body: RequestBody) -> Result<Response<ResponseBody>, Rejection> {
         let (method, read_timeout) = (&self.parts.method, self.shared.config.response_timeout);
         let mut tried = RetryState::default();
-        // What the caller is told when nobody else can be asked.
+        // The result to return if no other replica is available.
         let mut fallback = None;
-        // What has ended one replica is asked of one more at most.
+        // A request that may have killed a replica is retried at most once.
         let mut has_disconnected = false;
         // Set when the request first meets an agent that is down.
         let mut wait_until: Option<Instant> = None;
@@ -167,7 +166,7 @@ impl<'a> Exchange<'a> {
                 Err(RouteError::AllTried) if tried.resume() => {
                     match self.shared.waiting.try_acquire() {
                         Ok(_permit) => tokio::time::sleep(RECONNECT_INTERVAL).await,
-                        // Too many wait already: the next failure is final.
+                        // The wait queue is full, so the next failure is final.
                         Err(_) => wait_until = Some(Instant::now()),
                     }
                     continue;
@@ -275,8 +274,8 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// Whether a replica that had begun with the request crashed by itself, and how: then the request may be the
-    /// cause. `None` where it may not be begun twice in any case, or nobody knows.
+    /// Returns `Some(Some(cause))` if the replica crashed, possibly because of this request, and `Some(None)` if it did
+    /// not. Returns `None` if the model is stateful or the cause is unknown.
     async fn crash_cause(&self, ticket: &Ticket) -> Option<Option<String>> {
         let replica = self.shared.routing().stateless_replica(ticket)?;
         match self.shared.coordinator.replica_end(&replica).await {
@@ -288,7 +287,7 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// Chooses a replica; a first one is waited for.
+    /// Selects a replica, waiting if none is ready yet.
     async fn choose(
         &self,
         tried: &mut RetryState,
@@ -327,7 +326,7 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// The request as a replica is sent it.
+    /// Builds the request to send to a replica.
     fn request(&self, body: RequestBody) -> Request<RequestBody> {
         let mut request = Request::new(body);
         *request.method_mut() = self.parts.method.clone();
@@ -338,7 +337,7 @@ impl<'a> Exchange<'a> {
     }
 }
 
-/// Whether a replica is tried again later, because its agent may be restarting. Sets the deadline on first use.
+/// Returns whether to retry later because the replica's agent may be restarting. Sets the deadline on first use.
 fn waits_for_agent(failure: Failure, deadline: &mut Option<Instant>) -> bool {
     let now = Instant::now();
     match failure {
@@ -349,7 +348,7 @@ fn waits_for_agent(failure: Failure, deadline: &mut Option<Instant>) -> bool {
     }
 }
 
-/// A request that waits for a first replica, until this is dropped.
+/// Counts a request as waiting for a replica until dropped.
 struct WaitGuard<'a>(&'a Exchange<'a>);
 
 impl Drop for WaitGuard<'_> {
@@ -358,7 +357,7 @@ impl Drop for WaitGuard<'_> {
     }
 }
 
-/// What a replica is asked for: by default a prediction, and for whoever only looks, how to ask for one.
+/// Returns the upstream path. Defaults to `/openapi.json` for GET and HEAD, and to `/predict` otherwise.
 fn upstream_path(target: &RequestTarget<'_>, parts: &Parts) -> Result<PathAndQuery, Rejection> {
     let is_read_only = parts.method == Method::GET || parts.method == Method::HEAD;
     let default = if is_read_only {

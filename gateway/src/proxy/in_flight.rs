@@ -1,14 +1,14 @@
-//! A request at a replica, from the moment it is sent: however it ends, the routing learns of it.
+//! A drop guard that reports each upstream request's outcome to the routing state, however the request ends.
 
 use crate::core::{Completion, Failure, Outcome, Ticket};
 use crate::state::Shared;
 use http::StatusCode;
 use std::sync::Arc;
 
-/// What a caller that went away is counted under; nobody is answered so.
+/// Status recorded when the client disconnects. It is never sent.
 const CLIENT_CLOSED_REQUEST: u16 = 499;
 
-/// A request under way. It ends when this is dropped.
+/// An in-flight request, which ends when this guard is dropped.
 pub struct InFlightRequest {
     shared: Arc<Shared>,
     ticket: Ticket,
@@ -17,7 +17,7 @@ pub struct InFlightRequest {
 }
 
 impl InFlightRequest {
-    /// It is sent now. Unless something else is said, the caller went away before it was answered.
+    /// Starts tracking a request. It counts as cancelled by the client unless another outcome is recorded.
     pub fn begin(shared: &Arc<Shared>, ticket: Ticket) -> Self {
         Self {
             shared: Arc::clone(shared),
@@ -31,12 +31,12 @@ impl InFlightRequest {
         }
     }
 
-    /// By which the routing knows it.
+    /// Returns the request's routing ticket.
     pub fn ticket(&self) -> &Ticket {
         &self.ticket
     }
 
-    /// The head of the answer has come.
+    /// Records that the response headers have arrived.
     pub fn record_response(&mut self, status: StatusCode) {
         self.has_head = true;
         let outcome = match status.is_server_error() {
@@ -50,37 +50,37 @@ impl InFlightRequest {
         };
     }
 
-    /// The replica broke off in the middle of the answer.
+    /// Records that the replica disconnected mid-response.
     pub fn record_abort(&mut self) {
         self.completion.outcome = Some(Outcome::Unreachable);
         self.completion.status = Some(StatusCode::BAD_GATEWAY.as_u16());
     }
 
-    /// The caller's own doing ended it: nothing is said of the replica, and nothing counted.
+    /// Ends a request that failed because of the client, without affecting replica health or counters.
     pub fn discard(mut self) {
         self.completion.outcome = None;
         self.completion.status = None;
     }
 
-    /// Nothing was asked that it could have answered.
+    /// Ends a probe that the replica has no example input for, without counting it.
     pub fn finish_uncounted(mut self) {
         self.completion.status = None;
     }
 
-    /// The replica failed, and the caller is told so.
+    /// Records a replica failure that is returned to the client.
     pub fn fail(mut self, failure: Failure, status: StatusCode) {
         self.completion.outcome = Some(failure_outcome(failure));
         self.completion.status = Some(status.as_u16());
     }
 
-    /// The answer is that the replica did not begin, and another may be asked.
+    /// Records that the replica rejected the request without processing it, so it can be retried.
     pub fn record_rejection(&mut self) -> Ticket {
         self.completion.outcome = Some(Outcome::Rejected);
         self.completion.status = None;
         self.ticket.clone()
     }
 
-    /// The replica failed, and another may be asked.
+    /// Records a replica failure after which another replica may be tried.
     pub fn fail_for_retry(mut self, failure: Failure) -> Ticket {
         self.completion.outcome = Some(failure_outcome(failure));
         self.completion.status = None;

@@ -1,4 +1,4 @@
-//! Asks quiet versions that are on trial for the example that they were registered with.
+//! Probes low-traffic canaries with the example input that they were registered with.
 
 use super::in_flight::InFlightRequest;
 use super::response_body::ResponseBody;
@@ -13,16 +13,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Twenty times a second, which is as often as any version is asked.
+/// Matches the maximum rate of 20 probes per second and version.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Asks whenever it is due, until told to stop.
+/// Sends probes as they become due, until shutdown.
 pub async fn run(shared: Arc<Shared>, shutdown: CancellationToken) {
     let mut tables = shared.tables.subscribe();
     let mut ticker = tokio::time::interval(POLL_INTERVAL);
     ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        // Nothing turns while nothing is on trial.
+        // Without canaries, sleep until the routing table changes.
         let has_canaries = shared.routing().has_canaries();
         let wakeup = async {
             match has_canaries {
@@ -42,7 +42,7 @@ pub async fn run(shared: Arc<Shared>, shutdown: CancellationToken) {
     }
 }
 
-/// Asks a replica for an answer that nobody waits for: how it does is all that counts.
+/// Sends a probe or shadow request, records its outcome, and discards the response.
 pub async fn send_and_discard(
     shared: &Arc<Shared>,
     selection: Selection<Arc<ConnectionPool>>,
@@ -56,7 +56,7 @@ pub async fn send_and_discard(
         Err(UpstreamError::Failed(Failure::Silent, _)) => {
             return in_flight.fail(Failure::Silent, StatusCode::GATEWAY_TIMEOUT);
         }
-        // Says nothing about the version, and must not roll it back.
+        // An agent outage says nothing about the version, and must not trigger a rollback.
         Err(UpstreamError::Failed(Failure::AgentDown, _)) => {
             return drop(in_flight.fail_for_retry(Failure::AgentDown));
         }
@@ -68,7 +68,7 @@ pub async fn send_and_discard(
     in_flight.record_response(upstream.response.status());
     match upstream.response.status() {
         StatusCode::NOT_FOUND => return in_flight.finish_uncounted(),
-        // It has enough to do with others.
+        // The replica is busy with other requests.
         StatusCode::SERVICE_UNAVAILABLE => return drop(in_flight.fail_for_retry(Failure::Refused)),
         _ => {}
     }

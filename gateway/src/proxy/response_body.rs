@@ -11,35 +11,32 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// What a caller is answered.
+/// A response body for the client.
 pub enum ResponseBody {
-    /// All of it.
+    /// A complete body in memory.
     Buffered(Bytes),
-    /// As it comes from the replica.
+    /// A body streamed from the replica.
     Streaming(Box<ResponseStream>),
 }
 
-/// An answer on its way through.
+/// The state of a body that is being streamed from a replica.
 pub struct ResponseStream {
     body: Incoming,
-    /// What has been looked at already.
+    /// The first frame, if it was read ahead.
     peeked: Option<Frame<Bytes>>,
     pool: Arc<ConnectionPool>,
     connection: Option<PooledConnection>,
-    /// Ends with the answer.
+    /// Request guard, dropped when the body ends.
     in_flight: Option<InFlightRequest>,
-    /// A replica that says nothing for so long in the middle of an answer has broken off.
+    /// Maximum time between frames before the response is aborted.
     read_timeout: Duration,
-    /// Counts the request as in progress.
+    /// Concurrency permit, held until the body ends.
     permit: Option<OwnedSemaphorePermit>,
 }
 
 impl ResponseBody {
-    /// Passes an answer on, whose head has come. Most have come whole with it, and are done with at once.
-    ///
-    /// # Errors
-    ///
-    /// It broke off before any of its body had come.
+    /// Wraps a replica's response body. Most bodies arrive with their headers and complete immediately. Returns the
+    /// request guard as the error if the replica disconnected before sending any of the body.
     pub async fn from_upstream(
         body: Incoming,
         pool: Arc<ConnectionPool>,
@@ -77,7 +74,7 @@ impl ResponseBody {
         Ok(Self::Streaming(Box::new(stream)))
     }
 
-    /// Keeps the request's permit for as long as the answer occupies a replica.
+    /// Holds the request's permit for as long as the response occupies a replica.
     pub fn hold_permit(&mut self, permit: OwnedSemaphorePermit) {
         if let Self::Streaming(stream) = self {
             stream.permit = Some(permit);

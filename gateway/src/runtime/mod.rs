@@ -1,4 +1,4 @@
-//! How tasks are scheduled: one runtime per processor, and no needless polls.
+//! Task scheduling: one runtime per CPU, and wake-up filtering to avoid redundant polls.
 
 pub(crate) mod threads;
 pub(crate) mod wakeups;

@@ -1,7 +1,7 @@
-//! The threads that serve callers, each with a runtime of its own.
+//! Worker threads, each with its own single-threaded runtime.
 //!
-//! A caller's connection stays on one thread and uses that thread's connections to replicas. So a request never waits for
-//! another thread to be woken, and its state stays in one processor's cache.
+//! A client connection stays on one thread and uses that thread's replica connections. This avoids cross-thread
+//! wake-ups and keeps a request's state in one CPU's cache.
 
 use std::cell::Cell;
 use std::io;
@@ -11,14 +11,14 @@ use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// All threads share the lock of the routing, so more would mostly wait for it.
+/// All threads share the routing lock, so more would mostly contend for it.
 const MAX_THREADS: usize = 16;
 
 thread_local! {
     static NUMBER: Cell<usize> = const { Cell::new(0) };
 }
 
-/// How many threads a gateway has: one for each processor.
+/// Returns the number of worker threads: one per CPU, up to `MAX_THREADS`.
 pub fn count() -> usize {
     static COUNT: LazyLock<usize> = LazyLock::new(|| {
         let processors = std::thread::available_parallelism();
@@ -27,12 +27,12 @@ pub fn count() -> usize {
     *COUNT
 }
 
-/// Which of them this is; 0 on any other thread.
+/// Returns the current worker's index, or 0 on any other thread.
 pub fn current() -> usize {
     NUMBER.get()
 }
 
-/// The running threads. They end, with all their tasks, when this is dropped.
+/// The worker threads. Dropping this stops them and cancels their tasks.
 pub struct WorkerPool {
     threads: Vec<Worker>,
     _stop: DropGuard,
@@ -45,11 +45,7 @@ struct Worker {
 }
 
 impl WorkerPool {
-    /// Starts them.
-    ///
-    /// # Errors
-    ///
-    /// The process may have no more threads or files.
+    /// Starts the workers. Fails if the process reaches its thread or file descriptor limit.
     pub fn start() -> io::Result<Self> {
         let shutdown = CancellationToken::new();
         let stop = shutdown.clone().drop_guard();
@@ -60,7 +56,7 @@ impl WorkerPool {
         })
     }
 
-    /// Spawns a task on the thread that has the fewest.
+    /// Spawns a task on the thread with the fewest tasks.
     pub fn spawn(&self, tasks: &mut JoinSet<()>, task: impl Future<Output = ()> + Send + 'static) {
         let threads = self.threads.iter();
         let thread = threads.min_by_key(|thread| Arc::strong_count(&thread.load));
@@ -76,7 +72,7 @@ impl WorkerPool {
 
 impl Worker {
     fn start(index: usize, shutdown: CancellationToken) -> io::Result<Self> {
-        // The runtime is built on its thread: if that could not be started, dropping the runtime here would panic.
+        // Build the runtime on the new thread. If spawning failed, dropping a runtime here would panic.
         let (sender, started) = std::sync::mpsc::channel();
         let run = move || match Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => {

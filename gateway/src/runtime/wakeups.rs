@@ -1,8 +1,8 @@
-//! Polls a part of a task only after that part was woken.
+//! Polls a sub-future of a task only after that sub-future was woken.
 //!
-//! One task drives a caller's connection, its timers, and the connection to a replica. With the task's waker for all of
-//! them, every wake-up polls them all. hyper's client also wakes itself through its channels several times in each
-//! request, and an idle connection to a replica would wake the task that used it last.
+//! One task drives a client connection, its timers and a replica connection. If they shared the task's waker, every
+//! wake-up would poll them all. hyper's client also wakes itself several times per request, and an idle replica
+//! connection would wake the task that last used it.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
-/// A part that goes on waking itself wants to yield: after so many polls, other tasks get their turn.
+/// Number of consecutive polls after which a self-waking future yields to other tasks.
 const MAX_POLLS: usize = 4;
 
-/// The waker of one part of a task.
+/// A dedicated waker for one sub-future.
 #[derive(Debug)]
 pub struct WakeFilter {
     signal: Arc<Signal>,
@@ -23,7 +23,7 @@ pub struct WakeFilter {
 #[derive(Debug)]
 struct Signal {
     is_woken: AtomicBool,
-    /// The task that waits for the part, if one does.
+    /// Waker of the task waiting on the sub-future, if any.
     task: Mutex<Option<Waker>>,
 }
 
@@ -50,7 +50,7 @@ impl Wake for Signal {
 }
 
 impl WakeFilter {
-    /// For a part that has not been polled yet.
+    /// Starts in the woken state, so that the first poll runs.
     pub fn new() -> Self {
         let signal = Arc::new(Signal {
             is_woken: AtomicBool::new(true),
@@ -60,7 +60,7 @@ impl WakeFilter {
         Self { signal, waker }
     }
 
-    /// Polls the part if it was woken or was ready last time, and again at once if it wakes itself.
+    /// Polls `inner` if it was woken or was ready last time, and polls again immediately if it wakes itself.
     pub fn poll<T>(
         &self,
         context: &mut Context<'_>,
@@ -77,7 +77,7 @@ impl WakeFilter {
             }
         }
         let mut task = self.signal.task();
-        // Checked under the lock: a wake-up from another thread either shows here or finds the task.
+        // Checked under the lock, so a concurrent wake-up is either seen here or finds the stored waker.
         if is_woken.load(Ordering::Acquire) {
             context.waker().wake_by_ref();
         } else if !task
@@ -90,7 +90,7 @@ impl WakeFilter {
     }
 }
 
-/// Runs a future as a part of its task, with a waker of its own.
+/// Runs `future` with its own waker, so that it is only polled after being woken.
 pub async fn when_woken<F: Future>(future: F) -> F::Output {
     let (wakeups, mut future) = (WakeFilter::new(), pin!(future));
     poll_fn(|context| wakeups.poll(context, |context| future.as_mut().poll(context))).await

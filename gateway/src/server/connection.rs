@@ -1,4 +1,4 @@
-//! One connection of a caller, by HTTP/1.1 or HTTP/2: its limits, and when it is closed.
+//! Serves one HTTP/1.1 or HTTP/2 client connection, and enforces its limits and timeouts.
 
 use super::tracked_body::{ActivityTracker, TrackedBody};
 use crate::core::{Activity, Mark, Origin};
@@ -24,36 +24,36 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_util::sync::CancellationToken;
 
-/// Headers with the request's first line. Cookies and tokens of a company's own proxies fit.
+/// Limit on the request line plus headers. Leaves room for cookies and tokens added by corporate proxies.
 const MAX_HEAD_BYTES: u32 = 32 * 1024;
 /// Concurrent requests on one HTTP/2 connection; RFC 9113 recommends no fewer.
 const MAX_STREAMS: u32 = 100;
-/// Request bodies that an HTTP/2 caller may send ahead of the gateway's reading.
+/// HTTP/2 flow control window: the body bytes that a client may send before the gateway reads them.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 20;
-/// A fraction of the connection's window, so that one upload that waits does not block the others.
+/// A fraction of the connection window, so that one stalled upload does not block the others.
 const STREAM_WINDOW_BYTES: u32 = CONNECTION_WINDOW_BYTES / 4;
-/// How long an idle HTTP/2 caller has to acknowledge GOAWAY. Blocking clients never do: they read only during a request.
+/// Time for an idle HTTP/2 client to acknowledge GOAWAY. Blocking clients never do, as they only read during a request.
 const GOAWAY_TIMEOUT: Duration = Duration::from_secs(1);
 const ALPN_HTTP2: &[u8] = b"h2";
 
-/// Accepts TLS, and prefers HTTP/2 where the caller offers it.
+/// Creates a TLS acceptor that prefers HTTP/2.
 pub fn acceptor(mut config: ServerConfig) -> TlsAcceptor {
     config.alpn_protocols.insert(0, ALPN_HTTP2.to_vec());
     Arc::new(config).into()
 }
 
-/// What the requests of one connection share.
+/// State shared by the requests on one connection.
 pub struct Connection {
     shared: Arc<Shared>,
     origin: Origin,
     auth_guard: Arc<PreAuthGuard>,
-    /// Cancelled when the connection is to take no further requests.
+    /// Cancelled when the connection should stop accepting requests.
     drain: CancellationToken,
     tracker: ActivityTracker,
 }
 
 impl Connection {
-    /// A connection that has just been accepted. It finishes its requests and closes when `closes` is cancelled.
+    /// Wraps an accepted connection. Cancelling `drain` closes it after its current requests.
     pub fn new(
         shared: Arc<Shared>,
         origin: Origin,
@@ -69,7 +69,7 @@ impl Connection {
         })
     }
 
-    /// Answers requests until the connection is closed.
+    /// Serves requests until the connection closes.
     pub async fn serve(self: Arc<Self>, stream: TcpStream, tls: Option<TlsAcceptor>) {
         let served = async {
             match tls {
@@ -78,7 +78,7 @@ impl Connection {
                 Some(tls) => Box::pin(self.serve_tls(stream, tls)).await,
             }
         };
-        // Also during the handshake, in the middle of a request's head, or between two requests.
+        // Eviction can happen at any point: during the handshake, while reading headers, or between requests.
         let evicted = when_woken(Arc::clone(&self.auth_guard).evicted());
         tokio::select! {
             biased;
@@ -120,7 +120,7 @@ impl Connection {
         self.drive(pin!(http), shut_down, Version::HTTP_2).await;
     }
 
-    /// Runs hyper's connection until it ends or is quiet. `shut_down` makes it end after the requests that it has.
+    /// Drives the connection until it ends or becomes inactive. `shut_down` starts a graceful shutdown.
     async fn drive<H>(&self, mut http: Pin<&mut H>, shut_down: fn(Pin<&mut H>), version: Version)
     where
         H: Future<Output = hyper::Result<()>>,
@@ -130,7 +130,7 @@ impl Connection {
         let interrupted = when_woken(async {
             tokio::select! {
                 () = &mut inactive => true,
-                // An unread answer occupies a replica, and new requests must not keep it alive forever.
+                // An unread response occupies a replica, and new requests must not keep it alive forever.
                 () = self.until(idle_timeout, Activity::is_stalled) => false,
                 () = self.drain.cancelled() => false,
             }
@@ -142,7 +142,7 @@ impl Connection {
         };
         shut_down(http.as_mut());
         if is_inactive {
-            // One poll writes GOAWAY, if the caller still reads.
+            // Poll once to write GOAWAY, in case the client is still reading.
             let _ = poll_fn(|context| Poll::Ready(http.as_mut().poll(context))).await;
             return;
         }
@@ -153,7 +153,7 @@ impl Connection {
         }
     }
 
-    /// Ends when the condition has held for a whole period.
+    /// Completes once the condition has held for a full `period`.
     async fn until(&self, period: Duration, holds_since: fn(&Activity, Mark) -> bool) {
         loop {
             let mark = self.tracker.activity().mark();

@@ -1,4 +1,4 @@
-//! The port: who comes in, by TLS or on this machine, and how everybody leaves when the gateway does.
+//! The accept loop and graceful shutdown.
 
 use super::connection::Connection;
 use crate::config::max_connections;
@@ -17,12 +17,12 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-/// What was sent before the door closed is still read.
+/// Time to read requests that were sent just before the listener closed.
 const READ_GRACE_PERIOD: Duration = Duration::from_millis(100);
-/// When the process has no more files to open, new callers wait for others to leave.
+/// Delay after a failed accept, typically because the process is out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Takes connections until told to stop, then sees everybody out.
+/// Accepts connections until shutdown, then drains them.
 pub async fn serve(
     listener: TcpListener,
     tls: Option<TlsAcceptor>,
@@ -40,10 +40,10 @@ pub async fn serve(
         connections: JoinSet::new(),
     };
     shutdown.run_until_cancelled(server.accept(&listener)).await;
-    // Whoever asks for its health goes elsewhere from now on, and connections end with their next answer.
+    // From here on, health checks fail and connections close after their next response.
     shared.start_draining();
     let _ = timeout(shared.config.linger, server.accept(&listener)).await;
-    // Those who have knocked already are let in: the kernel would turn them away.
+    // Accept the backlog, which the kernel would otherwise reset.
     let _ = timeout(Duration::ZERO, server.accept(&listener)).await;
     drop(listener);
     let _ = timeout(READ_GRACE_PERIOD, server.join_connections()).await;
@@ -58,7 +58,7 @@ pub async fn serve(
         );
         server.connections.shutdown().await;
     }
-    // Requests by HTTP/2 have tasks of their own, which end just after their connection.
+    // HTTP/2 requests run in their own tasks, which end just after their connection.
     shared.wait_for_requests().await;
 }
 
@@ -90,13 +90,12 @@ impl Server<'_> {
         }
     }
 
-    /// Waits until everybody has left.
     async fn join_connections(&mut self) {
         while self.connections.join_next().await.is_some() {}
     }
 
     fn spawn_connection(&mut self, stream: TcpStream, address: SocketAddr) {
-        // Small answers must not wait for more to send.
+        // Disable Nagle's algorithm so that small responses are not delayed.
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, "failed to set TCP_NODELAY");
         }
@@ -106,7 +105,7 @@ impl Server<'_> {
         let origin = Origin { address, scheme };
         let (shared, auth_guard) = (Arc::clone(&self.shared), self.unauthenticated.admit());
         let connection = Connection::new(shared, origin, auth_guard, &self.drain);
-        // The socket moves from this runtime to that of its thread.
+        // Move the socket from this runtime to the worker thread's.
         let (stream, tls) = (stream.into_std(), self.tls.clone());
         self.threads.spawn(&mut self.connections, async move {
             match stream.and_then(TcpStream::from_std) {

@@ -1,4 +1,4 @@
-//! Accepts and serves callers' connections.
+//! Accepts and serves client connections.
 
 pub(crate) mod connection;
 pub(crate) mod listener;

@@ -1,5 +1,4 @@
-//! An answer on its way to the caller. It records in the connection's [`Activity`] whether it waits for the replica or
-//! for the caller.
+//! A response body that records in the connection's [`Activity`] whether it is waiting on the replica or the client.
 
 use crate::core::{Activity, Mark};
 use crate::proxy::response_body::ResponseBody;
@@ -15,12 +14,12 @@ use std::task::{Context, Poll, ready};
 pub struct ActivityTracker(Arc<Mutex<Activity>>);
 
 impl ActivityTracker {
-    /// Locks it.
+    /// Locks the activity state.
     pub fn activity(&self) -> MutexGuard<'_, Activity> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A request has arrived and waits for its answer.
+    /// Marks a new request as waiting for its response.
     pub fn wait(&self) -> ResponseWait {
         self.activity().begin_wait();
         ResponseWait {
@@ -30,7 +29,7 @@ impl ActivityTracker {
     }
 }
 
-/// Counts a request as waiting while it does, and no longer once it is dropped.
+/// Tracks whether a request is waiting for response data. Dropping it ends the wait.
 pub struct ResponseWait {
     tracker: ActivityTracker,
     is_waiting: bool,
@@ -55,14 +54,14 @@ impl Drop for ResponseWait {
     }
 }
 
-/// The body that hyper sends.
+/// A response body that updates its connection's activity.
 pub struct TrackedBody {
     body: ResponseBody,
     wait: ResponseWait,
 }
 
 impl TrackedBody {
-    /// The head of the answer is ready, which ends the wait.
+    /// Wraps `body` and ends the wait, since the response headers are ready.
     pub fn new(body: ResponseBody, mut wait: ResponseWait) -> Self {
         wait.set(false);
         Self { body, wait }
@@ -97,7 +96,7 @@ impl Body for TrackedBody {
     }
 }
 
-/// Bytes of an answer. hyper drops them when it has written them, which may be long after it has dropped the body.
+/// A chunk of a response. hyper drops it once written, which may be long after it drops the body.
 pub struct Chunk {
     bytes: Bytes,
     queued: Mark,

@@ -1,5 +1,5 @@
-//! Connections to replicas, each driven by the request that uses it: no request waits for another thread to
-//! be woken, and it is known how far each one got.
+//! Connection pools for replicas. Each connection is driven by the request that uses it, which avoids cross-thread
+//! wake-ups and shows how far a failed request got.
 
 use super::request_body::{BodyError, Progress, RequestBody};
 use crate::core::Failure;
@@ -27,32 +27,31 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_util::either::Either;
 
-/// Servers close what has said nothing for a while, uvicorn after 5 s: whoever leaves first never writes to a
-/// line that is being closed. An agent that shuts down relies on this value, too.
+/// Shorter than the server's keep-alive timeout (5 s in uvicorn), so that the gateway never writes to a connection that
+/// is being closed. Agent shutdown also relies on this value.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Of a replica, on each thread: more wait for a model than would be answered sooner.
+/// Maximum idle connections per replica and thread.
 const MAX_IDLE_CONNECTIONS: usize = 64;
 
-/// A node that does not answer within this is away, and another replica is asked.
+/// Time to connect to a node before trying another replica.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A machine that has vanished acknowledges nothing: requests under way to it fail after so long, and not only
-/// when a model would have taken too long.
+/// Fails requests to a dead machine once data stays unacknowledged, without waiting for the response timeout.
 const TCP_USER_TIMEOUT_MS: u32 = 5_000;
 
 type Socket = TokioIo<Either<UnixStream, Box<TlsStream<TcpStream>>>>;
 
-/// Where a replica answers.
+/// The address of a replica.
 #[derive(Clone)]
 pub enum Endpoint {
-    /// A socket of this machine.
+    /// A local Unix socket.
     Unix(PathBuf),
-    /// Through the agent of another.
+    /// A remote replica, reached through its node's agent.
     Node {
-        /// `HOST:PORT`.
+        /// The agent's `HOST:PORT`.
         address: String,
-        /// Asked for by TLS: it says which replica of the node.
+        /// SNI name that selects the replica on the node.
         name: ServerName<'static>,
-        /// Trusts this node alone, and shows who asks.
+        /// Connector that trusts only this node and presents the gateway's certificate.
         tls: TlsConnector,
     },
 }
@@ -67,8 +66,8 @@ impl std::fmt::Debug for Endpoint {
 }
 
 impl Endpoint {
-    /// Reads `unix:/PATH` and `tls:HOST:PORT/NODE/REPLICA`; `None` for a kind that this gateway does not know, and
-    /// for other machines as long as it has no certificate to show there.
+    /// Parses `unix:/PATH` or `tls:HOST:PORT/NODE/REPLICA`. Returns `None` for other forms, or `tls:` without an
+    /// identity.
     pub fn parse(text: &str, identity: Option<&Arc<Identity>>) -> Option<Self> {
         if let Some(path) = text.strip_prefix("unix:") {
             return path.starts_with('/').then(|| Self::Unix(path.into()));
@@ -102,7 +101,7 @@ impl Endpoint {
         Ok(TokioIo::new(socket))
     }
 
-    /// What an error of [`Self::dial`] means. A port that closes resets the connections that it has not accepted yet.
+    /// Classifies an error from [`Self::dial`]. A closing listener resets the connections in its backlog.
     fn classify_dial_error(&self, error: &io::Error) -> Failure {
         use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
         match (self, error.kind()) {
@@ -119,16 +118,16 @@ impl Endpoint {
     }
 }
 
-/// The lines to one replica.
+/// The connection pool for one replica.
 #[derive(Debug)]
 pub struct ConnectionPool {
     endpoint: Endpoint,
-    /// By thread. The one used last is used next, so that the others grow old.
+    /// Idle connections per thread. Reused in LIFO order, so that surplus ones expire.
     idle: Vec<Mutex<Vec<PooledConnection>>>,
 }
 
 impl ConnectionPool {
-    /// None is open yet.
+    /// Creates an empty pool.
     pub fn new(endpoint: Endpoint) -> Arc<Self> {
         Arc::new(Self {
             endpoint,
@@ -142,12 +141,7 @@ impl ConnectionPool {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends a request and waits for the head of its answer: on a line that is open, and on a new one when
-    /// that has closed meanwhile.
-    ///
-    /// # Errors
-    ///
-    /// None came, or nothing for so long.
+    /// Sends a request and waits for the response headers. Retries on a new connection if a pooled one was closed.
     pub async fn send(
         &self,
         mut body: RequestBody,
@@ -204,7 +198,7 @@ impl ConnectionPool {
 
     async fn open(&self) -> io::Result<PooledConnection> {
         let socket = self.endpoint.dial().await?;
-        // Copying a small body behind its head is cheaper than a vectored write.
+        // Copying a small body after the headers is cheaper than a vectored write.
         let handshake = http1::Builder::new().writev(false).handshake(socket);
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         Ok(PooledConnection {
@@ -217,7 +211,7 @@ impl ConnectionPool {
         })
     }
 
-    /// The last answer on this line has come whole: it may be used again, if the replica keeps it open.
+    /// Returns a connection to the pool after a complete response, unless the replica has closed it.
     pub fn release(&self, mut connection: PooledConnection) {
         if connection.driver.is_none() || !connection.sender.is_ready() {
             return;
@@ -229,7 +223,7 @@ impl ConnectionPool {
         }
     }
 
-    /// Closes what has been idle for too long.
+    /// Closes connections that have exceeded the idle timeout.
     pub fn close_idle(&self) {
         let mut expired = Vec::new();
         for thread in 0..self.idle.len() {
@@ -238,7 +232,7 @@ impl ConnectionPool {
                 idle.partition_point(|connection| connection.idle_since.elapsed() >= IDLE_TIMEOUT);
             expired.extend(idle.drain(..fresh));
         }
-        // Closed after the locks are released.
+        // Close them after releasing the locks.
         drop(expired);
     }
 }
@@ -248,37 +242,37 @@ impl ConnectionPool {
 pub struct PooledConnection {
     is_local: bool,
     sender: SendRequest<RequestBody>,
-    /// Gone when it has closed.
+    /// hyper's connection future, or `None` once it has closed.
     driver: Option<Box<Connection<Socket, RequestBody>>>,
     idle_since: Instant,
-    /// Kept between requests: to put it off costs next to nothing, to set one up for each does not.
+    /// Read timer, reused across requests because resetting it is much cheaper than creating one.
     timer: Pin<Box<Sleep>>,
     wakeups: WakeFilter,
 }
 
-/// A replica has answered.
+/// A replica's response and the connection that carries it.
 #[derive(Debug)]
 pub struct UpstreamResponse {
-    /// To be kept when the answer has come whole.
+    /// Connection to return to the pool once the body is complete.
     pub connection: PooledConnection,
-    /// Its head, and its body as it comes.
+    /// Response headers and streaming body.
     pub response: Response<Incoming>,
-    /// The request's body, if it could be sent again.
+    /// The request body, if it can be resent.
     pub retry_body: Option<RequestBody>,
 }
 
-/// A request that came to nothing.
+/// The reason that a request got no response.
 #[derive(Debug)]
 pub enum UpstreamError {
-    /// The replica's doing; with the request's body, if it could be sent again.
+    /// The replica failed. Contains the request body if it can be resent.
     Failed(Failure, Option<RequestBody>),
-    /// The caller's doing: too large, or broken off. The replica was sent a part.
+    /// The client's body was too large or incomplete. The replica received part of it.
     Caller(BodyError),
 }
 
-/// The same, on one line.
+/// An error from sending a request on one connection.
 enum SendError {
-    /// It had closed before any of the request was sent: here it is again.
+    /// The connection closed before anything was sent. Contains the unused body.
     Unsent(RequestBody),
     Failed(Failure),
     Caller(BodyError),
@@ -306,7 +300,7 @@ impl PooledConnection {
                 if now == before {
                     return Poll::Ready(Err(SendError::Failed(Failure::Silent)));
                 }
-                // A large body may take longer to come than the model to answer.
+                // The upload is still progressing, and a large one may take longer than the response timeout.
                 before = now;
                 self.timer.as_mut().reset(Instant::now() + read_timeout);
             }
@@ -315,12 +309,12 @@ impl PooledConnection {
         poll_fn(|context| self.wakeups.poll(context, &mut poll)).await
     }
 
-    /// Something was heard: the replica may be silent for so long from now on.
+    /// Restarts the read timer.
     pub fn reset_timer(&mut self, read_timeout: Duration) {
         self.timer.as_mut().reset(Instant::now() + read_timeout);
     }
 
-    /// The next frame of the answer on this line. Nothing else reads from the replica.
+    /// Polls for the next response frame. This also drives the connection, which has no task of its own.
     pub fn poll_frame(
         &mut self,
         body: &mut Incoming,
@@ -344,7 +338,7 @@ fn drive(connection: &mut Option<Box<Connection<Socket, RequestBody>>>, context:
     let closed = connection
         .as_mut()
         .is_some_and(|connection| Pin::new(connection).poll(context).is_ready());
-    // Dropped at once: whoever still waits for it learns so.
+    // Drop a closed connection immediately, so that pending requests see the error.
     if closed {
         *connection = None;
     }
@@ -367,7 +361,7 @@ fn classify_send_error(
     })
 }
 
-/// The replica broke off in the middle of its answer.
+/// The replica disconnected or timed out mid-response.
 #[derive(Debug, thiserror::Error)]
 #[error("the replica disconnected or timed out mid-response")]
 pub struct ResponseAborted;

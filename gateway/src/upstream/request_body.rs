@@ -8,66 +8,61 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 
-/// Requests up to this size are read whole before a replica is asked. Most predictions are far smaller, and
-/// ten thousand callers at once cost 640 MiB at worst.
+/// Bodies up to this size are buffered. Most are far smaller, and 10,000 concurrent ones use at most 640 MiB.
 pub const MAX_BUFFERED_BYTES: u64 = 64 * 1024;
 
-/// Why a request's body did not come whole. Never the replica's fault.
+/// An error reading a request body. It never counts against the replica.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub enum BodyError {
-    /// It passes the limit.
+    /// The body exceeds the size limit.
     #[error("the body is larger than {0} bytes")]
     TooLarge(u64),
-    /// The caller went away, or sent something else than HTTP.
+    /// The client disconnected or sent malformed HTTP.
     #[error("the request body is incomplete")]
     Incomplete,
 }
 
-/// What a replica is sent.
+/// A request body for a replica.
 #[derive(Debug)]
 pub enum RequestBody {
-    /// All of it; it can be sent again.
+    /// A complete body in memory, which can be resent.
     Buffered(Bytes),
-    /// As it comes.
+    /// A body streamed from the client.
     Streaming(Box<RequestStream>),
 }
 
-/// A body that goes on as it comes.
+/// The state of a body that is being streamed from the client.
 #[derive(Debug)]
 pub struct RequestStream {
-    /// What was read before it was seen to be large.
+    /// Bytes read before the body exceeded the buffer limit.
     prefix: Option<Bytes>,
     rest: Incoming,
-    /// How much more may come.
+    /// Bytes left until the size limit.
     remaining_bytes: u64,
     max_bytes: u64,
     progress: Arc<Progress>,
 }
 
-/// How far a streamed body has come.
+/// The upload progress of a streamed body.
 #[derive(Debug, Default)]
 pub struct Progress(AtomicU64);
 
 impl Progress {
-    /// Bytes that have come.
+    /// Returns the number of bytes streamed so far.
     pub fn streamed_bytes(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
 impl RequestBody {
-    /// Reads a small body whole and begins with a larger one.
-    ///
-    /// # Errors
-    ///
-    /// It is too large, or breaks off.
+    /// Buffers a small body, or starts streaming a large one. Fails if the body is too large or incomplete.
     pub async fn read(mut incoming: Incoming, max_bytes: u64) -> Result<Self, BodyError> {
         let declared_bytes = incoming.size_hint().lower();
         if declared_bytes > max_bytes {
             return Err(BodyError::TooLarge(max_bytes));
         }
         let mut prefix = Bytes::new();
-        // Chunks are put together only where there are several.
+        // Only copy if there is more than one chunk.
         let mut joined = BytesMut::new();
         while declared_bytes <= MAX_BUFFERED_BYTES
             && (prefix.len().max(joined.len()) as u64) <= MAX_BUFFERED_BYTES
@@ -98,7 +93,7 @@ impl RequestBody {
         })))
     }
 
-    /// How far it has come, while it is streamed.
+    /// Returns the upload progress, if the body is streamed.
     pub fn progress(&self) -> Option<Arc<Progress>> {
         match self {
             Self::Buffered(_) => None,
@@ -106,7 +101,7 @@ impl RequestBody {
         }
     }
 
-    /// The same again, if it is still at hand.
+    /// Clones the body, if it is buffered.
     pub fn try_clone(&self) -> Option<Self> {
         match self {
             Self::Buffered(bytes) => Some(Self::Buffered(bytes.clone())),
@@ -115,13 +110,12 @@ impl RequestBody {
     }
 }
 
-/// The next frame of a caller's body.
 fn next_frame(
     body: &mut Incoming,
     context: &mut Context<'_>,
 ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-    // hyper takes an HTTP/2 stream that is reset with NO_ERROR for a complete body. Sent on with its declared length, it
-    // would make the replica read the next request as the rest.
+    // hyper treats an HTTP/2 stream reset with NO_ERROR as a complete body. Forwarding it with its declared length
+    // would make the replica read the next request as the remainder.
     let is_incomplete = body.size_hint().lower() > 0;
     if !is_incomplete && body.is_end_stream() {
         return Poll::Ready(None);

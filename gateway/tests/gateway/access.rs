@@ -1,4 +1,4 @@
-//! Who may call, how often, and what the model learns of it.
+//! Authentication, rate limits and header forwarding.
 
 use crate::support::{ANA, MockCoordinator, MockReplica, TestClient, TestGateway, config, post_to};
 use axum::body::Body;
@@ -86,7 +86,7 @@ async fn cached_token_stays_valid_during_coordinator_outage() {
         "a new token cannot be validated during the outage"
     );
     assert_eq!(response.headers["retry-after"], "1");
-    // A table that came meanwhile is followed when it is back.
+    // Table updates made during the outage apply once the coordinator is back.
     let new = MockReplica::start(folder.path(), "new");
     coordinator.serve(&[(4, 100, &[&new])]);
     coordinator.listen().await;

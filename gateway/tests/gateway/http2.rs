@@ -1,4 +1,4 @@
-//! Callers by HTTP/2 have many requests on one connection, under the same rules as those by HTTP/1.1.
+//! HTTP/2 clients multiplex requests on one connection, under the same rules as HTTP/1.1 clients.
 
 use crate::support::{ANA, MockCoordinator, MockReplica, TestGateway, TestResponse, config};
 use axum::http::request::Builder;
@@ -18,9 +18,9 @@ use tokio::task::JoinHandle;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// What a client sends first, with empty settings.
+/// The client connection preface, followed by an empty SETTINGS frame.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-/// The head of such a frame.
+/// The header of a GOAWAY frame.
 const GOAWAY: &[u8] = b"\0\0\x08\x07\0\0\0\0\0";
 
 /// A gateway with a certificate in front of one replica.
@@ -57,7 +57,7 @@ impl Fixture {
         }
     }
 
-    /// Offers these protocols, and checks that the first is chosen.
+    /// Connects with these ALPN protocols, and checks that the first is negotiated.
     async fn dial(&self, protocols: &[&str]) -> TlsStream<TcpStream> {
         let mut tls = anonymous_client_config(Some(self.ca.certificate_pem())).unwrap();
         tls.alpn_protocols = protocols
@@ -76,7 +76,7 @@ impl Fixture {
 
     async fn connect(&self) -> Client {
         let stream = self.dial(&["h2", "http/1.1"]).await;
-        // One answer that is not read leaves room for the others.
+        // Use a large window, so that one unread response does not block the others.
         let mut builder = h2::client::Builder::new();
         builder.initial_connection_window_size(1 << 24);
         let (sender, connection) = builder.handshake(stream).await.unwrap();
@@ -86,7 +86,7 @@ impl Fixture {
         }
     }
 
-    /// Waits until the gateway reports so many ended requests and none in flight. Returns how many it has reported.
+    /// Waits until the gateway reports at least `count` completed requests and none in flight. Returns the total.
     async fn wait_for_completed(&self, count: u64) -> u64 {
         let has_ended = |reports: &[TrafficReport]| {
             let versions = || reports.iter().flat_map(|report| &report.versions);
@@ -257,7 +257,7 @@ async fn enforces_size_limits_without_closing_connection() {
 async fn rejects_requests_over_concurrency_limit() {
     let fixture = Fixture::start(|config| config.max_requests = 2).await;
     let mut client = fixture.connect().await;
-    // One is in the middle of its answer, and one waits for it.
+    // One request is streaming its response, and another is waiting for one.
     let (echo, mut upload) = client.begin(post("/churn/echo")).unwrap();
     upload.send_data(vec![7; 100_000].into(), false).unwrap();
     let _echo = echo.await.unwrap();
@@ -283,7 +283,7 @@ async fn propagates_cancellation_and_drops_truncated_request() {
     fixture.replica.wait_for_requests(1).await;
     let declared = post("/churn").header(header::CONTENT_LENGTH, 100);
     let (_pending, mut truncated) = client.begin(declared).unwrap();
-    // By this answer the gateway has read the head before it.
+    // Once this response arrives, the gateway has read the previous request's headers.
     assert_eq!(client.fetch(post("/churn/count"), "1").await.body, "1");
     truncated.send_reset(Reason::NO_ERROR);
     cancelled.send_reset(Reason::CANCEL);
@@ -298,14 +298,14 @@ async fn idle_timeout_spares_connections_waiting_for_replica() {
     let mut client = fixture.connect().await;
     let waiting = client.send(post("/churn"), "1");
     fixture.replica.wait_for_requests(1).await;
-    // The end of another request must not hide the one that waits.
+    // Completing another request must not make the connection look idle.
     assert_eq!(client.fetch(post("/churn/count"), "1").await.body, "1");
-    // Two periods pass while these two are closed, one after the other.
+    // Two idle timeouts elapse while these two connections are closed in turn.
     let mut idle = fixture.dial(&["http/1.1"]).await;
     assert_eq!(idle.read(&mut [0]).await.unwrap(), 0);
     let (mut idle, mut response) = (fixture.dial(&["h2"]).await, Vec::new());
     idle.write_all(PREFACE).await.unwrap();
-    // It ends without the close_notify of TLS, which rustls reports as an error.
+    // The connection closes without a TLS close_notify, which rustls reports as an error.
     let _ = idle.read_to_end(&mut response).await;
     assert!(
         response.windows(GOAWAY.len()).any(|head| head == GOAWAY),
@@ -346,7 +346,7 @@ async fn draining_sends_goaway_and_completes_in_flight_requests() {
     assert!(error.is_go_away() && error.reason() == Some(Reason::NO_ERROR));
     fixture.replica.state.is_open.send_replace(true);
     assert_eq!(read(last).await.unwrap().replica(), "a");
-    // While it lingers, a new connection still learns that it leaves.
+    // During the linger period, new connections are accepted but fail the health check.
     let health = anonymous("/healthz").method(Method::GET);
     let response = fixture.connect().await.fetch(health, "").await;
     assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE);
@@ -359,7 +359,7 @@ async fn shutdown_waits_for_requests_but_not_idle_clients() {
         config.idle_timeout = Duration::from_secs(3_600);
     })
     .await;
-    // As a blocking client between two requests: nobody drives its connection.
+    // Mimic a blocking client between requests by not driving its connection.
     let (mut sender, mut idle) = h2::client::handshake(fixture.dial(&["h2"]).await)
         .await
         .unwrap();

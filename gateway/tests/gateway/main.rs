@@ -1,5 +1,4 @@
-//! A gateway between real sockets: a scripted coordinator, replicas that roll, die, refuse and dawdle, and
-//! callers who must not notice.
+//! Gateway integration tests over real sockets, with a mock coordinator and mock replicas.
 
 mod access;
 mod http2;

@@ -1,4 +1,4 @@
-//! Replicas come, go, fail and refuse under load, and callers are answered.
+//! Requests are served while replicas are added, removed, killed or overloaded.
 
 use crate::support::{MockCoordinator, MockReplica, TestClient, TestGateway, config, post_to};
 use axum::http::StatusCode;
@@ -12,7 +12,7 @@ use tokio::net::UnixListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Callers that ask without a pause until told to stop.
+/// Clients that send requests back to back until stopped.
 struct Load {
     is_running: watch::Sender<bool>,
     completed: watch::Sender<u64>,
@@ -83,7 +83,7 @@ async fn rolling_update_under_load_fails_no_requests() {
         assert!(new.iter().any(|replica| replica.started() > 0));
         let index = coordinator.serve(&[(version, 100, &both)]);
         coordinator.wait_until_drained(index).await;
-        // Only now may the coordinator stop them.
+        // Only now is it safe for the coordinator to stop the old replicas.
         let started: u64 = old.iter().map(MockReplica::started).sum();
         load.wait_for_responses(200).await;
         assert_eq!(
@@ -125,7 +125,7 @@ async fn killed_replica_fails_only_its_in_flight_requests() {
     }
     victim.wait_for_requests(3).await;
     let index = coordinator.serve(&[(1, 100, &[&victim, &others[0], &others[1]])]);
-    // By the table before, all of the load would go to the one that dies.
+    // Under the previous table, all load would go to the replica that is about to be killed.
     coordinator.wait_until_applied(index).await;
     let load = Load::start(&running.caller, 4);
     load.wait_for_responses(100).await;
@@ -218,14 +218,14 @@ async fn shadow_receives_its_share_without_delaying_clients() {
     let routes = vec![version(1, 100, 0, &primary), version(2, 0, 50, &shadow)];
     let index = coordinator.serve_routes(routes);
     coordinator.wait_until_drained(index).await;
-    // It hangs with its first copies, and nobody notices.
+    // A stalled shadow replica must not affect clients.
     shadow.state.is_open.send_replace(false);
     for _ in 0..10 {
         assert_eq!(running.caller.post("/churn", "1").await.replica(), "serves");
     }
     shadow.wait_for_requests(5).await;
     shadow.state.is_open.send_replace(true);
-    // What names its version is for that one alone.
+    // Requests that pin a version are not mirrored.
     assert_eq!(
         running.caller.post("/churn/v1", "1").await.replica(),
         "serves"
@@ -242,7 +242,7 @@ async fn shadow_receives_its_share_without_delaying_clients() {
     assert_eq!(shadow.started(), 5);
 }
 
-/// A server that ends each connection at once, or when it has read a whole request.
+/// Starts a server that closes each connection immediately or, if `reads` is set, after reading the request.
 fn disconnecting_replica(folder: &Path, name: &str, reads: bool) -> ReplicaRoute {
     let socket = folder.join(name);
     let listener = UnixListener::bind(&socket).unwrap();
@@ -308,7 +308,7 @@ async fn retries_post_only_if_replica_did_not_read_it() {
                     .as_u16(),
             )
             .or_insert(0) += 1;
-        // What only reads may be asked twice.
+        // Read-only requests are safe to retry.
         assert_eq!(running.caller.get("/churn").await.status, StatusCode::OK);
     }
     let completed = statuses.get(&200).copied().unwrap_or_default();
@@ -335,7 +335,7 @@ async fn stops_after_four_attempts_even_if_last_is_retryable() {
     let good = MockReplica::start(folder.path(), "good");
     let was_killed = ("killed".to_owned(), ReplicaEnd { crash: None });
     coordinator.state.ends.lock().unwrap().extend([was_killed]);
-    // Turns begin with the second.
+    // The rotation starts at the second replica.
     let mut replicas = vec![good.route()];
     replicas.extend(busy.iter().map(MockReplica::route));
     replicas.push(disconnecting_replica(folder.path(), "killed", true));

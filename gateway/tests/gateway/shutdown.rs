@@ -1,4 +1,4 @@
-//! A gateway leaves without anybody losing an answer.
+//! Graceful shutdown loses no responses.
 
 use crate::support::{
     MockCoordinator, MockReplica, TestClient, TestGateway, TestResponse, config, post_to,
@@ -55,7 +55,7 @@ async fn shutdown_aborts_requests_after_drain_timeout() {
     assert!(last.await.unwrap().is_err());
 }
 
-/// Two gateways, as whoever spreads requests over them knows them: by their health.
+/// A minimal load balancer that chooses between two gateways by health check.
 struct LoadBalancer(Mutex<[TestClient; 2]>);
 
 impl LoadBalancer {
@@ -96,7 +96,7 @@ async fn rolling_restart_of_two_gateways_loses_no_requests() {
                 for _ in 0..5 {
                     match gateway.send(post_to("/churn", "1")).await {
                         Ok(response) => TestResponse::read(response).await.unwrap().replica(),
-                        // Turned away before anything was sent: nothing is lost, and the other is asked.
+                        // The connection failed before anything was sent, so retry on the other gateway.
                         Err(error) if error.is_connect() => break,
                         Err(error) => panic!("{error:?}"),
                     };
@@ -112,7 +112,7 @@ async fn rolling_restart_of_two_gateways_loses_no_requests() {
         restarting.gateway.take().unwrap().wait().await;
         *restarting = TestGateway::start(with_linger.clone()).await;
         pair.0.lock().unwrap()[restarts % 2] = restarting.caller.clone();
-        // The other may only leave when this one is known to be there.
+        // Wait until this gateway is healthy before stopping the other.
         while !restarting.caller.is_healthy().await {}
     }
     is_running.send_replace(false);

@@ -1,4 +1,4 @@
-//! Large bodies pass through as they come, within their limits.
+//! Streaming of large bodies, and size limits.
 
 use crate::support::{ANA, MockCoordinator, MockReplica, TestGateway, config, post_to};
 use axum::body::Body;
@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// A body that goes on for as long as somebody sends.
+/// Returns a body that streams from a channel until the sender is dropped.
 fn channel_body() -> (mpsc::Sender<Bytes>, Body) {
     let (sender, mut chunks) = mpsc::channel::<Bytes>(1);
     let frames = futures::stream::poll_fn(move |context| {
@@ -35,7 +35,7 @@ async fn streams_response_while_request_is_uploading() {
     let sending = {
         let chunk = chunk.clone();
         tokio::spawn(async move {
-            // As much as is read before a body is known to be large.
+            // Send enough to exceed the gateway's buffer limit.
             for _ in 0..2 {
                 sender.send(chunk.clone()).await.unwrap();
             }
@@ -91,7 +91,7 @@ async fn enforces_body_limit_for_fixed_length_and_chunked_bodies() {
         let (sender, body) = channel_body();
         tokio::spawn(async move {
             for chunk in vec![7; bytes].chunks(10_000) {
-                // Refused in the middle, the rest is not wanted.
+                // The gateway rejected the request mid-upload.
                 if sender.send(Bytes::copy_from_slice(chunk)).await.is_err() {
                     return;
                 }
@@ -106,7 +106,7 @@ async fn enforces_body_limit_for_fixed_length_and_chunked_bodies() {
                     (StatusCode::OK, bytes.to_string().into())
                 );
             } else if let Ok(response) = response {
-                // Whoever goes on sending may find the door closed instead.
+                // A client that keeps sending may see a closed connection instead of the 413.
                 assert_eq!(response.status, StatusCode::PAYLOAD_TOO_LARGE);
                 assert_eq!(response.json()["allowed"], "1048576 bytes");
             }

@@ -1,4 +1,4 @@
-//! A coordinator and replicas small enough to script, on real sockets, and callers that ask as people do.
+//! A mock coordinator, mock replicas and an HTTP client, all on real sockets.
 
 use axum::Json;
 use axum::Router;
@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 pub const ANA: &str = "Bearer ana";
 
-/// What a part of the story runs on: dropping it is `kill -9`, with every connection.
+/// A dedicated runtime for a mock server. Dropping it closes all connections, like `kill -9`.
 struct ServerRuntime(Option<Runtime>);
 
 impl ServerRuntime {
@@ -58,14 +58,14 @@ impl Drop for ServerRuntime {
     }
 }
 
-/// What the coordinator tells and hears.
+/// The state of the mock coordinator.
 pub struct CoordinatorState {
     table: watch::Sender<RouteTable>,
-    /// The table by which the gateway sends: it asks for what comes after.
+    /// Index of the table that the gateway has applied, taken from its `after` parameter.
     applied: watch::Sender<u64>,
     reports: watch::Sender<Vec<TrafficReport>>,
     pub whoami_calls: AtomicU64,
-    /// What became of replicas, by name; of others nobody knows.
+    /// Exit information by replica id. Other replicas return 404.
     pub ends: Mutex<HashMap<String, ReplicaEnd>>,
 }
 
@@ -122,7 +122,7 @@ impl MockCoordinator {
         format!("http://{}", self.address)
     }
 
-    /// Serves these versions of `churn` from now on; answers the table's index.
+    /// Publishes a table with these versions of `churn`, and returns its index.
     pub fn serve(&self, versions: &[(u64, u32, &[&MockReplica])]) -> u64 {
         let versions = versions
             .iter()
@@ -150,7 +150,7 @@ impl MockCoordinator {
         self.state.table.borrow().index
     }
 
-    /// Waits until new requests go by this table, whatever is still under way by an older one.
+    /// Waits until new requests use this table. Requests routed by older tables may still be in flight.
     pub async fn wait_until_applied(&self, index: u64) {
         let mut applied = self.state.applied.subscribe();
         let applied = applied.wait_for(|applied| *applied >= index);
@@ -160,7 +160,7 @@ impl MockCoordinator {
             .unwrap();
     }
 
-    /// Waits until the reports say so; answers all that was counted until then, by version.
+    /// Waits until the traffic reports satisfy `condition`, and returns the totals by version.
     pub async fn wait_for_reports(
         &self,
         what: &str,
@@ -187,7 +187,7 @@ impl MockCoordinator {
         sums
     }
 
-    /// Waits until the gateway sends nothing by an older table than this, nor has anything under way by one.
+    /// Waits until the gateway has applied this table and completed all requests routed by older ones.
     pub async fn wait_until_drained(&self, index: u64) -> HashMap<u64, VersionTraffic> {
         let settled =
             |reports: &[TrafficReport]| reports.last().is_some_and(|last| last.routes >= index);
@@ -270,22 +270,22 @@ async fn whoami(State(state): State<Arc<CoordinatorState>>, headers: HeaderMap) 
     Json(whoami).into_response()
 }
 
-/// What a replica does and has seen.
+/// A mock replica's behaviour and recorded requests.
 pub struct ReplicaState {
     name: String,
-    /// While closed, predictions wait.
+    /// Gate that blocks predictions while it is `false`.
     pub is_open: watch::Sender<bool>,
-    /// Predictions that have begun.
+    /// Number of predictions started.
     pub started: watch::Sender<u64>,
-    /// Refuses, as one that has too much to do.
+    /// Whether to return 503, as an overloaded replica does.
     pub is_overloaded: AtomicBool,
-    /// Whether it knows an example.
+    /// Whether the model has an example input.
     pub has_example: AtomicBool,
     /// Path and headers of each request.
     pub requests: Mutex<Vec<(String, HeaderMap)>>,
 }
 
-/// A served model.
+/// A mock model server.
 pub struct MockReplica {
     pub state: Arc<ReplicaState>,
     socket: PathBuf,
@@ -336,7 +336,7 @@ impl MockReplica {
         self.runtime = Some(runtime);
     }
 
-    /// `kill -9`: its socket stays, and nobody listens there.
+    /// Simulates `kill -9`: the socket file remains, but nothing listens on it.
     pub fn kill(&mut self) {
         self.runtime = None;
     }
@@ -348,7 +348,7 @@ impl MockReplica {
         }
     }
 
-    /// Waits until so many predictions have begun here.
+    /// Waits until this replica has started `count` predictions.
     pub async fn wait_for_requests(&self, count: u64) {
         let mut started = self.state.started.subscribe();
         let waited = tokio::time::timeout(
@@ -376,7 +376,7 @@ async fn record_request(
     next.run(request).await
 }
 
-/// Answers which replica it is, and what it was given.
+/// Responds with the replica's name and the request body.
 async fn predict(State(state): State<Arc<ReplicaState>>, body: Bytes) -> Response {
     if state.is_overloaded.load(Ordering::Relaxed) {
         let error = Json(json!({"error": "32 requests wait already"}));
@@ -409,7 +409,7 @@ async fn count(mut body: Body) -> String {
     count.to_string()
 }
 
-/// A gateway that sends to these coordinators, as most stories want it.
+/// Returns the default test configuration for a gateway that uses `coordinator`.
 pub fn config(coordinator: &MockCoordinator) -> GatewayConfig {
     let address = "127.0.0.1:0".parse().unwrap();
     GatewayConfig::new(address, coordinator.url(), "gateway".to_owned())
@@ -442,7 +442,7 @@ impl Drop for TestGateway {
     }
 }
 
-/// An answer, read whole.
+/// A response with its complete body.
 #[derive(Debug)]
 pub struct TestResponse {
     pub status: StatusCode,
@@ -465,14 +465,14 @@ impl TestResponse {
         serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
-    /// Which replica answered.
+    /// Asserts success and returns the name of the replica that responded.
     pub fn replica(&self) -> String {
         assert_eq!(self.status, 200, "{self:?}");
         self.json()["replica"].as_str().unwrap().to_owned()
     }
 }
 
-/// Somebody who keeps connections open, as every HTTP library does.
+/// An HTTP client with keep-alive connections.
 #[derive(Clone)]
 pub struct TestClient {
     address: SocketAddr,
@@ -485,7 +485,7 @@ impl TestClient {
         Self { address, http }
     }
 
-    /// An answer whose body is still to come.
+    /// Sends a request without reading the response body.
     pub async fn send(&self, mut request: Request<Body>) -> Result<Response<Incoming>, Error> {
         let path = request.uri().to_string();
         let url = format!("http://{}{path}", self.address);

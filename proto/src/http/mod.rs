@@ -1,9 +1,8 @@
 //! The HTTP/JSON API: request and response bodies, shared by the coordinator and its clients.
 //!
-//! docs/reference/http.md lists the operations, and is written from these types: users read the comments of the types and
-//! their fields. So they are plain English, without links to code, and say what a value means to a user.
+//! docs/reference/http.md is generated from these doc comments, so write them for users, without rustdoc links.
 //!
-//! Requests refuse unknown fields (`deny_unknown_fields`), so that a misspelt override is never silently ignored.
+//! Requests reject unknown fields (`deny_unknown_fields`), so that a misspelt override is never silently ignored.
 //! Responses accept them, because a server may be newer than its client.
 
 mod access;
@@ -45,34 +44,33 @@ pub use platform_spec::{estimates::*, tracking::*};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Header by which a coordinator that passes a call on names the agent whose certificate it has seen.
+/// Header on a forwarded request that names the agent whose certificate the forwarding coordinator verified.
 pub const ON_BEHALF_OF: &str = "platform-on-behalf-of";
 
-/// Header of a call that a coordinator has passed on: it is not passed on again.
+/// Header that marks a request as forwarded, so that it is not forwarded again.
 pub const FORWARDED_HEADER: &str = "platform-passed-on";
 
-/// Header of every call of an agent: the random key in its data folder, which tells it from every other agent.
+/// Header on every agent request. Holds the random key from the agent's data folder that identifies the agent.
 pub const AGENT_KEY: &str = "platform-agent-key";
 
-/// Header that makes a mutating call safe to repeat.
+/// Header that makes a mutating request safe to retry.
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 /// The body of every error response. Messages are lower case, without a final dot.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorBody {
-    /// Kind of error, for programs: `unauthenticated`, `forbidden`, `not-found`, `invalid`, `refused`, `conflict`,
+    /// Machine-readable code: `unauthenticated`, `forbidden`, `not-found`, `invalid`, `refused`, `conflict`,
     /// `too-large`, `unavailable` or `internal`.
     pub code: String,
-    /// What is wrong, with the value that was given.
+    /// Error message, including the offending value.
     pub message: String,
     /// Values that are accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allowed: Option<String>,
-    /// What to do next, as a command or a flag where there is one.
+    /// Suggested next step, as a command or flag where possible.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// With `conflict` on a journal: the highest sequence number that is stored. Send the journal again from the next
-    /// one.
+    /// With `conflict` on a journal: the highest stored sequence number. Resend from the next one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watermark: Option<u64>,
 }

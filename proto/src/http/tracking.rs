@@ -21,12 +21,12 @@ pub struct MetricLatest {
     pub count: u64,
 }
 
-/// What was stored of a journal.
+/// Result of appending to a journal.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct JournalAnswer {
-    /// Highest sequence number of this writer that is stored.
+    /// Highest stored sequence number for this writer.
     pub watermark: u64,
-    /// Results of single records, where there is something to report.
+    /// Per-record results, only for records that have one.
     pub results: Vec<RecordResult>,
 }
 
@@ -38,10 +38,10 @@ pub struct RecordResult {
     /// Name of the registered model.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<String>,
-    /// Version that the model got.
+    /// Version assigned to the model.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
-    /// Why the record was refused.
+    /// Reason why the record was rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -49,21 +49,21 @@ pub struct RecordResult {
 /// A page of tracked runs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct TrackedList {
-    /// Runs without artifacts and models, and without parameters and metrics unless `details` asks for them.
+    /// Runs, without artifacts and models. Parameters and metrics are included only with `details`.
     pub runs: Vec<TrackedRun>,
-    /// Place of the next page, for `after`. Absent: this is the last one.
+    /// Cursor to pass as `after` for the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }
 
-/// What a program has recorded with the SDK, on the platform or elsewhere.
+/// A run recorded with the SDK, on or off the platform.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct TrackedRun {
-    /// Id: `run-17`, or the id that the SDK made outside the platform.
+    /// Run id, such as `run-17`, or an SDK-generated id for a run outside the platform.
     pub run: String,
     /// Name of the run.
     pub name: String,
-    /// Id of the run in which it is nested.
+    /// Id of the parent run, if nested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
     /// `running`, `finished`, `failed` or `unknown` (the SDK has recorded no start). Clients of MLflow also set
@@ -71,15 +71,15 @@ pub struct TrackedRun {
     pub status: String,
     /// User who recorded it.
     pub user: String,
-    /// Whether it is hidden from the other users of its tenant.
+    /// Whether the run is hidden from other users of its tenant.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub private: bool,
-    /// When it started.
+    /// Start time.
     pub started_us: u64,
-    /// When it ended.
+    /// End time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_us: Option<u64>,
-    /// Traceback, if it has failed.
+    /// Traceback, if the run failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// Tags, by key.
@@ -90,21 +90,21 @@ pub struct TrackedRun {
     pub metrics: BTreeMap<String, MetricLatest>,
     /// Files, by path.
     pub artifacts: Vec<Artifact>,
-    /// Versions of models that it has registered.
+    /// Model versions registered by the run.
     pub models: Vec<ModelVersion>,
-    /// Progress that it has reported last.
+    /// Last reported progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<Progress>,
     /// Retained checkpoints, newest first. Lists leave out this field and the following ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checkpoints: Vec<CheckpointView>,
-    /// What each later attempt started from.
+    /// Resume point of each attempt after the first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub resumes: Vec<ResumeView>,
-    /// What became of the files that it wrote, for each attempt and node.
+    /// Status of the run's output files, per attempt and node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outputs: Vec<OutputReport>,
-    /// Its git revision and packages.
+    /// Git revision and packages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provenance: Option<Provenance>,
     /// The first error among the ranks, in the last attempt that had one.
@@ -116,7 +116,7 @@ pub struct TrackedRun {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct VisibilityRequest {
-    /// True: only its owner and platform administrators. False: its tenant too.
+    /// If true, only the owner and platform administrators can read the run. Otherwise its tenant can too.
     pub private: bool,
 }
 
@@ -125,7 +125,7 @@ pub struct VisibilityRequest {
 pub struct VisibilityChanged {
     /// Ids of the run and of the runs nested in it.
     pub runs: Vec<String>,
-    /// Whether they are private now.
+    /// Whether the runs are now private.
     pub private: bool,
 }
 
@@ -134,7 +134,7 @@ pub struct VisibilityChanged {
 pub struct MetricSeries {
     /// Name of the metric.
     pub key: String,
-    /// Number of stored values. `points` has fewer if the series was thinned out.
+    /// Number of stored values. `points` has fewer if the series was downsampled.
     pub count: u64,
     /// Values, in the order in which they were logged.
     pub points: Vec<Point>,
@@ -152,7 +152,7 @@ pub struct ModelList {
 pub struct ModelView {
     /// Name of the model.
     pub name: String,
-    /// Tenant that has registered it first. Only its members can add versions. Empty: not known.
+    /// Tenant that first registered the model, or empty if unknown. Only its members can add versions.
     #[serde(default)]
     pub tenant: String,
     /// Versions, oldest first.
@@ -165,8 +165,8 @@ pub struct ModelView {
 /// Outputs that are still on their nodes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HeldOutputs {
-    /// Those that their nodes are uploading now.
+    /// Outputs being uploaded.
     pub uploading: Vec<OutputReport>,
-    /// Those that cannot be uploaded, each with its `error`.
+    /// Outputs that cannot be uploaded, each with an `error`.
     pub unavailable: Vec<OutputReport>,
 }

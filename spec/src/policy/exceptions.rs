@@ -2,22 +2,22 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A way in which a container is less closed than by default.
+/// A relaxation of the default container isolation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Exception {
-    /// The files of its image can be changed; what is written there is gone with it.
+    /// Writable root file system. Changes are discarded with the container.
     WritableRoot,
-    /// It has the node's network instead of one of its own.
+    /// Host networking instead of a private network.
     HostNetwork,
-    /// As many processes as the node can bear.
+    /// No limit on the number of processes.
     ManyProcesses,
-    /// The node's InfiniBand adapters, with as much memory locked as they ask for.
+    /// Access to the node's InfiniBand adapters, with unlimited locked memory.
     Infiniband,
 }
 
 impl Exception {
-    /// Every one.
+    /// All variants.
     pub const ALL: [Self; 4] = [
         Self::WritableRoot,
         Self::HostNetwork,
@@ -25,7 +25,7 @@ impl Exception {
         Self::Infiniband,
     ];
 
-    /// `writable-root`.
+    /// Returns the kebab-case name, such as `writable-root`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::WritableRoot => "writable-root",
@@ -35,7 +35,7 @@ impl Exception {
         }
     }
 
-    /// Reads [`Self::as_str`].
+    /// Parses a name returned by [`Self::as_str`].
     pub fn parse(text: &str) -> Option<Self> {
         Self::ALL
             .into_iter()

@@ -9,17 +9,16 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FinancePolicy {
-    /// Discounts in percent, by `tenant:NAME` (with the tenants below it) or `priority:CLASS`. A run gets the largest
-    /// that matches.
+    /// Percentage discounts by `tenant:NAME` (including descendants) or `priority:CLASS`. The largest match applies.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub discounts: BTreeMap<String, u32>,
-    /// Cost centres, by `tag:KEY=VALUE` or `tenant:NAME` (with the tenants below it). A tag takes precedence over a tenant.
+    /// Cost centres by `tag:KEY=VALUE` or `tenant:NAME` (including descendants). Tags take precedence.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub cost_centres: BTreeMap<String, String>,
     /// How idle GPUs and the platform's own cost are spread over cost centres.
     #[serde(default)]
     pub shared_cost: SharedCost,
-    /// What the platform itself costs each month, in millionths of the currency.
+    /// Monthly cost of the platform itself, in millionths of the currency.
     #[serde(default)]
     pub platform_cost_micro: u64,
 }
@@ -28,17 +27,17 @@ pub struct FinancePolicy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SharedCost {
-    /// It is shown, and stays with the platform.
+    /// Reported, but not allocated to cost centres.
     #[default]
     Keep,
-    /// In proportion to what the runs of each cost centre were charged.
+    /// Allocated in proportion to each cost centre's usage charges.
     Usage,
-    /// In equal parts over the cost centres of the policy.
+    /// Split evenly across the policy's cost centres.
     Even,
 }
 
 impl FinancePolicy {
-    /// Whether nothing is set.
+    /// Returns whether all fields have their default values.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
@@ -49,12 +48,12 @@ dual_struct! {
     #[derive(Eq, PartialOrd, Ord)]
     pub struct ScheduledPriceView = from(stored);
 
-    /// A price that comes into effect.
+    /// Stored form of a future price.
     #[derive(Eq, PartialOrd, Ord)]
     pub struct ScheduledPrice = from_wire(wire);
 
     shared {
-        /// When it takes effect.
+        /// Time at which the price takes effect.
         pub from_us: u64,
         /// GPU model.
         pub gpu_model: String,
@@ -64,12 +63,12 @@ dual_struct! {
         pub price_micro: u64 = stored.price_per_gpu_hour_micro,
     }
     stored {
-        /// For each GPU-hour, in millionths of the currency.
+        /// Price of a GPU-hour, in millionths of the currency.
         pub price_per_gpu_hour_micro: u64 = wire.price_micro,
     }
 }
 
-/// A price less a discount of at most 100 %, rounded down to a millionth.
+/// Applies a discount, capped at 100 %, and rounds down to a millionth.
 pub fn discounted_micro(price_micro: u64, percent: u32) -> u64 {
     let remaining_percent = u64::from(100_u32.saturating_sub(percent));
     price_micro / 100 * remaining_percent + price_micro % 100 * remaining_percent / 100

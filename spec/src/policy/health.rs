@@ -4,42 +4,42 @@ use crate::{DeviceId, InvalidValue};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Something that is wrong, as an agent sees it.
+/// A node or device fault reported by an agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {
-    /// Which device; absent: the node as a whole.
+    /// Affected device, or `None` for a node-wide fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub device: Option<DeviceId>,
-    /// What the policy calls it: `off-bus`, `xid-79`, `disk-full`.
+    /// Fault name used in the policy: `off-bus`, `xid-79`, `disk-full`.
     pub name: String,
-    /// What was seen and what helps, for people.
+    /// Human-readable description and remedy.
     pub words: String,
-    /// When it was first seen, by the agent's clock: one that comes back has another.
+    /// Time of first detection, by the agent's clock. A fault that recurs gets a new timestamp.
     pub since_us: u64,
-    /// The device does not work again before it, or its node, has been restarted.
+    /// Whether the device is unusable until it is reset or its node is rebooted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_reset: bool,
 }
 
-/// What is done about a fault, from nothing to the most.
+/// Response to a fault, in order of increasing severity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FaultResponse {
-    /// Nothing: it is not even shown.
+    /// Take no action and hide the fault.
     Ignore,
-    /// It is shown and stands in the audit.
+    /// Show the fault and record it in the audit log.
     Notify,
-    /// Nothing new is placed there for as long as it lasts.
+    /// Place no new runs on the device or node while the fault lasts.
     Avoid,
-    /// The device is withdrawn until an operator or a restart of the node brings it back, and whoever holds it
-    /// goes on elsewhere. A node as a whole is cordoned instead.
+    /// Take the device out of service and reschedule its runs. An operator or a node reboot restores it. A node-wide
+    /// fault cordons the node instead.
     Quarantine,
-    /// The node takes nothing new until an operator says so.
+    /// Place no new runs on the node until an operator uncordons it.
     Cordon,
 }
 
 impl FaultResponse {
-    /// Every one, the mildest first.
+    /// All responses, least severe first.
     pub const ALL: [Self; 5] = [
         Self::Ignore,
         Self::Notify,
@@ -48,7 +48,7 @@ impl FaultResponse {
         Self::Cordon,
     ];
 
-    /// As written in the API.
+    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Ignore => "ignore",
@@ -59,7 +59,7 @@ impl FaultResponse {
         }
     }
 
-    /// Reads [`Self::as_str`].
+    /// Parses the output of [`Self::as_str`].
     pub fn parse(text: &str) -> Option<Self> {
         Self::ALL
             .into_iter()
@@ -67,19 +67,19 @@ impl FaultResponse {
     }
 }
 
-/// What is done about which fault.
+/// The configured response to each fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthPolicy {
-    /// Name of a fault, or `prefix*`, to what is done about it.
+    /// Responses by fault name or `prefix*` pattern.
     pub responses: BTreeMap<String, FaultResponse>,
 }
 
-/// Critical errors (XID) after which NVIDIA's catalogue asks for a reset of the device or a restart at once
-/// (<https://docs.nvidia.com/deploy/xid-errors/analyzing-xid-catalog.html>), as far as the first policies named them. An
-/// agent says it of others itself ([`Fault::needs_reset`]).
+/// XID errors for which NVIDIA's catalogue requires an immediate device reset or reboot
+/// (<https://docs.nvidia.com/deploy/xid-errors/analyzing-xid-catalog.html>). This list has only those in the original
+/// default policy. Agents flag the others with [`Fault::needs_reset`].
 const FATAL_XIDS: [u32; 9] = [46, 48, 62, 64, 79, 95, 109, 119, 120];
 
-/// Those that a program brings about by itself, by the same catalogue: its own end tells of them.
+/// XID errors that NVIDIA attributes to the application. They already surface as a failed run.
 const APPLICATION_XIDS: [u32; 6] = [13, 31, 43, 45, 68, 69];
 
 impl Default for HealthPolicy {
@@ -104,7 +104,7 @@ impl Default for HealthPolicy {
     }
 }
 
-/// What agents tell of, beside `xid-` with the number of a critical error.
+/// Fault names that agents report, in addition to `xid-N`.
 pub const FAULT_NAMES: [&str; 15] = [
     "container-engine",
     "container-toolkit",
@@ -123,7 +123,7 @@ pub const FAULT_NAMES: [&str; 15] = [
     "too-hot",
 ];
 
-/// Whether a fault may be called so, or at least one where this is a `prefix*`.
+/// Returns whether a name or `prefix*` pattern matches at least one known fault.
 pub fn matches_known_fault(pattern: &str) -> bool {
     let is_number = |text: &str| text.parse::<u32>().is_ok();
     match pattern.strip_suffix('*') {
@@ -139,16 +139,16 @@ pub fn matches_known_fault(pattern: &str) -> bool {
     }
 }
 
-/// A launch failed by the node's own fault, and its agent asks for no other for a while.
+/// Fault name: a launch failed because of the node, and its agent requests a pause in launches.
 pub const FAILED_LAUNCHES: &str = "launches";
 
-/// A device says nothing, while the driver speaks of others.
+/// Fault name: the driver reports no data for this device, but does for others.
 pub const SILENT: &str = "silent";
 
 impl HealthPolicy {
-    /// What is done about a fault: its own line, else the longest `prefix*`, else it is shown. A node that asks for no
-    /// launches gets none, nor does a device that is silent, and a device that needs a reset is quarantined at least,
-    /// unless its own line says otherwise.
+    /// Returns the response to a fault: the exact entry, else the longest `prefix*` match, else `Notify` (`Avoid` for
+    /// failed launches and silent devices). Without an exact entry, a device that needs a reset gets at least
+    /// `Quarantine`.
     pub fn response(&self, fault: &Fault) -> FaultResponse {
         let exact = self.responses.get(&fault.name).copied();
         let by_prefix = || {
@@ -176,7 +176,6 @@ impl HealthPolicy {
         }
     }
 
-    /// What is done about which fault, as clients read it.
     pub(crate) fn to_wire(&self) -> BTreeMap<String, String> {
         let responses = self.responses.iter();
         responses
@@ -184,13 +183,12 @@ impl HealthPolicy {
             .collect()
     }
 
-    /// The same as a client sent it.
     pub(crate) fn from_wire(
         responses: BTreeMap<String, String>,
         current: &Self,
     ) -> Result<Self, InvalidValue> {
         let mut unknown = responses.keys().filter(|fault| !matches_known_fault(fault));
-        // What an earlier version took stays until somebody removes it.
+        // Tolerate unknown names that an earlier version already accepted.
         if let Some(fault) = unknown.find(|fault| !current.responses.contains_key(*fault)) {
             return Err(InvalidValue::new(format!("unknown fault {fault:?}"))
                 .allowed(format!("{}, xid-N, or prefix*", FAULT_NAMES.join(", "))));

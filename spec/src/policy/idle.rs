@@ -1,28 +1,24 @@
-//! Devices that are granted and not used: since when, what the policy does about it, and who says that it
-//! is right so.
+//! Idle GPUs: tracking, the warn-then-stop policy, and user justifications.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What happens to a run whose devices idle.
+/// Thresholds for warning about and stopping runs with idle GPUs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdlePolicy {
-    /// A device is idle while its compute is used less than this, in percent, on average.
+    /// Average utilization, in percent, below which a device is idle.
     pub below_percent: u32,
-    /// From when all devices of a run idle until its owner is warned, in milliseconds; absent: nobody is
-    /// warned or stopped.
+    /// Time for which all devices of a run must be idle before its owner is warned. `None` disables warnings and stops.
     pub warn_after_ms: Option<u64>,
-    /// From when they idle until the run is stopped, in milliseconds; absent: it is not. Longer than
-    /// the wait for the warning, for nobody is stopped unwarned.
+    /// Idle time after which the run is stopped, or `None` for never. Must exceed `warn_after_ms`.
     pub stop_after_ms: Option<u64>,
-    /// The longest that one justification holds, in milliseconds.
+    /// Maximum duration of one justification.
     pub longest_justification_ms: u64,
 }
 
 impl Default for IdlePolicy {
-    /// Half an hour passes over a meal; after two hours nobody comes back to it today. One reading of a
-    /// hundred percent in twenty is still use, so less than one in twenty is none. Who justifies does
-    /// so for a day's experiment, and again tomorrow.
+    /// Thirty minutes tolerates a lunch break, and a run idle for two hours is probably abandoned. At 5 %, one fully
+    /// busy sample in twenty still counts as use. A justification covers a one-day experiment.
     fn default() -> Self {
         Self {
             below_percent: 5,
@@ -33,14 +29,14 @@ impl Default for IdlePolicy {
     }
 }
 
-/// That every device of an attempt idles.
+/// A period during which all devices of an attempt are idle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Idleness {
-    /// Since when, without a gap in the readings.
+    /// Start of the uninterrupted series of idle samples.
     pub since_us: u64,
-    /// When a reading last said so. What nobody has read is not counted against a run.
+    /// Time of the latest idle sample. Unsampled time does not count as idle.
     pub seen_until_us: u64,
-    /// When its owner was warned.
+    /// Time at which the run's owner was warned.
     pub warned_us: Option<u64>,
 }
 
@@ -58,19 +54,18 @@ pub struct Justification {
     pub until_us: u64,
 }
 
-/// What is due of a run whose devices idle.
+/// Action to take on an idle run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IdleAction {
-    /// Its owner is to be warned.
+    /// Warn the run's owner.
     Warn,
-    /// It is to be stopped.
+    /// Stop the run.
     Stop,
 }
 
 impl IdlePolicy {
-    /// When a run that idles is stopped if nothing changes; `None`: it has not been warned, or the
-    /// policy stops nobody. Between its warning and its stop lies at least what lies between the two in
-    /// the policy, also where the policy was changed or the warning came late.
+    /// Returns when an idle run will be stopped, or `None` if its owner has not been warned or stopping is disabled.
+    /// The owner always gets the full notice period, even if the policy changed or the warning was late.
     pub fn stop_at_us(
         &self,
         idle: &Idleness,
@@ -84,7 +79,7 @@ impl IdlePolicy {
         Some(by_idleness.max(by_warning).max(justified_us))
     }
 
-    /// What is due by what was last seen, and by nothing that was not seen.
+    /// Returns the action that is due as of the latest idle sample.
     pub fn due_action(
         &self,
         idle: &Idleness,

@@ -1,4 +1,4 @@
-//! The settings that administrators make for the whole platform.
+//! Platform-wide settings managed by administrators.
 
 mod exceptions;
 mod finance;

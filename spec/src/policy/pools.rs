@@ -3,30 +3,28 @@
 use crate::PoolName;
 use serde::{Deserialize, Serialize};
 
-/// How a pool orders a tenant's waiting runs of one priority.
+/// Queue order among runs with the same tenant and priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PoolOrder {
-    /// As they were submitted.
+    /// Submission order.
     #[default]
     Fifo,
-    /// The shortest first, as predicted from what its user's runs took before; those of which nothing
-    /// is known last.
+    /// Shortest first, predicted from the user's previous runs. Runs without a prediction go last.
     ShortestPredicted,
-    /// By level of the GPU time that they have had so far, the least first; within a level as they were
-    /// submitted.
+    /// Least GPU time received first, in discrete levels. FIFO within a level.
     LeastAttained,
 }
 
 impl PoolOrder {
-    /// Every order, as written in the API.
+    /// All orders with their API names.
     pub const ALL: [(Self, &'static str); 3] = [
         (Self::Fifo, "fifo"),
         (Self::ShortestPredicted, "shortest-predicted"),
         (Self::LeastAttained, "least-attained"),
     ];
 
-    /// As written in the API.
+    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         Self::ALL
             .into_iter()
@@ -34,7 +32,7 @@ impl PoolOrder {
             .map_or("fifo", |(_, text)| text)
     }
 
-    /// Reads [`Self::as_str`].
+    /// Parses the output of [`Self::as_str`].
     pub fn parse(text: &str) -> Option<Self> {
         Self::ALL
             .into_iter()
@@ -43,24 +41,23 @@ impl PoolOrder {
     }
 }
 
-/// A pool.
+/// A node pool.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Pool {
-    /// Name.
+    /// Pool name.
     pub name: PoolName,
-    /// For people.
+    /// Human-readable description.
     pub description: String,
-    /// How a tenant's waiting runs of one priority are ordered.
+    /// Queue order among runs with the same tenant and priority.
     #[serde(default)]
     pub order: PoolOrder,
-    /// How long a run may wait, in all, before it goes before every other of its tenant and priority,
-    /// whatever the order.
+    /// Total wait after which a run goes first among those of its tenant and priority, regardless of `order`.
     #[serde(default = "Pool::default_age_bound_ms")]
     pub age_bound_ms: u64,
 }
 
 impl Pool {
-    /// A pool without a description, in which runs go as they were submitted.
+    /// Creates a FIFO pool without a description.
     pub fn new(name: PoolName) -> Self {
         Self {
             name,
@@ -70,7 +67,6 @@ impl Pool {
         }
     }
 
-    /// A day: what was submitted yesterday at this time is not passed by any more.
     fn default_age_bound_ms() -> u64 {
         24 * 3_600 * 1000
     }

@@ -1,10 +1,10 @@
-//! Priorities by name, and who may use each.
+//! Priority classes and their access rules.
 
 use crate::dual::dual_struct;
 use crate::{Role, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Priorities reach from its negative to it.
+/// Maximum absolute value of a priority.
 pub const PRIORITY_BOUND: i32 = 100;
 
 dual_struct! {
@@ -12,8 +12,8 @@ dual_struct! {
     #[derive(Eq)]
     pub struct PriorityClassView = from(stored);
 
-    /// A priority with a name. It is for its own number and for every lower one down to the next class, so
-    /// that nobody passes it by with a number.
+    /// A named priority. It also covers lower values down to the next class, so that a numeric priority cannot bypass
+    /// its restrictions.
     #[derive(Eq)]
     pub struct PriorityClass = from_wire(wire);
 
@@ -33,14 +33,14 @@ dual_struct! {
         pub preempts: bool = !stored.never_preempts,
     }
     stored {
-        /// The least role that may use it; absent: whoever may submit.
+        /// Minimum role required. `None` allows anyone who can submit runs.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub role: Option<Role> =
             wire.role.map(|role| Role::from_wire(&role, "member, tenant-admin, platform-admin")).transpose()?,
-        /// Tenants whose runs may use it, with all below them; none: every tenant's.
+        /// Tenants allowed to use the class, including their descendants. Empty allows all.
         #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
         pub tenants: BTreeSet<TenantName> = wire.tenants.iter().map(|name| name.parse()).collect::<Result<_, _>>()?,
-        /// Whether its runs only go first, and stop nobody of their tenant.
+        /// Whether runs of this class only queue ahead, without preempting runs of their tenant.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub never_preempts: bool = !wire.preempts,
     }
@@ -51,7 +51,7 @@ fn yes() -> bool {
 }
 
 impl PriorityClass {
-    /// A class that is open to all, and whose runs may stop lower ones of their tenant.
+    /// Creates an unrestricted class whose runs may preempt lower-priority runs of their tenant.
     pub fn unrestricted(priority: i32) -> Self {
         Self {
             priority,
@@ -61,8 +61,7 @@ impl PriorityClass {
         }
     }
 
-    /// The classes of a new platform. Colleagues may go before one another, and whoever answers for the
-    /// tenant goes before all of them. Together they are for every number that there is.
+    /// Returns the default classes, which cover the full priority range. Only `urgent` requires a tenant admin.
     pub fn standard() -> BTreeMap<String, Self> {
         let urgent = Self {
             role: Some(Role::TenantAdmin),

@@ -2,19 +2,18 @@
 
 use serde::{Deserialize, Serialize};
 
-/// How long a run waits before it is tried again: twice as long after each failure, up to the longest.
+/// Retry delay that doubles after each failure, up to a maximum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetryPolicy {
-    /// After the first failure, in milliseconds; 0: at once, after every failure.
+    /// Delay after the first failure. 0 disables back-off.
     pub first_wait_ms: u64,
-    /// The longest, in milliseconds.
+    /// Maximum delay.
     pub longest_wait_ms: u64,
 }
 
 impl Default for RetryPolicy {
-    /// Long enough that a run which fails at once does not take and give back its devices many times a
-    /// second, short enough that whoever watches does not look away; the longest is what a service
-    /// that is being restarted needs.
+    /// The initial delay prevents a tight crash loop without keeping an interactive user waiting. The maximum is long
+    /// enough for an external service to restart.
     fn default() -> Self {
         Self {
             first_wait_ms: 5_000,
@@ -24,7 +23,7 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// How long a run waits that has failed so often, in milliseconds.
+    /// Returns the retry delay after the given number of failures.
     pub fn wait_ms(&self, failures: u32) -> u64 {
         let doublings = failures.saturating_sub(1);
         2_u64

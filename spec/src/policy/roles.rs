@@ -1,30 +1,30 @@
-//! The roles of tokens.
+//! Token roles.
 
 use crate::InvalidValue;
 use serde::{Deserialize, Serialize};
 
-/// What a token may do; each includes what the one before may.
+/// Permissions of a token. Each user role includes the preceding ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
-    /// Reads.
+    /// Read-only access.
     Viewer,
-    /// Submits and stops own runs.
+    /// Can submit runs and stop their own.
     Member,
-    /// Stops any run of the tenant.
+    /// Can stop any run of the tenant.
     TenantAdmin,
-    /// Everything.
+    /// Full access.
     PlatformAdmin,
-    /// An agent's session and nothing else; not a step of the ladder.
+    /// Can only open an agent session. Outside the user role hierarchy.
     Agent,
-    /// What a gateway asks and tells, and nothing else; not a step of the ladder either.
+    /// Can only use the endpoints for gateways. Outside the user role hierarchy.
     Gateway,
-    /// A newcomer makes a token of their own by it, and may do nothing else.
+    /// Can only be redeemed for a new user's token.
     Invitation,
 }
 
 impl Role {
-    /// As written in the API.
+    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
@@ -37,7 +37,7 @@ impl Role {
         }
     }
 
-    /// Reads [`Self::as_str`], but for an invitation: those are not made by a role's name.
+    /// Parses the output of [`Self::as_str`], except `invitation`, which cannot be requested by name.
     pub fn parse(text: &str) -> Option<Self> {
         [
             Self::Viewer,
@@ -51,7 +51,7 @@ impl Role {
         .find(|role| role.as_str() == text)
     }
 
-    /// Whether a user with this role may do what wants `needed`. Whoever is no user may do nothing of users'.
+    /// Returns whether this role has the permissions of `required`. Non-user roles include only themselves.
     pub fn includes(self, required: Self) -> bool {
         if !self.is_user_role() || !required.is_user_role() {
             return self == required;
@@ -59,7 +59,7 @@ impl Role {
         self >= required
     }
 
-    /// Whether people have it.
+    /// Returns whether this is a role for human users.
     pub fn is_user_role(self) -> bool {
         !matches!(self, Self::Agent | Self::Gateway | Self::Invitation)
     }

@@ -1,4 +1,4 @@
-//! What runs and new projects are given that do not ask for it themselves, which administrators set in the policy.
+//! Policy defaults for runs and new projects.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,11 +9,10 @@ const MAX_TIME_LIMIT_MS: u64 = 365 * 24 * 3_600 * 1000;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RunPolicy {
-    /// Time limit of runs that name none. Absent: they may take as long as they want.
+    /// Default time limit of runs. Absent: unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_limit_ms: Option<u64>,
-    /// The company's own project templates: a folder that all machines have, or `URL#COMMIT` of a git repository. Absent:
-    /// there are none.
+    /// Location of custom project templates: a folder available on all machines, or `URL#COMMIT` of a git repository.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub templates: Option<String>,
     /// Limit of the outputs that a node uploads for an attempt, in bytes. Absent: 1 GiB.
@@ -22,12 +21,12 @@ pub struct RunPolicy {
 }
 
 impl RunPolicy {
-    /// Whether runs are given nothing.
+    /// Returns whether no setting is configured.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
 
-    /// The feature level that every coordinator needs before this may be set.
+    /// Returns the feature level that all coordinators must support for these settings.
     pub fn feature_level(&self) -> u32 {
         match self.outputs_limit_bytes {
             Some(_) => crate::CHECKPOINTS_LEVEL,
@@ -36,11 +35,11 @@ impl RunPolicy {
         }
     }
 
-    /// Checks the defaults.
+    /// Validates the settings.
     ///
     /// # Errors
     ///
-    /// What was given, and what is allowed.
+    /// Returns the error message and a description of the allowed values.
     pub fn check(&self) -> Result<(), (String, String)> {
         if let Some(location) = self
             .templates
@@ -62,7 +61,7 @@ impl RunPolicy {
     }
 }
 
-/// Whether templates may be there. Only a whole commit says what is read for good.
+/// Git locations need a full commit hash, because only that pins the content.
 fn is_template_location(location: &str) -> bool {
     let Some((url, commit)) = location.rsplit_once('#') else {
         return location.starts_with('/');

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// In [`ServingPolicy::images`], every framework that has no image of its own.
+/// Key of the fallback entry in [`ServingPolicy::images`].
 pub const ANY_FRAMEWORK: &str = "default";
 
 /// Defaults and limits of deployments.
@@ -13,7 +13,7 @@ pub const ANY_FRAMEWORK: &str = "default";
 pub struct ServingPolicy {
     /// Default number of replicas.
     pub replicas: u32,
-    /// Highest number of replicas of a release.
+    /// Maximum number of replicas of a release.
     pub most_replicas: u32,
     /// Whole GPUs for each replica, if the framework can use them.
     pub gpus: u32,
@@ -21,7 +21,7 @@ pub struct ServingPolicy {
     pub cpu_milli: u64,
     /// Memory for each replica, in MiB.
     pub memory_mib: u64,
-    /// Lowest accuracy with which a model may go into production.
+    /// Minimum accuracy required for production.
     pub least_accuracy: f64,
     /// Time after which a request for approval expires.
     pub approval_within_ms: u64,
@@ -35,7 +35,7 @@ pub struct ServingPolicy {
 }
 
 impl ServingPolicy {
-    /// On what models of a framework are served.
+    /// Returns the base image for serving models of `framework`.
     pub fn image(&self, framework: &str) -> Option<&String> {
         let named = self.images.get(framework);
         named.or_else(|| self.images.get(ANY_FRAMEWORK))
@@ -43,7 +43,7 @@ impl ServingPolicy {
 }
 
 impl Default for ServingPolicy {
-    /// Two replicas, so that one may fail; what most models of a few GB need.
+    /// Two replicas tolerate one failure. The resources suit most models of a few GB.
     fn default() -> Self {
         Self {
             replicas: 2,

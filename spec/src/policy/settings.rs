@@ -13,9 +13,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What a new platform keeps of each shared device's memory. Drivers of an H100 report up to 551 MiB as
-/// `reserved` (`nvidia-smi -q -d MEMORY`), and each process has a CUDA context of about 3 MiB for each of
-/// its 132 multiprocessors: with two runs on it that is 1,343 MiB, here rounded up. Smaller devices take less.
+/// Default memory reserve per shared device. H100 drivers report up to 551 MiB as `reserved` (`nvidia-smi -q -d
+/// MEMORY`), and each process's CUDA context takes about 3 MiB on each of the 132 multiprocessors. For two runs that is
+/// 1,343 MiB, rounded up here. Smaller devices need less.
 const DEFAULT_GPU_MEMORY_RESERVE_MIB: u64 = 1536;
 
 dual_struct! {
@@ -23,42 +23,42 @@ dual_struct! {
     /// read it first.
     pub struct PolicyView = from(stored);
 
-    /// What the platform requires of every run, and what a GPU-hour costs.
+    /// Platform-wide rules and prices, as stored in the log.
     pub struct Policy = from_wire(wire, before: &Policy, find_zone: fn(&str) -> Result<Zone, InvalidValue>);
 
     shared {
-        /// Version of the policy. A change must name the version that was read, else it is refused as a conflict.
+        /// Policy version. An update must carry the current version, or it is rejected as a conflict.
         pub version: u64,
     }
     wire {
         /// Required cost tags, by key.
         pub required_tags: BTreeMap<String, TagRule> =
             stored.required_tags.clone().into_iter().map(|(key, allowed)| (key, TagRule { allowed })).collect(),
-        /// What to do with runs that lack a required tag: `off` (accept), `warn` or `enforce` (refuse).
+        /// Handling of runs that lack a required tag: `off` (accept), `warn` or `enforce` (reject).
         pub tag_mode: String = stored.tag_mode.as_str().to_owned(),
     }
     stored {
         /// Required cost tags, with the values allowed; an empty list allows any.
         pub required_tags: BTreeMap<String, Vec<String>> =
             wire.required_tags.into_iter().map(|(key, rule)| (key, rule.allowed)).collect(),
-        /// What happens without them.
+        /// Handling of runs that lack a required tag.
         pub tag_mode: TagMode = TagMode::from_wire(&wire.tag_mode)?,
     }
     shared {
-        /// Most GPU memory on one device for runs of a model, in MiB, by model name or `prefix*`.
+        /// Maximum GPU memory per device for runs of a model, in MiB, by model name or `prefix*`.
         pub gpu_memory_caps_mib: BTreeMap<String, u64>,
-        /// Most GPU memory for all runs of a model together, in MiB, by model name or `prefix*`.
+        /// Maximum total GPU memory for all runs of a model, in MiB, by model name or `prefix*`.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         pub gpu_memory_cap_sums_mib: BTreeMap<String, u64>,
     }
     wire {
-        /// Memory of each shared GPU that is reserved for its driver, in MiB. Absent in a request: as before.
+        /// Memory of each shared GPU that is reserved for its driver, in MiB. Unchanged if omitted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub gpu_memory_reserve_mib: Option<u64> = Some(stored.gpu_memory_reserve_mib),
     }
     stored {
-        /// Memory of each device that is given to nobody where runs share it: its driver takes some, and more
-        /// for each process. A policy stored before there was one has none, so that its log gives what it gave.
+        /// Memory reserved on each shared device for driver and per-process overhead. It is 0 in policies that predate
+        /// the field, so that log replay gives the same state.
         #[serde(default)]
         pub gpu_memory_reserve_mib: u64 = wire.gpu_memory_reserve_mib.unwrap_or(before.gpu_memory_reserve_mib),
     }
@@ -74,7 +74,7 @@ dual_struct! {
         pub scheduled_prices: Vec<ScheduledPriceView> = stored.scheduled_prices.iter().map(Into::into).collect(),
     }
     stored {
-        /// Prices to come, by moment and model: each replaces its model's when its moment comes.
+        /// Future prices, sorted by effective time and GPU model.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub scheduled_prices: Vec<ScheduledPrice> =
             wire.scheduled_prices.into_iter().map(ScheduledPrice::from_wire).collect::<Result<_, _>>()?,
@@ -82,22 +82,21 @@ dual_struct! {
     shared {
         /// Currency, as an ISO 4217 code.
         pub currency: String,
-        /// How long a run may work before it can be stopped for another one.
+        /// Minimum time that a run executes before it can be preempted.
         #[serde(default = "Policy::default_minimum_run_ms")]
         pub minimum_run_ms: u64,
-        /// Time after which past GPU use of a tenant counts half, when the scheduler decides which tenant is next. 0: only
-        /// current use counts.
+        /// Half-life of a tenant's past GPU usage in fair-share ordering. 0: only current usage counts.
         #[serde(default = "Policy::default_fair_share_half_life_ms")]
         pub fair_share_half_life_ms: u64,
-        /// How long the next run may wait for room before the scheduler reserves devices for it.
+        /// Time that the run at the head of the queue waits before the scheduler reserves devices for it.
         #[serde(default = "Policy::default_reservation_after_ms")]
         pub reservation_after_ms: u64,
     }
     wire {
-        /// Pause after the first failure of a run before it is tried again. It doubles with each failure.
+        /// Retry delay after the first failure of a run. It doubles with each failure.
         #[serde(default = "default_retry_wait_ms")]
         pub retry_wait_ms: u64 = stored.retry.first_wait_ms,
-        /// Longest pause before a run is tried again.
+        /// Maximum retry delay.
         #[serde(default = "default_max_retry_wait_ms")]
         pub retry_wait_longest_ms: u64 = stored.retry.longest_wait_ms,
         /// Average utilization, in percent, below which a GPU is considered idle.
@@ -108,50 +107,48 @@ dual_struct! {
         /// Idle time after which a run is stopped. Absent: never.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub idle_stop_after_ms: Option<u64> = stored.idle.stop_after_ms,
-        /// Longest time for which a user may justify idle GPUs at once.
+        /// Maximum duration of one justification for idle GPUs.
         pub longest_justification_ms: u64 = stored.idle.longest_justification_ms,
-        /// Priority classes, by name. Absent in a request: as before.
+        /// Priority classes, by name. Unchanged if omitted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub priority_classes: Option<BTreeMap<String, PriorityClassView>> =
             Some(stored.priority_classes.iter().map(|(name, class)| (name.clone(), class.into())).collect()),
-        /// Defaults and limits of deployments. Absent in a request: as before.
+        /// Defaults and limits of deployments. Unchanged if omitted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub serving: Option<ServingPolicy> = Some(stored.serving.clone()),
-        /// What to do about faults, by name of the fault or `prefix*`: `ignore`, `notify`, `avoid`, `quarantine` or
-        /// `cordon`. Absent in a request: as before.
+        /// Response by fault name or `prefix*`: `ignore`, `notify`, `avoid`, `quarantine` or `cordon`. Unchanged if
+        /// omitted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub fault_responses: Option<BTreeMap<String, String>> = Some(stored.health.to_wire()),
-        /// Container image for runs that name none. Empty: such runs are processes of their nodes. Absent in a request: as
-        /// before.
+        /// Default container image. If empty, runs without an image are host processes. Unchanged if omitted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub default_image: Option<String> = stored.default_image.clone(),
-        /// URL of the index from which a Python package must be installed, by name of the package or `prefix*`. Absent in a
-        /// request: as before.
+        /// Required index URL by Python package name or `prefix*`. Unchanged if omitted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub package_indexes: Option<BTreeMap<String, String>> = unless_default(&stored.package_indexes),
-        /// The sign-on provider and the mapping of its groups, if there is one. `PUT /v1/policy/sso` changes it; other
-        /// requests leave it out or repeat it.
+        /// SSO provider and group mapping, if configured. Only `PUT /v1/policy/sso` changes it; other requests must
+        /// omit or repeat it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub sign_on: Option<SignOnPolicy> = None,
-        /// Defaults of runs. Absent in a request: as before.
+        /// Defaults of runs. Unchanged if omitted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub runs: Option<RunPolicy> = unless_default(&stored.runs),
-        /// Time zone of days and months for costs, budgets and prices, such as `Europe/Berlin`. Absent in a response: UTC.
-        /// Absent in a request: as before.
+        /// Time zone of day and month boundaries for costs, budgets and prices, such as `Europe/Berlin`. UTC if absent
+        /// in a response. Unchanged if omitted in a request.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub time_zone: Option<String> = unless_default(&stored.time_zone.name),
-        /// Discounts, cost centres and shared cost. Absent in a request: as before.
+        /// Discounts, cost centres and shared cost. Unchanged if omitted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub finance: Option<FinancePolicy> = unless_default(&stored.finance),
     }
     stored {
-        /// How long a run waits after a failure before it is tried again.
+        /// Back-off between attempts of a failed run.
         #[serde(default)]
         pub retry: RetryPolicy = RetryPolicy {
             first_wait_ms: wire.retry_wait_ms,
             longest_wait_ms: wire.retry_wait_longest_ms,
         },
-        /// Names of priorities, and who may use each; with none, every priority is everybody's.
+        /// Priority classes by name. If empty, all priorities are unrestricted.
         #[serde(default = "PriorityClass::standard")]
         pub priority_classes: BTreeMap<String, PriorityClass> = match wire.priority_classes {
             Some(classes) => classes
@@ -160,7 +157,7 @@ dual_struct! {
                 .collect::<Result<_, _>>()?,
             None => before.priority_classes.clone(),
         },
-        /// What happens to a run whose devices idle.
+        /// Handling of runs with idle GPUs.
         #[serde(default)]
         pub idle: IdlePolicy = IdlePolicy {
             below_percent: wire.idle_below_percent,
@@ -168,31 +165,31 @@ dual_struct! {
             stop_after_ms: wire.idle_stop_after_ms,
             longest_justification_ms: wire.longest_justification_ms,
         },
-        /// What deployments are made with, and what bounds them.
+        /// Defaults and limits of deployments.
         #[serde(default)]
         pub serving: ServingPolicy = match wire.serving {
             Some(serving) => serving.images.values().try_for_each(|image| check_image(image)).and(Ok(serving))?,
             None => before.serving.clone(),
         },
-        /// What is done about devices and nodes that are not fit.
+        /// Responses to device and node faults.
         #[serde(default)]
         pub health: HealthPolicy = match wire.fault_responses {
             Some(responses) => HealthPolicy::from_wire(responses, &before.health)?,
             None => before.health.clone(),
         },
-        /// Container image of runs that name none; absent: they are processes of their nodes. What serves a model has its
-        /// own by `serving`, or none.
+        /// Default container image. If `None`, runs without an image are host processes. Replicas use the images in
+        /// `serving` instead.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub default_image: Option<String> = match wire.default_image {
             Some(image) if image.is_empty() => None,
             Some(image) => check_image(&image).and(Ok(Some(image)))?,
             None => before.default_image.clone(),
         },
-        /// Name of a Python package, or `prefix*`, to the URL of the index from which alone runs install it.
+        /// Required index URL by Python package name or `prefix*`.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         pub package_indexes: BTreeMap<String, String> =
             wire.package_indexes.unwrap_or_else(|| before.package_indexes.clone()),
-        /// What runs are given that do not ask for it themselves.
+        /// Defaults for runs.
         #[serde(default, skip_serializing_if = "RunPolicy::is_default")]
         pub runs: RunPolicy = wire.runs.unwrap_or_else(|| before.runs.clone()),
         /// Time zone of days and months, for costs, budgets and prices.
@@ -229,15 +226,15 @@ pub struct TagRule {
     pub allowed: Vec<String>,
 }
 
-/// What a missing cost tag does.
+/// Handling of runs that lack a required cost tag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TagMode {
-    /// Nothing.
+    /// Accept the run.
     Off,
-    /// A warning on the submit.
+    /// Accept the run with a warning.
     Warn,
-    /// A refusal.
+    /// Reject the run.
     Enforce,
 }
 
@@ -267,8 +264,7 @@ impl Default for Policy {
             gpu_memory_caps_mib: BTreeMap::new(),
             gpu_memory_cap_sums_mib: BTreeMap::new(),
             gpu_memory_reserve_mib: DEFAULT_GPU_MEMORY_RESERVE_MIB,
-            // List prices of on-demand cloud GPUs, so that a first cost report has an order of
-            // magnitude that finance recognises; every platform sets its own.
+            // On-demand cloud list prices, so that cost reports are plausible until real prices are set.
             gpu_hour_price_micro: BTreeMap::from([
                 ("A100-80G".to_owned(), 2_500_000),
                 ("A100-40G".to_owned(), 1_800_000),
@@ -299,24 +295,22 @@ impl Default for Policy {
 }
 
 impl Policy {
-    /// Half of the minute within which an owner has its quota back: long enough to load a model and
-    /// save something, short enough to keep the promise.
+    /// Long enough to load a model and save progress, yet lets an owner reclaim its quota within a minute.
     fn default_minimum_run_ms() -> u64 {
         30_000
     }
 
-    /// Five minutes: what is short passes without harm, and nobody large waits for longer than that
-    /// beyond what runs before it.
+    /// Five minutes lets short runs backfill, while bounding the extra wait of large runs.
     fn default_reservation_after_ms() -> u64 {
         300_000
     }
 
-    /// A day: whoever used much yesterday goes second today, and is forgiven within the week.
+    /// With a one-day half-life, yesterday's usage matters and last week's is negligible.
     fn default_fair_share_half_life_ms() -> u64 {
         24 * 3_600 * 1000
     }
 
-    /// List price for each GPU-hour of a device model.
+    /// Returns the list price per GPU-hour of a device model.
     pub fn price_per_gpu_hour_micro(&self, device_model: &str) -> u64 {
         self.gpu_hour_price_micro
             .get(device_model)
@@ -324,8 +318,8 @@ impl Policy {
             .unwrap_or(self.default_gpu_hour_price_micro)
     }
 
-    /// The demand of each member of a resolved spec, under the caps and the reserve in force now: a
-    /// device that joined, or a cap that was lowered, after the run was admitted gives it no more (I13).
+    /// Returns the per-rank demand of a resolved spec under the current memory caps and reserve. The caps thus hold
+    /// even if a device joined or a cap was lowered after admission (invariant I13).
     pub fn demand(&self, spec: &WorkloadSpec) -> RankDemand {
         let demand = spec.demand();
         let is_shared = demand.share_milli < WHOLE_DEVICE_MILLI;
@@ -343,7 +337,7 @@ impl Policy {
         }
     }
 
-    /// The most device memory a model may be given: its own line, else the longest `prefix*`.
+    /// Returns a model's per-device memory cap: the exact entry, else the longest `prefix*` match.
     pub fn gpu_memory_cap_mib(&self, model: &str) -> Option<u64> {
         self.gpu_memory_caps_mib.get(model).copied().or_else(|| {
             self.gpu_memory_caps_mib
@@ -355,7 +349,7 @@ impl Policy {
         })
     }
 
-    /// What a run with this discount pays for each GPU-hour of a device model.
+    /// Returns the discounted price per GPU-hour of a device model.
     pub fn charged_price_micro(&self, device_model: &str, discount_percent: u32) -> u64 {
         discounted_micro(
             self.price_per_gpu_hour_micro(device_model),

@@ -5,10 +5,10 @@ use crate::{Role, TenantName};
 use std::collections::BTreeSet;
 
 dual_struct! {
-    /// The sign-on provider, and what its groups mean on the platform.
+    /// SSO provider settings and group mapping.
     pub struct SignOnPolicy = from(stored);
 
-    /// The provider, and what its groups mean on the platform.
+    /// SSO provider settings and group mapping, as stored in the log.
     #[derive(Eq, Default)]
     pub struct SignOnSettings = from_wire(wire);
 
@@ -32,7 +32,7 @@ dual_struct! {
         pub token_life_ms: u64,
     }
     wire {
-        /// Mapping of groups. Of a person's groups the one with the highest role counts, and the first among equals.
+        /// Group mappings. The matching entry with the highest role applies; the first one wins ties.
         pub groups: Vec<GroupMapping> = stored.groups.iter().map(Into::into).collect(),
     }
     stored {
@@ -42,7 +42,7 @@ dual_struct! {
 }
 
 impl SignOnSettings {
-    /// The rule for a person in these groups: the one with the highest role, and the first among equals.
+    /// Returns the matching rule with the highest role. The first one wins ties.
     pub fn rule_for(&self, groups: &BTreeSet<String>) -> Option<&GroupRule> {
         // `max_by_key` returns the last among equals.
         let matching = self.groups.iter().rev();

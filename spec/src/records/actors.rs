@@ -1,33 +1,33 @@
-//! How the log, the audit and what they leave behind name a user: `user:ana@nlp`, for users of two tenants may have one
-//! name. Until the feature level `ACTORS_LEVEL` it was `user:ana`, and what was written then stays.
+//! Actor strings in the Raft log and audit log. A user is `user:ana@nlp`, since names are unique only per tenant.
+//! Entries written before feature level `ACTORS_LEVEL` keep the form `user:ana`.
 
 use crate::{TenantName, UserName};
 
-/// The actor of what the leader does by itself.
+/// Actor for actions that the leader initiates.
 pub const LEADER: &str = "leader";
 
-/// The actor of a user's entries.
+/// Formats the actor string of a user.
 pub fn user_actor(user: &UserName, tenant: &TenantName) -> String {
     format!("user:{user}@{tenant}")
 }
 
-/// An actor without the tenant that it may name.
+/// Strips the `@tenant` suffix, if any.
 pub fn without_tenant(actor: &str) -> &str {
     actor.split_once('@').map_or(actor, |(user, _)| user)
 }
 
-/// The tenant that an actor names.
+/// Returns the tenant in an actor string, if any.
 pub fn tenant_of(actor: &str) -> Option<TenantName> {
     let (_, tenant) = actor.split_once('@')?;
     TenantName::new(tenant).ok()
 }
 
-/// Whether an actor says of which tenant it is.
+/// Returns whether an actor string includes a tenant.
 pub fn has_tenant(actor: &str) -> bool {
     actor.contains('@')
 }
 
-/// Whether two actors may be one: where either does not say its tenant, their names decide.
+/// Returns whether two actors may be the same. Compares only the names if either lacks a tenant.
 pub fn may_be_same_actor(a: &str, b: &str) -> bool {
     if has_tenant(a) && has_tenant(b) {
         a == b

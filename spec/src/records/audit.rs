@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// One change. Each entry holds the hash of the entry before it, so that later edits are detected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEntry {
-    /// Number of the entry. The first is 1, and no number is left out.
+    /// Sequence number, starting at 1 with no gaps.
     pub sequence: u64,
     /// When the change was made.
     pub at_us: u64,
@@ -18,7 +18,7 @@ pub struct AuditEntry {
     pub subject: String,
     /// Details, as a short text.
     pub detail: String,
-    /// Hash of the entry before. Empty for the first entry.
+    /// Hash of the previous entry. Empty for the first entry.
     pub previous: String,
     /// BLAKE3 hash in hexadecimal. Its input is `sequence` and `at_us` as 8 bytes each, then `actor`, `action`,
     /// `subject`, `detail` and `previous`, each after its length in 8 bytes. All numbers are little-endian.
@@ -26,8 +26,7 @@ pub struct AuditEntry {
 }
 
 impl AuditEntry {
-    /// The hash that this entry must carry. Fields are length-prefixed, so no two entries collide by shifting text from one
-    /// field to the next.
+    /// Computes the entry's hash. Fields are length-prefixed, so moving text between fields changes the hash.
     pub fn expected_hash(&self) -> String {
         let mut hasher = blake3::Hasher::new();
         hasher.update(&self.sequence.to_le_bytes());

@@ -1,75 +1,73 @@
-//! What was decided about a run and why, with what it takes to decide it again: the log index that was
-//! looked at and the time. A state is the same wherever it stands at one index (I11), and plans and
-//! admission are functions of state and time, so the inputs of a decision are the log itself and nothing
-//! of them is copied.
+//! Records of scheduling and admission decisions. A log index and a time suffice to replay one: the state at an index
+//! is deterministic (invariant I11), and planning and admission depend only on state and time.
 
 use crate::{DeviceId, NodeName, RunId, TenantName};
 use serde::{Deserialize, Serialize};
 
-/// One decision about one run.
+/// A scheduling or admission decision about one run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decision {
-    /// Log index of the state that was looked at.
+    /// Log index of the state that the decision was based on.
     pub index: u64,
-    /// The time that was decided at.
+    /// Time of the decision.
     pub now_us: u64,
-    /// Version of the program that decided.
+    /// Version of the coordinator that made the decision.
     pub version: String,
-    /// The run; absent: its submit was refused.
+    /// Affected run, or `None` if the submission was rejected.
     pub run: Option<RunId>,
-    /// Whose it is.
+    /// Tenant that owns the run.
     pub tenant: TenantName,
-    /// What was decided.
+    /// Outcome of the decision.
     pub verdict: Verdict,
 }
 
-/// What was decided.
+/// Outcome of a decision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// It was given devices.
+    /// The run was allocated devices.
     Granted {
-        /// For which attempt.
+        /// Attempt number.
         attempt: u32,
-        /// By rank.
+        /// Placement of each rank, in rank order.
         members: Vec<GrantedRank>,
-        /// Digest of the whole plan.
+        /// Digest of the full scheduling plan.
         plan: String,
     },
-    /// It was told to stop for another.
+    /// The run was preempted.
     Preempted {
-        /// Which attempt.
+        /// Number of the preempted attempt.
         attempt: u32,
-        /// For which run.
+        /// The preempting run.
         claimant: RunId,
-        /// Devices times microseconds of work that it had not saved.
+        /// Unsaved work that was lost, in GPU-microseconds.
         lost_gpu_us: u64,
-        /// Digest of the whole plan.
+        /// Digest of the full scheduling plan.
         plan: String,
     },
-    /// It is the first of its tenant in its pool and has to wait.
+    /// The run is blocked at the head of its tenant's queue in its pool.
     Waits {
-        /// For what kind of thing.
+        /// Category of the blocking reason.
         tier: String,
-        /// In one sentence.
+        /// One-sentence explanation.
         summary: String,
-        /// Counts.
+        /// Detailed reasons, with counts.
         reasons: Vec<String>,
     },
-    /// Its submit was refused.
+    /// The submission was rejected.
     Refused {
-        /// Who submitted it.
+        /// Actor that submitted the run.
         actor: String,
-        /// Why.
+        /// Rejection message.
         message: String,
     },
 }
 
-/// Where a member went.
+/// Placement of one rank.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantedRank {
-    /// Node.
+    /// Assigned node.
     pub node: NodeName,
-    /// Devices.
+    /// Allocated devices.
     pub devices: Vec<DeviceId>,
 }

@@ -1,4 +1,4 @@
-//! What leaves the replicated state for the books: ledger rows and audit entries, in an outbox.
+//! Outbox records that the replicated state exports to the database, such as ledger rows and audit entries.
 
 use crate::{
     AuditEntry, Decision, DeviceId, ModelName, NodeName, PoolName, RunId, TenantName, UserName,
@@ -7,99 +7,98 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// One record on its way to the tracking store, exported in order of `sequence`, each once.
+/// A record awaiting export to the tracking store. Records are exported exactly once, in `sequence` order.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct OutboxRecord {
-    /// From 1, without a gap.
+    /// Sequence number, starting at 1 with no gaps.
     pub sequence: u64,
-    /// Stamp of the log entry that made it.
+    /// Timestamp of the log entry that produced the record.
     pub at_us: u64,
-    /// What it says.
+    /// Record payload.
     pub body: OutboxBody,
 }
 
-/// What an outbox record says.
+/// Payload of an outbox record.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OutboxBody {
-    /// A share was held and has been released.
+    /// Usage of a device share that has been released.
     Ledger(LedgerRow),
-    /// Something was changed.
+    /// An audit log entry.
     Audit(AuditEntry),
-    /// Something was decided.
+    /// A scheduling or admission decision.
     Decision(Box<Decision>),
-    /// Served models were asked.
+    /// Inference request statistics.
     Traffic(TrafficRow),
-    /// Devices were used beside the platform.
+    /// GPU usage by processes outside the platform.
     OffPlatform(OffPlatformRow),
 }
 
-/// What gateways have told of the requests for one version within some time.
+/// Request statistics reported by gateways for one model version and time window.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrafficRow {
-    /// Model.
+    /// Model name.
     pub model: ModelName,
-    /// Its version.
+    /// Model version.
     pub version: u64,
-    /// From then on.
+    /// Start of the window, inclusive.
     pub from_us: u64,
-    /// Before then.
+    /// End of the window, exclusive.
     pub until_us: u64,
-    /// Answered.
+    /// Number of completed requests.
     pub requests: u64,
-    /// Of those that failed by the model's fault.
+    /// Number of requests that failed because of the model.
     pub errors: u64,
-    /// Half of them took no longer.
+    /// Median latency.
     pub p50_us: u64,
-    /// 99 % of them took no longer.
+    /// 99th percentile latency.
     pub p99_us: u64,
 }
 
-/// How long one user's processes that are no run of the platform held a node's devices within an hour, as far as its
-/// agent has counted. A later row of the same count replaces it.
+/// GPU time used so far in one hour on a node by a user's processes outside the platform. A later row from the same
+/// counter replaces this one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffPlatformRow {
-    /// Node.
+    /// Reporting node.
     pub node: NodeName,
-    /// When that agent began to count: what two agents counted adds up.
+    /// Time at which the agent started counting. Rows with different start times are summed.
     pub counted_since_us: u64,
-    /// When the hour began.
+    /// Start of the hour.
     pub hour_us: u64,
     /// Operating-system user.
     pub user: String,
-    /// Command, as the kernel shortens it.
+    /// Command name, as truncated by the kernel.
     pub command: String,
-    /// Device-microseconds.
+    /// Usage in GPU-microseconds.
     pub gpu_us: u64,
 }
 
-/// A share of one device, held by one member from start to end. A member without devices has one
-/// row with no device, so that its run is counted.
+/// One rank's allocation of a device share. A rank without devices gets a row too, so that its run is counted.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LedgerRow {
-    /// Run.
+    /// Run id.
     pub run: RunId,
-    /// Its name.
+    /// Run name.
     pub run_name: String,
-    /// Attempt.
+    /// Attempt number.
     pub attempt: u32,
-    /// Member.
+    /// Rank index.
     pub member: u32,
-    /// Who is charged.
+    /// Tenant that is charged.
     pub tenant: TenantName,
-    /// Who submitted it.
+    /// User who submitted the run.
     pub user: UserName,
-    /// Pool.
+    /// Pool of the node.
     pub pool: PoolName,
-    /// Node.
+    /// Node that hosted the rank.
     pub node: NodeName,
-    /// Device.
+    /// Allocated device, or `None` for a CPU-only rank.
     pub device: Option<DeviceId>,
-    /// Its model.
+    /// GPU model of the device.
     pub device_model: Option<String>,
-    /// Not a real GPU.
+    /// Whether the device is simulated.
     pub simulated: bool,
-    /// Thousandths.
+    /// Share of the device, in thousandths.
     pub share_milli: u32,
     /// Memory granted, MiB.
     pub memory_mib: u64,
@@ -107,27 +106,27 @@ pub struct LedgerRow {
     pub tags: BTreeMap<String, String>,
     /// Model the run is for.
     pub model: Option<String>,
-    /// When it was granted.
+    /// Allocation time.
     pub start_us: u64,
-    /// When it was released.
+    /// Release time.
     pub end_us: u64,
     /// Price for each GPU-hour, in millionths of the currency.
     pub price_per_gpu_hour_micro: u64,
 }
 
 impl LedgerRow {
-    /// Thousandths of a device times microseconds.
+    /// Returns the usage in milli-GPU-microseconds.
     pub fn gpu_milli_us(&self) -> u128 {
         gpu_milli_us(self.share_milli, self.start_us, self.end_us)
     }
 
-    /// Millionths of the currency, rounded down.
+    /// Returns the cost in millionths of the currency, rounded down.
     pub fn cost_micro(&self) -> u64 {
         cost_micro(self.gpu_milli_us(), self.price_per_gpu_hour_micro)
     }
 
-    /// The part of its cost that falls within a window. What is rounded away at the end of one window counts in the next,
-    /// so days and months add up to [`Self::cost_micro`].
+    /// Returns the cost within a time window. Rounding remainders carry over to the next window, so days and months add
+    /// up to [`Self::cost_micro`].
     pub fn cost_within_micro(&self, since_us: u64, until_us: u64) -> u64 {
         let cost_until = |at_us: u64| {
             let usage = gpu_milli_us(self.share_milli, self.start_us, at_us.min(self.end_us));
@@ -136,7 +135,7 @@ impl LedgerRow {
         cost_until(until_us).saturating_sub(cost_until(since_us))
     }
 
-    /// The part of it within a window, if any.
+    /// Clips the row to a time window. Returns `None` if they do not overlap.
     pub fn clipped(&self, since_us: u64, until_us: u64) -> Option<Self> {
         let start_us = self.start_us.max(since_us);
         let end_us = self.end_us.min(until_us);

@@ -1,7 +1,7 @@
-//! Arrays: many runs of one specification, submitted, shown, cancelled and followed as one.
+//! Arrays: runs that share a spec and are submitted, shown, cancelled and awaited as a unit.
 //!
-//! An array is named after its first run, and its runs have the ids that follow: `array-17` of three
-//! elements is `run-17`, `run-18` and `run-19`.
+//! An array takes the number of its first run, and its runs have consecutive ids: `array-17` with three elements is
+//! `run-17`, `run-18` and `run-19`.
 
 use crate::{ArrayId, InvalidName, WorkloadSpec};
 use serde::{Deserialize, Serialize};
@@ -9,32 +9,32 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-/// A run's part in an array.
+/// A run's position and parameters in an array.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArrayElement {
-    /// The array.
+    /// Array that the run belongs to.
     pub array: ArrayId,
-    /// Its index, as asked for.
+    /// Array index, as given at submission.
     pub index: u32,
-    /// What a sweep gives it, by name.
+    /// Sweep parameters, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub parameters: BTreeMap<String, SweepParameter>,
 }
 
-/// One value of a sweep. A number is kept as it is written: it is told on and never reckoned with.
+/// A sweep parameter value. Numbers are stored as text because they are only passed through.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SweepParameter {
-    /// Words.
+    /// A string.
     Text(String),
-    /// A number as JSON writes it.
+    /// A number in JSON syntax.
     Number(String),
-    /// Yes or no.
+    /// A boolean.
     Flag(bool),
 }
 
 impl SweepParameter {
-    /// As it stands in a command.
+    /// Returns the text to substitute into a command.
     pub fn as_str(&self) -> &str {
         match self {
             Self::Text(text) | Self::Number(text) => text,
@@ -44,31 +44,31 @@ impl SweepParameter {
     }
 }
 
-/// The elements that a submit asks for.
+/// The array elements requested by a submission.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ArrayRequest {
-    /// Indexes, in order. Empty with parameters: as many as there are, from 0.
+    /// Index ranges, in order. If empty, the entries of `parameters` are numbered from 0.
     pub indexes: Vec<IndexRange>,
-    /// Elements that may be queued or alive at once; absent: all.
+    /// Maximum number of elements queued or running at once. `None` means unlimited.
     pub most_alive: Option<u32>,
-    /// What a sweep gives each element; empty: no sweep.
+    /// Sweep parameters for each element. Empty for a plain array.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub parameters: Vec<BTreeMap<String, SweepParameter>>,
 }
 
-/// Indexes from the first to the last, both included, so far apart.
+/// An inclusive range of array indexes with a stride.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexRange {
-    /// First.
+    /// First index.
     pub first: u32,
-    /// No index is greater.
+    /// Inclusive upper bound.
     pub last: u32,
-    /// From one to the next.
+    /// Stride between indexes.
     pub step: u32,
 }
 
 impl IndexRange {
-    /// How many indexes it holds; none when it ends before it begins, or takes no steps.
+    /// Returns the number of indexes: 0 if the range is reversed or `step` is 0.
     pub fn len(self) -> u64 {
         match (self.last.checked_sub(self.first), self.step) {
             (None, _) | (_, 0) => 0,
@@ -76,12 +76,12 @@ impl IndexRange {
         }
     }
 
-    /// Whether it holds none.
+    /// Returns whether the range has no indexes.
     pub fn is_empty(self) -> bool {
         self.len() == 0
     }
 
-    /// Its indexes.
+    /// Iterates over the indexes.
     pub fn indexes(self) -> impl Iterator<Item = u32> {
         (self.first..=self.last).step_by(self.step.max(1) as usize)
     }
@@ -100,7 +100,7 @@ impl fmt::Display for IndexRange {
 impl FromStr for ArrayRequest {
     type Err = InvalidName;
 
-    /// Reads `0-99`, `0-99%8`, `1,3,7` and `0-10:2`. Whether that makes sense is admission's to say.
+    /// Parses `0-99`, `0-99%8`, `1,3,7` or `0-10:2`. Checks only the syntax; admission validates the values.
     fn from_str(text: &str) -> Result<Self, InvalidName> {
         parse_array_request(text).ok_or_else(|| InvalidName {
             kind: "array",
@@ -141,8 +141,8 @@ fn parse_number(text: &str) -> Option<u32> {
 }
 
 impl WorkloadSpec {
-    /// The command of one element: `{name}` stands for the parameter of that name. What names no
-    /// parameter stays as it is, for braces are common in arguments.
+    /// Returns an element's command with each `{name}` replaced by that parameter. Unknown placeholders are left
+    /// unchanged, because braces are common in arguments.
     pub fn command_of(&self, element: Option<&ArrayElement>) -> Vec<String> {
         let Some(element) = element.filter(|element| !element.parameters.is_empty()) else {
             return self.command.clone();
@@ -153,7 +153,7 @@ impl WorkloadSpec {
             .collect()
     }
 
-    /// Bytes of the command once these parameters are filled in, without making it.
+    /// Returns the size of the command in bytes after substitution, without allocating it.
     pub fn command_bytes_with(&self, parameters: &BTreeMap<String, SweepParameter>) -> usize {
         self.command
             .iter()
@@ -164,8 +164,7 @@ impl WorkloadSpec {
     }
 }
 
-/// An argument in pieces, left to right and once, so that what a value holds is never taken for a
-/// placeholder.
+/// Iterator over the segments of an expanded argument. Substituted values are never expanded again.
 struct ExpandedSegments<'a> {
     rest: &'a str,
     parameters: &'a BTreeMap<String, SweepParameter>,
@@ -188,7 +187,7 @@ impl<'a> Iterator for ExpandedSegments<'a> {
             self.rest = after;
             return Some(value.as_str());
         }
-        // Up to the next brace; one that begins no placeholder is text like any other.
+        // Emit literal text up to the next brace. A brace that starts no placeholder is literal too.
         let from = usize::from(self.rest.starts_with('{'));
         let end = self.rest[from..]
             .find('{')

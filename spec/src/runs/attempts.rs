@@ -3,30 +3,30 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Where a member is.
+/// Lifecycle phase of a rank.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RankPhase {
-    /// Granted, not yet heard of.
+    /// Placed on a node whose agent has not reported on it yet.
     Assigned,
-    /// The node fetches and installs.
+    /// The node is fetching code and installing dependencies.
     Preparing,
-    /// The workload runs.
+    /// The workload is running.
     Running,
-    /// Over, and released.
+    /// The rank has ended and its resources are released.
     Ended,
 }
 
-/// A time in which a run held devices.
+/// A period during which a run held devices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "HistorySpell")]
 pub struct AllocationPeriod {
-    /// When it got the devices.
+    /// Time at which the devices were allocated.
     pub placed_us: u64,
-    /// When it released the last of them. Absent: it still holds them.
+    /// Time at which the last device was released. Absent while the run holds any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_us: Option<u64>,
-    /// Whether it was stopped for another run.
+    /// Whether the run was preempted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub preempted: bool,
 }

@@ -1,12 +1,12 @@
-//! Checkpoints as the SDK and agents record them, the database stores them, and later attempts get them back.
+//! Checkpoint records shared by the SDK, agents and the database.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Complete checkpoints retained for a run that sets no number.
+/// Default number of complete checkpoints retained per run.
 pub const DEFAULT_RETAINED: u32 = 2;
-/// Upper bound of that number.
+/// Maximum number of checkpoints retained per run.
 pub const MAX_RETAINED: u32 = 100;
 /// Maximum files in one shard, so that its journal record stays below the size limit.
 pub const MAX_FILES: usize = 10_000;
@@ -18,16 +18,16 @@ pub struct CheckpointFile {
     pub path: String,
     /// Content address.
     pub sha256: String,
-    /// Size.
+    /// File size.
     pub size_bytes: u64,
-    /// Restored too, because scripts often pick their newest checkpoint by it.
+    /// Modification time. It is restored because scripts often use it to find the newest checkpoint.
     pub modified_us: u64,
     /// Target, if it is a symbolic link to a folder, such as `latest`. Its content is empty then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<String>,
 }
 
-/// What one process saved in one call. It is recorded only after all its files are stored.
+/// The part of a checkpoint that one process saved in one call. Recorded only after all its files are stored.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Shard {
@@ -55,7 +55,7 @@ pub struct Shard {
     pub retain: Option<u32>,
     /// Files and folders as they were logged. Empty: the script saves to its own storage.
     pub paths: Vec<String>,
-    /// Their content.
+    /// Files under `paths`.
     pub files: Vec<CheckpointFile>,
     /// The next default step of each metric.
     pub next_steps: BTreeMap<String, i64>,
@@ -79,7 +79,7 @@ pub struct CheckpointView {
     pub size_bytes: u64,
 }
 
-/// What an attempt started from.
+/// The starting point of an attempt.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ResumeView {
     /// Number of the attempt.
@@ -94,7 +94,7 @@ pub struct ResumeView {
 }
 
 impl ResumeView {
-    /// The sentence that the log and `runs show` have.
+    /// Formats a summary for the run log and `runs show`.
     pub fn describe(&self, format_time: impl Fn(u64) -> String) -> String {
         let mut text = match &self.checkpoint {
             None => "no checkpoint: starting over".to_owned(),
@@ -121,12 +121,12 @@ impl ResumeView {
     }
 }
 
-/// What one node restores before an attempt starts.
+/// Files and state that one node restores before an attempt starts.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RestorePlan {
     /// The checkpoint, the same for all nodes.
     pub resume: ResumeView,
-    /// Files to put back, each path once.
+    /// Files to restore, with unique paths.
     pub files: Vec<CheckpointFile>,
     /// The first path that each rank logged.
     pub path_by_rank: BTreeMap<u32, String>,
@@ -139,7 +139,7 @@ pub fn is_external(path: &str) -> bool {
     ["/", "~/", "../"].iter().any(|root| path.starts_with(root))
 }
 
-/// A path without its digits, which is equal for versions of one file: `step-9.pt` and `step-10.pt`.
+/// Strips the digits from a path, so that `step-9.pt` and `step-10.pt` map to the same key.
 pub fn series_of(path: &str) -> String {
     path.replace(|letter: char| letter.is_ascii_digit(), "")
 }

@@ -5,30 +5,28 @@ use serde::{Deserialize, Serialize};
 /// A share of one device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// Thousandths of compute.
+    /// Compute share, in thousandths.
     pub share_milli: u32,
-    /// Memory, MiB.
+    /// GPU memory, in MiB.
     pub memory_mib: u64,
 }
 
-/// What one member needs of one node, read off a resolved spec.
+/// Resources that one rank needs on one node, derived from a resolved spec.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RankDemand {
-    /// Devices.
+    /// Number of devices.
     pub devices: u32,
-    /// Thousandths of each device.
+    /// Share of each device, in thousandths.
     pub share_milli: u32,
-    /// Memory on each device; absent: in proportion to the share.
+    /// Memory per device. If `None`, it is proportional to the share.
     pub gpu_memory_mib: Option<u64>,
-    /// The most memory that the policy lets its model have of each device.
+    /// The policy's per-device memory cap for the run's model.
     pub gpu_memory_ceiling_mib: Option<u64>,
-    /// Memory of each device that the policy keeps for its driver where runs share it; nothing for who has
-    /// whole devices.
+    /// Memory reserved for the driver on each shared device. 0 for exclusive devices.
     pub gpu_memory_reserve_mib: u64,
-    /// Device model, any when absent.
+    /// Required GPU model or family. `None` accepts any.
     pub gpu_model: Option<String>,
-    /// The one model of those that it accepts, by its full name, to which a try is narrowed where
-    /// quota is stated by model.
+    /// Exact GPU model to which a placement attempt is restricted when quota is set per model.
     pub only_model: Option<String>,
     /// Reserved CPU.
     pub cpu_milli: u64,
@@ -38,7 +36,7 @@ pub struct RankDemand {
     pub runtime: &'static str,
 }
 
-/// Whether `asked` names this device model: itself, or as `A100` its family, whatever their memory.
+/// Returns whether `requested` is this device model or its family, such as `A100` for `A100-80G`.
 pub fn matches_gpu_model(device_model: &str, requested: &str) -> bool {
     device_model
         .get(..requested.len())
@@ -50,11 +48,11 @@ pub fn matches_gpu_model(device_model: &str, requested: &str) -> bool {
 }
 
 impl RankDemand {
-    /// Memory this demand takes of a device with `device_memory_mib`: what was asked, else the
-    /// share's proportion of what is given out, and never more than the policy lets its model have.
+    /// Returns the memory to allocate on a device: the requested amount, else the proportional share of allocatable
+    /// memory. The policy's cap limits both.
     pub fn memory_on(&self, device_memory_mib: u64) -> u64 {
         let allocatable_mib = self.allocatable_memory(device_memory_mib);
-        // In two parts, so that no product overflows.
+        // Split the multiplication to avoid overflow.
         let (share, whole) = (
             u64::from(self.share_milli),
             u64::from(crate::WHOLE_DEVICE_MILLI),
@@ -62,20 +60,19 @@ impl RankDemand {
         let proportion = (allocatable_mib / whole)
             .saturating_mul(share)
             .saturating_add(allocatable_mib % whole * share / whole);
-        // A device that the driver's reserve fills has nothing to share: not even a share of nothing.
+        // Require at least 1 MiB, so that nothing fits on a device that the driver reserve fills.
         let min_mib = u64::from(self.gpu_memory_reserve_mib > 0);
         self.gpu_memory_mib
             .unwrap_or(proportion.max(min_mib))
             .min(self.gpu_memory_ceiling_mib.unwrap_or(u64::MAX))
     }
 
-    /// How much of such a device's memory is given out to this demand and to all who hold the device with
-    /// it: all of it to who has the whole device, else what the driver's reserve leaves.
+    /// Returns the device's memory minus the driver reserve, which is 0 for exclusive use.
     pub fn allocatable_memory(&self, device_memory_mib: u64) -> u64 {
         device_memory_mib.saturating_sub(self.gpu_memory_reserve_mib)
     }
 
-    /// What this demand takes of a device with so much memory.
+    /// Returns the grant for this demand on a device with the given memory.
     pub fn grant_on(&self, device_memory_mib: u64) -> Grant {
         Grant {
             share_milli: self.share_milli,
@@ -83,7 +80,7 @@ impl RankDemand {
         }
     }
 
-    /// Whether a device of this model is what was asked for.
+    /// Returns whether this device model satisfies the demand.
     pub fn accepts(&self, device_model: &str) -> bool {
         self.gpu_model
             .as_deref()
@@ -94,7 +91,7 @@ impl RankDemand {
                 .is_none_or(|only| only == device_model)
     }
 
-    /// The same on devices of one model alone.
+    /// Returns a copy restricted to one device model.
     pub fn restricted_to_model(&self, model: &str) -> Self {
         Self {
             only_model: Some(model.to_owned()),
@@ -102,7 +99,7 @@ impl RankDemand {
         }
     }
 
-    /// Thousandths of devices this member holds when placed.
+    /// Returns the rank's total demand in thousandths of a GPU.
     pub fn gpu_milli(&self) -> u64 {
         u64::from(self.devices) * u64::from(self.share_milli)
     }

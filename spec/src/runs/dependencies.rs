@@ -1,13 +1,11 @@
-//! What a run is submitted to follow: another run or array, and how that must have ended.
-//!
-//! Written as people write it, `run-17:ok`, on the command line, in JSON and in the log alike.
+//! Dependencies of a run on other runs or arrays. The CLI, JSON and the log all use the form `run-17:ok`.
 
 use crate::{ArrayId, InvalidName, RunId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// What is submitted by one command and can be followed as one.
+/// A run or an array: the unit that is submitted and can be depended on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Submission {
     /// A run, which may be an element of an array.
@@ -16,22 +14,22 @@ pub enum Submission {
     Array(ArrayId),
 }
 
-/// What must have ended before a run may start.
+/// A run or array that must end before the dependent run starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Dependency {
-    /// What goes before.
+    /// The run or array to wait for.
     pub before: Submission,
-    /// How it must have ended.
+    /// Required outcome.
     pub condition: DependencyCondition,
 }
 
-/// How a run or an array must have ended for what follows it.
+/// Outcome required to satisfy a dependency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DependencyCondition {
-    /// With success, of every element; once that cannot be any more, what follows ends too.
+    /// Every element must succeed. The dependent run ends as soon as that becomes impossible.
     Ok,
-    /// However it ended.
+    /// Any outcome satisfies the dependency.
     Any,
 }
 
@@ -57,7 +55,7 @@ impl fmt::Display for Dependency {
 impl FromStr for Dependency {
     type Err = InvalidName;
 
-    /// Reads `RUN_KEY`, `RUN:ok` or `RUN:any`, and the same of an array; without a word it is `ok`.
+    /// Parses `ID`, `ID:ok` or `ID:any` for a run or array. The default condition is `ok`.
     fn from_str(text: &str) -> Result<Self, InvalidName> {
         let (upstream, condition) = match text.split_once(':') {
             None => (text, Some(DependencyCondition::Ok)),

@@ -4,46 +4,42 @@ use crate::InvalidValue;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What to do with a run whose node has lost the connection.
+/// Behaviour of a run when its node disconnects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DisconnectSpec {
-    /// `fence`: the node stops the run, and it starts on another one. `keep`: the run continues on the node, and starts
-    /// nowhere else until the node is back or given up. `wait`: the node stops the run, and it starts there again.
+    /// `fence`: stop the run and restart it on another node. `keep`: leave it running, and do not reschedule it until
+    /// the node reconnects or is declared lost. `wait`: stop the run and restart it on the same node.
     pub mode: String,
-    /// With `wait`: time after which it starts on another node. Absent: one hour.
+    /// With `wait`: time after which the run restarts on another node. Default: one hour.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<u64>,
 }
 
-/// What a run asks for when its node is cut off.
+/// Behaviour of a run when its node disconnects.
 ///
-/// Two questions are in it: whether the attempt goes on there, and whether the run starts elsewhere. No to
-/// the first and yes to the second is `Fence`, the other way round is `Keep`, and no to both is `Wait`. Yes
-/// to both is left out, unlike in schedulers that keep services up: two attempts of a run would live at
-/// once, and write over each other's checkpoints.
+/// No mode both leaves the attempt running and reschedules the run, as service schedulers do: two concurrent attempts
+/// would overwrite each other's checkpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnDisconnect {
-    /// Its node stops it before the lease ends, then it starts elsewhere.
+    /// The node stops the run before its lease expires, and the run restarts elsewhere.
     #[default]
     Fence,
-    /// It goes on where it is, and starts nowhere else until the node is heard again or given up.
+    /// The run continues, and is not rescheduled until the node reconnects or is declared lost.
     Keep,
-    /// Its node stops it as with `Fence`, and it starts there again: what it left on the node's disks
-    /// matters to it.
+    /// Like `Fence`, but the run restarts on the same node, to reuse data on its local disks.
     Wait {
-        /// How long it waits for the node before it starts elsewhere, in milliseconds.
+        /// Time to wait for the node before restarting elsewhere.
         for_ms: u64,
     },
 }
 
 impl OnDisconnect {
-    /// How long a run waits for its node unless told otherwise: a reboot with a check of its disks takes
-    /// minutes, and who was called at night an hour.
+    /// Default wait for the node. One hour covers a reboot with a disk check, or an on-call response.
     pub const DEFAULT_WAIT_MS: u64 = 3_600_000;
 
-    /// Whether it is what a run gets that asks for nothing.
+    /// Returns whether this is the default mode.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }

@@ -3,53 +3,53 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What a waiting run waits for, when it is expected to start, and what would make it start now.
+/// Why a run is queued, when it is expected to start, and which changes would start it now.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "OutlookView")]
 #[serde(remote = "StartEstimate")]
 pub struct StartEstimate {
-    /// Its position in the queue.
+    /// Position of the run in the queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<Position>,
-    /// Some of the runs that hold what it needs, first those that end first.
+    /// Some of the runs that hold the required resources, earliest end first.
     #[serde(default)]
     pub holders: Vec<BlockingRun>,
-    /// Number of further runs that hold what it needs.
+    /// Number of blocking runs omitted from `holders`.
     #[serde(default)]
     pub more_holders: u64,
-    /// Runs that will be stopped for it.
+    /// Runs that this run will preempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gives_way: Option<PlannedPreemption>,
-    /// When it is expected to start. Absent: not enough is known.
+    /// Expected start time. Absent if there is too little data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start: Option<StartInterval>,
-    /// Whether the scheduler starts it next.
+    /// Whether the run starts in the next scheduling pass.
     #[serde(default)]
     pub starts_now: bool,
-    /// Changes that would start it now, smallest first.
+    /// Changes that would start the run now, smallest first.
     #[serde(default)]
     pub changes: Vec<Change>,
 }
 crate::serialize_both_names!(StartEstimate: gives_way as "preempts");
 
-/// Position of a run: the order of the tenants in the pool, and its place among the runs of its tenant.
+/// Queue position of a run within its tenant, and of the tenant within the pool.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "PositionView")]
 pub struct Position {
-    /// Number of its tenant's runs ahead of it.
+    /// Number of the tenant's runs ahead of this one.
     pub ahead: u64,
-    /// Number of its tenant's runs that wait in the pool, with this one.
+    /// Number of the tenant's queued runs in the pool, including this one.
     pub waiting: u64,
-    /// Position of its tenant among the tenants with waiting runs, from 1.
+    /// Position of the tenant among those with queued runs, starting at 1.
     pub turn: u64,
     /// Number of tenants with waiting runs in the pool.
     pub turns: u64,
-    /// Why the tenant before goes first. Absent if its own tenant is first.
+    /// Reason why the preceding tenant is ahead. Absent if the run's tenant is first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
 }
 
-/// A run that holds devices for which another one waits.
+/// A run that holds devices needed by a queued run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "HolderView")]
 pub struct BlockingRun {
@@ -57,26 +57,26 @@ pub struct BlockingRun {
     pub run: String,
     /// Tenant of the run.
     pub tenant: String,
-    /// GPUs that it holds, in thousandths.
+    /// Allocated GPUs, in thousandths.
     pub held_milli: u64,
-    /// Whether it was told to stop.
+    /// Whether the run is stopping.
     #[serde(default)]
     pub stopping: bool,
-    /// When its time limit ends it.
+    /// Time at which the run reaches its time limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_us: Option<u64>,
-    /// Its time limit, if it has not started yet. Without `limit_us` and `until_us` it has no time limit.
+    /// Time limit, if the run has not started yet. The run is unlimited if `until_us` is absent too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit_us: Option<u64>,
 }
 
-/// Runs that will be stopped for a waiting one.
+/// Runs that a queued run will preempt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "GivesWayView")]
 pub struct PlannedPreemption {
     /// Ids of the runs.
     pub runs: Vec<String>,
-    /// When they may be stopped at the earliest.
+    /// Earliest time at which the runs can be preempted.
     pub at_us: u64,
 }
 
@@ -87,26 +87,26 @@ pub struct PlannedPreemption {
 pub struct Change {
     /// Flags of `platform run`, for example `--gpus 3`.
     pub flags: String,
-    /// What the change means.
+    /// Description of the change.
     pub words: String,
-    /// Ids of the runs that would be stopped for it. Empty: there is room.
+    /// Ids of the runs that would be preempted. Empty if there is free capacity.
     #[serde(default)]
     pub gives_way: Vec<String>,
 }
 crate::serialize_both_names!(Change: gives_way as "preempts");
 
-/// Estimated start of a run. Four of five runs are expected to start within the interval.
+/// Estimated start time of a run, as an 80 % prediction interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "StartView")]
 pub struct StartInterval {
-    /// Start if the runs before it end early: one in ten similar runs took no longer.
+    /// Start time if the runs ahead take the 10th percentile duration of similar runs.
     pub earliest_us: u64,
-    /// Start if the runs before it end late: nine in ten similar runs took no longer, or their time limits end them.
+    /// Start time if the runs ahead take the 90th percentile duration, capped by their time limits.
     pub latest_us: u64,
 }
 
 impl StartInterval {
-    /// Whether a start at this time is as estimated.
+    /// Returns whether `start_us` lies within the interval.
     pub fn contains(&self, start_us: u64) -> bool {
         (self.earliest_us..=self.latest_us).contains(&start_us)
     }

@@ -1,35 +1,34 @@
-//! Names of container images, read by the grammar of the OCI distribution as engines keep it: a name that is none
-//! is refused before it reaches an engine, a registry or a build.
+//! Parses OCI image references, so that invalid ones never reach Docker, a registry or a build.
 
 use crate::InvalidValue;
 
-/// What a name looks like, for whoever wrote another.
+/// Example of a valid image name, for error hints.
 pub const EXAMPLE: &str = "registry.example/team/image:tag, or one with @sha256:…";
 
 const MAX_REPOSITORY_BYTES: usize = 255;
 const MAX_TAG_BYTES: usize = 128;
-/// Hexadecimal digits of a digest; sha256 has the least of all that are in use.
+/// Hex digits of SHA-256, the shortest digest in use.
 const MIN_DIGEST_DIGITS: usize = 64;
 
-/// A name in its parts.
+/// A parsed image reference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ImageName<'a> {
-    /// With the registry in front, where one is named.
+    /// Repository, including the registry if one is given.
     pub repository: &'a str,
-    /// A name that may lead to another image tomorrow.
+    /// Mutable tag, such as `latest`.
     pub tag: Option<&'a str>,
-    /// `sha256:…`: one image for all time.
+    /// Immutable content digest, such as `sha256:…`.
     pub digest: Option<&'a str>,
 }
 
 impl<'a> ImageName<'a> {
-    /// None when it is no name.
+    /// Parses an image reference. Returns `None` if it is invalid.
     pub fn parse(text: &'a str) -> Option<Self> {
         let (name, digest) = match text.split_once('@') {
             Some((name, digest)) => (name, Some(digest)),
             None => (text, None),
         };
-        // A colon in front of a slash is a registry's port.
+        // A colon before a slash introduces the registry port, not a tag.
         let (repository, tag) = match name.rsplit_once(':') {
             Some((repository, tag)) if !tag.contains('/') => (repository, Some(tag)),
             _ => (name, None),
@@ -43,7 +42,7 @@ impl<'a> ImageName<'a> {
         })
     }
 
-    /// Where it is pulled from; none: where the engine is told to look for names without one.
+    /// Returns the registry host, or `None` for the Docker daemon's default registry.
     pub fn registry(&self) -> Option<&'a str> {
         split_registry(self.repository).map(|(registry, _)| registry)
     }
@@ -59,7 +58,7 @@ fn is_repository(text: &str) -> bool {
     text.len() <= MAX_REPOSITORY_BYTES && path.split('/').all(is_component)
 }
 
-/// A host, told from the first folder of a path by its dot, its port or its name.
+/// The first path component is a registry if it has a dot or a port, or is `localhost`.
 fn is_registry(text: &str) -> bool {
     let (host, port) = match text.split_once(':') {
         Some((host, port)) => (host, Some(port)),
@@ -79,7 +78,7 @@ fn is_registry(text: &str) -> bool {
         && port.is_none_or(is_port)
 }
 
-/// Small letters and digits, with single separators between them.
+/// Accepts lowercase letters and digits joined by single separators.
 fn is_component(text: &str) -> bool {
     let is_alphanumeric = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     let is_separator = |between: &str| {
@@ -114,7 +113,7 @@ fn is_digest(text: &str) -> bool {
             .all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-/// Whether a client names an image.
+/// Validates an image name sent by a client.
 pub fn check_image(image: &str) -> Result<(), InvalidValue> {
     match ImageName::parse(image) {
         Some(_) => Ok(()),

@@ -1,9 +1,9 @@
-//! Which program a script asks for in its first line: `#!/usr/bin/env -S bash -e` means `bash -e`.
+//! Shebang parsing: `#!/usr/bin/env -S bash -e` yields `bash -e`.
 
-/// More than Linux reads of it.
+/// Maximum shebang line length. It exceeds the Linux limit.
 pub const MAX_SHEBANG_BYTES: usize = 512;
 
-/// The program, as written, and what it is given before the script. `start` is how the file begins.
+/// Returns the interpreter and its arguments, given the first bytes of a script.
 pub fn parse_shebang(start: &[u8]) -> Option<Vec<String>> {
     let start = start.strip_prefix(b"\xef\xbb\xbf").unwrap_or(start);
     let line = start
@@ -22,7 +22,7 @@ pub fn parse_shebang(start: &[u8]) -> Option<Vec<String>> {
                 .collect(),
         );
     }
-    // Its own options and variables stand in front.
+    // Skip the options and variable assignments of `env`.
     while words
         .next_if(|word| word.starts_with('-') || word.contains('='))
         .is_some()

@@ -1,19 +1,19 @@
-//! What senders and the tracking store both have to know of a journal's lines (docs/reference/journal.md).
+//! Journal record limits and parsing shared by senders and the tracking store (docs/reference/journal.md).
 
 use serde::Deserialize;
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use std::borrow::Cow;
 use std::fmt;
 
-/// Longest record, with its newline. The store takes no longer one, and senders send none.
+/// Maximum record size, including the newline. Both senders and the store enforce it.
 pub const MAX_RECORD_BYTES: usize = 4 << 20;
 
-/// What is wrong with a record of so many bytes.
+/// Returns the error message for an oversized record.
 pub fn too_long_message(bytes: u64) -> String {
     format!("the record has {bytes} bytes, at most {MAX_RECORD_BYTES}; log it in parts")
 }
 
-/// Reads no more of a record than its sequence, so that the rest may be anything.
+/// Extracts a record's sequence number, even if the rest of the record is malformed.
 pub fn sequence_of(line: &[u8]) -> Option<u64> {
     struct SequenceVisitor<'a>(&'a mut Option<u64>);
     #[derive(Deserialize)]
@@ -36,7 +36,7 @@ pub fn sequence_of(line: &[u8]) -> Option<u64> {
         }
     }
     let mut sequence = None;
-    // An error behind the sequence is what we came here to look past.
+    // Ignore parse errors after the sequence number.
     let _ =
         serde_json::Deserializer::from_slice(line).deserialize_map(SequenceVisitor(&mut sequence));
     sequence.filter(|&sequence| sequence > 0)

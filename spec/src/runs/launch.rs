@@ -1,4 +1,4 @@
-//! Options of a run that do not affect where it fits: how it is started, saved and resumed.
+//! Run options that do not affect placement: launch, checkpointing and resumption.
 
 use crate::checkpoints::MAX_RETAINED;
 use crate::provenance::GitRevision;
@@ -7,10 +7,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The least and the most size of `/dev/shm` that a run may ask for, in MiB.
 const SHM_SIZES_MIB: std::ops::RangeInclusive<u64> = 1..=16 * 1024 * 1024;
 
-/// In bytes. The name is also the value of a cost tag.
+/// Bounded because the name is also used as a cost tag value.
 const MAX_FUNCTION_NAME_BYTES: usize = 128;
 
 /// Bounds that keep a run's entry in the Raft log small.
@@ -30,8 +29,8 @@ const ARRAY_VARIABLES: [&str; 4] = [
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LaunchOptions {
-    /// Size of `/dev/shm` in the run's container, in MiB. Data loaders pass batches through it. Absent: as much as the
-    /// container may use of memory.
+    /// Size of `/dev/shm` in the run's container, in MiB. Data loaders pass batches through it. Default: the
+    /// container's memory limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shm_size_mib: Option<u64>,
     /// Name of the pipeline that the run drives. Such a run can reach the API from within a container, too.
@@ -55,7 +54,7 @@ pub struct LaunchOptions {
     /// Time without output, metrics or checkpoints after which the run is restarted, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stall_timeout_ms: Option<u64>,
-    /// Files and folders that become artifacts whatever the limit and the exclusions say.
+    /// Files and folders stored as artifacts regardless of the size limit and exclusions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keep: Vec<String>,
     /// Whether all other outputs are discarded.
@@ -73,12 +72,12 @@ pub struct LaunchOptions {
 }
 
 impl LaunchOptions {
-    /// Whether nothing is asked for.
+    /// Returns whether no option is set.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
 
-    /// The feature level that every coordinator needs before a run may ask for this.
+    /// Returns the feature level that all coordinators must support for these options.
     pub fn feature_level(&self) -> u32 {
         let legacy_options = Self {
             shm_size_mib: self.shm_size_mib,
@@ -95,11 +94,11 @@ impl LaunchOptions {
         }
     }
 
-    /// Checks the options of a run.
+    /// Validates the options.
     ///
     /// # Errors
     ///
-    /// What was given, and what is allowed.
+    /// Returns the error message and a description of the allowed values.
     pub fn check(&self, is_in_container: bool) -> Result<(), (String, String)> {
         self.pipeline
             .as_deref()
@@ -185,7 +184,7 @@ impl LaunchOptions {
     }
 
     fn check_provenance(&self) -> Result<(), (String, String)> {
-        // They are written into a requirements file, where anything else could be an option of the installer.
+        // Constraints go into a requirements file, where arbitrary text could inject installer options.
         let is_word = |word: &str| {
             word.len() <= 128
                 && word.starts_with(|first: char| first.is_ascii_alphanumeric())
@@ -235,8 +234,8 @@ impl LaunchOptions {
         Ok(())
     }
 
-    /// As agents receive it: empty for the defaults. Fields that agents do not read are left out, so that they do not make
-    /// an older agent reject the run.
+    /// Serializes the options for agents, as an empty string for the defaults. Omits fields that agents do not read, so
+    /// that older agents do not reject the run.
     pub fn to_wire(&self) -> String {
         let for_agent = Self {
             git: None,
@@ -250,11 +249,11 @@ impl LaunchOptions {
         }
     }
 
-    /// Reads [`Self::to_wire`].
+    /// Parses the output of [`Self::to_wire`].
     ///
     /// # Errors
     ///
-    /// It is none, or has an option that this program does not know.
+    /// Fails on malformed JSON or an unknown option.
     pub fn from_wire(text: &str) -> Result<Self, serde_json::Error> {
         match text {
             "" => Ok(Self::default()),
@@ -263,11 +262,11 @@ impl LaunchOptions {
     }
 }
 
-/// Checks the name of a pipeline or step, which is that of a Python function.
+/// Validates a pipeline or step name, which is a Python function name.
 ///
 /// # Errors
 ///
-/// What was given, and what is allowed.
+/// Returns the error message and a description of the allowed values.
 pub fn check_function_name(name: &str) -> Result<(), (String, String)> {
     let is_word = name
         .chars()

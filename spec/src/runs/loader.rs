@@ -1,21 +1,19 @@
-//! What a container may be told about the dynamic loader, the same for whoever submits a run and for the node that starts
-//! it.
+//! Restrictions on a container's `LD_*` variables, enforced both at submission and on the node.
 
 use std::path::{Component, Path};
 
-/// The only variable of its kind that a container may have.
+/// The only `LD_*` variable allowed in a container.
 pub const LIBRARY_PATH: &str = "LD_LIBRARY_PATH";
-/// Where a container may look for libraries: on the node those folders are the system's own.
+/// Allowed library path prefixes. On the host, these are system-owned folders.
 const SYSTEM_LIBRARY_ROOTS: [&str; 5] = ["/lib", "/lib32", "/lib64", "/opt", "/usr"];
 
-/// What `LD_…` tells the dynamic loader is obeyed by the hooks that give a container its devices, too, and those run
-/// outside of it with the node's own rights (CVE-2025-23266). `LD_LIBRARY_PATH` may stay, for images made for GPUs set
-/// it, as long as nobody but the system can have put anything there; it is answered without its empty parts, which mean
-/// the folder where a program starts.
+/// Validates `LD_*` variables and returns `LD_LIBRARY_PATH` without empty entries, which mean the working directory.
+/// The GPU container hooks inherit these variables and run with host privileges (CVE-2025-23266). GPU images set
+/// `LD_LIBRARY_PATH`, so it is allowed if it lists only system folders.
 ///
 /// # Errors
 ///
-/// In words for whoever asked: which variable `whose` may not set.
+/// Returns a user-facing message that names `origin` and the forbidden variable.
 pub fn library_path<'a>(
     origin: &str,
     variables: impl Iterator<Item = (&'a str, &'a str)>,
@@ -59,7 +57,7 @@ mod tests {
         for (value, path) in [
             ("/usr/lib", "/usr/lib"),
             (two, two),
-            // `ENV LD_LIBRARY_PATH=/usr/lib:$LD_LIBRARY_PATH`, where there was none.
+            // Result of `ENV LD_LIBRARY_PATH=/usr/lib:$LD_LIBRARY_PATH` when the variable was unset.
             ("/usr/lib:", "/usr/lib"),
             ("", ""),
         ] {
@@ -74,7 +72,7 @@ mod tests {
             ("LD_LIBRARY_PATH", "/proc/self/cwd"),
             ("LD_LIBRARY_PATH", "/usr/lib:/usr/../tmp"),
             ("LD_LIBRARY_PATH", "/usrx"),
-            // The loader parts at either.
+            // The loader splits on both `:` and `;`.
             ("LD_LIBRARY_PATH", "/usr/lib;/proc/self/cwd"),
         ] {
             assert!(check(name, value).unwrap_err().contains(name), "{value}");

@@ -1,4 +1,4 @@
-//! What a run requests, and what it records.
+//! Run specifications and the records that runs produce.
 
 mod arrays;
 mod attempts;

@@ -1,9 +1,9 @@
-//! What became of the files that a run wrote into its working directory.
+//! Upload status of the files that a run wrote to its working directory.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Limit of the outputs that a node uploads for an attempt, unless the policy sets another.
+/// Default size limit of the outputs that a node uploads per attempt.
 pub const DEFAULT_LIMIT_BYTES: u64 = 1 << 30;
 
 /// The outputs of one attempt on one node.
@@ -15,18 +15,18 @@ pub struct OutputReport {
     pub member: u32,
     /// Name of the node.
     pub node: String,
-    /// The files, grouped by what became of them.
+    /// Output files, grouped by status.
     pub groups: Vec<OutputGroup>,
-    /// When the node deletes the files that it holds. Absent: it holds none.
+    /// Time at which the node deletes the retained files. Absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_until_us: Option<u64>,
-    /// Why the node could not upload the held files on request.
+    /// Error from the last on-demand upload of retained files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 
 impl OutputReport {
-    /// Whether files were left on the node that it uploads on request.
+    /// Returns whether the node retains over-limit files that can be uploaded on demand.
     pub fn has_files_over_limit(&self) -> bool {
         self.groups
             .iter()
@@ -37,36 +37,36 @@ impl OutputReport {
 /// Files with the same status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OutputGroup {
-    /// What became of them.
+    /// Upload status of the files.
     pub status: OutputStatus,
     /// Number of files. An excluded folder counts as one.
     pub count: u64,
     /// Total size in bytes, without excluded folders.
     pub size_bytes: u64,
-    /// Paths of the largest, at most 20.
+    /// Paths of the largest files, at most 20.
     pub largest: Vec<String>,
 }
 
-/// What became of an output.
+/// Upload status of an output file.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum OutputStatus {
-    /// It is an artifact.
+    /// Stored as an artifact.
     Stored,
-    /// It exceeds the limit. The node holds it, and uploads it on request.
+    /// Over the size limit. Retained on the node and uploaded on demand.
     OverLimit,
-    /// It contains a secret of the run, or could not be checked for one. The node holds it, and never uploads it.
+    /// Contains a secret of the run, or could not be scanned. Retained on the node and never uploaded.
     Secret,
-    /// It could not be read or stored. The node holds it.
+    /// Could not be read or stored. Retained on the node.
     Failed,
-    /// It is a cache, a virtual environment or a credentials file, or `.platformignore` names it.
+    /// Skipped as a cache, virtual environment, credentials file or `.platformignore` match.
     Ignored,
-    /// It is a link or a special file.
+    /// Skipped as a link or special file.
     NotAFile,
-    /// The run has `--no-keep`.
+    /// Discarded because of `--no-keep`.
     Discarded,
-    /// `--keep` names it, but it does not exist.
+    /// Listed in `--keep` but not found.
     Missing,
 }

@@ -1,4 +1,4 @@
-//! What is recorded so that a run can be repeated and its failure explained.
+//! Records for reproducing a run and diagnosing its failure.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

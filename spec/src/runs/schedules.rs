@@ -1,10 +1,9 @@
-//! When a schedule starts its run.
+//! Schedule triggers.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// When a schedule starts its run, and what it does if it cannot. It needs at least one of `cron`, `data`, `alerts` and
-/// `after_pipeline`.
+/// Triggers and failure handling of a schedule. Requires at least one of `cron`, `data`, `alerts` and `after_pipeline`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Triggers {
@@ -22,7 +21,7 @@ pub struct Triggers {
     pub after_pipeline: Option<String>,
     /// Time zone of `cron`, and of `{date}` and `{time}` in the command, for example `Europe/Berlin`.
     pub time_zone: String,
-    /// What to do while the previous run has not ended.
+    /// Behaviour when the previous run is still active.
     #[serde(default)]
     pub overlap: Overlap,
     /// Number of failures in a row after which the schedule pauses itself.
@@ -35,7 +34,7 @@ pub struct Triggers {
 pub struct CronTrigger {
     /// Minute, hour, day, month and weekday, as in `30 2 * * *`. A field for seconds may come first.
     pub expression: String,
-    /// What to do about times that passed while the platform was down.
+    /// Handling of scheduled times missed while the platform was down.
     #[serde(default)]
     pub missed: Missed,
 }

@@ -12,21 +12,20 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 dual_struct! {
-    /// What to run. The server fills in absent fields with the defaults of the pool and the policy.
+    /// Specification of a run. The server fills in absent fields from the pool and policy defaults.
     #[derive(Default)]
     pub struct RunSpec = from(stored);
 
-    /// The specification of a run. As submitted, absent fields await a default; as stored in a
-    /// run, admission has filled in every default.
+    /// Specification of a run. Admission resolves it by filling in defaults for absent fields.
     #[derive(Default)]
     pub struct WorkloadSpec = from_wire(wire), check check_container(&wire);
 
     shared {
-        /// Name, for people. Several runs may have the same.
+        /// Display name. Need not be unique.
         pub name: String,
         /// Program and its arguments.
         pub command: Vec<String>,
-        /// SHA-256 of the packed project folder (`tar.zst`), which must be stored as a blob before.
+        /// SHA-256 of the packed project folder (`tar.zst`). The blob must be uploaded first.
         #[wire(default, skip_serializing_if = "Option::is_none")]
         pub source_sha256: Option<String>,
         /// Path of the requirements file in the project folder.
@@ -41,13 +40,13 @@ dual_struct! {
         /// Names of the tenant's secrets that the run may read.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub secrets: Vec<String>,
-        /// Container image. Absent: the default image of the policy, else the run is a process of its node.
+        /// Container image. Defaults to the policy's image; without one, the run is a host process.
         #[wire(default, skip_serializing_if = "Option::is_none")]
         pub image: Option<String>,
-        /// Whole GPUs for each node. Absent without `gpu_share_milli`: 1 if the pool has GPUs, else 0.
+        /// Whole GPUs per node. Unless `gpu_share_milli` is set, the default is 1 in GPU pools and 0 elsewhere.
         #[wire(default, skip_serializing_if = "Option::is_none")]
         pub gpus: Option<u32>,
-        /// Part of one GPU, in thousandths from 1 to 999. Give either `gpus` or `gpu_share_milli`.
+        /// Fraction of one GPU, in thousandths from 1 to 999. Mutually exclusive with `gpus`.
         #[wire(default, skip_serializing_if = "Option::is_none")]
         pub gpu_share_milli: Option<u32>,
         /// GPU memory that the run may use on each device, in MiB.
@@ -56,7 +55,7 @@ dual_struct! {
         /// GPU model, as `platform nodes list` shows it. Absent: any.
         #[wire(default, skip_serializing_if = "Option::is_none")]
         pub gpu_model: Option<String>,
-        /// Number of nodes. With more than 1 the run is distributed, and all its members start together.
+        /// Number of nodes. With more than 1 the run is distributed, and all its ranks start together.
         #[wire(default = "one")]
         pub nodes: u32,
         /// CPU to reserve on each node, in thousandths of a core. Absent: none.
@@ -67,17 +66,17 @@ dual_struct! {
         pub memory_mib: Option<u64>,
     }
     wire {
-        /// Pool in which it runs. Absent: `default`.
+        /// Pool to run in. Defaults to `default`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub pool: Option<String> = stored.pool.as_ref().map(ToString::to_string),
-        /// Pools to try, in this order, when `pool` has no room.
+        /// Pools to try in order when `pool` has no capacity.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub fallback_pools: Vec<String> = stored.fallback_pools.iter().map(ToString::to_string).collect(),
     }
     stored {
-        /// Pool: the first in which it is to start.
+        /// Preferred pool.
         pub pool: Option<PoolName> = wire.pool.as_deref().map(str::parse).transpose()?,
-        /// Pools in which it starts when none of those before has room, in this order.
+        /// Pools to try in order when `pool` has no capacity.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub fallback_pools: Vec<PoolName> =
             wire.fallback_pools.iter().map(|text| text.parse()).collect::<Result<_, _>>()?,
@@ -95,13 +94,13 @@ dual_struct! {
         /// Name of a priority class of the policy, in place of `priority`. In responses: the class of its priority.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub priority_class: Option<String>,
-        /// Whether the run never stops other runs of its tenant. A priority class can impose this.
+        /// Whether the run never preempts other runs of its tenant. A priority class can impose this.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub never_preempts: bool,
-        /// Longest time to run, from its start.
+        /// Maximum run time, measured from the start.
         #[wire(default, skip_serializing_if = "Option::is_none")]
         pub time_limit_ms: Option<u64>,
-        /// How often to try again after the program has failed.
+        /// Maximum number of retries after the program fails.
         #[wire(default)]
         pub retries: u32,
     }
@@ -109,13 +108,12 @@ dual_struct! {
         /// Tenant that is charged. Absent: the tenant of the caller.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub tenant: Option<String> = stored.tenant.as_ref().map(ToString::to_string),
-        /// Whether the run may be stopped for another one and queued again. `false`: the run cannot borrow idle quota of
-        /// others. Absent: `true`.
+        /// Whether the run can be preempted and requeued. Only preemptible runs can borrow quota. Default: `true`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub preemptible: Option<bool> = Some(stored.preemptible),
     }
     shared {
-        /// Longest time from its submission to its first start. A run that has not started by then ends.
+        /// Maximum time from submission to the first start. A run that misses the deadline ends.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub start_deadline_ms: Option<u64>,
         /// Signal to send before the time limit.
@@ -128,43 +126,44 @@ dual_struct! {
         pub after: Vec<String> = stored.after.iter().map(ToString::to_string).collect(),
     }
     stored {
-        /// Tenant to charge; absent: the submitter's.
+        /// Tenant to charge. Defaults to the submitter's tenant.
         pub tenant: Option<TenantName> = wire.tenant.as_deref().map(str::parse).transpose()?,
-        /// Whether it may be stopped and queued again for another run. One that may not never borrows.
+        /// Whether the run can be preempted and requeued. Only preemptible runs can borrow quota.
         #[serde(default = "WorkloadSpec::default_preemptible")]
         pub preemptible: bool = wire.preemptible.unwrap_or(true),
-        /// What must have ended before it may start.
+        /// Runs or arrays that must end before this run starts.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub after: Vec<Dependency> = wire.after.iter().map(|text| text.parse()).collect::<Result<_, _>>()?,
     }
     shared {
-        /// Whether to distribute its members over as many racks as possible, instead of as few.
+        /// Whether to spread the ranks over as many racks as possible instead of packing them.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub spread: bool,
     }
     wire {
-        /// What to do when its node loses the connection. Absent: `fence`.
+        /// Behaviour when the run's node disconnects. Default: `fence`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub on_disconnect: Option<DisconnectSpec> = stored.on_disconnect.to_wire(),
     }
     stored {
-        /// What becomes of it when its node is cut off.
+        /// Behaviour when the run's node disconnects.
         #[serde(default, skip_serializing_if = "OnDisconnect::is_default")]
         pub on_disconnect: OnDisconnect =
             wire.on_disconnect.map_or(Ok(OnDisconnect::Fence), OnDisconnect::from_wire)?,
-        /// Content address of a list of files that are laid out beside the package, each by its own address.
+        /// SHA-256 of a manifest of additional content-addressed files to place next to the source package.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub files_sha256: Option<String> = None,
-        /// Its part in a deployment; absent: it is none's. Nobody submits such a run: deployments make them.
+        /// The run's role in a deployment, if any. Set only by deployments, never by users.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub serving: Option<Serving> = None,
-        /// Whether it may wait for the first node of the cluster, and on a resolved spec, whether it did. The server says so:
-        /// entries written before [`FIRST_NODE_LEVEL`](crate::FIRST_NODE_LEVEL) do not, and are refused as they were.
+        /// Whether the run may be queued before any node has joined, or on a resolved spec, whether it was. Set by the
+        /// server. Entries from before [`FIRST_NODE_LEVEL`](crate::FIRST_NODE_LEVEL) lack it, so replay still rejects
+        /// them.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub precedes_nodes: bool = false,
     }
     shared {
-        /// How the node starts it.
+        /// Options for launching the run on its nodes.
         #[serde(default, skip_serializing_if = "LaunchOptions::is_default")]
         pub launch: LaunchOptions,
     }
@@ -182,7 +181,7 @@ fn check_container(spec: &RunSpec) -> Result<(), InvalidValue> {
     check_loader(&spec.environment)
 }
 
-/// Whether a run in a container may have these variables.
+/// Rejects `LD_*` variables that are unsafe for a containerized run.
 pub fn check_loader(environment: &BTreeMap<String, String>) -> Result<(), InvalidValue> {
     let variables = environment.iter();
     let variables = variables.map(|(name, value)| (name.as_str(), value.as_str()));
@@ -192,27 +191,27 @@ pub fn check_loader(environment: &BTreeMap<String, String>) -> Result<(), Invali
     }
 }
 
-/// What a run is in a deployment.
+/// The model version and role of a run that belongs to a deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Serving {
-    /// Version of the model that its spec names.
+    /// Version of the model named in the run's spec.
     pub version: u64,
-    /// Which part.
+    /// Role of the run.
     pub part: ServingRole,
 }
 
-/// The parts that runs have in a deployment.
+/// Role of a run in a deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ServingRole {
-    /// Tries the model before anybody is served by it.
+    /// Validates the model before it receives traffic.
     Validation,
-    /// Answers requests until it is told to stop.
+    /// Serves requests until stopped.
     Replica,
 }
 
 impl WorkloadSpec {
-    /// One node, and nothing else is asked for.
+    /// Creates a preemptible single-node spec with no other settings.
     pub fn plain() -> Self {
         Self {
             nodes: 1,
@@ -221,8 +220,8 @@ impl WorkloadSpec {
         }
     }
 
-    /// A run that works for this one: with its code, packages, variables, place and account, and without devices. It lacks a
-    /// name and a command.
+    /// Returns the spec of a CPU-only helper run that inherits this run's code, environment, pools and billing. The
+    /// caller must set the name and command.
     pub fn helper_spec(&self) -> Self {
         Self {
             source_sha256: self.source_sha256.clone(),
@@ -249,7 +248,7 @@ impl WorkloadSpec {
         true
     }
 
-    /// What every coordinator has to support before a submit of this may stand in their log.
+    /// Returns the feature level that all coordinators must support before this spec can be submitted.
     pub fn feature_level(&self) -> u32 {
         let level = if self.precedes_nodes {
             crate::FIRST_NODE_LEVEL
@@ -261,8 +260,8 @@ impl WorkloadSpec {
         level.max(self.launch.feature_level())
     }
 
-    /// The demand of each member, on a resolved spec, without what the policy has to say: where
-    /// devices are given out, ask [`crate::Policy::demand`].
+    /// Returns the per-rank demand of a resolved spec, ignoring the policy. Use [`crate::Policy::demand`] for
+    /// placement.
     pub fn demand(&self) -> RankDemand {
         let (devices, share_milli) = match self.gpu_share_milli {
             Some(share) => (1, share),
@@ -286,12 +285,12 @@ impl WorkloadSpec {
         }
     }
 
-    /// The pools in which it may start, in the order in which they are tried.
+    /// Returns the candidate pools in order of preference.
     pub fn pools(&self) -> impl Iterator<Item = &PoolName> {
         self.pool.iter().chain(&self.fallback_pools)
     }
 
-    /// The same, were it to start in this pool or nowhere.
+    /// Returns a copy pinned to `pool`, without fallbacks.
     pub fn in_pool(&self, pool: &PoolName) -> Self {
         Self {
             pool: Some(pool.clone()),
@@ -300,7 +299,7 @@ impl WorkloadSpec {
         }
     }
 
-    /// Thousandths of devices the whole gang holds when placed.
+    /// Returns the total demand of all ranks, in thousandths of a GPU.
     pub fn gpu_milli(&self) -> u64 {
         self.demand()
             .gpu_milli()

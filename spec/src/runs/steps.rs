@@ -1,17 +1,17 @@
-//! Steps of pipelines: what a step asks for, and which data it reads.
+//! Resources and data sources of pipeline steps.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Resources of a step. A step takes its code, environment variables, secrets, priority and tenant from the run of its
-/// pipeline, and so it does with pool, image, packages and cost tags unless it names its own.
+/// Resources of a step. Code, environment variables, secrets, priority and tenant are inherited from the pipeline run.
+/// Pool, image, packages and cost tags are inherited unless overridden.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct StepOptions {
-    /// Whole GPUs. Absent without `gpu_share_milli`: none.
+    /// Number of whole GPUs. Default: 0.
     pub gpus: Option<u32>,
-    /// Part of one GPU, in thousandths.
+    /// Fraction of one GPU, in thousandths.
     pub gpu_share_milli: Option<u32>,
     /// GPU memory that the step may use on each device, in MiB.
     pub gpu_memory_mib: Option<u64>,
@@ -23,15 +23,15 @@ pub struct StepOptions {
     pub memory_mib: Option<u64>,
     /// Size of `/dev/shm` in its container, in MiB.
     pub shm_size_mib: Option<u64>,
-    /// Pool.
+    /// Pool to run in.
     pub pool: Option<String>,
     /// Container image.
     pub image: Option<String>,
     /// Path of a requirements file in the project folder. Empty: no packages are installed.
     pub requirements_path: Option<String>,
-    /// Longest time to run.
+    /// Maximum run time.
     pub time_limit_ms: Option<u64>,
-    /// How often to try again after the step has failed.
+    /// Maximum number of retries after the step fails.
     pub retries: u32,
     /// Cost tags, in addition to those of the pipeline.
     pub tags: BTreeMap<String, String>,

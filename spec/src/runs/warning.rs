@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Warning {
-    /// How long before the time limit.
+    /// Time between the signal and the time limit.
     pub before_ms: u64,
     /// `SIGUSR1`, `SIGUSR2`, `SIGHUP` or `SIGINT`.
     #[serde(default)]
@@ -15,8 +15,8 @@ pub struct Warning {
     pub signal: WarningSignal,
 }
 
-/// The signals that a workload may ask to be warned with: those that end a program which does not
-/// handle them, and say nothing of the platform's own stop.
+/// Signals allowed as a time limit warning. Each terminates a program that does not handle it, and none is used by the
+/// platform to stop a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum WarningSignal {
     /// SIGUSR1.
@@ -35,10 +35,10 @@ pub enum WarningSignal {
 }
 
 impl WarningSignal {
-    /// Every one.
+    /// All allowed signals.
     pub const ALL: [Self; 4] = [Self::User1, Self::User2, Self::Hangup, Self::Interrupt];
 
-    /// `SIGUSR1`.
+    /// Returns the signal name, such as `SIGUSR1`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::User1 => "SIGUSR1",
@@ -48,7 +48,7 @@ impl WarningSignal {
         }
     }
 
-    /// Reads [`Self::as_str`].
+    /// Parses the output of [`Self::as_str`].
     pub fn parse(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|signal| signal.as_str() == text)
     }

@@ -1,28 +1,27 @@
-//! The Gregorian calendar, in integers: budgets run by its weeks and months, and prices begin on its days.
+//! Gregorian date arithmetic for budget periods and price changes.
 //!
-//! It has no leap seconds. [`Zone`](crate::Zone) moves it to the platform's time zone.
+//! Leap seconds are ignored. [`Zone`](crate::Zone) converts to the platform's time zone.
 
 /// Microseconds in a day.
 pub const DAY_US: u64 = 24 * crate::HOUR_US;
-/// The last moment that is told as a date: the end of the year 9999.
+/// 9999-12-31, in days since the Unix epoch. Later dates are clamped to it.
 const LAST_DAY: u64 = 2_932_896;
 
 /// A day of the Gregorian calendar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Date {
-    /// From 1970.
+    /// Year, 1970 or later.
     pub year: u64,
-    /// 1 to 12.
+    /// Month, 1 to 12.
     pub month: u64,
-    /// 1 to 31.
+    /// Day of the month, 1 to 31.
     pub day: u64,
 }
 
 impl Date {
-    /// The day in which a moment lies, in microseconds since 1970 in UTC; at most the last of 9999.
+    /// Returns the UTC date of a Unix timestamp in microseconds, clamped to the year 9999.
     ///
-    /// The arithmetic is Howard Hinnant's `civil_from_days` ("chrono-Compatible Low-Level Date
-    /// Algorithms", 2021), for days from 1970 on.
+    /// Uses Howard Hinnant's `civil_from_days` ("chrono-Compatible Low-Level Date Algorithms", 2021).
     pub fn from_unix_us(at_us: u64) -> Self {
         // Years begin in March, so that the leap day is the last of its year.
         let days = (at_us / DAY_US).min(LAST_DAY) + 719_468;
@@ -44,7 +43,7 @@ impl Date {
         }
     }
 
-    /// When its day begins, in microseconds since 1970; the inverse of [`Self::of`].
+    /// Returns the Unix timestamp of the start of this date. Inverse of [`Self::from_unix_us`].
     pub fn start_us(self) -> u64 {
         let year = self.year - u64::from(self.month <= 2);
         let year_of_era = year % 400;
@@ -54,7 +53,7 @@ impl Date {
         (year / 400 * 146_097 + day_of_era).saturating_sub(719_468) * DAY_US
     }
 
-    /// The first day of the month that is so many months after its own.
+    /// Returns the first day of the month that is `months` months later.
     pub fn month_start_after(self, months: u64) -> Self {
         let month = self.month - 1 + months;
         Self {
@@ -64,7 +63,7 @@ impl Date {
         }
     }
 
-    /// Its month: `2026-11`.
+    /// Formats the year and month, such as `2026-11`.
     pub fn month_text(self) -> String {
         format!("{:04}-{:02}", self.year, self.month)
     }
@@ -76,7 +75,7 @@ impl std::fmt::Display for Date {
     }
 }
 
-/// The first day of a month that is written `2026-11`.
+/// Parses a month such as `2026-11` and returns its first day.
 pub fn parse_month(text: &str) -> Option<Date> {
     let number = |digits: &str, count| {
         let is_plain = digits.len() == count && digits.bytes().all(|byte| byte.is_ascii_digit());

@@ -11,23 +11,23 @@ use serde::{Deserialize, Serialize};
 pub struct Zone {
     /// IANA name; empty for UTC.
     pub name: String,
-    /// From a moment on, in microseconds since 1970: so many seconds ahead of UTC. In order of time, the first from 0.
+    /// Sorted transitions as (Unix time in microseconds, UTC offset in seconds). The first is at time 0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub offsets: Vec<(u64, i32)>,
 }
 
 impl Zone {
-    /// Whether it is the default.
+    /// Returns whether this is the default zone, UTC.
     pub fn is_utc(&self) -> bool {
         self.name.is_empty()
     }
 
-    /// Its name as people read it.
+    /// Returns the display name.
     pub fn label(&self) -> &str {
         if self.is_utc() { "UTC" } else { &self.name }
     }
 
-    /// What its clocks show at a moment, in microseconds since they showed 1970-01-01 00:00.
+    /// Converts a Unix timestamp to local time, in microseconds since local 1970-01-01 00:00.
     pub fn local_us(&self, at_us: u64) -> u64 {
         let past_transitions = self
             .offsets
@@ -38,7 +38,7 @@ impl Zone {
         at_us.saturating_add_signed(i64::from(seconds) * 1_000_000)
     }
 
-    /// The first moment at which its clocks show this time or a later one: they may skip a time, or show it twice.
+    /// Returns the first Unix timestamp whose local time is at least `local_us`. This handles DST gaps and overlaps.
     pub fn utc_us(&self, local_us: u64) -> u64 {
         for (index, (from_us, seconds)) in self.offsets.iter().enumerate() {
             let at_us = local_us.saturating_add_signed(i64::from(*seconds) * -1_000_000);
@@ -50,24 +50,24 @@ impl Zone {
         local_us
     }
 
-    /// The day in which a moment lies.
+    /// Returns the local date of a timestamp.
     pub fn date(&self, at_us: u64) -> Date {
         Date::from_unix_us(self.local_us(at_us))
     }
 
-    /// Start and end of the day in which a moment lies.
+    /// Returns the start and end of the local day that contains a timestamp.
     pub fn day(&self, at_us: u64) -> (u64, u64) {
         let local_us = self.date(at_us).start_us();
         (self.utc_us(local_us), self.utc_us(local_us + DAY_US))
     }
 
-    /// Start and end of the month in which a date lies.
+    /// Returns the start and end of the local month that contains a date.
     pub fn month(&self, date: Date) -> (u64, u64) {
         let [first, next] = [0, 1].map(|months| date.month_start_after(months).start_us());
         (self.utc_us(first), self.utc_us(next))
     }
 
-    /// A moment as people write it: `2027-01-01 08:30 Europe/Berlin`, the time left out at midnight.
+    /// Formats a timestamp as `2027-01-01 08:30 Europe/Berlin`. Omits the time at midnight.
     pub fn text(&self, at_us: u64) -> String {
         let local_us = self.local_us(at_us);
         let (date, name) = (Date::from_unix_us(local_us), self.label());
@@ -80,7 +80,7 @@ impl Zone {
     }
 }
 
-/// A moment as people write it: `2027-01-01 08:30 UTC`, the time left out at midnight.
+/// Formats a timestamp as `2027-01-01 08:30 UTC`. Omits the time at midnight.
 pub fn utc_text(at_us: u64) -> String {
     Zone::default().text(at_us)
 }

@@ -17,7 +17,7 @@ impl<'a> Graph<'a> {
         }
     }
 
-    /// The nodes that one or more edges lead to from `start`.
+    /// Returns the nodes reachable from `start` through at least one edge.
     pub fn reachable(&self, start: &'a str) -> BTreeSet<&'a str> {
         let mut reached = BTreeSet::new();
         let mut pending = vec![start];

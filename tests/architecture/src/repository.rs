@@ -5,7 +5,7 @@ use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 
-/// The repository root. Cargo's run-time variable comes first, because the tests may have been built in another checkout.
+/// Returns the repository root. Prefers Cargo's run-time variable, as the build may be from another checkout.
 pub fn root() -> PathBuf {
     let folder = std::env::var("CARGO_MANIFEST_DIR");
     let folder = Path::new(folder.as_deref().unwrap_or(env!("CARGO_MANIFEST_DIR")));
@@ -25,7 +25,7 @@ pub fn run(program: &str, arguments: &str) -> String {
     String::from_utf8(output.stdout).expect("output is valid UTF-8")
 }
 
-/// All files that git does not ignore, including new ones.
+/// Lists all files that git does not ignore, including untracked ones.
 pub fn files() -> impl Iterator<Item = &'static str> {
     static FILES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
         run("git", "ls-files -z --cached --others --exclude-standard")
@@ -37,7 +37,7 @@ pub fn files() -> impl Iterator<Item = &'static str> {
     FILES.iter().map(String::as_str)
 }
 
-/// The files with this prefix and suffix. Panics if there are none, so that a move cannot disable a rule.
+/// Lists files by prefix and suffix. Panics if none match, so that moving files cannot disable a rule.
 pub fn files_in(prefix: &str, suffix: &str) -> Vec<&'static str> {
     let matches = |path: &&str| path.starts_with(prefix) && path.ends_with(suffix);
     let found: Vec<_> = files().filter(matches).collect();
@@ -45,17 +45,17 @@ pub fn files_in(prefix: &str, suffix: &str) -> Vec<&'static str> {
     found
 }
 
-/// The text of a file, or `None` if it is missing or binary.
+/// Reads a text file. Returns `None` if it is missing or binary.
 pub fn try_read(path: &str) -> Option<String> {
     std::fs::read_to_string(root().join(path)).ok()
 }
 
-/// The text of a file that must exist.
+/// Reads a text file. Panics on failure.
 pub fn read(path: &str) -> String {
     try_read(path).unwrap_or_else(|| panic!("cannot read {path}"))
 }
 
-/// The folder that contains a file.
+/// Returns the parent folder of a file.
 pub fn folder_of(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(folder, _)| folder)
 }

@@ -20,13 +20,13 @@ const PATH_KEYS: &[&str] = &[
 /// The contents of one module.
 #[derive(Default)]
 pub struct Syntax {
-    /// The items that it defines, and whether each has a `pub` of any kind.
+    /// The items that the module defines, and whether each has a `pub` of any kind.
     pub items: BTreeMap<String, bool>,
     /// Capitalised arguments of top-level macro calls. The macro may define them.
     pub macro_arguments: BTreeSet<String>,
-    /// Its `use` declarations, flattened. Those in functions come last.
+    /// Flattened `use` declarations. Those inside functions come last.
     pub imports: Vec<Import>,
-    /// Paths in its code. A single lower-case word counts only if it is called, since it is usually a variable.
+    /// Paths in the code. A single lower-case word counts only if it is called, since it is usually a variable.
     pub paths: BTreeSet<Vec<String>>,
     /// All identifiers, and each field access or method call as `receiver.name`.
     pub words: BTreeSet<String>,
@@ -37,11 +37,11 @@ pub struct Syntax {
 
 /// One leaf of a `use` declaration.
 pub struct Import {
-    /// The name that it binds, or `*`.
+    /// The name that the import binds, or `*`.
     pub name: String,
     /// The path, without a final `*` or `self`.
     pub path: Vec<String>,
-    /// Whether it is a re-export.
+    /// Whether the import is a re-export.
     pub is_public: bool,
 }
 
@@ -69,7 +69,7 @@ enum Position {
 }
 
 impl Syntax {
-    /// The paths of its imports and of its code.
+    /// Returns the paths in the module's imports and code.
     pub fn all_paths(&self) -> impl Iterator<Item = &[String]> {
         let imported = self.imports.iter().map(|import| &import.path);
         imported.chain(&self.paths).map(Vec::as_slice)

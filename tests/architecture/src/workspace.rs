@@ -7,11 +7,11 @@ use std::sync::LazyLock;
 
 /// A member of the workspace.
 pub struct Crate {
-    /// Its folder, such as `coordinator/core`.
+    /// Folder relative to the workspace root, such as `coordinator/core`.
     pub folder: String,
-    /// Its dependencies, on all platforms.
+    /// Direct dependencies on all platforms.
     pub dependencies: Vec<Dependency>,
-    /// Its library and binaries.
+    /// Library and binary targets.
     pub targets: Vec<ModuleTree>,
 }
 
@@ -19,9 +19,9 @@ pub struct Crate {
 pub struct Dependency {
     /// The folder of a workspace member, or the name of a third-party package.
     pub name: String,
-    /// Whether it is a workspace member.
+    /// Whether the dependency is a workspace member.
     pub is_member: bool,
-    /// Whether it is a dev-dependency.
+    /// Whether this is a dev-dependency.
     pub is_dev: bool,
 }
 

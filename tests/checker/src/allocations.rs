@@ -1,4 +1,4 @@
-//! Who holds what, summed anew from the members of live attempts.
+//! Resource allocations, recomputed from the ranks of active attempts.
 
 use crate::quota_tree::QuotaTree;
 use coordinator_core::runs::{Run, RunPhase};
@@ -6,19 +6,19 @@ use coordinator_core::state::State;
 use platform_spec::{DeviceId, NodeName, PoolName, RankPhase, RunId, TenantName};
 use std::collections::BTreeMap;
 
-/// What one member holds of its node.
+/// The resources allocated to one rank on its node.
 #[derive(Debug, Clone)]
 pub struct Allocation {
     pub run: RunId,
-    /// Thousandths and MiB of each device.
+    /// Share (milli-GPUs) and memory (MiB) on each device.
     pub devices: Vec<(DeviceId, u64, u64)>,
-    /// Thousandths by device model, as granted.
+    /// Allocated milli-GPUs by GPU model.
     pub models: Vec<(String, u64)>,
     pub cpu_milli: u64,
     pub memory_mib: u64,
 }
 
-/// What a run holds altogether.
+/// The total allocation of a run.
 #[derive(Debug, Clone)]
 struct RunUsage {
     tenant: TenantName,
@@ -27,7 +27,7 @@ struct RunUsage {
     models: Vec<(String, u64)>,
 }
 
-/// Every holding, by node and by run.
+/// All allocations, indexed by node and by run.
 #[derive(Debug, Clone)]
 pub struct Allocations<'a> {
     state: &'a State,
@@ -36,7 +36,7 @@ pub struct Allocations<'a> {
 }
 
 impl<'a> Allocations<'a> {
-    /// What the live members of the state hold.
+    /// Collects the allocations of all ranks that have not ended.
     pub fn from_state(state: &'a State) -> Self {
         let mut allocations = Self {
             state,
@@ -81,7 +81,7 @@ impl<'a> Allocations<'a> {
         allocations
     }
 
-    /// Writes down one more holding.
+    /// Records an allocation on a node.
     pub fn add(&mut self, node: NodeName, allocation: Allocation) {
         if let Some(run) = self.state.runs().get(&allocation.run) {
             let usage = self.by_run.entry(run.id).or_insert_with(|| RunUsage {
@@ -104,7 +104,7 @@ impl<'a> Allocations<'a> {
         self.by_node.entry(node).or_default().push(allocation);
     }
 
-    /// The books without these runs.
+    /// Returns a copy without the allocations of `runs`.
     pub fn without<'b>(&self, runs: impl IntoIterator<Item = &'b RunId>) -> Self {
         let mut rest = self.clone();
         for run in runs {
@@ -116,12 +116,12 @@ impl<'a> Allocations<'a> {
         rest
     }
 
-    /// What is held on a node.
+    /// Returns the allocations on a node.
     pub fn on_node(&self, node: &NodeName) -> &[Allocation] {
         self.by_node.get(node).map_or(&[], Vec::as_slice)
     }
 
-    /// Thousandths and MiB of one device that are held.
+    /// Returns the allocated share (milli-GPUs) and memory (MiB) of a device.
     pub fn device_usage(&self, node: &NodeName, device: &DeviceId) -> (u64, u64) {
         self.on_node(node)
             .iter()
@@ -132,7 +132,7 @@ impl<'a> Allocations<'a> {
             })
     }
 
-    /// CPU and memory of a node that are reserved.
+    /// Returns the allocated CPU (millicores) and memory (MiB) of a node.
     pub fn node_usage(&self, node: &NodeName) -> (u64, u64) {
         self.on_node(node)
             .iter()
@@ -141,7 +141,7 @@ impl<'a> Allocations<'a> {
             })
     }
 
-    /// What a tenant and all below it hold in a pool, of one model or of all.
+    /// Returns the milli-GPUs that a tenant and its descendants use in a pool, optionally of one GPU model.
     pub fn used_milli(&self, tenant: &TenantName, pool: &PoolName, model: Option<&str>) -> u64 {
         let tree = QuotaTree::new(self.state.tenants(), pool, None);
         self.by_run
@@ -157,26 +157,26 @@ impl<'a> Allocations<'a> {
             .sum()
     }
 
-    /// What a run holds altogether.
+    /// Returns the total milli-GPUs allocated to a run.
     pub fn run_milli(&self, run: RunId) -> u64 {
         self.by_run.get(&run).map_or(0, |held| held.milli)
     }
 
-    /// Whether a run holds anything of a model.
+    /// Whether the run uses any GPU of this model.
     pub fn holds_model(&self, run: RunId, model: &str) -> bool {
         self.by_run
             .get(&run)
             .is_some_and(|held| held.models.iter().any(|(held, _)| held == model))
     }
 
-    /// Whether a fault keeps a device from everybody.
+    /// Whether a fault makes the device unschedulable.
     pub fn is_withheld(&self, node: &NodeName, device: &DeviceId) -> bool {
         let faults = self.state.nodes().get(node).map(|node| &node.faults);
         let mut faults = faults.into_iter().flatten();
         faults.any(|known| known.fault.device.as_ref() == Some(device) && known.blocks_placement())
     }
 
-    /// Thousandths of devices on ready nodes of a pool that nobody holds, of one model or of all.
+    /// Returns the unallocated milli-GPUs on the ready nodes of a pool, optionally of one GPU model.
     pub fn idle_milli(&self, pool: &PoolName, model: Option<&str>) -> u64 {
         self.state
             .nodes()
@@ -195,24 +195,24 @@ impl<'a> Allocations<'a> {
     }
 }
 
-/// What is held once the placements are made.
+/// The allocations after a plan's placements are applied.
 pub struct AppliedPlacements<'a> {
     pub allocations: Allocations<'a>,
-    /// Runs that were given devices, and whether they borrow.
+    /// The placed runs, and whether each borrows quota.
     pub runs: BTreeMap<RunId, bool>,
-    /// In which of the pools that they name, counted from 0.
+    /// For each placed run, the index of the chosen pool in its pool list.
     pub choices: BTreeMap<RunId, usize>,
 }
 
 impl<'a> AppliedPlacements<'a> {
-    /// What is held when those who have a claim were given devices and nobody else was yet.
+    /// Returns the allocations with only the placements of preemptors applied.
     pub fn with_preemptors_only(&self, state: &State) -> Allocations<'a> {
         let is_preemptor = |run: &RunId| state.runs().get(run).is_some_and(|run| run.has_claim);
         let others = self.runs.keys().filter(|run| !is_preemptor(run));
         self.allocations.without(others)
     }
 
-    /// Whether a run was given devices in this pool.
+    /// Whether the run was placed in `pool`.
     pub fn is_in(&self, run: &Run, pool: &PoolName) -> bool {
         self.choices
             .get(&run.id)

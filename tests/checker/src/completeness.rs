@@ -1,6 +1,6 @@
-//! What a plan leaves undone: nothing that may start and fits, in whichever of its pools, nobody owed put
-//! behind one that borrows, no room taken that is kept. Who starts in a later pool is judged in those before
-//! as if it waited there.
+//! Checks the runs that a plan leaves queued: no eligible run fits in any of its pools, no borrower is placed ahead of
+//! a run within quota, and no capacity nominated for a preemptor is taken. A run placed in a fallback pool is checked
+//! as if it were still queued in its preferred pools.
 
 use crate::allocations::{Allocations, AppliedPlacements};
 use crate::eligibility::check_quota;
@@ -14,7 +14,7 @@ use coordinator_scheduler::{MAX_BLOCKED_QUEUES, MAX_PLACEMENTS, Plan};
 use platform_spec::{NodeName, PoolName, RunId, TenantName};
 use std::collections::BTreeSet;
 
-/// Judges what still waits after the plan.
+/// Checks every run that the plan leaves queued or places in a fallback pool.
 pub fn check(
     state: &State,
     plan: &Plan,
@@ -23,7 +23,7 @@ pub fn check(
     violations: &mut Vec<Violation>,
 ) {
     check_nominated_capacity(state, placed, pending, violations);
-    // It was cut at its bound: the next one goes on.
+    // The plan was truncated at the placement limit. The next plan continues it.
     if plan.placements.len() >= MAX_PLACEMENTS {
         return;
     }
@@ -47,8 +47,8 @@ pub fn check(
     }
 }
 
-/// In how many of its pools, from the first on, a run might have started and did not: in those before the
-/// one where it does, and where others are stopping for it in the first alone.
+/// Returns how many of the run's pools to check, starting from the first: those before the pool it was placed in, or
+/// only the first if it is waiting for victims to stop.
 fn pools_to_check(
     run: &Run,
     placed: &AppliedPlacements<'_>,
@@ -63,12 +63,12 @@ fn pools_to_check(
     }
 }
 
-/// Whether a run waits, and nothing holds it back.
+/// Whether the run is queued and not blocked by a back-off or budget.
 pub fn may_start(state: &State, run: &Run) -> bool {
     run.phase == RunPhase::Queued && !crate::eligibility::is_blocked(state, run)
 }
 
-/// What makes two runs of a tenant equal but for their priority.
+/// Whether two runs have the same tenant and resource request, ignoring priority.
 fn has_same_shape(one: &Run, other: &Run) -> bool {
     let (a, b) = (&one.spec, &other.spec);
     one.tenant == other.tenant
@@ -91,7 +91,7 @@ fn has_same_shape(one: &Run, other: &Run) -> bool {
         && a.image.is_some() == b.image.is_some()
 }
 
-/// How many different shapes a tenant has waiting: at a bound of them a pass gives up.
+/// Counts the tenant's distinct queued request shapes. A scheduling pass tries only a limited number of them.
 fn queued_shape_count(state: &State, run: &Run, (choice, pool): (usize, &PoolName)) -> usize {
     let mut distinct: Vec<&Run> = Vec::new();
     for other in state.runs().values() {
@@ -106,7 +106,7 @@ fn queued_shape_count(state: &State, run: &Run, (choice, pool): (usize, &PoolNam
     distinct.len()
 }
 
-/// Nodes with devices that the plan keeps for others than this run.
+/// Returns the nodes on which the plan reserves devices for other runs.
 pub fn nodes_reserved_for_others<'p>(run: &Run, plan: &'p Plan) -> BTreeSet<&'p NodeName> {
     plan.reservations
         .iter()
@@ -116,7 +116,7 @@ pub fn nodes_reserved_for_others<'p>(run: &Run, plan: &'p Plan) -> BTreeSet<&'p 
         .collect()
 }
 
-/// What is wrong with it that a run waits which might be tried like this.
+/// Returns a violation if the queued run should have been placed with this request.
 fn check_queued_run(
     (state, plan, placed, is_preemptor): (
         &State,
@@ -140,7 +140,7 @@ fn check_queued_run(
         .collect();
     let granted =
         |model: Option<&str>, name: &TenantName| placed.allocations.used_milli(name, pool, model);
-    // Who awaits devices counts on each model that it may come to hold.
+    // A pending preemptor counts against every GPU model that it accepts.
     let used = |model: Option<&str>, name: &TenantName| {
         let more = preemptors
             .iter()
@@ -151,7 +151,7 @@ fn check_queued_run(
         granted(model, name) + more.sum::<u64>()
     };
     let reserved = nodes_reserved_for_others(run, plan);
-    // A claimant may be kept any node where one of its members could go, and no more than it has.
+    // Each rank of a pending preemptor may occupy one node, and the checker does not know which.
     let nominated_nodes: usize = preemptors
         .iter()
         .map(|preemptor| preemptor.spec.nodes as usize)
@@ -173,7 +173,7 @@ fn check_queued_run(
             })
         }
         Ok(true) => None,
-        // Who names a pool first goes before those who fall back on it, borrowing or not.
+        // Runs that prefer this pool take precedence over runs that fall back to it, even if they borrow.
         Ok(false) if choice > 0 => None,
         Ok(false) => {
             let borrowing: BTreeSet<RunId> = placed

@@ -8,8 +8,8 @@ use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use platform_spec::TenantName;
 
-/// Whether a run may hold what it asks, by `used` for guarantees and ceilings and by `granted` for
-/// what is kept; and if it may, whether it borrows.
+/// Checks a request against the quotas and returns whether it borrows. Guarantees and limits are checked against
+/// `used`, lending limits against `granted`.
 pub fn check_quota(
     state: &State,
     run: &Run,
@@ -39,7 +39,7 @@ pub fn check_quota(
     Ok(borrows)
 }
 
-/// What tenants hold, of one model or of all.
+/// Returns a tenant's usage in milli-GPUs, optionally of one GPU model.
 pub type ModelUsageFn<'u> = &'u dyn Fn(Option<&str>, &TenantName) -> u64;
 
 fn check_quota_dimension(
@@ -84,8 +84,7 @@ fn check_quota_dimension(
     }
 }
 
-/// Whether a run that waits may not start yet, whatever is free: its back-off is not over, or a budget
-/// that it draws on is spent.
+/// Whether a queued run is blocked by a retry back-off or an exhausted budget.
 pub(crate) fn is_blocked(state: &State, run: &Run) -> bool {
     run.held_until_us
         .is_some_and(|at_us| at_us > state.time_us())

@@ -1,4 +1,4 @@
-//! Whether a member fits a node beside what is held there, read straight off the specification.
+//! Whether a rank fits on a node given the existing allocations, computed directly from the workload spec.
 
 use crate::allocations::{Allocation, Allocations};
 use crate::quota_tree::QuotaTree;
@@ -8,17 +8,17 @@ use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use platform_spec::{NodeName, Policy, PoolName, WorkloadSpec};
 
-/// What one member asks of a node.
+/// The resources that one rank requests.
 #[derive(Debug, Clone)]
 pub struct RankRequest<'a> {
     spec: &'a WorkloadSpec,
-    /// Where it is to start: the first of its pools, unless another is asked about.
+    /// The target pool. Defaults to the run's first pool.
     pool: Option<&'a PoolName>,
-    /// The most memory of each device that the policy lets its model have.
+    /// The policy's per-device memory cap for the run's model.
     cap_mib: Option<u64>,
-    /// Memory of each device that must stay nobody's beside it: for the driver of what is shared.
+    /// Memory that must stay unallocated on a shared device, for the driver.
     driver_reserve_mib: u64,
-    /// The one device model that it is tried on.
+    /// The GPU model that the request is restricted to, if any.
     only_model: Option<&'a str>,
 }
 
@@ -40,7 +40,7 @@ impl<'a> RankRequest<'a> {
         }
     }
 
-    /// The same in another pool.
+    /// Retargets the request at another pool.
     pub fn in_pool(self, pool: &'a PoolName) -> Self {
         Self {
             pool: Some(pool),
@@ -48,17 +48,17 @@ impl<'a> RankRequest<'a> {
         }
     }
 
-    /// Where it is to start.
+    /// Returns the target pool.
     pub fn pool(&self) -> Option<&'a PoolName> {
         self.pool
     }
 
-    /// What a run may be tried as in its first pool.
+    /// Returns the variants of a run's request in its first pool.
     pub fn variants(state: &'a State, run: &'a Run) -> Vec<Self> {
         Self::new(run, state.policy()).split_by_model(state)
     }
 
-    /// On one model after another where any line of the pool is for one.
+    /// Returns one variant per acceptable GPU model if the pool has per-model quotas, otherwise only `self`.
     pub fn split_by_model(self, state: &'a State) -> Vec<Self> {
         let request = self;
         let is_by_model = request.pool.is_some_and(|pool| {
@@ -85,7 +85,7 @@ impl<'a> RankRequest<'a> {
         models.into_iter().map(for_model).collect()
     }
 
-    /// The lines that bind it: those over all models, and those for the one it is tried on.
+    /// Returns the applicable quota dimensions: the pool total (`None`), and the GPU model if it has quotas.
     pub fn dimensions(&self, state: &State) -> Vec<Option<&'a str>> {
         let mut dimensions = vec![None];
         if let (Some(pool), Some(model)) = (self.pool, self.only_model)
@@ -96,7 +96,7 @@ impl<'a> RankRequest<'a> {
         dimensions
     }
 
-    /// Devices for each member.
+    /// Returns the number of devices per rank.
     pub fn devices(&self) -> u64 {
         match self.spec.gpu_share_milli {
             Some(_) => 1,
@@ -104,12 +104,12 @@ impl<'a> RankRequest<'a> {
         }
     }
 
-    /// Thousandths of each device.
+    /// Returns the requested share of each device, in milli-GPUs.
     pub fn share_milli(&self) -> u64 {
         u64::from(self.spec.gpu_share_milli.unwrap_or(1000))
     }
 
-    /// Memory that it takes of a device.
+    /// Returns the memory that the rank needs on `device`, after applying the cap.
     pub fn memory_mib(&self, device: &DeviceDescription) -> u64 {
         let requested = match self.spec.gpu_memory_mib {
             Some(requested) => requested,
@@ -125,7 +125,7 @@ impl<'a> RankRequest<'a> {
         }
     }
 
-    /// What all who hold a device with it may hold of its memory together.
+    /// Returns the device's memory minus the driver reserve.
     pub fn allocatable_mib(&self, device: &DeviceDescription) -> u64 {
         device.memory_mib.saturating_sub(self.driver_reserve_mib)
     }
@@ -138,19 +138,19 @@ impl<'a> RankRequest<'a> {
         self.spec.memory_mib.unwrap_or(0)
     }
 
-    /// Thousandths of devices that all members hold together.
+    /// Returns the milli-GPUs requested by all ranks together.
     pub fn total_milli(&self) -> u64 {
         self.devices() * self.share_milli() * u64::from(self.spec.nodes)
     }
 
-    /// Whether a device is of the model asked for: the very name, or its family without the memory.
+    /// Whether the device has the requested GPU model, by full name or by family (the name without the memory size).
     pub fn accepts(&self, device: &DeviceDescription) -> bool {
         self.only_model
             .is_none_or(|only_model| device.model == only_model)
             && self.accepts_model(&device.model)
     }
 
-    /// The same of a model's name.
+    /// Whether a GPU model name matches the requested name or family.
     pub fn accepts_model(&self, model: &str) -> bool {
         let Some(requested) = &self.spec.gpu_model else {
             return true;
@@ -159,7 +159,7 @@ impl<'a> RankRequest<'a> {
         model == requested || model.starts_with(&format!("{requested}-"))
     }
 
-    /// Why a node takes no member at all, whatever is free there.
+    /// Returns why the node cannot host the rank regardless of free capacity.
     pub fn ineligibility_reason(&self, node: &Node) -> Option<&'static str> {
         let runtime = match self.spec.image {
             Some(_) => "docker",
@@ -176,7 +176,7 @@ impl<'a> RankRequest<'a> {
         }
     }
 
-    /// Whether one device has room for its part of a member.
+    /// Whether the device is usable and has enough free share and memory.
     pub fn fits_device(
         &self,
         node: &NodeName,
@@ -190,14 +190,14 @@ impl<'a> RankRequest<'a> {
             && memory + self.memory_mib(device) <= self.allocatable_mib(device)
     }
 
-    /// Whether CPU and memory of a node suffice.
+    /// Whether the node has enough free CPU and memory.
     pub fn fits_host(&self, node: &Node, allocations: &Allocations<'_>) -> bool {
         let (cpu, memory) = allocations.node_usage(&node.description.name);
         cpu + self.cpu_milli() <= node.description.cpu_milli
             && memory + self.node_memory_mib() <= node.description.memory_mib
     }
 
-    /// Whether a member fits a node.
+    /// Whether one rank fits on the node.
     pub fn fits(&self, node: &Node, allocations: &Allocations<'_>) -> bool {
         let fitting_devices = node
             .description
@@ -210,7 +210,7 @@ impl<'a> RankRequest<'a> {
             && fitting_devices as u64 >= self.devices()
     }
 
-    /// The nodes on each of which a member fits.
+    /// Returns the nodes on which one rank fits.
     pub fn fitting_nodes<'s>(
         &self,
         state: &'s State,
@@ -224,7 +224,7 @@ impl<'a> RankRequest<'a> {
             .collect()
     }
 
-    /// What a member holds once it is on these devices.
+    /// Returns the allocation that results from placing the rank on `devices`.
     pub fn allocation<'d>(
         &self,
         run: &Run,
@@ -253,7 +253,7 @@ impl<'a> RankRequest<'a> {
     }
 }
 
-/// The cap of a model: its own line, else that of the longest pattern `prefix*` that it begins with.
+/// Returns a model's memory cap: its exact entry, or else the longest matching `prefix*` pattern.
 fn cap_mib(policy: &Policy, model: &str) -> Option<u64> {
     if let Some(cap) = policy.gpu_memory_caps_mib.get(model) {
         return Some(*cap);

@@ -1,16 +1,14 @@
-//! Judges plans of the scheduler from first principles, sharing no code with it.
+//! Verifies scheduler plans independently, sharing no code with the scheduler.
 //!
-//! [`judge`] reads what the state says of nodes, runs, tenants and policy, does its own sums, and
-//! compares the plan with what was promised: every placement fits and stands, gangs are whole and lie
-//! together, no tenant's run passes one that stands before it, what is kept is free by then, nobody
-//! is stopped without a right, too early or in vain, and no device idles while a run waits that may
-//! have it. Its code is as plain as it can be, and quadratic where that is plainer.
+//! [`check_plan`] recomputes usage from the nodes, runs, tenants and policy in the state. It checks that placements fit
+//! and respect quotas, gangs are complete and co-located, each tenant's queue order holds, reservations can be met,
+//! preemptions are permitted, necessary and not premature, and no device idles while an eligible run waits. The code
+//! favours simplicity over speed and is quadratic in places.
 //!
-//! Architecture invariant: of `coordinator_core` it uses the stored types, the reads of `State`
-//! that nothing is derived in, and the plan itself. It asks no function that the planner or admission
-//! decides by; `tests/architecture` holds that. What it leaves to other tests: in which order tenants take
-//! their turns, which of several possible victims is the cheapest, and what is foretold of a run or spent of
-//! a budget, for which it takes the state's word.
+//! Architecture invariant: from `coordinator_core` it uses only the stored types, plain accessors of `State` and the
+//! plan. It calls no decision logic of the planner or of admission; `tests/architecture` enforces this. It does not
+//! check the scheduling order between tenants or the choice of the cheapest victim, and it trusts the state's run
+//! estimates and budget spending.
 
 mod allocations;
 mod completeness;
@@ -35,13 +33,13 @@ use coordinator_core::state::State;
 use coordinator_scheduler::Plan;
 use preemptors::PendingPreemptions;
 
-/// Everything that is wrong with a plan made for this state at this time; empty: it is right.
+/// Returns all violations in a plan made for `state` at `now_us`. A valid plan has none.
 pub fn check_plan(state: &State, plan: &Plan, now_us: u64) -> Vec<Violation> {
     let before = Allocations::from_state(state);
     let pending = PendingPreemptions::from_state(state, &before, &|_| false);
     let mut violations = Vec::new();
     let placed = placements::check(state, &before, plan, &pending, &mut violations);
-    // What is stopping for a claimant that starts in this very plan is there for the next.
+    // If this plan places a preemptor, the capacity of its stopping victims becomes available to other runs.
     let has_started = |run: &Run| {
         let pool = run.spec.pool.as_ref();
         pool.is_some_and(|pool| placed.is_in(run, pool))

@@ -1,19 +1,18 @@
-//! Who finds a node of its own, when several want the same: each member has a seat, and an augmenting path
-//! finds it a node by moving others along.
+//! Bipartite matching of ranks to distinct nodes, using augmenting paths.
 
 use platform_spec::NodeName;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The members that have found a node.
+/// A matching of ranks to distinct nodes.
 #[derive(Debug, Clone, Default)]
 pub struct NodeMatching<'a> {
-    /// The nodes that would do, by seat.
+    /// Candidate nodes of each rank.
     candidates: Vec<Vec<&'a NodeName>>,
     matched: BTreeMap<&'a NodeName, usize>,
 }
 
 impl<'a> NodeMatching<'a> {
-    /// Finds each of so many members a node among these, or leaves everything as it was.
+    /// Matches each rank to a distinct node of `fitting`. On failure, leaves the matching unchanged.
     pub fn try_assign(&mut self, ranks: usize, fitting: &[&'a NodeName]) -> bool {
         let before = self.clone();
         for _ in 0..ranks {

@@ -1,5 +1,5 @@
-//! Order within a tenant: who names a pool sooner first, then the higher priority, then, where the pool says so,
-//! who was submitted first. Who stands before and asks for no more is not passed by.
+//! Checks the queue order within a tenant: by pool preference, then priority, then submission time in FIFO pools. A run
+//! must not be overtaken by a later run that requests at least as much.
 
 use crate::Violation;
 use crate::allocations::AppliedPlacements;
@@ -7,8 +7,7 @@ use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use platform_spec::{PoolName, PoolOrder, WorkloadSpec};
 
-/// Judges whether somebody was placed in a pool before a run that has found no room there and stands
-/// before them.
+/// Checks that no run behind `run` in the queue was placed in the pool instead of it.
 pub fn check(
     state: &State,
     run: &Run,
@@ -42,14 +41,14 @@ fn is_ahead_of(state: &State, pool: &PoolName, run: &Run, other: &Run) -> bool {
             && run.id < other.id)
 }
 
-/// Whether wherever and whenever the other may start, the run might have instead.
+/// Whether `run` could start wherever and whenever `other` can.
 fn requests_no_more(run: &Run, other: &Run) -> bool {
     let (a, b) = (&run.spec, &other.spec);
     let gpus = |spec: &WorkloadSpec| match spec.gpu_share_milli {
         Some(_) => 1,
         None => spec.gpus.unwrap_or(0),
     };
-    // What it may be given beside reservations depends on how long it may run.
+    // Backfilling around reservations depends on the time limit.
     let ends_no_later = match (a.time_limit_ms, b.time_limit_ms) {
         (_, None) => true,
         (None, Some(_)) => false,

@@ -1,4 +1,4 @@
-//! Every placement beside what is held and what the plan gave before it.
+//! Checks each placement against the existing allocations and the plan's earlier placements.
 
 use crate::allocations::{Allocations, AppliedPlacements};
 use crate::eligibility::check_quota;
@@ -13,7 +13,7 @@ use coordinator_scheduler::Plan;
 use platform_spec::TenantName;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Which of its run's pools a placement is in, by its first node; the first where it is in none of them.
+/// Returns the index of the first node's pool in the run's pool list, or 0 if it is not listed.
 fn choice(state: &State, run: &Run, placement: &Placement) -> usize {
     let first = placement.members.first();
     let node = first.and_then(|rank| state.nodes().get(&rank.node));
@@ -24,7 +24,7 @@ fn choice(state: &State, run: &Run, placement: &Placement) -> usize {
     .unwrap_or(0)
 }
 
-/// Judges placements one after another.
+/// Checks and applies the plan's placements in order.
 pub fn check<'a>(
     state: &'a State,
     before: &Allocations<'a>,
@@ -32,7 +32,7 @@ pub fn check<'a>(
     pending: &PendingPreemptions<'_>,
     violations: &mut Vec<Violation>,
 ) -> AppliedPlacements<'a> {
-    // Whether nothing is kept for anybody, so that each could have had any room.
+    // Without reservations or pending preemptions, the planner could have chosen any free capacity.
     let is_unconstrained = plan.reservations.is_empty() && pending.preemptors.is_empty();
     let mut placed = AppliedPlacements {
         allocations: before.clone(),
@@ -114,7 +114,7 @@ fn check_well_formed(run: &Run, placement: &Placement, violations: &mut Vec<Viol
     }
 }
 
-/// The way in which it was tried: where it may be on one of several models, all of its devices are of one.
+/// Returns the request variant that matches the placement, or `None` if the placement mixes GPU models.
 fn matching_variant<'w, 'a>(
     state: &State,
     variants: &'w [RankRequest<'a>],
@@ -130,7 +130,7 @@ fn matching_variant<'w, 'a>(
         })
         .collect();
     match variants {
-        // Whether a single way accepts them is judged by itself.
+        // With a single variant, `check_ranks` reports a model mismatch.
         [only] => Some(only),
         _ => variants
             .iter()
@@ -138,7 +138,7 @@ fn matching_variant<'w, 'a>(
     }
 }
 
-/// Whether it borrows; and whether it may hold so much more at all.
+/// Records any quota violation and returns whether the run borrows.
 fn check_placement_quota(
     state: &State,
     run: &Run,

@@ -1,4 +1,4 @@
-//! Who is stopped for whom: by what right, not too early, and never in vain.
+//! Checks that each preemption is permitted, necessary and respects the minimum run time.
 
 use crate::allocations::Allocations;
 use crate::completeness::nodes_reserved_for_others;
@@ -16,13 +16,13 @@ use platform_spec::{NodeName, RunId, TenantName};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One waiting run and those that the plan stops for it.
+/// A preemptor and its victims in this plan.
 struct VictimSet<'a> {
     preemptor: &'a Run,
     victims: BTreeSet<RunId>,
 }
 
-/// Judges each preemption in order, then what each claimant's amount to.
+/// Checks each preemption in order, then each preemptor's set of victims.
 pub fn check(
     state: &State,
     allocations: &Allocations<'_>,
@@ -82,7 +82,7 @@ pub fn check(
     }
     for position in 0..groups.len() {
         let preemptor = groups[position].preemptor;
-        // Where it might be tried on several models, one is enough.
+        // The victims only need to be valid for one of the acceptable GPU models.
         let mut found = RankRequest::variants(state, preemptor)
             .into_iter()
             .map(|request| {
@@ -167,7 +167,7 @@ fn check_well_formed<'a>(
     Some((victim, preemptor))
 }
 
-/// In a pool that shares time a run on one node moves for a larger one, if it has room elsewhere.
+/// Checks a migration: in a time-sharing pool, a single-node run may move for a larger run if it fits elsewhere.
 fn migration_error(
     state: &State,
     allocations: &Allocations<'_>,
@@ -197,10 +197,10 @@ fn migration_error(
     Some(reason.to_owned())
 }
 
-/// Within a tenant a higher priority of a class that may takes, or an earlier level where the pool shares time;
-/// from another tenant the owner of what it borrows, and who has less of what is lent; where the pool shares time, an
-/// earlier level has whatever is borrowed, and a later one nothing.
-/// Whoever stops is counted as gone, and whoever that is for as being there.
+/// Returns why the preemption is not permitted. Within a tenant, it takes a preempting class and a higher priority or
+/// earlier time-sharing level. Across tenants, an owner may reclaim its quota, and a borrower may preempt to reach its
+/// fair share. With time sharing, an earlier level may take any borrowed capacity and a later level none. Stopping runs
+/// count as ended, and their preemptors as started.
 fn permission_error<'a>(
     state: &State,
     allocations: &Allocations<'_>,
@@ -226,7 +226,7 @@ fn permission_error<'a>(
     }
     let pool = preemptor.spec.pool.as_ref()?;
     let tree = QuotaTree::new(state.tenants(), pool, None);
-    // One that awaits others' end may be given more victims by this plan, and asks for no more by that.
+    // Deduplicate: a pending preemptor may get more victims in this plan, but its request counts once.
     let other_preemptors: BTreeMap<RunId, &Run> = others
         .filter(|run| run.spec.pool.as_ref() == Some(pool))
         .map(|run| (run.id, run))
@@ -246,7 +246,7 @@ fn permission_error<'a>(
         .collect();
     let rest = allocations.without(&leaving);
     let staying = |model: Option<&str>, name: &TenantName| rest.used_milli(name, pool, model);
-    // Which of the models that others accept they will hold nobody knows: what could be is left out.
+    // The GPU models that other preemptors will get are unknown, so they count only towards the pool total.
     let with_preemptors = |model: Option<&str>, name: &TenantName| {
         let more = other_preemptors
             .values()
@@ -310,7 +310,7 @@ fn permission_error<'a>(
     ))
 }
 
-/// With all of its victims gone a claimant fits and stands, and without any one of them it does not.
+/// Checks that the victims are sufficient for the preemptor's capacity and quota, and that each is necessary.
 fn check_victim_set(
     state: &State,
     allocations: &Allocations<'_>,
@@ -361,7 +361,7 @@ fn check_victim_set(
         });
         return violations;
     }
-    // However the others' members are laid out, they take no more nodes than they have members.
+    // Other preemptors occupy at most one node per rank.
     let other_ranks: usize = groups
         .iter()
         .map(|group| group.preemptor)
@@ -402,21 +402,20 @@ fn check_victim_set(
     violations
 }
 
-/// Whether a run that is to start will hold devices of this model: of several it will be on one, and which is
-/// not known. Only what is certain speaks against stopping somebody for one behind it.
+/// Whether a pending run is certain to use this GPU model. Only certain usage can invalidate a later preemption.
 fn will_hold(state: &State, run: &Run, model: &str) -> bool {
     let mut variants = RankRequest::variants(state, run).into_iter();
     let first = variants.next();
     variants.next().is_none() && first.is_some_and(|request| request.accepts_model(model))
 }
 
-/// Whether it may come to: what is possible is reason enough to stop another.
+/// Whether a pending run might use this GPU model. Possible usage is enough to justify another victim.
 fn may_hold(state: &State, run: &Run, model: &str) -> bool {
     RankRequest::new(run, state.policy()).accepts_model(model)
 }
 
-/// What would hold a claimant up once these have gone, and those that go before it have started: by whether
-/// such a one counts on a model.
+/// Returns the quota violation that would block the preemptor after `gone` have ended and earlier preemptors have
+/// started. `holds` decides whether an earlier preemptor counts against a GPU model.
 fn quota_error_after(
     state: &State,
     allocations: &Allocations<'_>,
@@ -456,7 +455,7 @@ fn quota_error_after(
         .map(|violation| format!("{violation:?}"))
 }
 
-/// All claimants of the plan find nodes of their own, none of which two of them have to share.
+/// Checks that all preemptors in the plan can be matched to distinct nodes.
 fn check_distinct_nodes(
     state: &State,
     allocations: &Allocations<'_>,

@@ -1,8 +1,7 @@
-//! Who stops for whom since plans before this one: what those who claimed it wait for, and that nobody takes
-//! the room that they will have.
+//! Tracks preemptions from earlier plans, and checks that no other run takes the capacity that they free.
 //!
-//! Who a claimant counts as awaiting is asked in two ways. Whoever might have its room kept is no sign of a wrong
-//! plan where others find less. And where nothing but a wrong plan could keep it from its room, it must have it.
+//! Both estimates are conservative. Any preemptor that might have a nomination excuses leaving other runs queued. Lost
+//! capacity is reported only for a preemptor that nothing but an invalid plan could block.
 
 use crate::Violation;
 use crate::allocations::{Allocations, AppliedPlacements};
@@ -17,19 +16,19 @@ use platform_spec::{NodeName, RunId, TenantName};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Ways to lay out claimants beside each other that are tried at most.
+/// Maximum number of preemptor layouts to search.
 const MAX_LAYOUTS: usize = 1_000;
 
-/// Who is stopping for whom since plans before this one.
+/// In-flight preemptions from earlier plans.
 pub struct PendingPreemptions<'a> {
-    /// Waiting runs that may await others' end, with those who are stopping for them.
+    /// Queued preemptors that may be waiting for other runs to end, each with its stopping victims.
     pub preemptors: BTreeMap<RunId, (&'a Run, BTreeSet<RunId>)>,
-    /// Runs stopping for nobody that waits: cancelled, evicted, their claimant cancelled or started.
+    /// Stopping runs without a queued preemptor: cancelled, evicted, or their preemptor was cancelled or started.
     pub leaving: BTreeSet<RunId>,
 }
 
 impl<'a> PendingPreemptions<'a> {
-    /// Beside what is held, and without the claims of those who have started by now.
+    /// Collects the in-flight preemptions, ignoring preemptors for which `has_started` is true.
     pub fn from_state(
         state: &'a State,
         allocations: &Allocations<'_>,
@@ -39,7 +38,7 @@ impl<'a> PendingPreemptions<'a> {
             preemptors: BTreeMap::new(),
             leaving: BTreeSet::new(),
         };
-        // Who has had devices since has what it claimed, though it may wait again.
+        // A run stops being a preemptor once it is placed, even if it is requeued later.
         let is_preemptor =
             |run: &Run| run.phase == RunPhase::Queued && run.has_claim && !has_started(run);
         for run in state.runs().values() {
@@ -65,8 +64,8 @@ impl<'a> PendingPreemptions<'a> {
         if pending.stopping().is_empty() {
             return pending;
         }
-        // One whose victims have gone awaits whoever else is leaving, if it can start then: where it fits as
-        // those go who leave for nobody, and is let as soon as all have gone.
+        // A preemptor whose victims have ended still waits for other stopping runs, if it fits once the `leaving` runs
+        // have ended and its quota allows it once all stopping runs have ended.
         let rest = allocations.without(&pending.leaving);
         let staying = allocations.without(&pending.stopping());
         let used = |run: &Run, model: Option<&str>, name: &TenantName| {
@@ -88,25 +87,23 @@ impl<'a> PendingPreemptions<'a> {
         pending
     }
 
-    /// Everybody who is told to stop.
     fn stopping(&self) -> BTreeSet<RunId> {
         let victims = self.preemptors.values().flat_map(|(_, victims)| victims);
         victims.chain(&self.leaving).copied().collect()
     }
 }
 
-/// A run that is to have its room once others have left.
+/// A preemptor that is entitled to capacity once other runs have ended.
 struct PendingPreemptor<'a> {
     run: &'a Run,
-    /// As what the lines will let it start, whatever else is awaited.
+    /// Request variants that the quotas allow even if all other preemptors start.
     variants: Vec<RankRequest<'a>>,
-    /// Who leaves until then.
+    /// Runs that end before this one starts.
     gone: BTreeSet<RunId>,
 }
 
-/// Those that others are stopping for find room beside each other as before, whoever started meanwhile; only
-/// others that are waited for may have come before them. Room is not a node of one's own: two may be kept the
-/// same node, and others start where neither will be.
+/// Checks that pending preemptors still fit together after the plan's placements. Only other preemptors may take their
+/// capacity. Nodes are not exclusive: two preemptors may share one, and other runs may use the rest.
 pub fn check_nominated_capacity(
     state: &State,
     placed: &AppliedPlacements<'_>,
@@ -176,7 +173,7 @@ fn waiting<'a>(
     waiting
 }
 
-/// Who of these finds a node of its own for each member once others have left, the first submitted first.
+/// Returns the preemptors whose ranks can be matched to distinct nodes, trying them in submission order.
 fn match_to_nodes<'w, 'a>(
     state: &State,
     allocations: &Allocations<'_>,
@@ -193,7 +190,7 @@ fn match_to_nodes<'w, 'a>(
     waiting
 }
 
-/// Whether all of these find room beside each other, some of them perhaps on the same nodes.
+/// Whether all preemptors fit at once, possibly sharing nodes.
 fn fit_together(
     state: &State,
     allocations: &Allocations<'_>,
@@ -215,7 +212,7 @@ fn fit_together(
                 return false;
             }
             *layouts -= 1;
-            // It starts when its victims have gone, so they are never there together.
+            // A preemptor starts after its victims end, so their allocations never overlap.
             let mut with_preemptor = projected.clone();
             for name in fitting.iter().cycle().skip(start).take(ranks) {
                 let devices = best_fit_devices(state, request, name, &projected);
@@ -229,7 +226,7 @@ fn fit_together(
     false
 }
 
-/// The devices of a node that a member would have, those first of which the most is held.
+/// Selects the devices for a rank on a node, fullest first.
 fn best_fit_devices<'s>(
     state: &'s State,
     request: &RankRequest<'_>,

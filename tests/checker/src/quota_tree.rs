@@ -1,26 +1,26 @@
-//! The quota tree's promises, computed anew: guarantees, ceilings, what is lent, who takes back.
+//! An independent implementation of the quota tree: guarantees, limits, lending and reclaiming.
 
 use coordinator_admission::quotas::{Quota, Tenant};
 use platform_spec::{PoolName, TenantName};
 use std::collections::BTreeMap;
 
-/// What tenants hold, themselves and all below them.
+/// Returns the milli-GPUs used by a tenant and its descendants.
 pub type UsageFn<'u> = &'u dyn Fn(&TenantName) -> u64;
 
-/// The tenants as one pool sees them.
+/// The tenant hierarchy with its quotas in one pool.
 #[derive(Clone, Copy)]
 pub struct QuotaTree<'a> {
     tenants: &'a BTreeMap<TenantName, Tenant>,
     pool: &'a PoolName,
-    /// The lines for this model; absent: those over all.
+    /// The GPU model whose quotas apply, or `None` for the pool totals.
     model: Option<&'a str>,
 }
 
-/// Where one more grant would put a tenant.
+/// A tenant's quota status if a request were granted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QuotaStatus {
     Guaranteed,
-    /// So many thousandths are above the guarantee.
+    /// Milli-GPUs above the guarantee.
     Borrows(u64),
     OverLimit {
         tenant: TenantName,
@@ -42,7 +42,7 @@ impl<'a> QuotaTree<'a> {
         }
     }
 
-    /// A tenant and all above it, nearest first.
+    /// Returns the tenant and its ancestors, nearest first.
     pub fn path(&self, tenant: &TenantName) -> Vec<&'a TenantName> {
         let mut path: Vec<&TenantName> = Vec::new();
         let mut next = self.tenants.get(tenant);
@@ -59,7 +59,7 @@ impl<'a> QuotaTree<'a> {
         path
     }
 
-    /// Whether a tenant is another or anywhere below it.
+    /// Whether `tenant` is `above` or one of its descendants.
     pub fn is_below(&self, tenant: &TenantName, above: &TenantName) -> bool {
         tenant == above || self.path(tenant).contains(&above)
     }
@@ -78,13 +78,12 @@ impl<'a> QuotaTree<'a> {
             .any(|tenant| self.entry(tenant).is_some())
     }
 
-    /// The first of these that has a line.
     fn nearest_entry(&self, path: &[&'a TenantName]) -> Option<(&'a TenantName, &'a Quota)> {
         path.iter()
             .find_map(|name| Some((*name, self.entry(name)?)))
     }
 
-    /// What a line leaves those who have none of their own below it, and what they hold.
+    /// Returns the part of a quota that is not assigned to descendants, and the usage charged to that part.
     fn unassigned_quota(&self, owner: &TenantName, entry: &Quota, used: UsageFn<'_>) -> (u64, u64) {
         let (mut left, mut held) = (entry.quota_milli, used(owner));
         for below in self.tenants.keys().filter(|name| *name != owner) {
@@ -103,7 +102,7 @@ impl<'a> QuotaTree<'a> {
         (left, held)
     }
 
-    /// Where so much more would put a tenant.
+    /// Returns the tenant's quota status if the request were granted.
     pub fn status_after(
         &self,
         tenant: &TenantName,
@@ -138,7 +137,7 @@ impl<'a> QuotaTree<'a> {
         }
     }
 
-    /// Idle quota that its owners keep from a tenant.
+    /// Returns the idle quota that lending limits make unavailable to `tenant`.
     pub fn unlendable_milli(&self, tenant: &TenantName, used: UsageFn<'_>) -> u64 {
         let own = self.path(tenant);
         self.tenants
@@ -171,8 +170,8 @@ impl<'a> QuotaTree<'a> {
         unlendable.max(below)
     }
 
-    /// Whether an owner that takes back by other lines than these is within its own here: its lines up
-    /// to the tenant above both; without any, what is left there to such, if the other has a line.
+    /// Whether an owner that reclaims in another quota dimension stays within its guarantees in this one, up to the
+    /// common ancestor. If only the borrower's branch has quotas, the ancestor's unassigned quota applies.
     pub fn stays_within_guarantee(
         &self,
         owner: &TenantName,
@@ -205,10 +204,9 @@ impl<'a> QuotaTree<'a> {
         })
     }
 
-    /// Whether one that borrows may have a run's devices from another, so that what is lent is shared by
-    /// weight: all of it was borrowed, and where their branches part the taker's has no more above its
-    /// guarantees then, beside its weight, than the other's keeps. The last does not count for a taker that
-    /// `goes_first`.
+    /// Whether one borrower may preempt another for weighted fair sharing. All of the victim's allocation must be
+    /// borrowed. Unless `goes_first` is set, the taker's branch below the common ancestor must also end up borrowing no
+    /// more per unit of weight than the victim's branch.
     pub fn is_fair_share(
         &self,
         (taker, requested_milli): (&TenantName, u64),
@@ -248,7 +246,7 @@ impl<'a> QuotaTree<'a> {
             && (goes_first || taker_excess * weight(giving) <= victim_excess * weight(taking))
     }
 
-    /// What is guaranteed to a branch, by its own line or by those below it.
+    /// Returns a subtree's guarantee: its own quota, or else the sum over its children.
     fn guaranteed_milli(&self, name: &TenantName) -> u64 {
         if let Some(entry) = self.entry(name) {
             return entry.quota_milli;
@@ -260,8 +258,8 @@ impl<'a> QuotaTree<'a> {
             .sum()
     }
 
-    /// Why an owner may not have so much back from a borrower; `None`: it may. What the owner's branch
-    /// holds is counted with all that it claims, what the borrower's does without all that leaves.
+    /// Returns why `owner` may not reclaim quota from `borrower`, or `None` if it may. The owner's usage includes
+    /// pending preemptors, and the borrower's excludes stopping runs.
     pub fn reclaim_error(
         &self,
         owner: &TenantName,

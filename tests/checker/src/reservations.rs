@@ -1,10 +1,8 @@
-//! What a plan promises by the devices that it keeps: who they are kept for can start there by then, and
-//! nobody placed there now stays for longer.
+//! Checks that each reserved run can start on time, and that no backfilled run delays it.
 //!
-//! Ends are counted anew, from time limits: what runs beyond its limit is given a minute to leave, and what has
-//! not begun a minute to do so. For a run within its guarantee others may give way sooner: whoever could at all,
-//! once their first while is over and with half a minute to save what they have. Whether each of them owes it
-//! is judged when it is stopped.
+//! End times are recomputed from time limits, allowing one minute to start or to stop. For a run within its guarantee,
+//! any preemptible run may end sooner: after its minimum run time plus a 30-second grace period. Whether that
+//! preemption is permitted is checked when it happens.
 
 use crate::Violation;
 use crate::allocations::Allocations;
@@ -19,13 +17,13 @@ use coordinator_scheduler::backfill::Reservation;
 use platform_spec::RunId;
 use std::collections::BTreeSet;
 
-/// What beginning may take, and what ending may, in microseconds.
+/// Time allowed for a run to start or to stop.
 const START_STOP_MARGIN_US: u64 = 60_000_000;
 
-/// What who gives way has to save what it has, in microseconds.
+/// Time allowed for a preempted run to save a checkpoint.
 const PREEMPTION_GRACE_US: u64 = 30_000_000;
 
-/// Judges every reservation, `books` with the plan's placements made.
+/// Checks every reservation. `allocations` must include the plan's placements.
 pub fn check(
     state: &State,
     plan: &Plan,
@@ -68,7 +66,7 @@ fn check_well_formed(run: &Run, reservation: &Reservation, violations: &mut Vec<
     }
 }
 
-/// Where all who have a limit keep it, and nobody else comes, every member fits at the promised start.
+/// Checks that every rank fits at the reserved start time, if time limits hold and no other run starts.
 fn check_start_time(
     state: &State,
     run: &Run,
@@ -94,7 +92,7 @@ fn check_start_time(
         .map(|other| other.id)
         .collect();
     let mut projected = allocations.without(&gone);
-    // Who has devices kept before it is there from its own start to its own end.
+    // Earlier reservations occupy their devices until their own runs end.
     for other in before {
         let Some(holder) = state.runs().get(&other.run) else {
             continue;
@@ -133,7 +131,7 @@ fn check_start_time(
     }
 }
 
-/// Who is placed now on devices that are kept leaves in time.
+/// Checks that runs backfilled onto reserved devices end in time.
 fn check_backfill(
     state: &State,
     plan: &Plan,
@@ -197,8 +195,7 @@ fn limit_us(run: &Run) -> Option<u64> {
         .map(|limit_ms| limit_ms.saturating_mul(1000))
 }
 
-/// When a run will have left at the latest that holds something now, or that the plan places now; `None`:
-/// nobody knows.
+/// Returns the latest end time of an active or newly placed run, or `None` if it is unbounded.
 fn latest_end_us(run: &Run, now_us: u64) -> Option<u64> {
     let attempt = run
         .attempts
@@ -217,7 +214,7 @@ fn latest_end_us(run: &Run, now_us: u64) -> Option<u64> {
     })
 }
 
-/// When one that may be stopped for a run at all will have left if it is; `None`: it may not.
+/// Returns when `other` would end if preempted for `run`, or `None` if it cannot be preempted.
 fn preempted_end_us(state: &State, run: &Run, other: &Run, now_us: u64) -> Option<u64> {
     let attempt = other
         .attempts

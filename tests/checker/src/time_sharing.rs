@@ -1,15 +1,14 @@
-//! Where a pool takes those first that have had the least, runs share time: who has passed into a later level gives way
-//! to who waits in an earlier one.
+//! Time sharing in least-attained-service pools: a queued run may preempt a run at a later service level.
 
 use coordinator_core::runs::{Attempt, Run};
 use coordinator_core::state::State;
 use platform_spec::PoolOrder;
 use std::cmp::Ordering;
 
-/// GPU-microseconds at which the second of seven levels begins; each next begins at four times as much.
+/// GPU-microseconds at which the second of seven levels begins. Each further threshold is four times higher.
 const SECOND_LEVEL_GPU_US: u128 = 3_200 * 1_000_000;
 
-/// The feature level from which levels count between tenants too, runs move, and overdue runs take turns.
+/// The feature level that enables time sharing across tenants, migration, and time slices for overdue runs.
 const ACROSS_TENANTS: u32 = 14;
 
 /// The feature level from which a run needs a checkpoint to be time-sliced or moved.
@@ -26,10 +25,10 @@ pub fn may_restart(state: &State, run: &Run) -> bool {
         || checkpoints.next().is_some()
 }
 
-/// How the level of a waiting run compares with that of a live one; `None`: their pool does not share time.
+/// Compares the service levels of a queued and an active run. Returns `None` if the pool has no time sharing.
 pub fn compare(state: &State, waiting: &Run, live: &Run, now_us: u64) -> Option<Ordering> {
     let pool = state.pools().get(waiting.spec.pool.as_ref()?)?;
-    // An overdue run goes before every level. A run that waits is filed so by the next entry of the log.
+    // Overdue runs precede every level. A queued run only becomes overdue when the next log entry is applied.
     let bound_us = pool.age_bound_ms.saturating_mul(1000);
     let sort_key = |run: &Run, at_us: u64| {
         (!is_overdue(state, run, bound_us, at_us)).then(|| level(run, at_us))
@@ -38,12 +37,12 @@ pub fn compare(state: &State, waiting: &Run, live: &Run, now_us: u64) -> Option<
         .then(|| sort_key(waiting, state.time_us()).cmp(&sort_key(live, now_us)))
 }
 
-/// The same for runs of any tenants.
+/// Like [`compare`], for runs of different tenants.
 pub fn compare_across(state: &State, waiting: &Run, live: &Run, now_us: u64) -> Option<Ordering> {
     compare(state, waiting, live, now_us).filter(|_| state.rules() >= ACROSS_TENANTS)
 }
 
-/// Each age bound that a run waits earns it a turn of a twenty-fourth of that; from the twelfth on the turn has no end.
+/// Each age bound spent waiting earns a time slice of 1/24 of the bound. After 12 bounds, the slice is unlimited.
 fn is_overdue(state: &State, run: &Run, bound_us: u64, now_us: u64) -> bool {
     let bounds = |at_us: u64| {
         waited_us(run, at_us)

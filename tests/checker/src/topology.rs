@@ -1,5 +1,5 @@
-//! Where a run lies to the wires and racks: a member's devices behind one island where one has room, a gang in
-//! as few racks as hold it, or, where it asks for that, in as many as there are.
+//! Checks topology: a rank's devices are in one interconnect island if possible, and a gang spans as few racks as
+//! possible, or as many as possible if it requests spreading.
 
 use crate::Violation;
 use crate::allocations::Allocations;
@@ -13,8 +13,8 @@ use coordinator_scheduler::backfill::Reservation;
 use platform_spec::NodeName;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Judges one placement beside what is held before it. Where devices are kept for others, or may be, what a
-/// run could have had of other nodes is not known, and only devices of nodes of which nothing is kept are judged.
+/// Checks one placement against the earlier allocations. If devices may be reserved for other runs, the planner's
+/// alternatives are unknown, so only the device choice within unreserved nodes is checked.
 pub fn check(
     state: &State,
     (run, request): (&Run, &RankRequest<'_>),
@@ -48,7 +48,7 @@ pub fn check(
     if !is_unconstrained {
         return;
     }
-    // For a replica, a node of its own comes before the wiring.
+    // For serving replicas, node anti-affinity takes precedence over topology.
     if placement.members.len() == 1
         && run.spec.serving.is_none()
         && let Some(split_on) = is_split
@@ -79,7 +79,7 @@ pub fn check(
     }
 }
 
-/// What each device of a node shares at the fastest level that is known there.
+/// Returns each device's island at the fastest known interconnect level: NVLink, PCIe switch or NUMA node.
 fn device_islands(node: &Node) -> Vec<(&DeviceDescription, Option<u32>)> {
     let devices = &node.description.devices;
     let islands = |device: &DeviceDescription| device.wiring.nvlink_island;
@@ -99,7 +99,6 @@ fn device_islands(node: &Node) -> Vec<(&DeviceDescription, Option<u32>)> {
         .collect()
 }
 
-/// Over how many islands a member lies.
 fn island_count(node: &Node, rank: &RankPlacement) -> usize {
     let distinct: BTreeSet<Option<u32>> = device_islands(node)
         .into_iter()
@@ -109,7 +108,6 @@ fn island_count(node: &Node, rank: &RankPlacement) -> usize {
     distinct.len()
 }
 
-/// Whether one island of a node has room for a whole member.
 fn fits_in_one_island(
     request: &RankRequest<'_>,
     node: &Node,
@@ -135,7 +133,7 @@ fn check_racks(
     fitting: &[&NodeName],
     violations: &mut Vec<Violation>,
 ) {
-    // Nodes of which no rack is known are as one rack.
+    // Nodes with an unknown rack count as one rack.
     let rack = |name: &NodeName| state.nodes().get(name)?.description.rack.clone();
     let mut capacity: BTreeMap<Option<String>, usize> = BTreeMap::new();
     for name in fitting {

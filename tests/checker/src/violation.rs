@@ -1,282 +1,281 @@
-//! What can be wrong with a plan, with the numbers that show it.
+//! The violations that the checker reports.
 
 use platform_spec::{DeviceId, NodeName, PoolName, RunId, TenantName};
 
-/// One thing that is wrong with a plan. Amounts of devices are in thousandths, memory in MiB.
+/// A scheduling rule that a plan violates. GPU amounts are in milli-GPUs, memory in MiB.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Violation {
-    /// Its devices are of several models, where quota is stated by model.
+    /// A placement mixes GPU models in a pool with per-model quotas.
     MixedModels {
-        /// Run.
+        /// The offending run.
         run: RunId,
     },
-    /// It gives devices to a run that is not there or does not wait.
+    /// A placed or reserved run does not exist or is not queued.
     NotQueued {
-        /// That run.
+        /// The offending run.
         run: RunId,
     },
-    /// It gives devices to a run that may not start yet: its back-off is not over, or a budget is spent.
+    /// A placed run is blocked by a retry back-off or an exhausted budget.
     Blocked {
-        /// That run.
+        /// The offending run.
         run: RunId,
     },
-    /// It gives one run devices twice.
+    /// A run is placed twice.
     PlacedTwice {
-        /// That run.
+        /// The offending run.
         run: RunId,
     },
-    /// The attempt is not the next one.
+    /// A placement has the wrong attempt number.
     WrongAttempt {
-        /// Run.
+        /// The offending run.
         run: RunId,
-        /// As planned.
+        /// Attempt number in the plan.
         planned: u32,
-        /// As it must be.
+        /// Expected attempt number.
         next: u64,
     },
-    /// A gang is not whole.
+    /// A gang has the wrong number of ranks.
     IncompleteGang {
-        /// Run.
+        /// The offending run.
         run: RunId,
-        /// Members planned.
+        /// Number of ranks in the plan.
         planned: usize,
-        /// Members asked for.
+        /// Number of ranks requested.
         requested: u32,
     },
-    /// Two members of a run are on one node.
+    /// Two ranks of a run are on the same node.
     SharedNode {
-        /// Run.
+        /// The offending run.
         run: RunId,
-        /// That node.
+        /// The shared node.
         node: NodeName,
     },
-    /// A node takes no member of the run at all.
+    /// A rank is placed on an ineligible node.
     WrongNode {
-        /// Run.
+        /// The offending run.
         run: RunId,
-        /// That node.
+        /// The ineligible node.
         node: NodeName,
-        /// Why.
+        /// Why the node is ineligible.
         reason: &'static str,
     },
-    /// A member gets too few or too many devices, one twice, or one that its node has not.
+    /// A rank has the wrong number of devices, a duplicate device, or a device that is not on its node.
     WrongDevices {
-        /// Run.
+        /// The offending run.
         run: RunId,
-        /// Where.
+        /// The rank's node.
         node: NodeName,
-        /// Distinct devices of that node in the plan.
+        /// Number of distinct planned devices that exist on the node.
         found: u64,
-        /// Devices in the plan.
+        /// Number of devices in the plan.
         planned: u64,
-        /// Devices asked for.
+        /// Number of devices requested.
         requested: u64,
     },
-    /// A device is of another model than was asked for.
+    /// A device does not have the requested GPU model.
     WrongModel {
-        /// Run.
+        /// The offending run.
         run: RunId,
-        /// Device.
+        /// The mismatched device.
         device: DeviceId,
-        /// Its model.
+        /// The device's GPU model.
         model: String,
     },
-    /// A device would be given more than once.
+    /// A device's share or memory is overcommitted.
     DeviceOvercommitted {
-        /// Run that is too much.
+        /// The run that does not fit.
         run: RunId,
-        /// Device.
+        /// The overcommitted device.
         device: DeviceId,
-        /// Thousandths that would be held; at most 1000.
+        /// Total share after the placement. The maximum is 1000.
         share_milli: u64,
-        /// Memory that would be held.
+        /// Total allocated memory after the placement.
         memory_mib: u64,
-        /// Memory that there is to hold.
+        /// Allocatable memory of the device.
         allocatable_mib: u64,
     },
-    /// A node has not so much CPU or memory.
+    /// A node's CPU or memory is overcommitted.
     NodeOvercommitted {
-        /// Run that is too much.
+        /// The run that does not fit.
         run: RunId,
-        /// Node.
+        /// The overcommitted node.
         node: NodeName,
-        /// CPU that would be reserved, in thousandths.
+        /// Total allocated millicores after the placement.
         cpu_milli: u64,
-        /// Memory that would be reserved.
+        /// Total allocated memory after the placement.
         memory_mib: u64,
     },
-    /// A tenant would hold more than its ceiling.
+    /// A tenant would exceed its GPU limit.
     OverLimit {
-        /// Run that is too much.
+        /// The run that exceeds the limit.
         run: RunId,
-        /// Whose ceiling.
+        /// The tenant whose limit is exceeded.
         tenant: TenantName,
-        /// What it holds.
+        /// The tenant's current usage.
         used_milli: u64,
-        /// What the run asks.
+        /// The run's GPU request.
         requested_milli: u64,
-        /// The ceiling.
+        /// The tenant's limit.
         limit_milli: u64,
     },
-    /// A run that may not be preempted borrows.
+    /// A non-preemptible run borrows quota.
     NonPreemptibleBorrows {
-        /// Run.
+        /// The offending run.
         run: RunId,
-        /// What of it is above the guarantee.
+        /// The part of the request above the guarantee.
         borrowed_milli: u64,
     },
-    /// It borrows what its owners do not lend.
+    /// A run borrows more than the lending limits allow.
     OverLendingLimit {
-        /// Run.
+        /// The offending run.
         run: RunId,
-        /// What it asks.
+        /// The run's GPU request.
         requested_milli: u64,
-        /// Idle in the pool.
+        /// Idle capacity in the pool.
         idle_milli: u64,
-        /// Of that, kept for its owners.
+        /// Idle capacity that its owners do not lend.
         unlendable_milli: u64,
     },
-    /// A run of the same tenant that stands behind this one and asks for no less was placed, and this one
-    /// was not.
+    /// A queued run is overtaken by a later run of the same tenant that requests at least as much.
     Overtaken {
-        /// Run that still waits.
+        /// The run that is still queued.
         run: RunId,
-        /// Run that was placed.
+        /// The run that was placed instead.
         by: RunId,
     },
-    /// A run that borrows was placed where one that is owed it would have fitted.
+    /// A borrowing run takes capacity that a run within its guarantee could have used.
     BorrowerPlacedFirst {
-        /// Run that still waits, within its guarantee.
+        /// The queued run that is within its guarantee.
         run: RunId,
-        /// Nodes on which a member would fit without those that borrow.
+        /// Number of nodes that would fit a rank without the borrowers.
         fitting: usize,
-        /// Members.
+        /// Number of ranks requested.
         ranks: u32,
     },
-    /// A run waits that may start and fits on what is idle.
+    /// An eligible run stays queued although it fits on idle capacity.
     MissedPlacement {
-        /// Run.
+        /// The queued run.
         run: RunId,
-        /// Nodes on which a member fits, without those that may be kept for others.
+        /// Number of nodes that fit a rank, excluding those that may be reserved for other runs.
         fitting: usize,
-        /// Members.
+        /// Number of ranks requested.
         ranks: u32,
     },
-    /// It takes the room that a run waits for until those stopped for it have left.
+    /// A placement takes the capacity nominated for a pending preemptor.
     TakesNominatedCapacity {
-        /// The run that waits for them.
+        /// The preemptor that no longer fits.
         preemptor: RunId,
     },
-    /// A member lies over several islands where one has room for it.
+    /// A rank spans several interconnect islands although it fits in one.
     SplitOverIslands {
-        /// Run.
+        /// The offending run.
         run: RunId,
-        /// Where the member lies.
+        /// The rank's node.
         node: NodeName,
-        /// The node with such an island.
+        /// A node on which the rank fits in one island.
         fits_on: NodeName,
     },
-    /// A gang lies in more racks than hold it, or where it is to be spread in fewer than there are.
+    /// A gang spans more racks than necessary, or a spread gang spans fewer than possible.
     WrongRacks {
-        /// Run.
+        /// The offending run.
         run: RunId,
-        /// Racks it lies in.
+        /// Number of racks in the placement.
         racks: usize,
-        /// Racks that it had to.
+        /// Expected number of racks.
         needed: usize,
     },
-    /// A run that has devices kept would not fit there at the promised start, though all limits were kept.
+    /// A run would not fit at its reserved start time even if all time limits hold.
     InfeasibleReservation {
-        /// Run.
+        /// The run with the reservation.
         run: RunId,
-        /// Where it would not fit.
+        /// The node on which the run would not fit.
         node: NodeName,
-        /// The promised start.
+        /// The reserved start time.
         start_us: u64,
     },
-    /// A run is placed on devices that are kept for another and may be there for too long.
+    /// A run backfilled onto reserved devices may not end in time.
     DelaysReservation {
-        /// Who they are kept for.
+        /// The run with the reservation.
         run: RunId,
-        /// Who is placed there.
+        /// The backfilled run.
         by: RunId,
-        /// When that one will have left; `None`: nobody knows.
+        /// Latest end time of the backfilled run, or `None` if it has no time limit.
         end_us: Option<u64>,
-        /// By when it must.
+        /// Time by which the backfilled run must end.
         until_us: u64,
     },
-    /// It stops an attempt that is not alive or is stopping already, or stops one twice.
+    /// A preempted attempt is not active, is already stopping, or is preempted twice.
     NotStoppable {
-        /// That run.
+        /// The preempted run.
         run: RunId,
     },
-    /// It stops a run for one that does not wait, or that it gives devices to.
+    /// A preemptor is not queued, or is placed by the same plan.
     InvalidPreemptor {
-        /// The run that is stopped.
+        /// The preempted run.
         run: RunId,
-        /// For this one.
+        /// The preempting run.
         preemptor: RunId,
     },
-    /// The two are in different pools.
+    /// Victim and preemptor are in different pools.
     OtherPool {
-        /// The run that is stopped.
+        /// The preempted run.
         run: RunId,
-        /// Its pool.
+        /// The victim's pool.
         pool: Option<PoolName>,
-        /// For this one.
+        /// The preempting run.
         preemptor: RunId,
     },
-    /// It stops a run that may not be preempted.
+    /// A non-preemptible run is preempted.
     Unpreemptible {
-        /// That run.
+        /// The preempted run.
         run: RunId,
     },
-    /// It stops a run before its first while is over.
+    /// A run is preempted before its minimum run time has elapsed.
     WithinMinRunTime {
-        /// That run.
+        /// The preempted run.
         run: RunId,
-        /// Until when it is left alone.
+        /// End of the minimum run time.
         exempt_until_us: u64,
     },
-    /// A run is stopped for one that may not take from it.
+    /// The priority and quota rules do not permit a preemption.
     PreemptionNotPermitted {
-        /// The run that is stopped.
+        /// The preempted run.
         run: RunId,
-        /// For this one.
+        /// The preempting run.
         preemptor: RunId,
-        /// Why it may not.
+        /// Why the preemption is not permitted.
         reason: String,
     },
-    /// A claimant would fit and stand although one of its victims went on.
+    /// A preemptor could start without preempting one of its victims.
     UnnecessaryVictim {
-        /// The run that is stopped.
+        /// The preempted run.
         run: RunId,
-        /// For this one.
+        /// The preempting run.
         preemptor: RunId,
-        /// Nodes on which a member would fit all the same.
+        /// Number of nodes that fit a rank even if this victim keeps running.
         fitting: usize,
-        /// Members.
+        /// Number of ranks requested.
         ranks: u32,
     },
-    /// A claimant would not fit though all of its victims had left.
+    /// A preemptor would not fit even after all of its victims have ended.
     InsufficientVictims {
-        /// The run they are stopped for.
+        /// The preempting run.
         preemptor: RunId,
-        /// Nodes on which a member would fit.
+        /// Number of nodes that would fit a rank.
         fitting: usize,
-        /// Members.
+        /// Number of ranks requested.
         ranks: u32,
     },
-    /// A claimant would fit, and yet not be let.
+    /// A preemptor would fit, but a quota would still block it.
     PreemptorOverQuota {
-        /// The run others are stopped for.
+        /// The preempting run.
         preemptor: RunId,
-        /// What would hold it up.
+        /// The quota violation that would block the preemptor.
         reason: String,
     },
-    /// What the plan's claimants want does not fit beside each other.
+    /// The plan's preemptors cannot be matched to distinct nodes.
     PreemptorsConflict {
-        /// The first that would find no nodes of its own.
+        /// The first preemptor that cannot be matched.
         preemptor: RunId,
     },
 }

@@ -1,5 +1,4 @@
-//! A cluster: coordinators as processes of their own, each with a folder and an address, and nodes
-//! that have joined it.
+//! A multi-process test cluster of coordinators and agents, each with its own data folder.
 
 use crate::network_namespaces::{VirtualNetwork, command_in_namespace};
 use crate::platform::{CommandOutput, finish, kill_processes_using};
@@ -14,27 +13,27 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
-/// Dropping it ends all of its processes.
+/// A running cluster. Dropping it kills all of its processes.
 pub struct Cluster {
     folder: TempDir,
-    /// The `platform` binary of whatever starts from now on.
+    /// The `platform` binary for newly started processes.
     binary: PathBuf,
-    /// URL of the PostgreSQL that its coordinators share; without one each has an SQLite.
+    /// URL of the shared PostgreSQL database. If `None`, each coordinator uses SQLite.
     database: Option<String>,
-    /// Where each of its processes has a machine of its own.
+    /// Set if each process runs in its own network namespace.
     network: Option<VirtualNetwork>,
     coordinators: Vec<Coordinator>,
     agents: Vec<Agent>,
-    /// PATH of agents, when it is not the test's own.
+    /// Overrides `PATH` for agents.
     agent_path: Option<String>,
     token: String,
 }
 
-/// Gives commands as an administrator who knows every coordinator.
+/// Runs CLI commands with the admin token and the URLs of all coordinators.
 #[derive(Clone)]
 pub struct AdminCli {
     binary: PathBuf,
-    /// Where the command runs, when not here.
+    /// The network namespace to run commands in, if any.
     machine: Option<String>,
     folder: PathBuf,
     home: PathBuf,
@@ -43,7 +42,7 @@ pub struct AdminCli {
 }
 
 impl AdminCli {
-    /// The binary with these arguments.
+    /// Builds a `platform` command.
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = program(&self.binary, self.machine.as_deref());
         command
@@ -56,14 +55,14 @@ impl AdminCli {
         command
     }
 
-    /// Runs it to its end.
+    /// Runs a `platform` command to completion.
     #[track_caller]
     pub fn cli(&self, arguments: &[&str]) -> CommandOutput {
         finish(&mut self.command(arguments))
     }
 }
 
-/// The binary, here or on a machine of its own.
+/// Builds a command, optionally in a network namespace.
 fn program(binary: &Path, machine: Option<&str>) -> Command {
     machine.map_or_else(
         || Command::new(binary),
@@ -74,7 +73,7 @@ fn program(binary: &Path, machine: Option<&str>) -> Command {
 struct Agent {
     node: String,
     devices: String,
-    /// Where it runs containers.
+    /// The agent's dedicated Docker daemon, if any.
     docker: Option<DockerDaemon>,
     child: Option<Child>,
 }
@@ -84,34 +83,34 @@ struct Coordinator {
     child: Option<Child>,
 }
 
-/// The machine on which commands are given.
+/// The simulated host on which CLI commands run.
 const ADMIN_HOST: &str = "admin";
-/// The disk of a coordinator on a machine of its own: twice what it wants to be free, and more.
+/// Disk size of an isolated coordinator: more than twice the free space that it requires.
 const DISK_MIB: u64 = 192;
 
 impl Cluster {
-    /// So many coordinators, all of which vote.
+    /// Starts `count` voting coordinators.
     pub fn start(count: usize) -> Cluster {
         Self::start_on(count, None)
     }
 
-    /// The same with one database for all.
+    /// Like [`Self::start`], with an optional shared database.
     pub fn start_on(count: usize, database: Option<String>) -> Cluster {
         Self::start_inner(&binary(), count, database, None)
     }
 
-    /// The same with the `platform` binary of an earlier release, until [`Self::upgrade_to`].
+    /// Starts a cluster that uses the binary of an earlier release until [`Self::upgrade_to`] is called.
     pub fn start_with_binary(earlier: &Path, count: usize, database: Option<String>) -> Cluster {
         Self::start_inner(earlier, count, database, None)
     }
 
-    /// Processes that start from now on, and commands, are of this binary.
+    /// Uses `binary` for all later processes and commands.
     pub fn upgrade_to(&mut self, binary: PathBuf) {
         self.binary = binary;
     }
 
-    /// Three coordinators on machines of their own, `c1` to `c3`, each with a small disk, and room for
-    /// as many agents on `a1` to `a3`. `None`: the test is skipped.
+    /// Starts three coordinators with small disks in network namespaces `c1` to `c3`, and creates `a1` to `a3` for
+    /// agents. Returns `None` if the test is skipped.
     pub fn start_isolated() -> Option<Cluster> {
         let reason = if !preconditions::is_root() {
             "needs root"
@@ -153,17 +152,17 @@ impl Cluster {
         cluster
     }
 
-    /// The machine of a name, where each has its own.
+    /// Returns the network namespace of a simulated host, if the cluster is isolated.
     fn machine(&self, name: &str) -> Option<String> {
         self.network.as_ref().map(|network| network.namespace(name))
     }
 
-    /// Where the coordinator of this id will listen.
+    /// Allocates a coordinator's listen address. In an isolated cluster, also mounts its disk.
     fn new_address(&self, id: u64) -> SocketAddr {
         let Some(network) = &self.network else {
             return free_address();
         };
-        // In memory, so that it needs no device and fills up at once.
+        // A tmpfs needs no block device and is fast to fill.
         let data = self.data(id);
         let size = format!("size={DISK_MIB}m,mode=700");
         let mounted = fs::create_dir(&data).and_then(|()| {
@@ -193,7 +192,7 @@ impl Cluster {
         self.token = client["token"].as_str().unwrap_or_default().to_owned();
     }
 
-    /// One more coordinator joins, and votes when this returns. Answers its id.
+    /// Adds a coordinator, waits until it is a voter, and returns its id.
     pub fn join(&mut self) -> u64 {
         let token = self.cli(&["cluster", "token", "--role", "coordinator"]);
         let token = token.expect(0).trim().to_owned();
@@ -222,7 +221,7 @@ impl Cluster {
         id
     }
 
-    /// Starts a coordinator's process; `first` is what it does once before it serves.
+    /// Spawns a coordinator. `first` holds the `init` or `join` arguments for its first start.
     fn spawn_coordinator(&self, id: u64, address: SocketAddr, first: &[&str]) -> Child {
         let home = if id == 1 {
             self.home()
@@ -257,17 +256,17 @@ impl Cluster {
             .unwrap_or_else(|error| panic!("cannot start {name}: {error}"))
     }
 
-    /// Everything of this cluster lies here.
+    /// Returns the temporary folder that contains all of the cluster's files.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// PLATFORM_HOME of the first coordinator, and of whoever administers the cluster.
+    /// Returns the `PLATFORM_HOME` of the first coordinator and the admin CLI.
     pub fn home(&self) -> PathBuf {
         self.folder.path().join("home")
     }
 
-    /// Where commands are given, which `run` packs: empty until a test puts something there.
+    /// Returns the CLI's working folder, which `platform run` packages. It is initially empty.
     pub fn work_folder(&self) -> PathBuf {
         let work_folder = self.folder.path().join("empty");
         let _ = fs::create_dir(&work_folder);
@@ -284,7 +283,7 @@ impl Cluster {
         &self.token
     }
 
-    /// Every coordinator's URL, with commas between.
+    /// Returns the comma-separated URLs of all coordinators.
     pub fn urls(&self) -> String {
         let urls: Vec<String> = self
             .coordinators
@@ -299,7 +298,7 @@ impl Cluster {
         format!("https://{}", self.coordinators[id as usize - 1].address)
     }
 
-    /// Whoever administers it, from any thread.
+    /// Returns an admin CLI handle that can be used from any thread.
     pub fn administrator(&self) -> AdminCli {
         AdminCli {
             binary: self.binary.clone(),
@@ -311,19 +310,19 @@ impl Cluster {
         }
     }
 
-    /// Runs the binary to its end, as an administrator who knows every coordinator.
+    /// Runs a `platform` command to completion as the administrator.
     #[track_caller]
     pub fn cli(&self, arguments: &[&str]) -> CommandOutput {
         self.administrator().cli(arguments)
     }
 
-    /// What the leader says of the cluster, if there is one.
+    /// Returns the cluster status, or `None` if there is no leader.
     pub fn status(&self) -> Option<Value> {
         let finished = self.cli(&["cluster", "status", "--json"]);
         (finished.code == 0).then(|| finished.json())
     }
 
-    /// What the leader says of one coordinator, if it knows it.
+    /// Returns one coordinator's entry in the cluster status.
     pub fn status_of(&self, id: u64) -> Option<Value> {
         let mut status = self.status()?;
         let all = status["coordinators"].as_array_mut()?;
@@ -331,7 +330,7 @@ impl Cluster {
         Some(all.swap_remove(at))
     }
 
-    /// Whether the leader hears a coordinator, and it has what the others have but for the newest.
+    /// Whether a coordinator is reachable from the leader and less than 1,000 entries behind.
     pub fn is_caught_up(&self, id: u64) -> bool {
         self.status_of(id).is_some_and(|entry| {
             let behind = entry["behind_entries"].as_u64();
@@ -339,7 +338,7 @@ impl Cluster {
         })
     }
 
-    /// Waits until the leader hears a coordinator again, and it has what the others have.
+    /// Waits until a coordinator is reachable and has caught up with the leader.
     #[track_caller]
     pub fn wait_until_caught_up(&self, id: u64) {
         eventually("the coordinator has caught up", || {
@@ -347,13 +346,13 @@ impl Cluster {
         });
     }
 
-    /// Who leads.
+    /// Waits for a leader and returns its id.
     #[track_caller]
     pub fn leader(&self) -> u64 {
         eventually("a leader is elected", || self.status()?["leader"].as_u64())
     }
 
-    /// `kill -9`.
+    /// Kills a coordinator with `SIGKILL`.
     pub fn kill(&mut self, id: u64) {
         if let Some(mut child) = self.coordinators[id as usize - 1].child.take() {
             let _ = child.kill();
@@ -361,7 +360,7 @@ impl Cluster {
         }
     }
 
-    /// Loses all that one coordinator sends to the others from now on; it still hears them.
+    /// Drops all packets from this coordinator to its peers, but not the reverse.
     #[track_caller]
     pub fn drop_outbound(&self, id: u64) {
         for other in (1..=self.coordinators.len() as u64).filter(|other| *other != id) {
@@ -370,7 +369,7 @@ impl Cluster {
         }
     }
 
-    /// Loses all that the others send to one coordinator from now on; they still hear it.
+    /// Drops all packets from its peers to this coordinator, but not the reverse.
     #[track_caller]
     pub fn drop_inbound(&self, id: u64) {
         for other in (1..=self.coordinators.len() as u64).filter(|other| *other != id) {
@@ -379,7 +378,7 @@ impl Cluster {
         }
     }
 
-    /// Every machine hears every other again.
+    /// Removes all network partitions.
     #[track_caller]
     pub fn heal(&self) {
         self.network().heal();
@@ -392,12 +391,12 @@ impl Cluster {
             .unwrap_or_else(|| panic!("the cluster has no network namespaces"))
     }
 
-    /// Leaves so many MiB on the disk of a coordinator.
+    /// Fills a coordinator's disk until `left_mib` MiB are free.
     #[track_caller]
     pub fn fill_disk(&self, id: u64, left_mib: u64) {
         let ballast = File::create(self.data(id).join("ballast"))
             .unwrap_or_else(|error| panic!("failed to create the ballast file: {error}"));
-        // The coordinator takes some of it meanwhile.
+        // Retry, because the coordinator allocates space concurrently.
         eventually("the disk is filled", || {
             let free = rustix::fs::fstatvfs(&ballast).ok()?;
             let held = ballast.metadata().ok()?.len();
@@ -407,7 +406,7 @@ impl Cluster {
         });
     }
 
-    /// Gives the disk of a coordinator its space back.
+    /// Frees the space taken by [`Self::fill_disk`].
     #[track_caller]
     pub fn empty_disk(&self, id: u64) {
         fs::remove_file(self.data(id).join("ballast"))
@@ -422,15 +421,14 @@ impl Cluster {
             .map(Child::id)
     }
 
-    /// Starts a coordinator again where it was.
+    /// Restarts a coordinator with the same address and data folder.
     pub fn restart(&mut self, id: u64) {
         let address = self.coordinators[id as usize - 1].address;
         let child = self.spawn_coordinator(id, address, &[]);
         self.coordinators[id as usize - 1].child = Some(child);
     }
 
-    /// The first coordinator is lost, and a backup begins anew in its place: another cluster, at the same
-    /// address.
+    /// Destroys the first coordinator and restores a backup as a new cluster at the same address.
     pub fn restore_from_backup(&mut self, backup: &str) {
         self.kill(1);
         let lost = fs::remove_dir_all(self.data(1))
@@ -455,13 +453,13 @@ impl Cluster {
         });
     }
 
-    /// Where the machine of a name is reached by the others.
+    /// Returns the IP address of a simulated host.
     #[track_caller]
     pub fn address(&self, machine: &str) -> Ipv4Addr {
         self.network().address(machine)
     }
 
-    /// Runs a program on the machine of a name to its end.
+    /// Runs a program to completion on a simulated host.
     #[track_caller]
     pub fn on_machine(&self, machine: &str, program: &str, arguments: &[&str]) -> CommandOutput {
         finish(self.network().command(machine, program).args(arguments))
@@ -473,12 +471,12 @@ impl Cluster {
         self.agent_path = Some(format!("{}/bin:{path}", environment.display()));
     }
 
-    /// A node joins, with simulated devices, and is connected when this returns.
+    /// Adds a node with simulated devices and waits until it is connected.
     pub fn join_node(&mut self, node: &str, devices: &str) {
         self.join_node_with(node, devices, None);
     }
 
-    /// The same with an engine on its own machine, for runs in containers. Call [`Engine::require`] first.
+    /// Like [`Self::join_node`], with a dedicated Docker daemon. Call [`DockerDaemon::require`] first.
     pub fn join_node_with_docker(&mut self, node: &str, devices: &str) {
         let machine = format!("a{}", self.agents.len() + 1);
         let docker = DockerDaemon::start_on(&self.network().namespace(&machine));
@@ -508,7 +506,7 @@ impl Cluster {
         });
     }
 
-    /// Where the engine of the node that joined as this one, from 1, is asked.
+    /// Returns the `DOCKER_HOST` of a node. Nodes are numbered from 1 in join order.
     pub fn docker_host(&self, number: usize) -> Option<String> {
         self.agents[number - 1]
             .docker
@@ -516,7 +514,7 @@ impl Cluster {
             .map(DockerDaemon::address)
     }
 
-    /// Kills the agent of the node that joined as this one, from 1, and starts it again.
+    /// Kills and restarts an agent. Agents are numbered from 1 in join order.
     pub fn restart_agent(&mut self, number: usize, variable: Option<(&str, &str)>) {
         if let Some(mut child) = self.agents[number - 1].child.take() {
             let _ = child.kill();
@@ -525,7 +523,7 @@ impl Cluster {
         self.start_agent(number, &[], variable);
     }
 
-    /// Stops the agent of the node that joined as this one, from 1, as a service manager does.
+    /// Stops an agent with `SIGTERM`. Agents are numbered from 1 in join order.
     pub fn stop_agent(&mut self, number: usize) {
         let mut child = self.agents[number - 1]
             .child
@@ -545,7 +543,7 @@ impl Cluster {
         kill_processes_using(&self.folder.path().join(format!("agent-{node}")));
     }
 
-    /// Whether the agent of a node has ended by itself.
+    /// Whether a node's agent has exited.
     pub fn has_agent_exited(&mut self, number: usize) -> bool {
         let child = self.agents[number - 1].child.as_mut();
         child.is_none_or(|child| matches!(child.try_wait(), Ok(Some(_))))
@@ -556,7 +554,7 @@ impl Cluster {
         let docker = agent.docker.as_ref().map(DockerDaemon::address);
         let mut command = program(&self.binary, self.machine(&format!("a{number}")).as_deref());
         command
-            // Its name is the one that its token was made for.
+            // The node name comes from the join token.
             .args(["agent", "--devices", &agent.devices])
             .args(extra_args)
             .arg("--data")
@@ -570,8 +568,7 @@ impl Cluster {
         self.agents[number - 1].child = Some(child);
     }
 
-    /// Starts a gateway that serves the cluster's models at this address, by a token of role `gateway`. After a stop
-    /// signal it serves on for a second.
+    /// Starts a gateway with a token of role `gateway`. It keeps serving for one second after a stop signal.
     pub fn gateway(&self, address: SocketAddr, token: &str) -> Child {
         let mut command = program(&self.binary, None);
         command
@@ -588,7 +585,7 @@ impl Cluster {
         self.spawn(&mut command, &format!("gateway-{}", address.port()))
     }
 
-    /// What a process of the cluster has logged.
+    /// Returns the log of the named process.
     pub fn log(&self, name: &str) -> String {
         fs::read_to_string(self.folder.path().join(format!("{name}.log"))).unwrap_or_default()
     }
@@ -613,7 +610,7 @@ impl Drop for Cluster {
             let _ = child.kill();
             let _ = child.wait();
         }
-        // Before their machines.
+        // Stop the Docker daemons before their network namespaces are deleted.
         self.agents.clear();
         kill_processes_using(self.folder.path());
         if self.network.is_some() {

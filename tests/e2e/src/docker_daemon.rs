@@ -1,4 +1,4 @@
-//! A container engine of a test's own, which it may stop.
+//! A dedicated Docker daemon that a test can stop and restart.
 
 use crate::network_namespaces::nsenter_net_option;
 use crate::platform::{finish, signal};
@@ -12,8 +12,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Once, OnceLock};
 use tempfile::TempDir;
 
-/// A `PATH` on which what lies in this folder comes first, then the machine's own Python: a version manager's shims take
-/// half a second each time, and agents under test ask for it hundreds of times.
+/// Returns a `PATH` that starts with `programs` and the real Python's folder. This bypasses version manager shims,
+/// which add half a second to each of the hundreds of Python calls that agents make.
 pub fn path_with(programs: &Path) -> String {
     static PYTHON: OnceLock<String> = OnceLock::new();
     let python = PYTHON.get_or_init(|| {
@@ -26,7 +26,7 @@ pub fn path_with(programs: &Path) -> String {
     format!("{}:{python}:{inherited}", programs.display())
 }
 
-/// The newest engine, where `tests/images/newest-engine` has unpacked it.
+/// The latest Docker release, as unpacked by `tests/images/newest-engine`.
 const LATEST_DOCKERD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/engine/dockerd");
 
 const BUILD_IMAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../images/build");
@@ -46,14 +46,14 @@ pub fn require_docker() -> bool {
     true
 }
 
-/// Dropping it ends all that it runs.
+/// A `dockerd` process. Dropping it stops all of its containers.
 pub struct DockerDaemon {
     folder: TempDir,
-    /// The network namespace that it is in; absent: one that nobody else is in, and no container has a network.
+    /// The daemon's network namespace. If `None`, it gets a private one and containers have no network.
     namespace: Option<String>,
-    /// Programs that it finds before the machine's own.
+    /// Folder to prepend to the daemon's `PATH`.
     programs: Option<PathBuf>,
-    /// Where the newest engine reads which devices there are by CDI; absent: it is the machine's own engine.
+    /// Folder of CDI specs. If set, the latest Docker release is used instead of the installed one.
     cdi_specs: Option<PathBuf>,
     process: Option<Child>,
 }
@@ -64,7 +64,7 @@ impl DockerDaemon {
         Self::require_program(preconditions::has_program("dockerd"), "no Docker daemon")
     }
 
-    /// The same for [`Self::start_newest`].
+    /// Like [`Self::require`], for [`Self::start_newest`].
     pub fn require_newest() -> bool {
         Self::require_program(
             Path::new(LATEST_DOCKERD).exists(),
@@ -86,24 +86,23 @@ impl DockerDaemon {
         false
     }
 
-    /// One with the images that `tests/images/build` makes. `None`: the test is skipped.
+    /// Starts a daemon with the images from `tests/images/build`. Returns `None` if the test is skipped.
     pub fn start() -> Option<DockerDaemon> {
         Self::require().then(|| Self::start_inner(None, None, None))
     }
 
-    /// The same with programs in a folder that it finds before the machine's own.
+    /// Like [`Self::start`], with `programs` prepended to the daemon's `PATH`.
     pub fn start_with(programs: &Path) -> Option<DockerDaemon> {
         Self::require().then(|| Self::start_inner(None, Some(programs.to_owned()), None))
     }
 
-    /// The newest one, with the devices that are specified in a folder. What it runs goes on while it is restarted.
-    /// Call [`Self::require_newest`] first.
+    /// Starts the latest Docker release with CDI devices and live restore. Call [`Self::require_newest`] first.
     pub fn start_newest(programs: &Path, cdi_specs: &Path) -> DockerDaemon {
         let specifications = cdi_specs.to_owned();
         Self::start_inner(None, Some(programs.to_owned()), Some(specifications))
     }
 
-    /// One with a bridge, in this network namespace. Call [`Self::require`] first.
+    /// Starts a daemon with a bridge network in `namespace`. Call [`Self::require`] first.
     pub fn start_on(namespace: &str) -> DockerDaemon {
         Self::start_inner(Some(namespace.to_owned()), None, None)
     }
@@ -126,23 +125,23 @@ impl DockerDaemon {
         daemon
     }
 
-    /// As `DOCKER_HOST` names it.
+    /// Returns the daemon's address in `DOCKER_HOST` format.
     pub fn address(&self) -> String {
         let socket = self.folder.path().join("engine.sock");
         format!("unix://{}", socket.display())
     }
 
-    /// Starts it, and returns when it listens.
+    /// Spawns the daemon and waits until it accepts connections.
     pub fn launch(&mut self) {
         let path = |name: &str| self.folder.path().join(name);
         let mut command = match &self.namespace {
-            // Of `ip netns exec` it would see no control groups.
+            // `ip netns exec` would hide the cgroup mounts from the daemon.
             Some(namespace) => {
                 let mut command = Command::new("nsenter");
                 command.arg(nsenter_net_option(namespace)).arg("dockerd");
                 command
             }
-            // An engine without a bridge removes the one that it finds.
+            // Use a new namespace, because `--bridge none` deletes any existing Docker bridge.
             None => {
                 let program = match &self.cdi_specs {
                     Some(_) => LATEST_DOCKERD,
@@ -155,7 +154,7 @@ impl DockerDaemon {
         };
         if let Some(folder) = &self.cdi_specs {
             command.args(["--ip6tables=false", "--live-restore", "--cdi-spec-dir"]);
-            // The machine's own client may be older than this engine likes.
+            // The installed client may be older than this daemon's default minimum API version.
             command.arg(folder).env("DOCKER_MIN_API_VERSION", "1.24");
         }
         if let Some(programs) = &self.programs {
@@ -177,7 +176,7 @@ impl DockerDaemon {
         });
     }
 
-    /// Returns once nothing runs in it any more.
+    /// Waits until no container is running.
     pub fn wait_until_idle(&self) {
         eventually("all containers have ended", || {
             let mut list = Command::new("docker");
@@ -192,7 +191,7 @@ impl DockerDaemon {
         });
     }
 
-    /// As a service manager does before an upgrade.
+    /// Stops the daemon with `SIGTERM` and waits for it to exit.
     pub fn stop(&mut self) {
         if let Some(mut process) = self.process.take() {
             signal(process.id(), Signal::TERM);
@@ -204,7 +203,7 @@ impl DockerDaemon {
 impl Drop for DockerDaemon {
     fn drop(&mut self) {
         if self.cdi_specs.is_some() {
-            // They would outlive it.
+            // With live restore, containers would outlive the daemon.
             let all = "docker ps --quiet --all | xargs --no-run-if-empty docker rm --force";
             let removed = Command::new("bash")
                 .args(["-o", "pipefail", "-c", all])
@@ -217,7 +216,7 @@ impl Drop for DockerDaemon {
             );
         }
         self.stop();
-        // It leaves this mounted, and the folder could not be removed.
+        // dockerd leaves this mounted, which would prevent removing the folder.
         let network = self.folder.path().join("exec/netns/default");
         let _ = Command::new("umount").arg("--quiet").arg(network).status();
     }

@@ -1,5 +1,5 @@
-//! A plain HTTP/1.1 client over a socket: one connection a call, so that a cut answer is seen as cut.
-//! Small on purpose: the tests speak to the wire, not to a library's idea of it.
+//! A minimal HTTP/1.1 client that uses one connection per request, so that truncated responses are detected. It uses no
+//! HTTP library, so that tests see exactly what is on the wire.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -9,16 +9,16 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Where to ask and as whom.
+/// An HTTP client for one server and identity.
 #[derive(Debug, Clone)]
 pub struct HttpClient {
     /// The platform's address.
     pub address: SocketAddr,
-    /// Bearer token; none: anonymous.
+    /// Bearer token, or `None` for anonymous requests.
     pub token: Option<String>,
 }
 
-/// An answer, whole.
+/// A complete HTTP response.
 #[derive(Debug, Clone)]
 pub struct HttpResponse {
     /// HTTP status.
@@ -33,12 +33,12 @@ impl HttpResponse {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// The body as JSON; `Null` when it is none.
+    /// Parses the body as JSON. Returns `Null` if it is invalid.
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or(Value::Null)
     }
 
-    /// The body of a call that must have worked.
+    /// Asserts a 2xx status and returns the JSON body.
     #[track_caller]
     pub fn expect_ok(&self) -> Value {
         assert!(
@@ -52,7 +52,7 @@ impl HttpResponse {
 }
 
 impl HttpClient {
-    /// The same address as somebody else.
+    /// Returns a client for the same server with a different token.
     pub fn with_token(&self, token: Option<&str>) -> HttpClient {
         HttpClient {
             address: self.address,
@@ -60,7 +60,7 @@ impl HttpClient {
         }
     }
 
-    /// A read that must work.
+    /// Sends a GET request and returns the JSON body. Panics on failure.
     #[track_caller]
     pub fn get(&self, path: &str) -> Value {
         match self.send("GET", path, None, b"") {
@@ -69,7 +69,7 @@ impl HttpClient {
         }
     }
 
-    /// A call with a JSON body and an idempotency key; an error means that the outcome is unknown.
+    /// Sends a JSON request with an idempotency key. After an error, the outcome is unknown.
     pub fn send_json(
         &self,
         method: &str,
@@ -81,7 +81,7 @@ impl HttpClient {
         self.send(method, path, Some(key), &body)
     }
 
-    /// One call.
+    /// Sends one request and reads the response.
     pub fn send(
         &self,
         method: &str,

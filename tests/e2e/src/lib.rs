@@ -1,7 +1,7 @@
-//! What the end-to-end tests and the benches stand on: real processes of the real binary, each in a
-//! folder of its own, a plain HTTP client, and waiting for conditions with a deadline.
+//! Harness for end-to-end tests and benchmarks: real `platform` processes in temporary folders, a minimal HTTP client,
+//! and polling with a timeout.
 //!
-//! It deliberately knows nothing of our crates: what it sees is what a user or a program sees.
+//! It deliberately depends on none of the product's crates, so tests see only what users see.
 
 mod binary;
 pub mod cluster;

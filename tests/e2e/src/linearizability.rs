@@ -1,41 +1,41 @@
-//! What many clients wrote to one value and read from it, and whether a single order explains it all
-//! (I12): every call took effect at one moment between its beginning and its end.
+//! A linearizability checker for a single register (I12): every call must appear to take effect at one instant between
+//! its invocation and its response.
 //!
-//! Each value is written once, so it is known which write a read has seen, and no search is needed:
-//! Gibbons and Korach, Testing Shared Memories, SIAM Journal on Computing 26 (1997).
+//! Each value is written once, so each read maps to a known write and no search is needed. See Gibbons and Korach,
+//! Testing Shared Memories, SIAM Journal on Computing 26 (1997).
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-/// What a call did.
+/// An operation on the register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
-    /// Wrote this value, or perhaps did: nobody answered.
+    /// A write of this value. Without a response, it may or may not have taken effect.
     Write(u64),
-    /// Found this value.
+    /// A read that returned this value.
     Read(u64),
 }
 
-/// One call: from when to when, in nanoseconds since any moment. One that nobody answered never ends.
+/// An operation and its time interval, in nanoseconds since an arbitrary origin.
 #[derive(Debug, Clone, Copy)]
 pub struct Call {
-    /// When it was asked.
+    /// Time of the request.
     pub start_ns: u64,
-    /// When it was answered.
+    /// Time of the response, or `u64::MAX` if there was none.
     pub end_ns: u64,
-    /// What it did.
+    /// The read or write.
     pub operation: Operation,
 }
 
-/// Takes down calls from many threads.
+/// A thread-safe record of calls.
 pub struct History {
     origin: Instant,
     calls: Mutex<Vec<Call>>,
 }
 
 impl History {
-    /// Of a value that is this one at first.
+    /// Creates the history of a register with the given initial value.
     pub fn new(first: u64) -> History {
         let written = Call {
             start_ns: 0,
@@ -48,12 +48,12 @@ impl History {
         }
     }
 
-    /// Now, for [`History::note`].
+    /// Returns the current timestamp, for [`History::record`].
     pub fn now(&self) -> u64 {
         u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Takes down a call that began at `asked` and ends now, or whose answer never came.
+    /// Records a call that started at `start_ns` and either completes now or got no response.
     pub fn record(&self, start_ns: u64, operation: Operation, completed: bool) {
         let end_ns = if completed { self.now() } else { u64::MAX };
         let call = Call {
@@ -64,28 +64,28 @@ impl History {
         self.calls().push(call);
     }
 
-    /// Every call so far.
+    /// Returns all recorded calls.
     pub fn calls(&self) -> std::sync::MutexGuard<'_, Vec<Call>> {
         self.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// When a value surely was the newest, or could have been for a moment.
+/// The interval in which a value must have been current: throughout if `first_end < last_begin`, else briefly.
 #[derive(Debug, Clone, Copy)]
 struct Zone {
     value: u64,
     written: Option<Call>,
-    /// End of the first call that knew of it.
+    /// Earliest end of a call that read or wrote the value.
     first_end: u64,
-    /// Beginning of the last call that knew of it.
+    /// Latest start of a call that read or wrote the value.
     last_begin: u64,
 }
 
-/// Says what no order of the calls explains, if there is something.
+/// Checks that the calls are linearizable.
 ///
 /// # Errors
 ///
-/// The values that contradict each other.
+/// Returns a description of the conflicting values.
 pub fn check(calls: &[Call]) -> Result<(), String> {
     let mut zones: BTreeMap<u64, Zone> = BTreeMap::new();
     for call in calls {
@@ -110,7 +110,7 @@ pub fn check(calls: &[Call]) -> Result<(), String> {
             return Err(format!("{} was read before it was written", zone.value));
         }
     }
-    // From its first end to its last beginning a value stood without a break.
+    // In a forward zone, the value must be current from the first end to the last start.
     let (mut forward, backward): (Vec<Zone>, Vec<Zone>) = zones
         .into_values()
         .partition(|zone| zone.first_end < zone.last_begin);
@@ -161,7 +161,7 @@ mod tests {
             call(4, 5, Operation::Read(0)),
         ];
         assert!(check(&[&[first, write], &back[..]].concat()).is_err());
-        // A write that nobody answered may be seen late, or never.
+        // An unacknowledged write may take effect late, or never.
         let lost = call(1, u64::MAX, Operation::Write(1));
         assert_eq!(
             check(&[first, lost, call(5, 6, Operation::Read(0))]),
@@ -174,7 +174,6 @@ mod tests {
         assert_eq!(check(&[&[first, lost], &late[..]].concat()), Ok(()));
     }
 
-    /// Tries every order.
     fn is_linearizable_brute_force(calls: &[Call], value: Option<u64>) -> bool {
         let is_next = |call: &&Call| calls.iter().all(|other| other.end_ns >= call.start_ns);
         calls.is_empty()
@@ -194,7 +193,7 @@ mod tests {
         let mut random = Random::seeded("histories");
         let mut linearizable = 0;
         for _ in 0..3_000 {
-            // Moments are all different, as those of a clock in nanoseconds are.
+            // Timestamps are distinct, as with a nanosecond clock.
             let mut timestamps: Vec<u64> = (1..=12).collect();
             for at in (1..timestamps.len()).rev() {
                 timestamps.swap(at, random.between(0, at as u64 + 1) as usize);

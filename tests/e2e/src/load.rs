@@ -1,30 +1,29 @@
-//! Writers that go on while a store breaks: the load of the fault tests. Each notes what was acknowledged to it, so that a
-//! test can compare that with what is there afterwards.
+//! Write load for fault injection tests. Each writer records its acknowledged writes, so that a test can compare them
+//! with the store's contents afterwards.
 
 use futures::future::join_all;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Between two writes of one writer, so that the store has the processor.
+/// Delay between a writer's writes, which leaves CPU time for the store.
 const WRITE_INTERVAL: Duration = Duration::from_millis(1);
-/// How long writers may wait for their next answers.
+/// Maximum time to wait for the writers to make progress.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Answers to each writer that show that something holds, and did not only end.
+/// Responses required per writer to show that a condition persists.
 const MIN_RESPONSES: u64 = 6;
 
-/// What a store says to a write.
+/// A store's response to a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WriteOutcome {
-    /// It keeps every record of this writer up to this one.
+    /// All of the writer's records up to this number are stored.
     Acknowledged(u64),
-    /// It keeps nothing of this write, which may be tried again.
+    /// Nothing was stored, and the write can be retried.
     Rejected,
-    /// It can take no more, or has lost what it had acknowledged, and says why. The writer ends.
+    /// The store failed permanently or lost acknowledged data. The writer stops.
     Failed(String),
 }
 
-/// What one writer was told.
 #[derive(Default)]
 struct WriterStats {
     acknowledged: AtomicU64,
@@ -32,15 +31,14 @@ struct WriterStats {
     failed: OnceLock<String>,
 }
 
-/// Writers, and what they were told.
+/// A set of concurrent writers and their results.
 pub struct Load {
     writers: Vec<WriterStats>,
     is_done: AtomicBool,
 }
 
 impl Load {
-    /// Writes without end while `fault` breaks the store. `write` is given the number of a writer, from 0, and of its
-    /// next record, from 1.
+    /// Writes continuously while `fault` runs. `write` gets the writer index (from 0) and record number (from 1).
     pub async fn during(
         writers: usize,
         write: impl AsyncFn(usize, u64) -> WriteOutcome,
@@ -78,7 +76,7 @@ impl Load {
         }
     }
 
-    /// The last record that was acknowledged, by writer.
+    /// Returns each writer's last acknowledged record number.
     pub fn acknowledged(&self) -> Vec<u64> {
         let acknowledged = self.writers.iter().map(|stats| &stats.acknowledged);
         acknowledged
@@ -86,7 +84,7 @@ impl Load {
             .collect()
     }
 
-    /// Why writers ended.
+    /// Returns the errors that stopped writers.
     pub fn failures(&self) -> Vec<String> {
         let failures = self.writers.iter().filter_map(|stats| stats.failed.get());
         failures.cloned().collect()
@@ -100,13 +98,13 @@ impl Load {
         .await;
     }
 
-    /// Waits until several more writes of each writer are refused.
+    /// Waits until several more writes of each writer are rejected.
     pub async fn wait_for_rejections(&self) {
         self.wait_for_progress("rejected", |stats| stats.rejected.load(Ordering::SeqCst))
             .await;
     }
 
-    /// Waits until each writer has had several more answers of whatever kind, or has ended.
+    /// Waits until each writer has received several more responses of any kind, or has stopped.
     pub async fn wait_for_responses(&self) {
         self.wait_for_progress("completed", |stats| match stats.failed.get() {
             Some(_) => u64::MAX,

@@ -1,26 +1,25 @@
-//! Machines of their own on this one: a network namespace each, joined by a switch, so that what one
-//! sends to another can be lost while the answers still come.
+//! Simulated hosts for one-way partitions: one network namespace per host, connected by a bridge.
 //!
-//! The switch is in a namespace too, where no rule of this machine's own firewall (Docker's, say) reaches.
+//! The bridge has its own namespace, so the real host's firewall rules (such as Docker's) do not affect it.
 
 use std::ffi::OsStr;
 use std::net::Ipv4Addr;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Several machines; dropping it takes them away.
+/// A network of simulated hosts. Dropping it deletes their namespaces.
 pub struct VirtualNetwork {
-    /// Of all namespaces of this network.
+    /// Name prefix of this network's namespaces.
     prefix: String,
     names: Vec<String>,
 }
 
 impl VirtualNetwork {
-    /// Machines of these names.
+    /// Creates one host per name.
     ///
     /// # Errors
     ///
-    /// Why this machine cannot have any: it takes root, `ip` and `iptables`.
+    /// Fails if a setup command fails. Setup requires root, `ip` and `iptables`.
     pub fn start(names: &[&str]) -> Result<VirtualNetwork, String> {
         static NETWORKS: AtomicU32 = AtomicU32::new(0);
         let number = NETWORKS.fetch_add(1, Ordering::Relaxed);
@@ -35,7 +34,6 @@ impl VirtualNetwork {
         for name in names {
             let machine = network.namespace(name);
             ip(&["netns", "add", &machine])?;
-            // Both ends of a wire.
             let veth_pair = ["link", "add", name, "type", "veth", "peer", "name", "eth0"];
             let veth_pair = [&["-n", &switch], &veth_pair[..], &["netns", &machine]].concat();
             ip(&veth_pair)?;
@@ -50,19 +48,19 @@ impl VirtualNetwork {
         Ok(network)
     }
 
-    /// The network namespace that a machine is.
+    /// Returns the name of a host's network namespace.
     pub fn namespace(&self, name: &str) -> String {
         format!("{}-{name}", self.prefix)
     }
 
-    /// Where a machine is reached by the others.
+    /// Returns a host's IP address.
     pub fn address(&self, name: &str) -> Ipv4Addr {
         let position = self.names.iter().position(|known| known == name);
         let position = position.unwrap_or_else(|| panic!("unknown host {name}"));
         Ipv4Addr::new(10, 0, 0, position as u8 + 1)
     }
 
-    /// A program as a machine would run it. The process is the program's own.
+    /// Builds a command that runs on a host. The child's PID is that of `program`, not of a wrapper.
     pub fn command(&self, name: &str, program: impl AsRef<OsStr>) -> Command {
         command_in_namespace(&self.namespace(name), program)
     }
@@ -72,7 +70,7 @@ impl VirtualNetwork {
         run_checked(command.arg("--wait").args(rule))
     }
 
-    /// Loses all that one machine sends to another from now on.
+    /// Drops all packets from one host to another.
     #[track_caller]
     pub fn partition(&self, from: &str, to: &str) {
         let source = self.address(from).to_string();
@@ -81,7 +79,7 @@ impl VirtualNetwork {
             .unwrap_or_else(|error| panic!("{error}"));
     }
 
-    /// Lets everything through again.
+    /// Removes all partitions.
     #[track_caller]
     pub fn heal(&self) {
         for name in &self.names {
@@ -94,18 +92,16 @@ impl VirtualNetwork {
 impl Drop for VirtualNetwork {
     fn drop(&mut self) {
         for name in self.names.iter().map(String::as_str).chain(["switch"]) {
-            // One that was never made is none to take away.
+            // The namespace may not exist if setup failed.
             let _ = ip(&["netns", "delete", &self.namespace(name)]);
         }
     }
 }
 
-/// The option of `nsenter` for a network namespace.
 pub(crate) fn nsenter_net_option(namespace: &str) -> String {
     format!("--net=/run/netns/{namespace}")
 }
 
-/// A program in a network namespace.
 pub(crate) fn command_in_namespace(namespace: &str, program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("ip");
     command

@@ -1,26 +1,26 @@
-//! A run that shows whether two attempts of it ever lived at once, and how far apart they were.
+//! A run that detects whether two of its attempts overlap, and measures the gap between them.
 //!
-//! Each attempt takes a lock that the kernel gives back only when all that has it open is gone. One that
-//! finds it taken ends with [`TAKEN`], and so does the run.
+//! Each attempt takes a file lock, which the kernel releases only when all of the attempt's processes have exited. If
+//! the lock is already held, the attempt and the run fail with [`OVERLAP_EXIT_CODE`].
 
 use crate::{Platform, eventually};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Exit code of an attempt that another was still alive beside.
+/// Exit code of an attempt that started while another was still running.
 pub const OVERLAP_EXIT_CODE: i64 = 9;
 
-/// One such run.
+/// A submitted probe run.
 pub struct OverlapProbe {
-    /// Its id.
+    /// The run id.
     pub id: String,
-    /// Numbers of the attempts that had the lock, one a line.
+    /// File that lists the attempts that acquired the lock, one per line.
     holders: PathBuf,
 }
 
 impl OverlapProbe {
-    /// Submits it: first for one pool, then for the default one.
+    /// Submits a probe to `pool`, with the default pool as fallback.
     pub fn submit(
         platform: &Platform,
         name: &str,
@@ -49,7 +49,7 @@ impl OverlapProbe {
         OverlapProbe { id, holders }
     }
 
-    /// Waits until this attempt has the lock. No other may have ended because it was taken.
+    /// Waits until the given attempt holds the lock. Panics if two attempts overlapped.
     #[track_caller]
     pub fn wait_for_attempt(&self, platform: &Platform, number: u32) {
         let line = number.to_string();
@@ -67,18 +67,17 @@ impl OverlapProbe {
         );
     }
 
-    /// The attempts that have had the lock so far.
+    /// Returns the number of attempts that have acquired the lock.
     pub fn attempts(&self) -> usize {
         fs::read_to_string(&self.holders).map_or(0, |holders| holders.lines().count())
     }
 
-    /// Milliseconds from the end of an attempt on one node to the start of the next on another; both
-    /// have the same clock here.
+    /// Returns the milliseconds from an attempt's end to the next one's start. Test nodes share a clock.
     pub fn gap_ms(&self, (ended_on, number): (&Path, u32), started_on: &Path) -> f64 {
         let at_us = |node: &Path, attempt: u32, file: &str| {
             let folder = format!("attempts/{}-{attempt}-0", self.id);
             let path = node.join(folder).join(file);
-            // An attempt may have its lock before its start is written down.
+            // An attempt may acquire the lock before its start is recorded.
             eventually(&format!("{} contains a timestamp", path.display()), || {
                 let record: Value = serde_json::from_slice(&fs::read(&path).ok()?).ok()?;
                 record["at_us"].as_f64()

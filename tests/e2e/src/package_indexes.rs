@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-/// Makes two indexes as folders of files. Both have `acme-core`: the first the company's own, the second a newer one of
-/// a stranger, and `app`, which requires it.
+/// Creates two indexes for dependency confusion tests. The internal one has `acme-core`. The external one has a newer
+/// third-party `acme-core`, and `app`, which depends on it.
 const TWO_INDEXES: &str = r#"
 import pathlib, sys, zipfile
 def publish(index, name, version, requires=""):
@@ -23,7 +23,7 @@ publish("outside", "acme_core", 99)
 publish("outside", "app", 1, "Requires-Dist: Acme.Core\n")
 "#;
 
-/// Their addresses, beneath a folder.
+/// Creates the internal and external index under `folder` and returns their URLs.
 pub fn two_indexes(folder: &Path) -> [String; 2] {
     let mut python = Command::new("python3");
     python.args(["-c", TWO_INDEXES]).current_dir(folder);

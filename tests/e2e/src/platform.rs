@@ -1,4 +1,4 @@
-//! One platform in a folder of its own: started, killed, started again, asked by its own binary.
+//! Starts, kills, restarts and queries a `platform up` process in a temporary folder.
 
 use crate::binary::binary;
 use crate::http::HttpClient;
@@ -12,16 +12,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use tempfile::TempDir;
 
-/// How to start.
+/// Start-up options of a test platform.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// Simulated devices, as for `--devices`.
     pub devices: Vec<String>,
-    /// More arguments of `platform up`.
+    /// Extra arguments for `platform up`.
     pub arguments: Vec<String>,
-    /// More environment of `platform up`.
+    /// Extra environment variables for `platform up`.
     pub environment: Vec<(String, String)>,
-    /// Data folder, when not within the home.
+    /// Data folder. Defaults to a folder in `PLATFORM_HOME`.
     pub data: Option<PathBuf>,
 }
 
@@ -36,10 +36,10 @@ impl Default for Options {
     }
 }
 
-/// How a command ended.
+/// The exit code and output of a command.
 #[derive(Debug)]
 pub struct CommandOutput {
-    /// Exit code; 128+N for signal N, as a shell says it.
+    /// Exit code, or 128+N if killed by signal N.
     pub code: i32,
     /// Standard output.
     pub stdout: String,
@@ -48,7 +48,7 @@ pub struct CommandOutput {
 }
 
 impl CommandOutput {
-    /// Standard output of a command that must have ended with `code`.
+    /// Asserts the exit code and returns standard output.
     #[track_caller]
     pub fn expect(&self, code: i32) -> &str {
         assert_eq!(
@@ -59,14 +59,14 @@ impl CommandOutput {
         &self.stdout
     }
 
-    /// One JSON document on standard output, from a command that must have worked.
+    /// Asserts success and parses standard output as JSON.
     #[track_caller]
     pub fn json(&self) -> Value {
         let text = self.expect(0);
         serde_json::from_str(text).unwrap_or_else(|error| panic!("{error} in {text:?}"))
     }
 
-    /// The error as `--json` prints it.
+    /// Asserts the exit code and parses the `--json` error on standard error.
     #[track_caller]
     pub fn error(&self, code: i32) -> Value {
         self.expect(code);
@@ -75,7 +75,7 @@ impl CommandOutput {
     }
 }
 
-/// A running `platform up`, its home and everything under it. Dropping it ends all of its processes.
+/// A `platform up` process and its temporary folder. Dropping it kills all of its processes.
 pub struct Platform {
     folder: TempDir,
     options: Options,
@@ -85,12 +85,12 @@ pub struct Platform {
 }
 
 impl Platform {
-    /// Eight simulated A100.
+    /// Starts a platform with eight simulated A100 GPUs.
     pub fn start() -> Platform {
         Self::start_with(Options::default())
     }
 
-    /// With simulated devices.
+    /// Starts a platform with the given simulated devices.
     pub fn with_devices(devices: &[&str]) -> Platform {
         let devices = devices.iter().map(|device| (*device).to_owned()).collect();
         Self::start_with(Options {
@@ -99,7 +99,7 @@ impl Platform {
         })
     }
 
-    /// Started and ready.
+    /// Starts a platform and waits until it is ready.
     pub fn start_with(options: Options) -> Platform {
         let mut platform = Self::prepare(options);
         platform.launch();
@@ -107,7 +107,7 @@ impl Platform {
         platform
     }
 
-    /// A home, and nothing started in it.
+    /// Creates the folders without starting the platform.
     pub fn prepare(options: Options) -> Platform {
         let folder = tempfile::Builder::new()
             .prefix("platform-e2e-")
@@ -125,33 +125,33 @@ impl Platform {
         platform
     }
 
-    /// The folder of this test: the home, and what the test keeps beside it.
+    /// Returns the test's temporary folder, which contains `PLATFORM_HOME`.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// `PLATFORM_HOME`.
+    /// Returns the platform's `PLATFORM_HOME`.
     pub fn home(&self) -> PathBuf {
         self.folder.path().join("home")
     }
 
-    /// A folder without anything to pack, where commands run unless told otherwise.
+    /// Returns the default working folder of commands. It is empty, so there is nothing to package.
     fn work_folder(&self) -> PathBuf {
         self.folder.path().join("empty")
     }
 
-    /// Everything that `platform up` printed, over all its lives.
+    /// Returns the output of `platform up` across all restarts.
     pub fn log(&self) -> String {
         fs::read_to_string(self.folder.path().join("up.log")).unwrap_or_default()
     }
 
-    /// What stands in its environment from the next start on, in place of what did.
+    /// Replaces the extra environment variables for later launches.
     pub fn set_environment(&mut self, environment: &[(&str, &str)]) {
         let own = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         self.options.environment = environment.iter().map(own).collect();
     }
 
-    /// Starts the process and does not wait for it. The second time it takes the same port.
+    /// Spawns the process without waiting for it. A relaunch reuses the port.
     pub fn launch(&mut self) {
         assert!(self.child.is_none(), "the platform is already running");
         let log = File::options()
@@ -163,7 +163,7 @@ impl Platform {
         let mut command = self.command(&["up"]);
         let address = self.address.unwrap_or_else(free_address);
         command.args(["--listen", &address.to_string()]);
-        // Platforms of tests stand beside each other.
+        // Use an ephemeral port, because tests run in parallel.
         command.args(["--serve", "127.0.0.1:0"]);
         for devices in &self.options.devices {
             command.args(["--devices", devices]);
@@ -184,7 +184,7 @@ impl Platform {
         );
     }
 
-    /// Waits until it answers and its node is connected.
+    /// Waits until the API responds and the node is connected.
     #[track_caller]
     pub fn wait_until_ready(&mut self) {
         eventually("the platform is ready", || {
@@ -210,7 +210,7 @@ impl Platform {
         });
     }
 
-    /// Reads where it listens and with which token, once it has written them.
+    /// Loads the address and token from `client.json`. Returns `None` if it has not been written yet.
     pub fn load_client_config(&mut self) -> Option<()> {
         let text = fs::read_to_string(self.home().join("client.json")).ok()?;
         let client: Value = serde_json::from_str(&text).ok()?;
@@ -220,7 +220,7 @@ impl Platform {
         Some(())
     }
 
-    /// `kill -9`, as a crash does it: its runs go on.
+    /// Simulates a crash with `SIGKILL`. Active runs keep running.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             let _ = child.kill();
@@ -228,7 +228,7 @@ impl Platform {
         }
     }
 
-    /// Asks it to stop, once, and waits.
+    /// Sends one signal and waits for the process to exit.
     pub fn stop(&mut self, with: rustix::process::Signal) -> ExitStatus {
         let mut child = self
             .child
@@ -240,7 +240,7 @@ impl Platform {
             .unwrap_or_else(|error| panic!("failed to wait for the platform: {error}"))
     }
 
-    /// `kill -9` and up again, ready.
+    /// Kills the platform, restarts it and waits until it is ready.
     pub fn crash_and_restart(&mut self) {
         self.kill();
         self.launch();
@@ -252,12 +252,12 @@ impl Platform {
         self.child.as_ref().map(Child::id)
     }
 
-    /// The exit status of `platform up`, when it has ended by itself.
+    /// Returns the exit status of `platform up` if it has exited.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.as_mut()?.try_wait().ok().flatten()
     }
 
-    /// HTTP as the local administrator.
+    /// Returns an HTTP client with the administrator's token.
     pub fn http(&self) -> HttpClient {
         HttpClient {
             address: self
@@ -267,12 +267,12 @@ impl Platform {
         }
     }
 
-    /// Its URL.
+    /// Returns the base URL of the API.
     pub fn url(&self) -> String {
         format!("http://{}", self.http().address)
     }
 
-    /// The binary with arguments, in this home and in no other.
+    /// Builds a `platform` command that is isolated from the user's own configuration.
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(binary());
         command
@@ -286,7 +286,7 @@ impl Platform {
             "PLATFORM_SPOOL",
             "PLATFORM_RUN_ID",
             "PLATFORM_LOG",
-            // The first administrator is named after them, and is `local` without them.
+            // The first administrator's name comes from these variables and defaults to `local`.
             "USER",
             "LOGNAME",
         ] {
@@ -295,19 +295,19 @@ impl Platform {
         command
     }
 
-    /// Runs the binary to its end.
+    /// Runs a `platform` command to completion.
     #[track_caller]
     pub fn cli(&self, arguments: &[&str]) -> CommandOutput {
         finish(&mut self.command(arguments))
     }
 
-    /// Runs the binary to its end in a folder.
+    /// Runs a `platform` command to completion in `folder`.
     #[track_caller]
     pub fn cli_in(&self, folder: &Path, arguments: &[&str]) -> CommandOutput {
         finish(self.command(arguments).current_dir(folder))
     }
 
-    /// Makes a folder of code under the test's folder.
+    /// Creates a project folder with the given files and returns its path.
     pub fn code(&self, name: &str, files: &[(&str, &str)]) -> PathBuf {
         let folder = self.folder.path().join(name);
         for (path, content) in files {
@@ -319,7 +319,7 @@ impl Platform {
         folder
     }
 
-    /// Submits a spec and answers the run's id.
+    /// Submits a spec and returns the run id.
     #[track_caller]
     pub fn submit(&self, key: &str, spec: &Value) -> String {
         let body = serde_json::json!({ "spec": spec });
@@ -332,7 +332,7 @@ impl Platform {
             .to_owned()
     }
 
-    /// One run as the API shows it.
+    /// Fetches a run from the API.
     #[track_caller]
     pub fn run(&self, id: &str) -> Value {
         self.http().get(&format!("/v1/runs/{id}"))
@@ -379,7 +379,7 @@ impl Drop for Platform {
     }
 }
 
-/// Runs a command to its end.
+/// Runs a command to completion and captures its output.
 #[track_caller]
 pub fn finish(command: &mut Command) -> CommandOutput {
     let output = command
@@ -393,7 +393,7 @@ pub fn finish(command: &mut Command) -> CommandOutput {
     }
 }
 
-/// Exit code as a shell says it.
+/// Returns the exit code, or 128+N if the process was killed by signal N.
 pub fn code(status: ExitStatus) -> i32 {
     use std::os::unix::process::ExitStatusExt as _;
     status
@@ -409,12 +409,12 @@ pub fn signal(pid: u32, signal: rustix::process::Signal) {
     }
 }
 
-/// Ends every process that was started with this folder in its arguments or its environment: the
-/// launcher and workloads outlive `platform up` by design.
+/// Kills every process whose arguments or environment mention `folder`. This is needed because the launcher and
+/// workloads outlive `platform up` by design.
 pub fn kill_processes_using(folder: &Path) {
     let needle = folder.as_os_str().as_encoded_bytes();
     let this = std::process::id();
-    // Twice: a process may fork between the reading and the killing.
+    // Scan twice, because a process may fork between the scan and the kill.
     for _ in 0..2 {
         for pid in processes() {
             if pid == this {

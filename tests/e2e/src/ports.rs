@@ -4,14 +4,14 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use tokio::net::TcpSocket;
 
-/// An address that the kernel gives to nobody else for as long as this process lives. A server can listen on it if it
-/// sets `SO_REUSEADDR`, as servers do; until then connections are refused.
+/// Reserves a loopback address for the lifetime of this process. A server that sets `SO_REUSEADDR` can listen on it.
+/// Until then, connections are refused.
 pub fn free_address() -> SocketAddr {
     reserve().unwrap_or_else(|error| panic!("failed to reserve a port: {error}"))
 }
 
-/// A socket that is bound and never listens. A listener that is closed again would not do: its port can be handed out
-/// anew, and a child that another thread starts meanwhile keeps it listening until `exec`.
+/// Binds and leaks a socket without listening. Opening and closing a listener would be racy: the kernel can reassign
+/// its port, and a child forked by another thread keeps it listening until `exec`.
 fn reserve() -> io::Result<SocketAddr> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;

@@ -1,5 +1,4 @@
-//! A PostgreSQL of the tests' own: a throwaway cluster in a temporary folder, behind a Unix socket,
-//! ended and removed with the test process however that ends.
+//! A temporary PostgreSQL server on a Unix socket. It is removed when the test process exits or is killed.
 
 use crate::platform::{CommandOutput, finish};
 use crate::skip::skip;
@@ -15,9 +14,9 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 /// The server refuses to run as root.
 const UNPRIVILEGED_USER: &str = "nobody";
-/// Makes a cluster, starts and stops its server on a word, and removes all of it when the pipe closes: the
-/// kernel closes it for a process that is killed, too. `QUIT` is a stop without a checkpoint, as after a
-/// loss of power. `fsync` is off: what a test holds dear is lost with its folder anyway.
+/// Runs `initdb`, executes `start` and `stop` commands from stdin, and cleans up when the pipe closes, which also
+/// happens if the test is killed. `QUIT` stops the server without a checkpoint, like a power loss. `fsync` is off
+/// because the data is temporary.
 const SUPERVISOR_SCRIPT: &str = r#"
 programs=$1 folder=$2 server=
 "$programs/initdb" --pgdata "$folder/data" --username=postgres --auth=trust --no-sync \
@@ -42,7 +41,7 @@ const PREPARE: &str = "CREATE ROLE platform LOGIN PASSWORD 'p/4ss'";
 const PREPARE_TEMPLATE: &str = "CREATE SCHEMA platform AUTHORIZATION platform";
 const TEMPLATE: &str = "prepared";
 
-/// A running server. Dropping it ends it.
+/// A running server, which stops when dropped.
 pub struct Postgres {
     folder: PathBuf,
     programs: PathBuf,
@@ -66,18 +65,18 @@ impl Postgres {
         is_installed
     }
 
-    /// The server that the tests of this process share. `None`: the test is skipped.
+    /// Returns the server shared by all tests in this process, or `None` if the test is skipped.
     pub fn shared() -> Option<&'static Postgres> {
         static SHARED: OnceLock<Postgres> = OnceLock::new();
         Self::require().then(|| SHARED.get_or_init(|| Self::start_in(&std::env::temp_dir())))
     }
 
-    /// A server that one test may stop and start. `None`: the test is skipped.
+    /// Starts a dedicated server that the test can stop and restart. Returns `None` if the test is skipped.
     pub fn start() -> Option<Postgres> {
         Self::require().then(|| Self::start_in(&std::env::temp_dir()))
     }
 
-    /// A server with its files below `parent`. Call [`Self::require`] first.
+    /// Starts a server with its files under `parent`. Call [`Self::require`] first.
     pub fn start_in(parent: &Path) -> Postgres {
         let programs = programs().expect("PostgreSQL should be installed");
         let folder = tempfile::Builder::new()
@@ -115,7 +114,7 @@ impl Postgres {
         postgres
     }
 
-    /// URL of a new database, for its least privileged user.
+    /// Creates a database and returns its URL for the unprivileged user.
     pub fn database(&self) -> String {
         let name = format!("test_{}", self.databases.fetch_add(1, Ordering::Relaxed));
         let statement = format!("CREATE DATABASE {name} TEMPLATE {TEMPLATE}");
@@ -126,14 +125,14 @@ impl Postgres {
         )
     }
 
-    /// Removes a database: each takes 8 MB, and a property makes many.
+    /// Drops a database. Each takes 8 MB, and property tests create many.
     pub fn remove(&self, url: &str) {
         let name = url.split(['/', '?']).nth(3).unwrap_or_default();
         let statement = format!("DROP DATABASE {name} WITH (FORCE)");
         self.sql("postgres", &statement).expect(0);
     }
 
-    /// Runs statements in a database: by its URL as its user, by its name as the server's administrator.
+    /// Runs SQL. `database` is either a URL, or a database name to connect to as the superuser.
     pub fn sql(&self, database: &str, statements: &str) -> CommandOutput {
         let mut psql = Command::new(self.programs.join("psql"));
         psql.args(["--no-psqlrc", "--quiet", "--tuples-only", "--no-align"])
@@ -144,7 +143,7 @@ impl Postgres {
         finish(&mut psql)
     }
 
-    /// The file of a table, with all that was written until now.
+    /// Forces a checkpoint and returns the path of a table's data file.
     pub fn table_file(&self, url: &str, table: &str) -> PathBuf {
         let path = format!("SELECT pg_relation_filepath('{table}')");
         let path = self.sql(url, &path);
@@ -152,7 +151,7 @@ impl Postgres {
         self.folder.join("data").join(path.expect(0).trim())
     }
 
-    /// Stops it at once, as a crash does.
+    /// Stops the server immediately, simulating a crash.
     pub fn stop(&self) {
         self.send_command("stop");
         eventually("PostgreSQL has stopped", || {
@@ -160,7 +159,7 @@ impl Postgres {
         });
     }
 
-    /// Starts it again, and waits until it answers.
+    /// Starts the server and waits until it accepts connections.
     pub fn resume(&self) {
         self.send_command("start");
         eventually("PostgreSQL accepts connections", || {
@@ -193,7 +192,7 @@ impl Drop for Postgres {
     }
 }
 
-/// Where the newest server's programs are, by Debian's layout or by the path.
+/// Finds the PostgreSQL binaries: the newest version in Debian's layout, or else on the `PATH`.
 fn programs() -> Option<PathBuf> {
     let versions = fs::read_dir("/usr/lib/postgresql").ok();
     let newest = versions
@@ -214,7 +213,7 @@ fn programs() -> Option<PathBuf> {
         })
 }
 
-/// User and group to run the server as; none when this is not root, and may run it itself.
+/// Returns the UID and GID to run the server as, or `None` if this process is not root.
 fn unprivileged(own_folder: &Path) -> Option<(u32, u32)> {
     let owner = fs::metadata(own_folder).ok()?.uid();
     if owner != 0 {

@@ -1,7 +1,6 @@
-//! A way between two processes that can be slow, or cut in one direction while the other stays open.
+//! A TCP proxy that adds latency and can block one direction.
 //!
-//! Nothing is lost on it: what is sent into a cut waits and arrives late, as packets do that are sent
-//! again until they get through. So whoever is behind it also meets the messages of the past.
+//! Blocked data is delivered late instead of dropped, as with TCP retransmission, so peers also see stale messages.
 
 use crate::random::Random;
 use std::io::{Read, Write};
@@ -10,16 +9,16 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// A direction.
+/// A direction of traffic through the proxy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
-    /// From who connected to who was connected to.
+    /// Client to server.
     Up,
-    /// The answers.
+    /// Server to client.
     Down,
 }
 
-/// A listener that passes everything on to one address.
+/// A listener that forwards all connections to one address.
 pub struct Proxy {
     address: SocketAddr,
     shared: Arc<Shared>,
@@ -37,7 +36,7 @@ struct State {
 }
 
 impl Proxy {
-    /// In front of this address. Each piece is delayed by up to so much, as the seed says.
+    /// Starts a proxy to `target` that delays each chunk by a random time of up to `max_delay`.
     pub fn start(target: SocketAddr, random: Random, max_delay: Duration) -> Proxy {
         let listener = TcpListener::bind("127.0.0.1:0")
             .unwrap_or_else(|error| panic!("failed to bind the proxy: {error}"));
@@ -53,7 +52,7 @@ impl Proxy {
             max_delay,
         });
         let for_connections = Arc::clone(&shared);
-        // Ends with the process: a test's proxies are few.
+        // The thread runs until the process exits. Tests create only a few proxies.
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let Ok(server) = TcpStream::connect(target) else {
@@ -73,17 +72,17 @@ impl Proxy {
         Proxy { address, shared }
     }
 
-    /// Where to connect to.
+    /// Returns the proxy's URL.
     pub fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 
-    /// Lets nothing through this way until it is healed.
+    /// Blocks one direction until [`Self::heal`] is called.
     pub fn block(&self, direction: Direction) {
         self.shared.state().blocked = Some(direction);
     }
 
-    /// Lets everything through, first what has waited.
+    /// Unblocks traffic, delivering the delayed data first.
     pub fn heal(&self) {
         self.shared.state().blocked = None;
         self.shared.changed.notify_all();
@@ -108,7 +107,7 @@ impl Shared {
         }
     }
 
-    /// Until the piece in hand may go on.
+    /// Sleeps for a random delay, then waits until the direction is unblocked.
     fn wait(&self, direction: Direction) {
         let mut state = self.state();
         let max_delay_us = u64::try_from(self.max_delay.as_micros()).unwrap_or(u64::MAX);

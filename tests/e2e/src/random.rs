@@ -1,13 +1,13 @@
-//! Random moments from a seed that is printed and can be given again.
+//! Reproducible random numbers from a printed seed.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// SplitMix64: a few lines, and every seed gives the same moments on every machine.
+/// A SplitMix64 generator. A seed gives the same sequence on every machine.
 #[derive(Debug, Clone)]
 pub struct Random(u64);
 
 impl Random {
-    /// From `$PLATFORM_E2E_SEED`, else from the clock; says which.
+    /// Seeds a generator from `$PLATFORM_E2E_SEED`, or else from the clock, and prints the seed.
     pub fn seeded(name: &str) -> Random {
         let given = std::env::var("PLATFORM_E2E_SEED")
             .ok()
@@ -21,7 +21,7 @@ impl Random {
         Random(seed)
     }
 
-    /// The next number.
+    /// Returns the next random number.
     pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.0;
@@ -30,7 +30,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// From `low` up to but not including `high`.
+    /// Returns a random number in `low..high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.next_u64() % (high - low)
     }

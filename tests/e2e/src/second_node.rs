@@ -1,10 +1,10 @@
-//! An agent beside the one of the platform under test, with a name, a token and a folder of its own.
+//! An additional agent for the platform under test, with its own name, token and data folder.
 
 use crate::{Platform, binary, eventually};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// Another node of the same platform, ended with the test.
+/// An additional node. Dropping it kills its agent.
 pub struct SecondNode {
     name: String,
     folder: PathBuf,
@@ -13,12 +13,12 @@ pub struct SecondNode {
 }
 
 impl SecondNode {
-    /// Starts its agent, and waits until the platform knows it.
+    /// Starts an agent named `node-2` and waits until the node is ready.
     pub fn join(platform: &Platform, pool: &str, devices: &str) -> SecondNode {
         Self::join_as("node-2", platform, &platform.url(), pool, devices)
     }
 
-    /// The same with another name, and another way to the platform.
+    /// Like [`Self::join`], with a custom node name and coordinator URL.
     pub fn join_as(
         name: &str,
         platform: &Platform,
@@ -31,14 +31,14 @@ impl SecondNode {
         })
     }
 
-    /// With the devices that the driver's library in this folder tells of.
+    /// Starts a node that discovers its devices through the NVML library in the folder `library`.
     pub fn join_with_driver(name: &str, platform: &Platform, library: &Path) -> SecondNode {
         Self::start(name, platform, &platform.url(), "default", |command| {
             command.env("LD_LIBRARY_PATH", library);
         })
     }
 
-    /// With a wall clock that is off by as many seconds as stand in this file.
+    /// Starts a node whose wall clock is offset by the number of seconds in `offset_file`.
     pub fn join_with_clock(platform: &Platform, pool: &str, offset_file: &Path) -> SecondNode {
         let library = binary().with_file_name("libfake_clock.so");
         assert!(
@@ -85,7 +85,7 @@ impl SecondNode {
         joined
     }
 
-    /// Waits until the platform may place runs on it.
+    /// Waits until the node is schedulable.
     pub fn wait_until_ready(&self, platform: &Platform) {
         eventually(&format!("{} is ready", self.name), || {
             let nodes = platform.cli(&["nodes", "list", "--json"]).json();
@@ -96,24 +96,24 @@ impl SecondNode {
         });
     }
 
-    /// Kills its agent, and starts it again.
+    /// Kills and restarts the agent.
     pub fn restart(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
         self.process = self.command.spawn().unwrap();
     }
 
-    /// Its name.
+    /// Returns the node name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its agent.
+    /// Returns the agent's process id.
     pub fn pid(&self) -> u32 {
         self.process.id()
     }
 
-    /// Where it keeps everything.
+    /// Returns the agent's data folder.
     pub fn data(&self) -> PathBuf {
         self.folder.clone()
     }

@@ -1,23 +1,22 @@
-//! A small disk that a test may fill: a tmpfs in a mount namespace of the test's own, which the kernel
-//! removes with the test's last process, however that ends.
+//! A small disk that a test can fill: a tmpfs in a private mount namespace, which the kernel removes when the test's
+//! last process exits.
 
 use crate::platform::finish;
 use crate::skip::{skip, test_name};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Tells the process of the test where its disk is mounted.
+/// Environment variable that passes the mount point to the child process.
 const MOUNT_POINT_ENV: &str = "PLATFORM_SMALL_DISK";
 const MOUNT: &str = r#"mount -t tmpfs -o "size=$1m,mode=755" tmpfs "$2" && shift 2 && exec "$@""#;
 
-/// Runs the calling test again, in a process of its own that has a disk of `size_mib` at this folder.
+/// Reruns the calling test in a child process with a disk of `size_mib`, and returns the mount point there.
 ///
-/// `None` in the first process: the second has passed, or nothing can be mounted on this machine and the
-/// test is skipped.
+/// Returns `None` in the parent, after the child has passed or if the test is skipped because it cannot mount.
 ///
 /// # Panics
 ///
-/// The test failed in the second process; the message has its output.
+/// Panics with the child's output if the test fails there.
 #[track_caller]
 pub fn small_disk(size_mib: u32) -> Option<PathBuf> {
     if let Some(folder) = std::env::var_os(MOUNT_POINT_ENV) {
@@ -50,11 +49,11 @@ pub fn rerun(wrapper: &mut Command) {
     assert!(passed && !skipped, "{}\n{}", output.stdout, output.stderr);
 }
 
-/// A folder of a [`small_disk`] in which nobody can write, not even root, until this is dropped.
+/// Makes a folder on a [`small_disk`] read-only, even for root, until dropped.
 pub struct ReadOnly(PathBuf);
 
 impl ReadOnly {
-    /// Writes by files that are open already go on.
+    /// Remounts `folder` read-only. Files that are already open stay writable.
     pub fn new(folder: &Path) -> Self {
         let mount = |options: &[&str], from: &Path, to: &Path| {
             finish(Command::new("mount").args(options).arg(from).arg(to)).expect(0);
@@ -71,16 +70,16 @@ impl ReadOnly {
 
 impl Drop for ReadOnly {
     fn drop(&mut self) {
-        // Lazily: somebody may be reading there.
+        // Unmount lazily, because files may still be open.
         let _ = Command::new("umount").arg("-l").arg(&self.0).status();
     }
 }
 
-/// The beginning of a command line: what is appended runs where the disk is mounted.
+/// Builds a wrapper command that mounts the disk and then executes the appended arguments.
 fn with_disk(folder: &Path, size_mib: u32) -> Command {
     let mut command = Command::new("unshare");
     if !crate::preconditions::is_root() {
-        // Root may mount as it is, and keeps the other users.
+        // Root needs no user namespace to mount, and one would hide the other users.
         command.arg("--map-root-user");
     }
     command

@@ -1,19 +1,19 @@
-//! Waiting without guessing: a condition, a deadline, and what was waited for when it passes.
+//! Polling for a condition with a timeout.
 
 use std::time::{Duration, Instant};
 
-/// Long enough for a loaded machine of two cores; a test that reaches it has failed.
+/// Default timeout, long enough for a loaded two-core machine.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Asks until `condition` answers, and panics naming `what` when it does not in time.
+/// Polls until `condition` returns `Some`. On timeout, panics with a message that includes `what`.
 #[track_caller]
 pub fn eventually<T>(what: &str, condition: impl FnMut() -> Option<T>) -> T {
     eventually_within(WAIT_TIMEOUT, what, condition)
 }
 
-/// The same with a patience of one's own.
+/// Like [`eventually`], with a custom timeout.
 #[track_caller]
 pub fn eventually_within<T>(
     timeout: Duration,
@@ -30,7 +30,7 @@ pub fn eventually_within<T>(
             started.elapsed() < timeout,
             "timed out after {timeout:?} waiting until: {what}"
         );
-        // Asking often starts a process: it takes a fifth of the time at the most, and leaves the rest to what is awaited.
+        // A poll often spawns a process, so spend at most a fifth of the time polling.
         std::thread::sleep(POLL_INTERVAL.max(poll_started.elapsed() * 4));
     }
 }

@@ -1,22 +1,21 @@
-//! A wall clock that a test can set, for one process alone: preloaded (`LD_PRELOAD`), it moves what `clock_gettime(2)`
-//! says of the time of day by as many seconds as stand in the file that `FAKE_CLOCK` names. Other clocks are the
-//! kernel's, as they are when somebody sets a machine's.
+//! An `LD_PRELOAD` library that shifts one process's wall clock. `clock_gettime(2)` adds to `CLOCK_REALTIME` the number
+//! of seconds in the file named by `FAKE_CLOCK`. Other clocks are unaffected, as with a real clock step.
 
 #![allow(unsafe_code, reason = "overrides a libc function")]
 
 use std::ffi::c_int;
 
-/// In place of the C library's.
+/// Overrides libc's `clock_gettime`.
 ///
 /// # Safety
 ///
-/// `time` is valid for writing, as the C library wants it.
+/// `time` must be valid for writes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> c_int {
-    // SAFETY: the arguments are handed on as they came.
+    // SAFETY: the arguments are forwarded unchanged.
     let status = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) };
     if status == 0 && clock == libc::CLOCK_REALTIME {
-        // SAFETY: the kernel has just written there.
+        // SAFETY: the kernel has just initialised `*time`.
         unsafe { (*time).tv_sec += offset_s() };
     }
     if status == 0 { 0 } else { -1 }

@@ -1,9 +1,8 @@
-//! The calls themselves, one for each symbol, as NVIDIA's API reference describes them: initialisation, system and
-//! device queries, NVLink, MIG, events (<https://docs.nvidia.com/deploy/nvml-api/api/group__nvmlDeviceQueries.html>
-//! and its neighbours).
+//! The exported NVML functions: initialisation, system and device queries, NVLink, MIG and events. They follow NVIDIA's
+//! API reference (<https://docs.nvidia.com/deploy/nvml-api/api/group__nvmlDeviceQueries.html>).
 //!
-//! A handle is a number: the board from 1 in the upper bits, and in the lowest byte 0 for the board itself or its MIG
-//! instance from 1.
+//! A device handle is an integer. The upper bits hold the 1-based board index. The lowest byte holds the 1-based MIG
+//! instance index, or 0 for the board itself.
 
 #![allow(
     non_snake_case,
@@ -20,11 +19,10 @@ use std::io::Write;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-/// How many event sets there were, by which they are told apart, and how many of them have failed: for good.
+/// Number of event sets created, which is also the latest ID. IDs up to `FAILED_SETS` have failed permanently.
 static SETS: AtomicUsize = AtomicUsize::new(0);
 static FAILED_SETS: AtomicUsize = AtomicUsize::new(0);
 
-/// An error is its `nvmlReturn_t`.
 type NvmlResult = Result<(), nvmlReturn_t>;
 
 const OK: nvmlReturn_t = nvmlReturn_enum_NVML_SUCCESS;
@@ -35,19 +33,19 @@ const TOO_SMALL: nvmlReturn_t = nvmlReturn_enum_NVML_ERROR_INSUFFICIENT_SIZE;
 
 /// `NVML_NVLINK_MAX_LINKS` of nvml.h since driver 590.
 const MAX_LINKS: c_uint = 36;
-/// How often a call that hangs, or waits, looks at the script.
+/// Interval at which a blocked call rereads the script.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// What the driver says where it knows no memory of a process: `NVML_VALUE_NOT_AVAILABLE`.
+/// `NVML_VALUE_NOT_AVAILABLE`, reported when a process's memory usage is unknown.
 const UNAVAILABLE: c_ulonglong = c_ulonglong::MAX;
-/// `gpuInstanceId` of a process outside MIG, and of an error of a whole board.
+/// `gpuInstanceId` for a process outside MIG or a board-wide error.
 const NO_INSTANCE: c_uint = c_uint::MAX;
 
-/// Answers a call as the script says, after it has hung for as long as the script says.
+/// Applies any scripted hang or failure for `call`, then runs `handler`.
 fn respond(call: &str, handler: impl FnOnce(&Script) -> NvmlResult) -> nvmlReturn_t {
     respond_with_target(call, None, handler)
 }
 
-/// The same of a call that may hang for one board alone.
+/// Like `respond`, but also applies hangs scripted for the `target` board.
 fn respond_with_target(
     call: &str,
     target: Option<nvmlDevice_t>,
@@ -71,7 +69,7 @@ fn respond_with_target(
     }
 }
 
-/// The device that a call is about.
+/// The board or MIG instance that a handle refers to.
 struct Device<'a> {
     board: &'a Board,
     slice: Option<&'a Slice>,
@@ -83,7 +81,7 @@ impl Device<'_> {
             .map_or(&self.board.processes, |slice| &slice.processes)
     }
 
-    /// A reading of the whole board: an instance has none.
+    /// Returns a board-level reading, or `NOT_SUPPORTED` for a MIG instance.
     fn reading<T>(&self, value: Option<T>) -> Result<T, nvmlReturn_t> {
         value.filter(|_| self.slice.is_none()).ok_or(NOT_SUPPORTED)
     }
@@ -134,7 +132,7 @@ const fn struct_version<T>(version: c_uint) -> c_uint {
     size_of::<T>() as c_uint | (version << 24)
 }
 
-/// SAFETY: `place` is null or may be written, as every call of NVML asks of its caller.
+/// SAFETY: `out` must be null or valid for writes, as NVML requires of its callers.
 unsafe fn write_out<T>(out: *mut T, value: T) -> NvmlResult {
     if out.is_null() {
         return Err(INVALID);
@@ -143,7 +141,7 @@ unsafe fn write_out<T>(out: *mut T, value: T) -> NvmlResult {
     Ok(())
 }
 
-/// SAFETY: `place` is null or has room for `length` bytes.
+/// SAFETY: `out` must be null or valid for writing `length` bytes.
 unsafe fn write_c_string(out: *mut c_char, length: c_uint, text: &str) -> NvmlResult {
     if out.is_null() {
         return Err(INVALID);
@@ -212,7 +210,7 @@ pub unsafe extern "C" fn nvmlDeviceGetHandleByUUID(
         if uuid.is_null() {
             return Err(INVALID);
         }
-        // SAFETY: the caller's text ends with a zero.
+        // SAFETY: the caller passes a NUL-terminated string.
         let uuid = unsafe { CStr::from_ptr(uuid) }.to_bytes();
         let boards = script.devices.iter().enumerate();
         let mut all = boards.flat_map(|(index, board)| {
@@ -270,7 +268,7 @@ pub unsafe extern "C" fn nvmlDeviceGetPciInfo_v3(
 }
 
 fn pci_info(bus_id: &str) -> nvmlPciInfo_t {
-    // SAFETY: all of the structure may be zero.
+    // SAFETY: all zeros is a valid value of this struct.
     let mut info: nvmlPciInfo_t = unsafe { std::mem::zeroed() };
     let capacity = info.busId.len() - 1;
     for (position, byte) in info.busId.iter_mut().take(capacity).zip(bus_id.bytes()) {
@@ -288,7 +286,7 @@ pub unsafe extern "C" fn nvmlDeviceGetMemoryInfo_v2(
         if device.board.is_integrated {
             return Err(NOT_SUPPORTED);
         }
-        // SAFETY: the caller's structure.
+        // SAFETY: the caller passes null or a valid pointer.
         let request = unsafe { out.as_ref() }.ok_or(INVALID)?;
         if request.version != struct_version::<nvmlMemory_v2_t>(2) {
             return Err(nvmlReturn_enum_NVML_ERROR_ARGUMENT_VERSION_MISMATCH);
@@ -357,14 +355,14 @@ pub unsafe extern "C" fn nvmlDeviceGetTemperature(
     })
 }
 
-/// The same since driver 570.
+/// Replaces `nvmlDeviceGetTemperature` since driver 570.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn nvmlDeviceGetTemperatureV(
     target: nvmlDevice_t,
     out: *mut nvmlTemperature_t,
 ) -> nvmlReturn_t {
     respond_for_device("nvmlDeviceGetTemperatureV", target, |device| {
-        // SAFETY: the caller's structure.
+        // SAFETY: the caller passes null or a valid pointer.
         let info = unsafe { out.as_mut() }.ok_or(INVALID)?;
         if info.version != struct_version::<nvmlTemperature_t>(1) {
             return Err(nvmlReturn_enum_NVML_ERROR_ARGUMENT_VERSION_MISMATCH);
@@ -394,7 +392,7 @@ pub unsafe extern "C" fn nvmlDeviceGetClockInfo(
     })
 }
 
-/// The same since driver 535.
+/// Replaces `nvmlDeviceGetCurrentClocksThrottleReasons` since driver 535.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn nvmlDeviceGetCurrentClocksEventReasons(
     target: nvmlDevice_t,
@@ -419,7 +417,7 @@ pub unsafe extern "C" fn nvmlDeviceGetCurrentClocksThrottleReasons(
     )
 }
 
-/// Measured by the driver, in kilobytes a second.
+/// Reports PCIe throughput in KB/s.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn nvmlDeviceGetPcieThroughput(
     target: nvmlDevice_t,
@@ -447,7 +445,7 @@ pub unsafe extern "C" fn nvmlDeviceGetFieldValues(
         let (Some(count), false) = (count, values.is_null()) else {
             return Err(INVALID);
         };
-        // SAFETY: the caller has room for so many.
+        // SAFETY: the caller passes an array of `count` elements.
         for value in unsafe { std::slice::from_raw_parts_mut(values, count) } {
             match device.reading(device.board.fields.get(&value.fieldId)) {
                 Ok(known) => {
@@ -490,14 +488,14 @@ pub unsafe extern "C" fn nvmlDeviceGetNvLinkRemotePciInfo_v2(
     })
 }
 
-/// Since driver 550, for boards only. The second version of the structure, which was its first, is to go.
+/// Available since driver 550, for boards only. Struct version 2, the first that it accepted, is deprecated.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn nvmlDeviceGetGpuFabricInfoV(
     target: nvmlDevice_t,
     out: *mut nvmlGpuFabricInfo_v2_t,
 ) -> nvmlReturn_t {
     respond_for_device("nvmlDeviceGetGpuFabricInfoV", target, |device| {
-        // SAFETY: the caller's structure, which begins so in both versions.
+        // SAFETY: the caller passes null or a valid pointer, and both struct versions share this prefix.
         let info = unsafe { out.as_mut() }.ok_or(INVALID)?;
         let versions = [
             struct_version::<nvmlGpuFabricInfo_v2_t>(2),
@@ -558,7 +556,7 @@ pub unsafe extern "C" fn nvmlDeviceGetMaxMigDeviceCount(
     target: nvmlDevice_t,
     count: *mut c_uint,
 ) -> nvmlReturn_t {
-    // A board has places for seven, whatever is in them.
+    // A board always has seven MIG slots, however many are in use.
     respond_for_device("nvmlDeviceGetMaxMigDeviceCount", target, |_| unsafe {
         write_out(count, 7)
     })
@@ -577,7 +575,7 @@ pub unsafe extern "C" fn nvmlDeviceGetMigDeviceHandleByIndex(
     })
 }
 
-/// A GPU instance has the number of its place, from 1, and one compute instance.
+/// Reports the 1-based slot index as the ID. Each GPU instance has one compute instance.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn nvmlDeviceGetGpuInstanceId(
     target: nvmlDevice_t,
@@ -600,7 +598,7 @@ pub unsafe extern "C" fn nvmlDeviceGetComputeInstanceId(
     })
 }
 
-/// Exports a call that lists the processes for which the closure answers true.
+/// Exports a function that lists the processes matching a predicate.
 macro_rules! process_list {
     (extern "C" fn $call:ident($which:expr)) => {
         #[unsafe(no_mangle)]
@@ -621,10 +619,10 @@ process_list!(extern "C" fn nvmlDeviceGetGraphicsRunningProcesses_v3(|one| one.d
 process_list!(extern "C" fn nvmlDeviceGetMPSComputeRunningProcesses_v2(|one| one.by_mps));
 process_list!(extern "C" fn nvmlDeviceGetMPSComputeRunningProcesses_v3(|one| one.by_mps));
 
-/// Drivers whose version 3 of these calls fills a longer structure, by nvml.h of each release.
+/// Driver releases whose `_v3` process queries write a larger struct, according to their nvml.h.
 const LONG_PROCESS_INFO: [&str; 3] = ["535.43.", "535.54.", "535.86."];
 
-/// SAFETY: `infos` has room for `count`.
+/// SAFETY: `infos` must be valid for writing `*count` elements.
 unsafe fn processes(
     call: &str,
     target: nvmlDevice_t,
@@ -674,7 +672,7 @@ unsafe fn processes(
     })
 }
 
-/// The agent does not call it, and tells by its presence that the driver is 535.104 or later.
+/// Never called. The agent uses this symbol's presence to detect driver 535.104 or later.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn nvmlDeviceGetRunningProcessDetailList(
     _target: nvmlDevice_t,
@@ -752,15 +750,15 @@ pub unsafe extern "C" fn nvmlEventSetWait_v2(
 /// `nvmlSetMemoryLimits_v1_t`, which the generated types do not have yet.
 #[repr(C)]
 pub struct MemoryLimits {
-    /// Full path of a control group's folder.
+    /// Absolute path of the cgroup.
     cgroup: *const c_char,
     soft_bytes: c_ulonglong,
     hard_bytes: c_ulonglong,
 }
 
-/// Since driver 615, for whole boards with memory of their own, as root. By NVIDIA's guide a group needs the kernel's
-/// controller where there is one, and what a soft limit reserves is added to the groups above until it is set to zero
-/// (<https://docs.nvidia.com/deploy/mps/latest/mpsv3-memory-partitioning.html>): [`crate::Driver::leaked_bytes`].
+/// Available since driver 615, to root, for boards with dedicated memory. The cgroup needs the `dmem` controller if the
+/// kernel has it. A soft limit is also reserved in ancestor cgroups until it is reset to zero. See
+/// [`crate::Driver::leaked_bytes`] and <https://docs.nvidia.com/deploy/mps/latest/mpsv3-memory-partitioning.html>.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn nvmlDeviceSetMemoryLimits_v1(
     target: nvmlDevice_t,
@@ -772,7 +770,7 @@ pub unsafe extern "C" fn nvmlDeviceSetMemoryLimits_v1(
         if device.board.is_integrated {
             return Err(NOT_SUPPORTED);
         }
-        // SAFETY: the caller's structure, with a text that ends with a zero.
+        // SAFETY: the caller passes null or a valid struct with a NUL-terminated path.
         let (cgroup, limits) = unsafe {
             let limits = limits.as_ref().ok_or(INVALID)?;
             (CStr::from_ptr(limits.cgroup), limits)

@@ -1,4 +1,4 @@
-//! This copy of the library: where it lies, what its script says now, and which events were delivered.
+//! State of this copy of the library: its location, its current script, and the events delivered so far.
 
 use crate::script::{Event, Script};
 use std::ffi::{CStr, c_void};
@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-/// Tells one version of the script from the next; a new one is a new file.
+/// Inode, mtime (seconds, nanoseconds) and size of the script file, used to detect changes.
 type FileVersion = (u64, i64, i64, u64);
 
 #[derive(Debug, Default)]
@@ -20,11 +20,11 @@ struct ScriptCache {
 
 static CACHE: Mutex<Option<ScriptCache>> = Mutex::new(None);
 
-/// The folder in which this copy lies.
+/// Returns the folder that this library was loaded from.
 pub(crate) fn folder() -> &'static Path {
     static FOLDER: OnceLock<PathBuf> = OnceLock::new();
     FOLDER.get_or_init(|| {
-        // SAFETY: the address is one of this library, and all of the structure may be zero.
+        // SAFETY: the address belongs to this library, and all zeros is a valid `Dl_info`.
         let name = unsafe {
             let mut info: libc::Dl_info = std::mem::zeroed();
             if libc::dladdr(folder as *const c_void, &raw mut info) == 0 {
@@ -54,16 +54,16 @@ fn with_cache<T>(action: impl FnOnce(&mut ScriptCache) -> T) -> T {
         let text = fs::read(&path).unwrap_or_default();
         match serde_json::from_slice::<Script>(&text) {
             Ok(script) => {
-                // A list that goes on was delivered so far; another one begins anew.
+                // Restart delivery unless the new event list begins with the events already delivered.
                 let previous = cache.script.events.iter().take(cache.delivered);
                 if !previous.eq(script.events.iter().take(cache.delivered)) {
                     cache.delivered = 0;
                 }
                 cache.script = Arc::new(script);
             }
-            // Somebody is writing it, and it is whole a moment later.
+            // The file is still being written, so use the previous script.
             Err(error) if error.is_eof() => return action(cache),
-            // A test that misspells a reading must not pass by its absence.
+            // Abort so that a test with a misspelled field cannot pass by accident.
             Err(error) => {
                 eprintln!("{}: {error}", path.display());
                 std::process::abort();
@@ -74,12 +74,10 @@ fn with_cache<T>(action: impl FnOnce(&mut ScriptCache) -> T) -> T {
     action(cache)
 }
 
-/// What the script says now.
 pub(crate) fn script() -> Arc<Script> {
     with_cache(|cache| Arc::clone(&cache.script))
 }
 
-/// The next event that was not delivered yet.
 pub(crate) fn next_event() -> Option<Event> {
     with_cache(|cache| {
         let event = cache.script.events.get(cache.delivered)?.clone();

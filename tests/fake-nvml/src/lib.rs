@@ -1,13 +1,9 @@
-//! A stand-in for `libnvidia-ml.so`: what the agent does with a driver is tried with the agent's own code, on
-//! machines without one.
+//! A fake `libnvidia-ml.so` for testing the agent's NVML code on machines without a GPU driver.
 //!
-//! It exports the calls that the agent makes, with the types of `nvml.h` and the behaviour that NVIDIA's API
-//! reference gives them (<https://docs.nvidia.com/deploy/nvml-api/>). What it answers stands in `script.json`
-//! beside the library ([`Script`]), read anew whenever it changed. Each copy of the library has a script of its
-//! own, so that tests in one process do not meet.
-//!
-//! Deliberately lacks everything that the agent does not call: a symbol that is missing here is missing in the
-//! test, too.
+//! It exports only the functions that the agent uses, with the types of `nvml.h` and the behaviour in NVIDIA's API
+//! reference (<https://docs.nvidia.com/deploy/nvml-api/>). Responses come from `script.json` next to the library
+//! ([`Script`]), which is reloaded when it changes. Each copy of the library has its own script, which isolates tests
+//! in the same process.
 
 #![allow(unsafe_code, reason = "exports a C ABI")]
 
@@ -22,33 +18,33 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Under this name the agent looks for it.
+/// File name that the agent loads.
 const LIBRARY_NAME: &str = "libnvidia-ml.so.1";
 const SCRIPT: &str = "script.json";
-/// What [`calls`] writes the limits of control groups into, one JSON object a line.
+/// JSON Lines file in which [`calls`] records cgroup memory limits.
 const LIMITS: &str = "memory-limits.jsonl";
 
-/// A copy of the library in a folder of its own, with its script.
+/// A copy of the library and its script in a temporary folder.
 #[derive(Debug)]
 pub struct Driver {
     folder: tempfile::TempDir,
 }
 
 impl Driver {
-    /// One that answers as the script says.
+    /// Creates a driver that responds according to `script`.
     ///
     /// # Errors
     ///
-    /// The library was not built, or the disk is full.
+    /// Fails if the library has not been built or cannot be copied.
     pub fn new(script: &serde_json::Value) -> io::Result<Self> {
         Self::without(&[], script)
     }
 
-    /// One so old that it lacks these calls.
+    /// Creates a driver without the symbols in `calls`, to simulate an older release.
     ///
     /// # Errors
     ///
-    /// As [`Driver::new`], and for a call that the library never had.
+    /// Fails like [`Driver::new`], or if the library does not export one of the symbols.
     pub fn without(calls: &[&str], script: &serde_json::Value) -> io::Result<Self> {
         let folder = tempfile::tempdir()?;
         let mut library = fs::read(find_built_library()?)?;
@@ -61,30 +57,29 @@ impl Driver {
         Ok(driver)
     }
 
-    /// Answers so from now on.
+    /// Replaces the script.
     ///
     /// # Errors
     ///
-    /// The disk is full.
+    /// Fails if the file cannot be written.
     pub fn set_script(&self, script: &serde_json::Value) -> io::Result<()> {
-        // In one step: the library may read at any moment.
+        // Replace the file atomically, because the library may read it at any time.
         let new = self.folder.path().join("script.new");
         fs::write(&new, script.to_string())?;
         fs::rename(new, self.folder.path().join(SCRIPT))
     }
 
-    /// Where the library is, for `LD_LIBRARY_PATH`.
+    /// Returns the library's folder, for `LD_LIBRARY_PATH`.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// The library.
+    /// Returns the library's path.
     pub fn library(&self) -> PathBuf {
         self.folder.path().join(LIBRARY_NAME)
     }
 
-    /// The limits that were set for control groups, in order, as
-    /// `{"device", "control_group", "soft_bytes", "hard_bytes"}`.
+    /// Returns the cgroup limits set so far, in order, as `{"device", "control_group", "soft_bytes", "hard_bytes"}`.
     pub fn limits(&self) -> Vec<serde_json::Value> {
         let text = fs::read_to_string(self.folder.path().join(LIMITS)).unwrap_or_default();
         text.lines()
@@ -92,8 +87,7 @@ impl Driver {
             .collect()
     }
 
-    /// What is reserved for control groups that are gone: whoever removes one with a soft limit leaves that to the groups
-    /// above it.
+    /// Returns the bytes still reserved in ancestors of cgroups that were removed without resetting their soft limit.
     pub fn leaked_bytes(&self) -> u64 {
         let text = |limit: &serde_json::Value, name: &str| {
             limit[name].as_str().unwrap_or_default().to_owned()
@@ -109,7 +103,7 @@ impl Driver {
     }
 }
 
-/// Cargo puts the library beside the tests that need it.
+/// Finds the library, which Cargo puts next to the test binaries.
 fn find_built_library() -> io::Result<PathBuf> {
     let program = std::env::current_exe()?;
     let folders = program.ancestors().skip(1).take(2);
@@ -122,7 +116,7 @@ fn find_built_library() -> io::Result<PathBuf> {
     })
 }
 
-/// Whoever looks the symbol up finds another name in its place, as with a driver that never had it.
+/// Renames a symbol in the library's bytes so that looking it up fails.
 fn hide_symbol(library: &mut [u8], call: &str) -> io::Result<()> {
     let name: Vec<u8> = [b"\0", call.as_bytes(), b"\0"].concat();
     let mut found = false;

@@ -1,9 +1,9 @@
-//! What the library is to answer, as a test writes it.
+//! Schema of `script.json`, in which a test defines the library's responses.
 
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The whole machine.
+/// Driver and GPU state of the simulated machine.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Script {
@@ -13,13 +13,13 @@ pub struct Script {
     pub cuda_version: i32,
     /// Boards by index.
     pub devices: Vec<Board>,
-    /// Calls that do not return while they stand here.
+    /// Functions that block for as long as they are listed.
     pub hangs: BTreeSet<String>,
     /// Calls that fail for every device, with their `nvmlReturn_t`.
     pub fails: BTreeMap<String, u32>,
-    /// What happened, in order; each is delivered once.
+    /// Events in delivery order. Each is delivered once.
     pub events: Vec<Event>,
-    /// The kernel accounts for device memory (the controller `dmem`, since Linux 6.14), else the driver does.
+    /// Whether the kernel's `dmem` controller (Linux 6.14+) accounts for device memory instead of the driver.
     pub has_dmem: bool,
 }
 
@@ -37,61 +37,61 @@ impl Default for Script {
     }
 }
 
-/// One board. A reading that is absent is not supported.
+/// A physical GPU. Readings that are `None` are reported as not supported.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Board {
-    /// `GPU-…`.
+    /// UUID of the form `GPU-…`.
     pub uuid: String,
     /// Product name.
     pub name: String,
-    /// `00000000:17:00.0`.
+    /// PCI address, such as `00000000:17:00.0`.
     pub bus_id: String,
-    /// It has the machine's memory and none of its own: the library refuses all questions about that.
+    /// Whether the GPU uses host memory. If so, memory queries are not supported.
     pub is_integrated: bool,
-    /// Memory in all.
+    /// Total memory.
     pub memory_mib: u64,
-    /// Of it, in use by processes; absent: the sum over them.
+    /// Memory in use. Defaults to the sum over `processes`.
     pub memory_used_mib: Option<u64>,
-    /// Of it, kept by the driver.
+    /// Memory reserved by the driver.
     pub memory_reserved_mib: u64,
-    /// Of compute.
+    /// Compute utilisation.
     pub utilization_percent: Option<u32>,
-    /// Of memory's bandwidth.
+    /// Memory bandwidth utilisation.
     pub memory_utilization_percent: Option<u32>,
-    /// Drawn.
+    /// Power draw.
     pub power_milliwatts: Option<u32>,
-    /// Core.
+    /// Core temperature.
     pub temperature_celsius: Option<u32>,
-    /// Of the multiprocessors.
+    /// Streaming multiprocessor clock rate.
     pub sm_clock_mhz: Option<u32>,
-    /// Of memory.
+    /// Memory clock rate.
     pub memory_clock_mhz: Option<u32>,
     /// Bits of `nvmlClocksThrottleReasons`.
     pub throttle_reasons: Option<u64>,
-    /// Over PCIe, by the kilobyte a second.
+    /// PCIe transmit rate in KB/s.
     pub pcie_sent: Option<u32>,
-    /// The same of what came.
+    /// PCIe receive rate in KB/s.
     pub pcie_received: Option<u32>,
-    /// `NVML_FI_DEV_…` by number.
+    /// Field values by `NVML_FI_DEV_…` ID.
     pub fields: BTreeMap<u32, u64>,
-    /// It has fallen off the bus: every call fails so.
+    /// Whether the GPU has fallen off the bus, so that every call fails with `NVML_ERROR_GPU_IS_LOST`.
     pub is_lost: bool,
-    /// Calls about it that do not return while they stand here.
+    /// Functions that block on this board for as long as they are listed.
     pub hangs: BTreeSet<String>,
     /// Calls that fail, with their `nvmlReturn_t`.
     pub fails: BTreeMap<String, u32>,
-    /// Who uses it.
+    /// Processes using the board.
     pub processes: Vec<Process>,
-    /// Its MIG instances by place; absent: MIG is off.
+    /// MIG instances by slot, or `None` if MIG is disabled.
     pub slices: Option<Vec<Slice>>,
-    /// PCI addresses at the other ends of its NVLinks; empty: that link is down.
+    /// Remote PCI address of each NVLink. An empty string means that the link is down.
     pub links: Vec<String>,
-    /// The only version of `nvmlGpuFabricInfoV_t` that the driver knows; absent: the second and the third.
+    /// The only `nvmlGpuFabricInfoV_t` version accepted. `None` accepts versions 2 and 3.
     pub fabric_version: Option<u32>,
-    /// `nvmlGpuFabricState_t`: 0 without NVSwitches, 3 once it is joined to them, by the status below.
+    /// `nvmlGpuFabricState_t`: 0 without NVSwitches, 3 once fabric registration has completed.
     pub fabric_state: u8,
-    /// An `nvmlReturn_t`.
+    /// Result of fabric registration, as an `nvmlReturn_t`.
     pub fabric_status: u32,
     /// Boards with equal numbers share a PCIe switch.
     pub pcie_switch: Option<u32>,
@@ -103,13 +103,13 @@ pub struct Board {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Slice {
-    /// `MIG-…`.
+    /// UUID of the form `MIG-…`.
     pub uuid: String,
-    /// `1g.10gb`.
+    /// MIG profile, such as `1g.10gb`.
     pub profile: String,
-    /// Memory in all.
+    /// Total memory.
     pub memory_mib: u64,
-    /// Who uses it.
+    /// Processes using the instance.
     pub processes: Vec<Process>,
 }
 
@@ -117,24 +117,24 @@ pub struct Slice {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Process {
-    /// Its number on the machine.
+    /// Host PID.
     pub process: u32,
-    /// On the device; absent: the driver cannot say.
+    /// Device memory in use, or `None` if the driver cannot report it.
     pub memory_mib: Option<u64>,
-    /// It draws, too.
+    /// Whether the process is also listed as a graphics process.
     pub draws: bool,
-    /// It comes through the MPS server.
+    /// Whether the process is an MPS client.
     pub by_mps: bool,
 }
 
-/// A critical error of a board.
+/// A critical XID error.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Event {
     /// Index of the board.
     pub device: usize,
-    /// Place of the MIG instance to which the hardware confines it, from 0; absent: all of the board.
+    /// Zero-based slot of the affected MIG instance, or `None` for a board-wide error.
     pub slice: Option<u32>,
-    /// Its XID.
+    /// XID error code.
     pub xid: u64,
 }

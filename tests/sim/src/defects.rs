@@ -1,5 +1,4 @@
-//! Defects that can be planted, each a mistake that somebody has made in a system like this one. A
-//! simulator that does not find them proves nothing by finding none.
+//! Injectable defects, modelled on real bugs in similar systems. They verify that the simulator can detect bugs.
 
 use clap::ValueEnum;
 use coordinator_core::commands;
@@ -7,69 +6,69 @@ use coordinator_core::commands::{Command, QuotaChange};
 use coordinator_core::state::State;
 use platform_spec::PoolName;
 
-/// One planted defect.
+/// A defect to inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Defect {
-    /// A coordinator sends before its disk has confirmed.
+    /// A coordinator sends messages before its write is durable.
     SendBeforePersist,
-    /// A disk confirms a write and forgets it.
+    /// A disk acknowledges a write and then loses it.
     LyingDisk,
-    /// A command takes effect at the time of each member's own clock.
+    /// Each member applies commands with its local time instead of the log's timestamp.
     LocalClock,
-    /// A new leader believes what it heard of agents when it led before.
+    /// A new leader reuses heartbeat times from its previous term.
     StaleHeartbeats,
-    /// A node is believed dead when its session breaks.
+    /// A node is declared lost as soon as its session closes.
     LostWithItsSession,
-    /// An agent goes on when its lease is over.
+    /// An agent keeps its processes running after its lease expires.
     UnfencedAgent,
-    /// Reports count whatever epoch they are of.
+    /// Reports from stale epochs are accepted.
     EpochUnchecked,
-    /// An agent tells of an end once, and not again on its next session.
+    /// An agent does not resend exit reports after reconnecting.
     EndToldOnce,
-    /// An agent that starts again does not look for what it had started.
+    /// A restarted agent does not adopt its running processes.
     ForgetfulAgent,
-    /// An agent starts once more what it is told of once more.
+    /// An agent starts a second process when an assignment is redelivered.
     StartedAgain,
-    /// A client asks again with another key.
+    /// A client retries with a new idempotency key.
     NewKeyForRetry,
-    /// A read is answered by whatever a member has applied.
+    /// A member serves reads from local state without a read index.
     StaleRead,
-    /// A coordinator tells a watcher who comes back only of what happens from now on.
+    /// A resumed watch skips the events that the watcher missed.
     WatchBeginsNow,
-    /// A coordinator that lags tells a watcher once more what he knows from another.
+    /// A lagging coordinator resends events that the watcher has already seen.
     WatchRepeats,
-    /// A record is left out on its way to the books.
+    /// An outbox record is dropped during export.
     RecordDropped,
-    /// A ledger row is booked again when it is sent again.
+    /// A redelivered ledger row is stored twice.
     LedgerRowDoubled,
-    /// A run's end is booked without what it held.
+    /// A ledger row is stored with less usage than the run had.
     LedgerRowHalved,
-    /// A snapshot is saved and says that it holds one entry more than it does.
+    /// A snapshot's index is one higher than the last entry it contains.
     SnapshotAhead,
     /// A node lists one of its devices under two names.
     DeviceListedTwice,
-    /// Quota is not looked at again when a plan is applied.
+    /// Quotas are not rechecked when a plan is applied.
     QuotaUnchecked,
-    /// Budgets are not looked at again when a plan is applied.
+    /// Budgets are not rechecked when a plan is applied.
     BudgetUnchecked,
-    /// A coordinator writes the cost tag that a user has left out.
+    /// A coordinator fills in a missing cost tag instead of rejecting the run.
     TagFilledIn,
-    /// An audit entry reaches the books with another actor.
+    /// An audit entry's actor is altered during export.
     AuditRewritten,
-    /// A file is copied at its upload, and never again.
+    /// Files are replicated on upload but never repaired.
     FilesNotRepaired,
     /// A coordinator is removed although it has the last copy of a file.
     LastCopyRemoved,
 }
 
 impl Defect {
-    /// Every one.
+    /// Returns all defects.
     pub fn all() -> &'static [Self] {
         Self::value_variants()
     }
 
-    /// What a leader takes out of the way before it proposes a plan, and puts back after it: a state that
-    /// checks nothing cannot be had without another state than the real one, and this comes to the same.
+    /// Returns command pairs that lift a limit before a plan is proposed and restore it afterwards. This simulates a
+    /// missing check without modifying the production state machine.
     pub fn bypass_commands(self, state: &State) -> Vec<(Command, Command)> {
         match self {
             Self::QuotaUnchecked => {

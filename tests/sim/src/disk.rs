@@ -1,7 +1,7 @@
-//! The disk of one coordinator: what was written, what of it is certain, and what a crash leaves.
+//! A coordinator's simulated disk, including data loss on a crash.
 //!
-//! A batch of entries is written whole or not at all, as the log library promises. A hard state that
-//! need not be synced may be forgotten by a crash; everything else that was synced never is.
+//! A batch of entries is written atomically, as the log library guarantees. A crash may lose an unsynced hard state,
+//! but never synced data.
 
 use coordinator_core::state::State;
 use coordinator_replica::{
@@ -10,20 +10,19 @@ use coordinator_replica::{
 use fastrand::Rng;
 use raft::eraftpb::{Entry, HardState, SnapshotMetadata};
 
-/// What one member keeps.
+/// Persistent Raft state of one member.
 #[derive(Debug, Clone)]
 pub struct Disk {
     initial_metadata: SnapshotMetadata,
-    /// Metadata and bytes, as `write_snapshot` made them; absent before the first.
+    /// Metadata and encoded bytes of the latest snapshot, if any.
     snapshot: Option<(SnapshotMetadata, Vec<u8>)>,
     entries: Vec<Entry>,
     hard_state: HardState,
-    /// What a crash may fall back to.
+    /// Last synced hard state, which a crash may revert to.
     synced_hard_state: HardState,
     in_flight: Option<PendingWrite>,
 }
 
-/// A write that the disk has not confirmed.
 #[derive(Debug, Clone)]
 struct PendingWrite {
     hard_state: Option<HardState>,
@@ -32,12 +31,12 @@ struct PendingWrite {
 }
 
 impl Disk {
-    /// The disk of a founding member.
+    /// Creates the disk of a member that bootstraps the cluster.
     pub fn founding(voters: &[u64]) -> Self {
         Self::with_metadata(bootstrap_metadata(voters))
     }
 
-    /// The disk of a member that joins.
+    /// Creates the disk of a member that joins an existing cluster.
     pub fn joining() -> Self {
         Self::with_metadata(joining_metadata())
     }
@@ -53,7 +52,7 @@ impl Disk {
         }
     }
 
-    /// Begins a write that must be confirmed.
+    /// Starts a write, which is not durable until `complete_write`.
     pub fn begin_write(&mut self, effects: &Effects) {
         self.in_flight = Some(PendingWrite {
             hard_state: effects.hard_state.clone(),
@@ -65,19 +64,19 @@ impl Disk {
         });
     }
 
-    /// The disk has confirmed what was under way.
+    /// Makes the in-flight write durable.
     pub fn complete_write(&mut self) {
         if let Some(write) = self.in_flight.take() {
             self.apply_write(write);
         }
     }
 
-    /// Keeps a hard state that no sync is owed for.
+    /// Writes a hard state that a crash may lose.
     pub fn write_unsynced(&mut self, hard_state: &HardState) {
         self.hard_state = hard_state.clone();
     }
 
-    /// What was under way reached the disk or did not, and what was never synced may be gone.
+    /// Simulates a crash: the in-flight write and the unsynced hard state each survive at random.
     pub fn crash(&mut self, random: &mut Rng) {
         if random.bool() {
             self.complete_write();
@@ -89,7 +88,7 @@ impl Disk {
         }
     }
 
-    /// Forgets what was under way: a disk that lies about a sync.
+    /// Discards the in-flight write, like a disk that ignores fsync.
     pub fn lose_write(&mut self) {
         self.in_flight = None;
     }
@@ -111,14 +110,14 @@ impl Disk {
         self.synced_hard_state = self.hard_state.clone();
     }
 
-    /// An entry of the log, unless a snapshot stands for it.
+    /// Returns a log entry, or `None` if it is missing or compacted.
     pub fn entry(&self, index: u64) -> Option<&Entry> {
         let first = self.entries.first()?.index;
         self.entries
             .get(usize::try_from(index.checked_sub(first)?).ok()?)
     }
 
-    /// Index of the newest snapshot.
+    /// Returns the log index of the latest snapshot.
     pub fn snapshot_index(&self) -> u64 {
         self.metadata().index
     }
@@ -129,17 +128,13 @@ impl Disk {
             .map_or(&self.initial_metadata, |(metadata, _)| metadata)
     }
 
-    /// Saves a snapshot of this member's own, and drops the entries up to `keep_after`.
+    /// Saves a locally created snapshot and drops the entries up to `keep_after`.
     pub fn save_snapshot(&mut self, metadata: SnapshotMetadata, bytes: Vec<u8>, keep_after: u64) {
         self.entries.retain(|entry| entry.index > keep_after);
         self.snapshot = Some((metadata, bytes));
     }
 
-    /// What a member that starts finds.
-    ///
-    /// # Errors
-    ///
-    /// That the snapshot cannot be read: a defect of ours.
+    /// Loads the persisted state at start-up. Fails if the snapshot cannot be decoded, which indicates a bug.
     pub fn restore(&self) -> Result<RestoredState, String> {
         let state = match &self.snapshot {
             None => State::default(),

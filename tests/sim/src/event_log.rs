@@ -1,4 +1,4 @@
-//! What happens, in words: for whoever reads why a seed failed.
+//! Formats simulation events as log lines, for debugging a failed seed.
 
 use crate::network::Endpoint;
 use crate::state::faults::Fault;
@@ -10,13 +10,13 @@ use coordinator_core::commands::Command;
 use platform_proto::agent as wire;
 
 impl World {
-    /// One line, or nothing where it would only hide the rest.
+    /// Returns the log line for an event, or `None` for routine events that would be noise.
     pub fn describe_event(&self, event: &SimEvent) -> Option<String> {
         let line = match event {
             SimEvent::MemberStart(member) => format!("member {} starts", self.members[*member].id),
             SimEvent::AgentStart(machine) => format!("the agent of node-{machine} starts"),
             SimEvent::Exit { key, exit, .. } => {
-                // Also of a process that was stopped before.
+                // Also logged if the process has already exited.
                 format!("{key} exits: {exit:?}")
             }
             SimEvent::ToCoordinator(session, message) => {
@@ -98,7 +98,7 @@ impl World {
         Some(line)
     }
 
-    /// `wires cut: member 2, node-1`.
+    /// Formats a fault, such as `network partitions: member 2, node-1`.
     pub fn describe_fault(&self, fault: Fault) -> String {
         let endpoints = fault.endpoints().into_iter();
         let endpoints = endpoints.map(|endpoint| match endpoint {

@@ -1,8 +1,6 @@
-//! What operators have set, remembered apart from the state that has to keep to it: quotas (I9) and
-//! budgets that say stop (I13).
+//! Tracks quotas (I9) and hard budgets (I13) independently of the state machine that must enforce them.
 //!
-//! Only the word of a user counts here, who asks with a key. Whatever a coordinator does by itself cannot
-//! move a guardrail.
+//! Only user commands, which carry an idempotency key, change a guardrail. A coordinator's own commands cannot.
 
 use coordinator_core::budgets::BudgetScope;
 use coordinator_core::commands;
@@ -11,18 +9,18 @@ use coordinator_core::state::{Event, State};
 use platform_spec::TenantName;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Lines and budgets as users have set them.
+/// Quotas and budgets as set by users.
 #[derive(Default)]
 pub struct Guardrails {
     quotas: BTreeMap<TenantName, QuotaChange>,
-    /// Budget by tenant whose amount was spent when the last command had been applied.
+    /// Name of each tenant's exhausted budget, as of the last applied command.
     exhausted_budgets: BTreeMap<TenantName, String>,
-    /// What was asked for already: asked twice, done once.
+    /// Idempotency keys already applied, used to ignore retries.
     applied_keys: BTreeSet<String>,
 }
 
 impl Guardrails {
-    /// Judges what a command has granted, then takes note of what it has set.
+    /// Checks a command's placements against the guardrails, then records any guardrail that it changes.
     pub fn check(
         &mut self,
         state: &State,
@@ -62,7 +60,7 @@ impl Guardrails {
 
     fn check_placements(&self, state: &State, events: &[Event]) -> Option<(&'static str, String)> {
         let mut checked_tenants = BTreeSet::new();
-        // The last of a tenant's first: only for that one is what is held now what was held then.
+        // Check only each tenant's last placement, the only one for which current usage equals usage at the time.
         for event in events.iter().rev() {
             let Event::RunPlaced { run } = event else {
                 continue;

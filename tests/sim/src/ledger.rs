@@ -1,23 +1,23 @@
-//! The tracking store as the exporter sees it: it takes each record once, in order.
+//! A model of the accounting database, which stores each outbox record exactly once and in order.
 
 use crate::Defect;
 use platform_spec::{OutboxBody, OutboxRecord, TenantName};
 use std::collections::BTreeMap;
 
-/// What has left the replicated state.
+/// Summary of the records exported from the outbox.
 #[derive(Debug, Default)]
 pub struct Ledger {
-    /// Sequence of the last record taken.
+    /// Sequence number of the last stored record.
     pub last_sequence: u64,
-    /// Thousandths of devices times microseconds, by tenant.
+    /// Charged usage per tenant, in milli-GPU microseconds.
     pub charged: BTreeMap<TenantName, u128>,
     audit_head: String,
-    /// The first thing that was wrong with a record.
+    /// First violation found, as (invariant, message).
     pub violation: Option<(&'static str, String)>,
 }
 
 impl Ledger {
-    /// Takes what it has not, and answers up to where it has everything.
+    /// Stores the new records and returns the highest stored sequence number.
     pub fn export<'a>(
         &mut self,
         records: impl Iterator<Item = &'a OutboxRecord>,

@@ -1,14 +1,12 @@
-//! A whole cluster in one thread, decided by one seed: three coordinators, four GPU nodes, users, and
-//! everything that goes wrong between them.
+//! Deterministic, single-threaded simulation of a cluster: three coordinators, four GPU nodes, users and faults.
 //!
-//! What is real: the replica with raft and the state, the scheduler, the duties of a leader, the core
-//! of the agent, and the messages between them with their conversions. What is simulated: disks,
-//! wires, clocks, processes and people. After every command a judge holds the invariants of
-//! ARCHITECTURE.md against a state of its own; then the faults heal, and everything must come to an
-//! end. That it would find a defect is tested with defects planted ([`Defect`]).
+//! The Raft replica, state machine, scheduler, leader logic, agent core and message conversions are production code.
+//! Disks, network, clocks, processes and users are simulated. After every command, an oracle checks the invariants of
+//! ARCHITECTURE.md against a reference state. Once the faults heal, all runs must finish. Injected defects ([`Defect`])
+//! verify that the simulator detects bugs.
 //!
-//! Deliberately lacks the tokio shells: the order that they keep is written down here once more, and
-//! the end-to-end tests with real processes hold them to it.
+//! The tokio I/O layers are not included. Their order of operations is reimplemented here, and the end-to-end tests
+//! cover the real ones.
 
 mod actors;
 mod defects;
@@ -32,10 +30,8 @@ use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// Simulates one seed, with a defect planted or none, and keeps the last of what happened in words if
-/// asked to.
-///
-/// A panic anywhere within is a violation too.
+/// Simulates one seed, optionally with an injected defect. If `is_logged`, the outcome includes the tail of the event
+/// log. A panic is reported as a violation.
 pub fn simulate(seed: u64, planted: Option<Defect>, is_logged: bool) -> Outcome {
     let mut world = world::World::new(seed, planted, is_logged);
     let end = std::panic::catch_unwind(AssertUnwindSafe(|| world.run()));
@@ -52,8 +48,7 @@ pub fn simulate(seed: u64, planted: Option<Defect>, is_logged: bool) -> Outcome 
     world.outcome(seed)
 }
 
-/// Simulates seed after seed on every core, until the first violation if asked to: seeds do not know of
-/// each other. Answers in the order of the seeds.
+/// Simulates seeds in parallel and returns the outcomes in seed order, optionally up to the first violation.
 pub fn simulate_all(
     seeds: Range<u64>,
     planted: Option<Defect>,
@@ -84,7 +79,7 @@ pub fn simulate_all(
     let mut outcomes = outcomes
         .into_inner()
         .unwrap_or_else(PoisonError::into_inner);
-    // What another thread has simulated beyond the first violation.
+    // Discard the outcomes of seeds after the first violation.
     outcomes.split_off(&end.into_inner());
     outcomes.into_values().collect()
 }

@@ -1,4 +1,4 @@
-//! `platform-simulator --seeds 1000`: simulates seed after seed, and says how fast and what went wrong.
+//! `platform-simulator --seeds 1000`: simulates a range of seeds and prints throughput and violations.
 
 use clap::Parser;
 use platform_simulator::{Defect, Outcome, simulate, simulate_all};
@@ -6,22 +6,21 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Instant;
 
-/// Enough to see whether they are one kind.
 const MAX_VIOLATIONS_SHOWN: usize = 10;
 
-/// Simulates whole clusters, each decided by one seed.
+/// Run deterministic cluster simulations, one per seed.
 #[derive(Parser)]
 struct Arguments {
-    /// How many seeds.
+    /// Number of seeds to simulate.
     #[arg(long, default_value_t = 1_000)]
     seeds: u64,
-    /// The first of them.
+    /// First seed of the range.
     #[arg(long, default_value_t = 1)]
     first_seed: u64,
-    /// One seed alone, and the last of what happened in words.
+    /// Simulate only this seed and print the tail of its event log.
     #[arg(long, conflicts_with_all = ["seeds", "first_seed"])]
     seed: Option<u64>,
-    /// A defect to plant.
+    /// Defect to inject.
     #[arg(long)]
     planted: Option<Defect>,
 }

@@ -1,49 +1,49 @@
-//! The wires between parties: cut one way or both, slow, lossy, and fond of repeating themselves.
+//! The simulated network: one-way and two-way partitions, delay, loss and duplication.
 
 use fastrand::Rng;
 use std::collections::BTreeSet;
 
-/// Who speaks.
+/// A network endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Endpoint {
-    /// A coordinator, by position.
+    /// A coordinator, by index.
     Member(usize),
-    /// A GPU node, by position.
+    /// A GPU node, by index.
     Machine(usize),
-    /// All users: they sit in one office.
+    /// The endpoint shared by all users.
     Users,
 }
 
-/// Every wire.
+/// Partitions and link quality of the simulated network.
 #[derive(Debug, Default)]
 pub struct Network {
     cut: BTreeSet<(Endpoint, Endpoint)>,
-    /// Datagrams in a hundred that are lost.
+    /// Percentage of datagrams dropped.
     pub loss_percent: u8,
-    /// Datagrams in a hundred that come twice.
+    /// Percentage of datagrams delivered twice.
     pub duplication_percent: u8,
-    /// The longest way, in microseconds.
+    /// Maximum one-way delay, in microseconds.
     pub max_delay_us: u64,
 }
 
 impl Network {
-    /// Whether what `from` says reaches `to`.
+    /// Returns whether messages from `from` reach `to`.
     pub fn is_open(&self, from: Endpoint, to: Endpoint) -> bool {
         !self.cut.contains(&(from, to))
     }
 
-    /// Cuts one direction.
+    /// Blocks traffic in one direction.
     pub fn cut(&mut self, from: Endpoint, to: Endpoint) {
         self.cut.insert((from, to));
     }
 
-    /// Mends both directions.
+    /// Restores traffic in both directions.
     pub fn reconnect(&mut self, one: Endpoint, other: Endpoint) {
         self.cut.remove(&(one, other));
         self.cut.remove(&(other, one));
     }
 
-    /// Mends everything, and lets nothing be lost any more.
+    /// Removes all partitions, loss and duplication.
     pub fn heal(&mut self) {
         self.cut.clear();
         self.loss_percent = 0;
@@ -51,13 +51,12 @@ impl Network {
         self.max_delay_us = 2_000;
     }
 
-    /// How long a message takes.
+    /// Returns a random one-way delay.
     pub fn delay_us(&self, random: &mut Rng) -> u64 {
         random.u64(100..=self.max_delay_us.max(101))
     }
 
-    /// When the copies of a datagram arrive, in microseconds from now: none, one or two, in any order
-    /// with others.
+    /// Returns the delay in microseconds of each delivered copy of a datagram: none if lost, two if duplicated.
     pub fn datagram(&self, from: Endpoint, to: Endpoint, random: &mut Rng) -> Vec<u64> {
         if !self.is_open(from, to) || random.u8(0..100) < self.loss_percent {
             return Vec::new();

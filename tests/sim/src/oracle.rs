@@ -1,9 +1,8 @@
-//! What must always hold, judged from outside: by a reference state that applies the agreed log once,
-//! by the processes that live on the nodes, and by what users were told.
+//! Checks invariants against a reference state built from the committed log, the live processes on the nodes, and the
+//! responses that users received.
 //!
-//! What is cheap is judged after every command. What reads the whole state (its digest, and every
-//! invariant of [`State::violations`]) is judged at every [`FULL_CHECK_INTERVAL`]th log index and at the
-//! end: what is wrong there stays wrong.
+//! Cheap checks run after every command. Full-state checks (the digest and [`State::violations`]) run every
+//! [`FULL_CHECK_INTERVAL`] log entries and at the end, which suffices because such violations persist.
 
 use crate::guardrails::Guardrails;
 use crate::ledger::Ledger;
@@ -17,17 +16,17 @@ use raft::eraftpb::{Entry, EntryType};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Members apply a few commands at once, so that most of them stop at one of these now and then.
+/// Log entries between full checks. Members apply small batches, so they regularly land on such an index.
 const FULL_CHECK_INTERVAL: u64 = 16;
 
 /// An invariant that did not hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// When, in microseconds of the simulation.
+    /// Simulated time of the violation, in microseconds.
     pub at_us: u64,
-    /// `I1` …
+    /// Invariant ID, such as `I1`.
     pub invariant: &'static str,
-    /// What was seen.
+    /// Description of the violation.
     pub message: String,
 }
 
@@ -42,36 +41,35 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Judges one simulation.
+/// Invariant checker for one simulation.
 #[derive(Default)]
 pub struct Oracle {
     /// The first violation.
     pub violation: Option<Violation>,
     /// The state after every entry that any member has applied.
     pub reference: State,
-    /// What came of each command.
+    /// Events produced by each command, by log index.
     pub history: BTreeMap<u64, Vec<Event>>,
-    /// Up to where the log has been applied to it.
+    /// Last log index applied to `reference`.
     applied_index: u64,
-    /// Its digest at some log indexes.
+    /// Digests of `reference` at each full check, by log index.
     digests: BTreeMap<u64, [u8; 32]>,
     guardrails: Guardrails,
-    /// Thousandths of devices times microseconds that were held, by tenant, up to `counted_us`; and
-    /// what is held now.
+    /// Usage per tenant up to `counted_us`, in milli-GPU microseconds.
     held: BTreeMap<TenantName, u128>,
     holding_milli: BTreeMap<TenantName, u64>,
     counted_us: u64,
-    /// Live processes, each with its node and what it was given there.
+    /// Node index and granted devices of each live process.
     live: BTreeMap<Key, (usize, Vec<GrantedDevice>)>,
-    /// What was done for users, by call.
+    /// Run created by each user call.
     run_by_call: BTreeMap<String, RunId>,
-    /// What users were told, by the key that they asked with.
+    /// Runs acknowledged to users, by idempotency key.
     acknowledged: BTreeMap<String, RunId>,
     keys: BTreeMap<RunId, String>,
 }
 
 impl Oracle {
-    /// Begins where founding members begin.
+    /// Creates an oracle at the cluster's bootstrap log index.
     pub fn new(first_index: u64) -> Self {
         Self {
             applied_index: first_index,
@@ -79,7 +77,7 @@ impl Oracle {
         }
     }
 
-    /// Keeps the first violation.
+    /// Records a violation unless one is already recorded.
     pub fn record_violation(
         &mut self,
         at_us: u64,
@@ -93,7 +91,7 @@ impl Oracle {
         });
     }
 
-    /// A member has applied the log up to `index`: whatever of it is new is applied to the reference.
+    /// Applies the log to the reference state up to `index`, checking each new entry.
     pub fn advance_to<'a>(
         &mut self,
         at_us: u64,
@@ -141,8 +139,7 @@ impl Oracle {
         }
     }
 
-    /// I11: equal commands have equal results on every member, and at an equal index there is an equal
-    /// state.
+    /// Checks I11: all members produce the same events for a command and have the same state at a log index.
     pub fn compare(&mut self, at_us: u64, member: u64, state: &State, applied: &[AppliedEntry]) {
         let index = state.index();
         let differs = applied.iter().find(|applied| {
@@ -163,7 +160,7 @@ impl Oracle {
         }
     }
 
-    /// Adds what was held since the command before, then reads what is held now.
+    /// Accrues usage since the previous command, then records the current allocations.
     fn accrue_usage(&mut self) {
         let now_us = self.reference.time_us();
         let elapsed_us = now_us - self.counted_us;
@@ -178,7 +175,7 @@ impl Oracle {
         }
     }
 
-    /// I5: what is asked for twice is done once. Keys begin with the number of their call.
+    /// Checks I5: a retried submission creates only one run. Idempotency keys start with the call number.
     fn check_idempotency(&mut self, at_us: u64, committed: &Agreed, events: &[Event]) {
         let key = committed.idempotency_key.as_deref().unwrap_or_default();
         let call: Vec<&str> = key.split('-').take(2).collect();
@@ -196,8 +193,8 @@ impl Oracle {
         }
     }
 
-    /// I2: nothing is free on which a process lives. I4, if it was a report that freed it: no agent says
-    /// so of a process that lives, so the report spoke of another epoch.
+    /// Checks I2: resources of a live process are never freed. If a report freed them, I4 is violated instead: agents
+    /// never report a live process as ended, so the report was from another epoch.
     fn check_freed(&mut self, at_us: u64, command: &Command) {
         let freed = self.live.keys().find(|key| self.is_free(**key)).copied();
         let Some(key) = freed else { return };
@@ -220,7 +217,7 @@ impl Oracle {
             .is_some_and(|member| member.phase == RankPhase::Ended)
     }
 
-    /// A process begins on some node, with these devices (I1, I2, I3).
+    /// Records a process start and checks I1, I2 and I3.
     pub fn process_started(
         &mut self,
         at_us: u64,
@@ -258,12 +255,12 @@ impl Oracle {
         }
     }
 
-    /// A process is gone.
+    /// Records a process exit.
     pub fn process_exited(&mut self, key: Key) {
         self.live.remove(&key);
     }
 
-    /// A user was told that this key has given this run (I5).
+    /// Records an acknowledged submission and checks I5: keys and runs map one to one.
     pub fn record_acknowledgement(&mut self, at_us: u64, submit: &str, run: RunId) {
         let before = self.acknowledged.insert(submit.to_owned(), run);
         if let Some(before) = before.filter(|before| *before != run) {
@@ -277,12 +274,12 @@ impl Oracle {
         }
     }
 
-    /// Runs that users were told of so far.
+    /// Returns the runs acknowledged to users so far.
     pub fn acknowledged_runs(&self) -> impl Iterator<Item = RunId> + '_ {
         self.acknowledged.values().copied()
     }
 
-    /// Why a run has not ended, for whoever looks into it.
+    /// Explains why a run has not ended, for a violation message.
     pub fn explain_unfinished(&self, run: RunId) -> String {
         let Some(alive) = self.reference.runs().get(&run) else {
             return format!("{run} not found");
@@ -295,8 +292,7 @@ impl Oracle {
         )
     }
 
-    /// After faults have healed and everything has ended: nothing was lost, doubled or miscounted, and
-    /// every member has the same.
+    /// Checks that all members agree and that no run or charge was lost, duplicated or miscounted.
     pub fn check_final_state(
         &mut self,
         at_us: u64,
@@ -320,7 +316,7 @@ impl Oracle {
         let mut charged = ledger.charged.clone();
         charged.retain(|_, amount| *amount > 0);
         let mut held = self.held.clone();
-        // What a run held after its end, until that was known, is charged to nobody.
+        // The time between a rank's exit and the coordinator learning of it is not charged.
         for run in self.reference.runs().values() {
             for member in run.attempts.iter().flat_map(|attempt| &attempt.members) {
                 if let (Some(known_us), Some(released_us)) = (member.known_us, member.released_us) {

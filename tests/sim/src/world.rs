@@ -1,7 +1,7 @@
-//! The one queue of what happens next, and everybody to whom it happens.
+//! The simulation's event queue and main loop.
 //!
-//! Architecture invariant: nothing here reads a clock, a thread or a random source but the seed's. The
-//! same seed gives the same trace, which `Outcome::trace` proves.
+//! Architecture invariant: nothing depends on real time, threads or unseeded randomness. The same seed always gives the
+//! same `Outcome::trace`.
 
 use crate::disk::Disk;
 use crate::ledger::Ledger;
@@ -19,94 +19,93 @@ use fastrand::Rng;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-/// Coordinators.
+/// Number of coordinators.
 pub const MEMBERS: usize = 3;
-/// GPU nodes.
+/// Number of GPU nodes.
 pub const MACHINES: usize = 4;
-/// Lines of the log kept for whoever reads why a seed failed.
 const MAX_LOG_LINES: usize = 400;
 
-/// What can happen.
+/// An entry in the simulation's event queue.
 #[derive(Debug)]
 pub enum SimEvent {
-    /// To a coordinator, in the life in which it was meant.
+    /// An event for a coordinator, addressed by index and incarnation.
     Member(usize, u64, MemberEvent),
     /// A coordinator starts.
     MemberStart(usize),
-    /// To an agent, in the life in which it was meant.
+    /// An event for an agent, addressed by index and incarnation.
     Machine(usize, u64, MachineEvent),
     /// An agent starts.
     AgentStart(usize),
-    /// A process comes to its end by itself or by a signal, unless its node was rebooted meanwhile.
+    /// A workload process exits. Ignored if its node has rebooted since the event was scheduled.
     Exit {
         machine: usize,
         boot: u64,
         key: agent_core::Key,
         exit: agent_core::Exit,
     },
-    /// From an agent to its coordinator.
+    /// A message reaches the coordinator of the given session.
     ToCoordinator(u64, AgentMessage),
-    /// The other way.
+    /// A message reaches the agent of the given session.
     ToAgent(u64, CoordinatorMessage),
-    /// A user asks for something new.
+    /// A user issues a new request.
     Users,
-    /// A question reaches a coordinator.
+    /// A request reaches a coordinator.
     Call {
         member: usize,
         call: usize,
         request: Request,
     },
-    /// Its answer reaches the user.
+    /// A response reaches the user.
     Response {
         call: usize,
         attempt: u32,
         response: Response,
     },
-    /// The user has waited long enough.
+    /// A request times out, and the user retries it.
     RequestTimeout { call: usize, attempt: u32 },
-    /// The watcher turns to a coordinator.
+    /// The watcher reconnects to a random coordinator.
     Watch,
-    /// A coordinator is asked for everything after a log index.
+    /// A request for the events after log index `seen` reaches a coordinator.
     WatchRequest {
         member: usize,
         session: u64,
         seen: u64,
     },
-    /// The watcher is told of something.
+    /// An update reaches the watcher.
     WatchUpdate { session: u64, update: WatchUpdate },
-    /// Something breaks.
+    /// A random fault begins.
     InjectFault,
-    /// Something is whole again.
+    /// A fault ends.
     RepairFault(Fault),
-    /// Faults are over.
+    /// The fault injection phase ends.
     Heal,
 }
 
-/// What came of one seed.
+/// The result of simulating one seed.
 #[derive(Debug, Clone)]
 pub struct Outcome {
     /// The seed.
     pub seed: u64,
     /// The first invariant that did not hold.
     pub violation: Option<Violation>,
-    /// What went wrong on purpose, by kind.
+    /// Number of injected faults by kind.
     pub faults: BTreeMap<&'static str, u64>,
-    /// Events in all.
+    /// Number of events processed.
     pub events: u64,
-    /// Commands agreed on.
+    /// Number of committed commands.
     pub commands: u64,
     /// Time simulated, in microseconds.
     pub simulated_us: u64,
-    /// Hash of all that happened, in order.
+    /// Hash of the event sequence.
     pub trace: String,
-    /// The last of it in words, where it was asked for.
+    /// Tail of the event log. Empty unless logging was enabled.
     pub log: VecDeque<String>,
 }
 
-/// Everything there is.
+/// The complete state of a simulation.
 pub struct World {
     pub now_us: u64,
-    /// Instants are only ever compared with each other, so any will do as the first.
+    /// Arbitrary base for `Instant`s, which are only compared with each other.
     origin: Instant,
     queue: BTreeMap<(u64, u64), SimEvent>,
     event_count: u64,
@@ -114,13 +113,13 @@ pub struct World {
     pub planted: Option<Defect>,
     pub network: Network,
     pub members: Vec<Member>,
-    /// The highest number that a coordinator was given.
+    /// Highest member ID assigned so far.
     pub last_member: u64,
-    /// Who should belong to the group.
+    /// Member IDs that the Raft group should converge to.
     pub desired_members: BTreeSet<u64>,
     pub machines: Vec<Machine>,
     pub sessions: BTreeMap<u64, Session>,
-    /// Number of the last.
+    /// Number of sessions opened, which is also the latest session ID.
     pub sessions_opened: u64,
     pub calls: Vec<Call>,
     pub watcher: Watcher,
@@ -128,7 +127,7 @@ pub struct World {
     pub files: Files,
     pub oracle: Oracle,
     pub faults: BTreeMap<&'static str, u64>,
-    /// Processes that stand still, and until when.
+    /// Resume time of each paused process.
     pub paused: BTreeMap<Endpoint, u64>,
     pub has_healed: bool,
     pub logger: slog::Logger,
@@ -187,7 +186,7 @@ impl World {
         world
     }
 
-    /// Lets everything happen, until all is well or something is not.
+    /// Processes events until all work is done or an invariant is violated.
     pub fn run(&mut self) {
         while self.oracle.violation.is_none() {
             let Some(((at_us, _), event)) = self.queue.pop_first() else {
@@ -228,7 +227,7 @@ impl World {
         }
     }
 
-    /// What has come of it.
+    /// Consumes the simulation and returns its result.
     pub fn outcome(self, seed: u64) -> Outcome {
         Outcome {
             seed,
@@ -242,7 +241,7 @@ impl World {
         }
     }
 
-    /// Everything asked for has ended, is booked, and every member knows it.
+    /// Returns whether all calls and runs have finished, the outbox is exported, and all members have caught up.
     fn is_done(&self) -> bool {
         let reference = &self.oracle.reference;
         self.calls.iter().all(|call| call.is_complete)
@@ -258,7 +257,7 @@ impl World {
             })
     }
 
-    /// What is not done although every run has ended.
+    /// Describes the work that is still outstanding after all runs have ended.
     fn describe_pending_work(&self) -> String {
         let index = self.oracle.reference.index();
         let calls = self.calls.iter().filter(|call| !call.is_complete).count();
@@ -276,7 +275,7 @@ impl World {
         )
     }
 
-    /// When what happens to a process that stands still will reach it.
+    /// Returns the resume time of the event's target process, if it is paused.
     fn paused_until_us(&self, event: &SimEvent) -> Option<u64> {
         if self.paused.is_empty() {
             return None;
@@ -348,9 +347,9 @@ impl World {
         }
     }
 
-    /// Puts something on the agenda, so many microseconds from now.
+    /// Schedules an event `delay_us` microseconds from now.
     pub fn schedule(&mut self, delay_us: u64, event: SimEvent) {
-        // Behind everything that is there already for the same moment.
+        // Order the event after those already scheduled for the same time.
         let sequence = self.event_count << 20 | self.queue.len() as u64 & 0xf_ffff;
         let mut key = (self.now_us + delay_us, sequence);
         while self.queue.contains_key(&key) {
@@ -359,17 +358,17 @@ impl World {
         self.queue.insert(key, event);
     }
 
-    /// Where the coordinator of this number is, unless it was replaced.
+    /// Returns the index of the member with this ID, or `None` if it was replaced.
     pub fn position(&self, id: u64) -> Option<usize> {
         self.members.iter().position(|member| member.id == id)
     }
 
-    /// This moment as the shells' code wants it.
+    /// Returns the simulated time as an `Instant`, for production code.
     pub fn instant(&self) -> Instant {
         self.origin + Duration::from_micros(self.now_us)
     }
 
-    /// The time between two parties, or `None` where nothing gets through.
+    /// Returns a random network delay, or `None` if the link is partitioned.
     pub fn link_delay_us(&mut self, from: Endpoint, to: Endpoint) -> Option<u64> {
         let delay_us = self.network.delay_us(&mut self.random);
         self.network.is_open(from, to).then_some(delay_us)
@@ -386,7 +385,7 @@ impl World {
         }
     }
 
-    /// A line for whoever reads why a seed failed.
+    /// Appends a line to the event log, if logging is enabled.
     pub fn log_line(&mut self, message: impl FnOnce() -> String) {
         let now_us = self.now_us;
         let Some(log) = &mut self.log else { return };

@@ -1,11 +1,10 @@
-//! Simulated clusters without a violation, every planted defect found, and equal seeds with equal traces.
+//! Checks that invariants hold, that every injected defect is detected, and that simulations are deterministic.
 
 use platform_simulator::{Defect, simulate, simulate_all};
 use std::collections::BTreeSet;
 
-/// Within so many seeds each defect is found.
 const MAX_SEEDS_PER_DEFECT: u64 = 100;
-/// What can be judged without the tracking store: the points of metrics (I8) are its own.
+/// All invariants except I8 (metric points), which needs the tracking store.
 const CHECKED_INVARIANTS: [&str; 13] = [
     "I1", "I2", "I3", "I4", "I5", "I6", "I7", "I9", "I10", "I11", "I12", "I13", "I14",
 ];

@@ -10,14 +10,13 @@ use rcgen::{
 use std::time::{Duration, SystemTime};
 use time::OffsetDateTime;
 
-/// How long a certificate holds. It is renewed at half of it.
+/// Validity period of an issued certificate. Certificates are renewed halfway through it.
 pub const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
-/// The authority outlives the machines: replacing it means that everybody joins anew.
+/// The CA must outlive the machines, because replacing it forces all of them to rejoin.
 const CA_LIFETIME: Duration = Duration::from_secs(20 * 365 * 24 * 3_600);
-/// Clocks of two machines may differ by so much.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(600);
 
-/// Signs certificates. Whoever holds its key can speak for any party.
+/// The cluster's CA. Anyone with its key can impersonate any coordinator, agent or gateway.
 pub struct CertificateAuthority {
     certificate_pem: String,
     certificate_der: Vec<u8>,
@@ -25,20 +24,16 @@ pub struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// A key of one's own, and the request to certify it.
+/// A private key and its certificate signing request (CSR).
 pub struct SigningRequest {
-    /// PKCS #8, PEM. It never leaves the machine.
+    /// Private key in PKCS #8 PEM. It never leaves the machine.
     pub key_pem: String,
-    /// PKCS #10, PEM.
+    /// CSR in PKCS #10 PEM.
     pub request_pem: String,
 }
 
 impl SigningRequest {
-    /// A fresh key.
-    ///
-    /// # Errors
-    ///
-    /// The kernel gave no randomness.
+    /// Generates a key and its CSR. Fails if the OS random number generator does.
     pub fn new() -> Result<Self, TransportError> {
         let key = KeyPair::generate()?;
         let request = CertificateParams::default().serialize_request(&key)?;
@@ -50,11 +45,7 @@ impl SigningRequest {
 }
 
 impl CertificateAuthority {
-    /// A new authority.
-    ///
-    /// # Errors
-    ///
-    /// The kernel gave no randomness.
+    /// Generates a self-signed CA. Fails if the OS random number generator does.
     pub fn new(now: SystemTime) -> Result<Self, TransportError> {
         let key = KeyPair::generate()?;
         let mut parameters = CertificateParams::default();
@@ -67,11 +58,7 @@ impl CertificateAuthority {
         Self::from_pem(&certificate.pem(), &key.serialize_pem())
     }
 
-    /// The authority of these files.
-    ///
-    /// # Errors
-    ///
-    /// They are no certificate and its key.
+    /// Loads a CA from its PEM certificate and key. Fails if either is malformed.
     pub fn from_pem(certificate_pem: &str, key_pem: &str) -> Result<Self, TransportError> {
         let key = KeyPair::from_pem(key_pem)?;
         Ok(Self {
@@ -82,12 +69,8 @@ impl CertificateAuthority {
         })
     }
 
-    /// Certifies a key for a party. `hosts` are names and addresses at which a coordinator answers, for clients
-    /// that ask by them. An agent answers for the replicas of its node.
-    ///
-    /// # Errors
-    ///
-    /// The request is malformed, or was not made by whoever holds its key.
+    /// Issues a certificate for `subject`. A coordinator's also covers `hosts`, and an agent's covers replica names.
+    /// Fails if the CSR is malformed or its signature is invalid.
     pub fn issue(
         &self,
         request_pem: &str,
@@ -125,22 +108,22 @@ impl CertificateAuthority {
             };
             parameters.subject_alt_names.push(name);
         }
-        // Nothing of what the request says of itself is believed but its key.
+        // Trust only the CSR's public key, and replace all other parameters.
         request.params = parameters;
         Ok(request.signed_by(&self.issuer)?.pem())
     }
 
-    /// Its certificate, PEM.
+    /// Returns the CA certificate in PEM.
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }
 
-    /// Its key, PEM: a secret of the coordinators.
+    /// Returns the CA's private key in PEM. Only coordinators may have it.
     pub fn key_pem(&self) -> &str {
         &self.key_pem
     }
 
-    /// By which people and join tokens name it.
+    /// Returns the fingerprint that identifies the CA to users and in join tokens.
     pub fn fingerprint(&self) -> String {
         fingerprint(&self.certificate_der)
     }

@@ -10,11 +10,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, Error, RootCertStore};
 use std::sync::Arc;
 
-/// For a party with a certificate.
-///
-/// # Errors
-///
-/// The authority is no certificate authority.
+/// Returns a mutual TLS configuration for `identity`. Fails if its CA certificate is invalid.
 pub fn client_config(identity: &Arc<Identity>) -> Result<ClientConfig, TransportError> {
     Ok(ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
@@ -22,12 +18,8 @@ pub fn client_config(identity: &Arc<Identity>) -> Result<ClientConfig, Transport
         .with_client_cert_resolver(Arc::clone(identity) as Arc<dyn ResolvesClientCert>))
 }
 
-/// For whoever comes with a token and knows the authority's certificate; with none, only `http://`
-/// can be reached.
-///
-/// # Errors
-///
-/// The PEM is no certificate authority.
+/// Returns a configuration that trusts `ca_pem` and has no client certificate, for clients that use a token. Without a
+/// CA, only `http://` URLs work. Fails if the CA certificate is invalid.
 pub fn anonymous_client_config(ca_pem: Option<&str>) -> Result<ClientConfig, TransportError> {
     let mut roots = RootCertStore::empty();
     if let Some(pem) = ca_pem {
@@ -36,7 +28,7 @@ pub fn anonymous_client_config(ca_pem: Option<&str>) -> Result<ClientConfig, Tra
     config_with_roots(roots)
 }
 
-/// For servers outside the cluster: trusts the machine's certificate authorities, or those of `SSL_CERT_FILE`.
+/// Returns a configuration for servers outside the cluster. It trusts the system CAs, or those in `SSL_CERT_FILE`.
 pub fn external_client_config() -> ClientConfig {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
@@ -50,11 +42,7 @@ fn config_with_roots(roots: RootCertStore) -> Result<ClientConfig, TransportErro
         .with_no_client_auth())
 }
 
-/// For a newcomer who knows the authority by its fingerprint alone: the server must show a chain to it.
-///
-/// # Errors
-///
-/// None but those of TLS itself.
+/// Returns a configuration for joining a cluster. The server must present a chain to the CA with this fingerprint.
 pub fn pinned_client_config(ca_fingerprint: &str) -> Result<ClientConfig, TransportError> {
     let verifier = PinnedCa {
         fingerprint: ca_fingerprint.to_lowercase(),
@@ -66,7 +54,7 @@ pub fn pinned_client_config(ca_fingerprint: &str) -> Result<ClientConfig, Transp
         .with_no_client_auth())
 }
 
-/// Trusts the authority of this fingerprint, which the server sends along.
+/// Trusts the CA with this fingerprint, which the server must include in its chain.
 #[derive(Debug)]
 struct PinnedCa {
     fingerprint: String,

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-/// The cryptography of every connection.
 #[allow(
     deprecated,
     reason = "post-quantum key agreement needs aws-lc, which needs cmake to build"
@@ -11,7 +10,7 @@ pub(crate) fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// SHA-256 of a certificate in hexadecimal: by it people and join tokens name an authority.
+/// Returns the hex-encoded SHA-256 of a certificate, which identifies a CA to users and in join tokens.
 pub fn fingerprint(certificate_der: &[u8]) -> String {
     use sha2::Digest as _;
     let digest = sha2::Sha256::digest(certificate_der);

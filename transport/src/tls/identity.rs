@@ -1,4 +1,4 @@
-//! What a party proves itself with: its key and certificate, renewed in place.
+//! TLS identities: a key and certificate that can be renewed in place.
 
 use super::crypto::provider;
 use super::{SERVER_NAME, Subject};
@@ -11,8 +11,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{RootCertStore, ServerConfig, SignatureScheme};
 use std::sync::{Arc, PoisonError, RwLock};
 
-/// A party's own certificate and the authority that it trusts. Connections made after a renewal use
-/// the new certificate, on both sides.
+/// A process's certificate and trusted CA. After a renewal, new client and server connections use the new certificate.
 #[derive(Debug)]
 pub struct Identity {
     ca: CertificateDer<'static>,
@@ -20,11 +19,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// From the PEM of the authority, of the own certificate and of its key.
-    ///
-    /// # Errors
-    ///
-    /// They do not belong together.
+    /// Loads an identity from PEM. Fails if an input is malformed or the key does not match the certificate.
     pub fn new(
         ca_pem: &str,
         certificate_pem: &str,
@@ -38,18 +33,14 @@ impl Identity {
         }))
     }
 
-    /// From now on, this certificate.
-    ///
-    /// # Errors
-    ///
-    /// It does not belong to the key.
+    /// Replaces the certificate and key. Fails if they do not match.
     pub fn renew(&self, certificate_pem: &str, key_pem: &str) -> Result<(), TransportError> {
         let renewed = certified_key(&self.ca, certificate_pem, key_pem)?;
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = renewed;
         Ok(())
     }
 
-    /// Whom its certificate speaks for.
+    /// Returns the subject of the current certificate.
     pub fn subject(&self) -> Option<Subject> {
         Subject::from_certificate(self.certified_key().end_entity_cert().ok()?)
     }
@@ -58,12 +49,8 @@ impl Identity {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// For a server: whoever has a certificate of the authority proves it, everybody else stays
-    /// anonymous to TLS. Whoever asks for a name of their own choice, as browsers do, is shown `public` where there is one.
-    ///
-    /// # Errors
-    ///
-    /// The authority is no certificate authority, or `public` is malformed.
+    /// Returns a server configuration with optional client authentication. If `public` is set, it is presented to
+    /// clients that do not request [`SERVER_NAME`], such as browsers. Fails if the CA or `public` is invalid.
     pub fn server_config(
         self: &Arc<Self>,
         public: Option<&Certificate>,
@@ -91,7 +78,7 @@ impl Identity {
     }
 }
 
-/// What a server shows.
+/// Selects the server certificate by SNI.
 #[derive(Debug)]
 struct CertResolver {
     identity: Arc<Identity>,
@@ -100,7 +87,7 @@ struct CertResolver {
 
 impl ResolvesServerCert for CertResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        // The platform's own clients ask for this name whatever the address, and believe the cluster's authority alone.
+        // Platform clients always request this name, and trust only the cluster's CA.
         match &self.public {
             Some(public) if hello.server_name() != Some(SERVER_NAME) => Some(Arc::clone(public)),
             _ => Some(self.identity.certified_key()),
@@ -108,12 +95,12 @@ impl ResolvesServerCert for CertResolver {
     }
 }
 
-/// A certificate with its key, of an authority that callers believe by themselves.
+/// A certificate and key from an external CA that clients already trust.
 #[derive(Clone)]
 pub struct Certificate {
-    /// PEM: its own certificate, and those up to that authority.
+    /// Certificate chain in PEM, leaf first.
     pub chain: String,
-    /// PEM.
+    /// Private key in PEM.
     pub key: String,
 }
 
@@ -152,11 +139,7 @@ impl ResolvesClientCert for Identity {
     }
 }
 
-/// For a server that anybody may call: it shows a certificate of an authority of their own, and asks for none.
-///
-/// # Errors
-///
-/// The chain or the key is malformed, or they do not belong together.
+/// Returns a server configuration without client authentication. Fails if the chain or key is invalid or mismatched.
 pub fn public_server_config(certificate: &Certificate) -> Result<ServerConfig, TransportError> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
@@ -166,13 +149,12 @@ pub fn public_server_config(certificate: &Certificate) -> Result<ServerConfig, T
     Ok(config)
 }
 
-/// The certificate of a PEM file with one.
 pub(crate) fn parse_certificate(pem: &str) -> Result<CertificateDer<'static>, TransportError> {
     CertificateDer::from_pem_slice(pem.as_bytes())
         .map_err(|error| TransportError::Malformed(format!("invalid PEM certificate: {error}")))
 }
 
-/// The authority goes along, so that a newcomer who knows its fingerprint alone can check the chain.
+/// Includes the CA in the chain, so that a joining machine can verify it by fingerprint.
 fn certified_key(
     ca: &CertificateDer<'static>,
     certificate_pem: &str,

@@ -1,16 +1,14 @@
-//! TLS within a cluster, and the certificates behind it.
+//! Cluster-internal TLS and certificates.
 //!
-//! A cluster has an authority of its own, made with its first coordinator. It signs certificates for
-//! coordinators and agents, which live for a day and are renewed at half of it. A certificate names its
-//! holder in a URI: `platform://coordinator/2/CREDENTIAL` or `platform://agent/NODE/CREDENTIAL`;
-//! whether the credential still holds is for the replicated state to say, so that a revocation does
-//! not wait for a certificate's end.
+//! The first coordinator creates the cluster's CA. Certificates are valid for a day and renewed halfway through. Each
+//! names its holder in a URI: `platform://coordinator/2/CREDENTIAL` or `platform://agent/NODE/CREDENTIAL`. The
+//! credential is checked against the replicated state, so revocation takes effect before the certificate expires.
 //!
-//! Servers are always asked for by one name, [`SERVER_NAME`], which only coordinators get: a client
-//! trusts "a coordinator of this cluster" at whatever address it answers, also through a tunnel.
+//! Clients always request [`SERVER_NAME`], which is only issued to coordinators. They can therefore verify a
+//! coordinator at any address, even through a tunnel.
 //!
-//! Gateways get certificates for their tokens (`platform://gateway/USER/TOKEN`) and show them to nodes, each of
-//! which answers for its own replicas. Within a machine there is a shorter way: a replica's socket.
+//! Gateways exchange their token for a certificate (`platform://gateway/USER/TOKEN`) and present it to nodes, which
+//! proxy to their own replicas. Local replicas are reached directly over a Unix socket.
 
 mod authority;
 mod client;

@@ -1,4 +1,4 @@
-//! The way to a replica on another machine: its node answers for it, and the name that TLS asks for says which.
+//! TLS to remote replicas. The node terminates the connection, and SNI selects the replica.
 
 use super::crypto::provider;
 use super::verifier::{PolicyVerifier, TrustPolicy};
@@ -11,29 +11,21 @@ use rustls::{ClientConfig, Error};
 use std::sync::Arc;
 
 const DOMAIN: &str = ".replica.platform.internal";
-/// Every node's certificate is for all of them; whose it is says the subject within it.
+/// Wildcard name in every node's certificate. The subject URI identifies the node.
 pub(crate) const REPLICA_WILDCARD: &str = "*.replica.platform.internal";
 
-/// The name by which TLS asks for a replica such as `run-17-1-0`.
-///
-/// # Errors
-///
-/// It cannot stand in a name.
+/// Returns the SNI name for a replica such as `run-17-1-0`. Fails if the result is not a valid DNS name.
 pub fn replica_name(replica: &str) -> Result<ServerName<'static>, TransportError> {
     ServerName::try_from(format!("{replica}{DOMAIN}"))
         .map_err(|_| TransportError::Malformed(format!("invalid replica name {replica:?}")))
 }
 
-/// The replica that was asked for by this name.
+/// Extracts the replica id from an SNI name.
 pub fn replica_from_sni(name: &str) -> Option<&str> {
     name.strip_suffix(DOMAIN)
 }
 
-/// Trusts the agent of this node and nobody else, not even another node of the cluster.
-///
-/// # Errors
-///
-/// The authority is no certificate authority.
+/// Returns a client configuration that trusts only the agent of `node`. Fails if the CA certificate is invalid.
 pub fn replica_config(
     identity: &Arc<Identity>,
     node: &str,
@@ -55,7 +47,7 @@ pub fn replica_config(
     Ok(config)
 }
 
-/// What TLS wants of every server, and that it is this one.
+/// Performs standard chain verification, and also requires a specific node.
 #[derive(Debug)]
 struct PinnedNode {
     chain: Arc<WebPkiServerVerifier>,

@@ -1,4 +1,4 @@
-//! Whom a certificate speaks for, as a URI within it.
+//! Certificate subjects, encoded as a URI in the subject alternative name.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,21 +7,21 @@ use x509_parser::prelude::FromDer as _;
 
 const SCHEME: &str = "platform://";
 
-/// A party with a certificate.
+/// The holder of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Party {
-    /// A coordinator, by its id.
+    /// A coordinator, identified by its id.
     Coordinator(u64),
-    /// The agent of a node, by its name.
+    /// An agent, identified by its node name.
     Agent(String),
-    /// A gateway, by the user of its token.
+    /// A gateway, identified by its token's user.
     Gateway(String),
 }
 
-/// A party, and the credential by which the cluster knows it.
+/// A certificate holder and its cluster credential.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subject {
-    /// Who.
+    /// The certificate holder.
     pub party: Party,
     /// Id of the credential.
     pub credential: String,
@@ -62,7 +62,7 @@ impl FromStr for Subject {
 }
 
 impl Subject {
-    /// Whom a certificate speaks for, if it is one of ours. Whether it is valid is TLS's to say.
+    /// Extracts the subject of a platform certificate. Does not verify the certificate.
     pub fn from_certificate(der: &[u8]) -> Option<Self> {
         let (_, certificate) = x509_parser::certificate::X509Certificate::from_der(der).ok()?;
         let names = certificate.subject_alternative_name().ok()??;
@@ -77,7 +77,7 @@ impl Subject {
     }
 }
 
-/// The name for which clients ask, whatever the address.
+/// The SNI name that clients use for every coordinator, regardless of its address.
 pub const SERVER_NAME: &str = "coordinator.platform.internal";
 
 #[cfg(test)]

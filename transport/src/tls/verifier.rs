@@ -1,4 +1,4 @@
-//! Servers that are trusted by a rule of our own. What they sign is checked as TLS wants it.
+//! Custom server certificate verification, with standard handshake signature checks.
 
 use super::crypto::provider;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -7,7 +7,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 use std::fmt::Debug;
 
-/// Whether a server is who it should be, by its certificate.
+/// Decides whether to trust a server certificate.
 pub trait TrustPolicy: Debug + Send + Sync {
     /// See [`ServerCertVerifier::verify_server_cert`].
     fn verify(
@@ -20,7 +20,7 @@ pub trait TrustPolicy: Debug + Send + Sync {
     ) -> Result<ServerCertVerified, Error>;
 }
 
-/// Trusts whom the judge trusts.
+/// Adapts a [`TrustPolicy`] to [`ServerCertVerifier`].
 #[derive(Debug)]
 pub struct PolicyVerifier<J>(pub J);
 

@@ -1,4 +1,4 @@
-//! Who holds more of a device's memory than its cap allows.
+//! Enforces device memory caps.
 
 use super::Core;
 use crate::Action;
@@ -6,30 +6,30 @@ use crate::model::{Key, Now, StopCause};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// What keeps a workload to its part of a device's memory, the best that the device has.
+/// The mechanism that enforces a device memory cap. The strongest available one is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemoryCap {
-    /// It has a MIG instance of its own: there is no more.
+    /// A dedicated MIG instance.
     Slice,
-    /// The driver refuses its control group more.
+    /// A cgroup limit enforced by the driver.
     ControlGroup,
-    /// The agent looks ten times a second, and ends it.
+    /// The agent polls usage ten times per second and kills a workload that exceeds its cap.
     Watch,
 }
 
-/// Memory of one device that the processes of one member hold.
+/// One rank's memory usage on one device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeviceMemoryUsage {
-    /// Member.
+    /// Rank identifier.
     pub key: Key,
     /// Id of the device.
     pub device: String,
-    /// In sum over its processes.
+    /// Total over the rank's processes.
     pub memory_mib: u64,
 }
 
 impl Core {
-    /// Devices of whose memory somebody who lives may hold a part only.
+    /// Returns the devices on which a live rank has a memory cap.
     pub fn capped_devices(&self) -> BTreeSet<String> {
         let live = self.ranks.values().filter(|rank| rank.may_be_alive());
         live.flat_map(|rank| &rank.assignment.devices)
@@ -38,7 +38,7 @@ impl Core {
             .collect()
     }
 
-    /// Ends whoever holds more than it may. It has no grace: its neighbours pay for each moment.
+    /// Kills ranks that exceed their cap. There is no grace period, because they starve others on the device.
     pub fn enforce_memory_caps(&mut self, usages: &[DeviceMemoryUsage], now: Now) -> Vec<Action> {
         let mut actions = Vec::new();
         for usage in usages {
@@ -66,7 +66,7 @@ impl Core {
         actions
     }
 
-    /// How its caps are enforced has changed: that is told with its next report.
+    /// Queues a report because the enforcement of the rank's caps has changed.
     pub fn enforcement_changed(&mut self, key: Key) {
         if self.ranks.contains_key(&key) {
             self.outbox.mark_changed(key);

@@ -1,5 +1,5 @@
-//! The protocol of leases, epochs and attempts, searched to its end: two attempts of a run never live at
-//! once, an old one writes nothing, and once nothing breaks any more the run ends.
+//! Model-checks the lease protocol. Safety: two attempts of a run never overlap, and a stale attempt writes nothing.
+//! Liveness: the run ends once faults stop.
 
 mod model;
 mod search;

@@ -1,45 +1,40 @@
-//! One run, a node that can be cut off, a watchdog, and whoever leads: the protocol of leases, epochs and
-//! attempts with nothing left in it but what fences.
+//! Model of the fencing protocol with one run, one partitionable node, a watchdog and a leader.
 //!
-//! Time passes in ticks. The clocks of leader and node may part by a tick in the length of a lease.
-//! Messages are delayed, lost and reordered; an agent dies, hangs and comes back; leaders change, and the
-//! one before answers for a while. The rest of the cluster is perfect, so that whatever goes wrong goes
-//! wrong here. The moments at which a node fences are those of the code.
+//! Time advances in ticks, and the leader's and node's clocks may drift by one tick per lease. Messages are delayed,
+//! lost and reordered. The agent dies, hangs and recovers. Leaders change, and a deposed one keeps responding for a
+//! while. The rest of the cluster never fails. Fencing deadlines come from the production code.
 
 use crate::search::Step;
 use agent_core::Lease;
 
 const TICK_US: u64 = 1_000_000;
-/// Ticks of a lease.
 const LEASE_TICKS: u8 = 3;
-/// Ticks that the leader waits beyond it: one for clocks that part, one for a leader that does not know
-/// yet that it is none.
+/// Extra wait after lease expiry: one tick for clock drift, one for a leader unaware that it was deposed.
 const MARGIN_TICKS: u8 = 2;
-/// Ticks for which a leader that was deposed goes on answering.
+/// Ticks for which a deposed leader keeps responding.
 const DEPOSED_LEADER_TICKS: u8 = 2;
-/// After so many attempts the run is given up.
 const MAX_ATTEMPTS: u8 = 3;
 
-/// What keeps two attempts apart. Each can be taken out.
+/// A safety rule of the protocol. Each one can be disabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
     /// The leader waits for longer than the lease.
     Margin,
-    /// A new leader believes nobody dead before it has waited as long itself.
+    /// A new leader waits for a full timeout before it declares a node lost.
     NewLeaderWaits,
-    /// A leader that was deposed stops answering.
+    /// A deposed leader stops responding.
     DeposedLeaderStops,
-    /// A lease counts from when it was asked for, not from when the answer came.
+    /// A lease counts from the request, not from the response.
     LeaseCountsFromRequest,
-    /// What the agent does not stop the watchdog does.
+    /// The watchdog fences when the agent cannot.
     Watchdog,
-    /// An agent that starts anew has the lease that it had.
+    /// Restarting the agent does not extend the lease.
     RestartKeepsLease,
-    /// A node that is about to be declared lost is not listened to until it has been.
+    /// The leader ignores a node while its loss is being committed.
     CutOffBeforeTheLoss,
-    /// Nothing starts where the lease is over.
+    /// No attempt starts after the lease has expired.
     StartsUnderALease,
-    /// What an older attempt reports changes nothing.
+    /// Reports from older attempts are ignored.
     EpochIsChecked,
 }
 
@@ -58,17 +53,17 @@ pub const RULES: [Rule; 9] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Run {
     Queued,
-    /// Its last attempt is on the node that can be cut off.
+    /// The latest attempt is on the partitionable node.
     Here,
     Elsewhere,
     Ended,
 }
 
-/// The node, as who leads sees it.
+/// The leader's view of the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum NodeStatus {
     Connected,
-    /// Its loss is proposed, and not yet in the log.
+    /// The node's loss is proposed but not yet committed.
     BeingLost,
     Lost,
 }
@@ -80,38 +75,38 @@ enum Agent {
     Dead,
 }
 
-/// On its way up, with its age by the node's clock.
+/// An in-flight message to the leader, with its age on the node's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum NodeMessage {
     Hello(u8),
     Heartbeat(u8),
 }
 
-/// Everything. Attempts are bits, the first is 1.
+/// The complete model state. Attempts are bit flags, starting at 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct World {
     run: Run,
     attempt: u8,
     node_status: NodeStatus,
-    /// Ticks since the node was heard, or since this leader began.
+    /// Ticks since the last heartbeat or leader election.
     silent_ticks: u8,
     deposed_leader_ticks: u8,
     request: Option<NodeMessage>,
-    /// The age of what it answers.
+    /// Age of the request that the in-flight renewal responds to.
     renewal: Option<u8>,
     start: Option<u8>,
     report: Option<u8>,
     agent: Agent,
-    /// Ticks since the newest lease was asked for.
+    /// Ticks since the newest lease was requested.
     lease_age: u8,
-    /// Ever, on this node.
+    /// Attempts ever started on this node.
     started: u8,
-    /// On this node.
+    /// Attempts running on this node.
     alive_here: u8,
     alive_elsewhere: u8,
-    /// Ticks since the clocks last parted.
+    /// Ticks since the clocks last drifted.
     ticks_since_drift: u8,
-    /// An old attempt has changed the run.
+    /// Whether a stale attempt has changed the run.
     pub is_overwritten: bool,
 }
 
@@ -137,7 +132,7 @@ pub fn initial_state() -> World {
 }
 
 impl World {
-    /// Attempts that live at this moment.
+    /// Counts the running attempts.
     pub fn alive(&self) -> u32 {
         (self.alive_here | self.alive_elsewhere).count_ones()
     }
@@ -158,7 +153,6 @@ impl World {
         u64::from(self.lease_age) * TICK_US >= Self::lease().stop_at_us()
     }
 
-    /// The attempt is over, and not by success.
     fn fail_attempt(&mut self) {
         self.run = if self.attempt == 1 << (MAX_ATTEMPTS - 1) {
             Run::Ended
@@ -173,7 +167,7 @@ impl World {
     }
 }
 
-/// Whatever can happen next, with one of the rules taken out.
+/// Returns all enabled transitions, optionally with one rule disabled.
 pub fn next(world: &World, without: Option<Rule>) -> Vec<Step<World>> {
     let mut steps = Vec::new();
     let mut add = |name: &'static str, is_fault: bool, change: &dyn Fn(&mut World)| {
@@ -317,7 +311,7 @@ fn add_node_steps(world: &World, without: Option<Rule>, add: AddStep) {
         }
         add("the agent opens a session", false, &|world| {
             world.request = Some(NodeMessage::Hello(0));
-            // What the stream before still carried is gone with it.
+            // In-flight messages of the previous session are lost.
             world.renewal = None;
             world.start = None;
         });
@@ -364,7 +358,7 @@ fn add_node_steps(world: &World, without: Option<Rule>, add: AddStep) {
         add("the agent is back", false, &|world| {
             world.agent = Agent::Alive;
             if was_dead {
-                // What was on its way to the one before.
+                // In-flight messages to the dead agent are lost.
                 world.renewal = None;
                 world.start = None;
                 if without == Some(Rule::RestartKeepsLease) {
@@ -391,12 +385,12 @@ fn add_fault_steps(world: &World, without: Option<Rule>, add: AddStep) {
             Some(Rule::NewLeaderWaits) => LEASE_TICKS + MARGIN_TICKS,
             _ => 0,
         };
-        // On the session that the node had with it, if it had not ended that.
+        // The old leader keeps responding on the node's session, unless it had closed it.
         world.deposed_leader_ticks = match world.node_status {
             NodeStatus::Connected => DEPOSED_LEADER_TICKS,
             NodeStatus::BeingLost | NodeStatus::Lost => 0,
         };
-        // What the one before proposed and did not commit is gone.
+        // The old leader's uncommitted proposal is lost.
         if world.node_status == NodeStatus::BeingLost {
             world.node_status = NodeStatus::Connected;
         }

@@ -1,25 +1,25 @@
-//! Every state that a model can reach, breadth first, so that what is found is told in the fewest steps.
+//! Breadth-first search of a model's state space, which yields the shortest counterexample.
 //!
-//! Own lines and not `stateright`: its `eventually` holds on graphs without cycles only, and messages
-//! that are lost and sent again are a cycle; it brings a web server besides.
+//! `stateright` does not fit: its `eventually` only works on acyclic graphs, and resending lost messages forms cycles.
+//! It also depends on a web server.
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt::Debug;
 use std::hash::Hash;
 
-/// What can happen next: in words, whether it is a fault, and what comes of it.
+/// A transition: its description, whether it is a fault, and the resulting state.
 pub type Step<S> = (&'static str, bool, S);
 
-/// All that was reached, and how.
+/// All reachable states and their transitions.
 pub struct StateGraph<S> {
     states: Vec<S>,
-    /// The state before, and the step from there.
+    /// Parent of each state, and the step taken from it.
     parents: Vec<Option<(usize, &'static str)>>,
-    /// Who leads here without a fault.
+    /// Predecessors of each state over fault-free steps.
     predecessors: Vec<Vec<u32>>,
 }
 
-/// Follows every step from `first`, to the end or to the first state that is `wrong`.
+/// Explores all reachable states, stopping at the first violation with its trace.
 pub fn search<S: Copy + Eq + Hash + Debug>(
     first: S,
     next: impl Fn(&S) -> Vec<Step<S>>,
@@ -56,12 +56,12 @@ pub fn search<S: Copy + Eq + Hash + Debug>(
 }
 
 impl<S: Copy + Debug> StateGraph<S> {
-    /// How many states there are.
+    /// Returns the number of states.
     pub fn count(&self) -> usize {
         self.states.len()
     }
 
-    /// A state from which no way without a fault leads to one that is `good`, if there is any.
+    /// Returns a trace to a state that cannot reach the goal without a fault, if there is one.
     pub fn stuck(&self, is_goal: impl Fn(&S) -> bool) -> Option<String> {
         let mut reaches_goal: Vec<bool> = self.states.iter().map(is_goal).collect();
         let mut queue: Vec<usize> = (0..reaches_goal.len())

@@ -1,5 +1,4 @@
-//! Which program of its image starts a run. Most people type `train.py` and `train.sh`, and images differ in what they call
-//! Python and which shell they have.
+//! Selects the interpreter that starts a run. Images differ in their name for Python and in their shells.
 
 use crate::daemon::client::{ContainerInfo, Daemon};
 use crate::daemon::failures;
@@ -9,14 +8,10 @@ use platform_spec::runs::interpreter;
 use std::io::Read as _;
 use std::path::Path;
 
-/// Of containers whose image sets none.
+/// Used if the image sets no `PATH`.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// The command as the image can start it, where that is another one than was asked for.
-///
-/// # Errors
-///
-/// The image has nothing that could start it.
+/// Returns a substitute command if the image lacks the requested program. Fails if there is no substitute.
 pub(crate) async fn substitute_command(
     daemon: &Daemon,
     container: &ContainerInfo,
@@ -44,7 +39,7 @@ pub(crate) async fn substitute_command(
     let missing =
         |what: &str, purpose: &str| failures::missing_program(&workload.image, what, purpose);
     if program.contains('/') && !program.starts_with('/') {
-        // Of the run's own folder; the image has what its first line names.
+        // A script in the run's folder: the image must have its shebang interpreter.
         let shebang = read_shebang(attempt, program).and_then(|words| words.into_iter().next());
         return match shebang {
             Some(shebang) if !has_program(&shebang).await? => Err(missing(
@@ -70,8 +65,7 @@ pub(crate) async fn substitute_command(
     Err(missing(program, "required to start this run"))
 }
 
-/// What does the same as a program that is not there. `named` is what the first line of its script asks for: one that asks
-/// for bash would go wrong half way in another shell.
+/// Lists substitutes for a missing program. A script with a bash shebang has none: it could fail midway in sh.
 fn substitutes(program: &str, shebang: Option<&str>) -> &'static [&'static str] {
     let shebang = shebang.and_then(|shebang| shebang.rsplit('/').next());
     match (program, shebang) {
@@ -81,7 +75,7 @@ fn substitutes(program: &str, shebang: Option<&str>) -> &'static [&'static str] 
     }
 }
 
-/// Which program a script of the run's folder names, and with what.
+/// Reads the interpreter and its arguments from a script in the run's folder.
 fn read_shebang(attempt: &Attempt, script: &str) -> Option<Vec<String>> {
     let work = beneath::root(&attempt.work()).ok()??;
     let folder = Path::new(&attempt.assignment.workload.working_folder);

@@ -1,4 +1,4 @@
-//! A program that somebody starts in a live container, by the engine's exec: it is held as the container is.
+//! Exec sessions in a running container. They use Docker exec, so the container's restrictions apply.
 
 use crate::daemon::client::Daemon;
 use crate::daemon::errors::DAEMON_REQUEST;
@@ -21,11 +21,10 @@ use std::time::Duration;
 use tokio::io::AsyncWrite;
 use tokio::net::UnixStream;
 
-/// The engine says how a program ended a moment after its output did.
+/// The daemon reports the exit code shortly after the output ends.
 const EXIT_CODE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Both ways of a program.
 type ExecStreams = (Pin<Box<dyn AsyncWrite + Send>>, BoxStream<'static, Out>);
 
 pub(crate) async fn start(
@@ -114,7 +113,7 @@ async fn with_pipes(client: &Docker, id: &str) -> Result<ExecStreams, String> {
     Ok((input, chunks.boxed()))
 }
 
-/// What a terminal writes comes as it is, and the client would look for frames in it.
+/// Attaches without bollard, which would parse the raw TTY stream as multiplexed frames.
 /// <https://docs.docker.com/reference/api/engine/version/v1.47/#tag/Exec/operation/ExecStart>
 async fn with_terminal(socket: &Path, id: &str) -> Result<ExecStreams, String> {
     let stream = UnixStream::connect(socket).await.map_err(start_error)?;

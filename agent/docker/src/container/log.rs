@@ -1,10 +1,9 @@
-//! Copies a container's output into the attempt's log, each byte once, also over restarts of the agent.
+//! Copies a container's output to the attempt's log exactly once, even across agent restarts.
 //!
-//! The engine gives the same bytes in the same order every time it is asked from the start. So the log file itself
-//! is the cursor: what it holds beyond the length it had when the container was created (a label of the container
-//! says it), without the platform's own words, has been copied, and that many bytes are skipped. A timestamp would
-//! not do: the pieces of a long line share one, and two streams may write theirs out of order. Where the engine has dropped
-//! the oldest lines since, for it keeps no more than it was told to, the last piece that was copied is looked for instead.
+//! The daemon replays the same bytes in the same order on every request, so the log file serves as the cursor. The
+//! number of bytes to skip is its length, minus its length at container creation (stored in a label) and minus platform
+//! notices. Timestamps would not work: the chunks of a long line share one, and stdout and stderr may be out of order.
+//! If the daemon has rotated its log, copying resumes after the last copied chunk instead.
 
 use crate::daemon::client::{ContainerInfo, Daemon};
 use crate::daemon::errors::DAEMON_REQUEST;
@@ -25,7 +24,7 @@ use tokio::fs::OpenOptions;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout_at};
 
-/// Why copying broke off. It can always be taken up again.
+/// An error that interrupted copying. Copying can always be resumed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CopyError {
     #[error("the Docker log stream failed: {0}")]
@@ -34,20 +33,20 @@ pub(crate) enum CopyError {
     File(#[from] io::Error),
 }
 
-/// When the engine's first line was written, beside the log: another one later says that it has dropped some.
+/// Stores the timestamp of the daemon's first line. A different timestamp later means that the log was rotated.
 const FIRST_TIMESTAMP_FILE: &str = "log.first";
-/// Which piece was copied last, beside the log.
+/// Stores the position of the last copied chunk.
 const POSITION_FILE: &str = "log.last";
 const ROTATION_NOTICE: &str =
     "log lines may be missing here: Docker rotated them while the agent was down";
-/// `2026-12-21T21:22:31.000000000Z`, with which the engine begins each piece.
+/// Length of the timestamp before each chunk, such as `2026-12-21T21:22:31.000000000Z`.
 const TIMESTAMP_BYTES: usize = 30;
-/// Written at once. A piece has 16 KiB at most.
+/// Maximum chunks per write. A chunk is at most 16 KiB.
 const MAX_BATCH_CHUNKS: usize = 4096;
-/// How long a reader may wait for a line for the sake of those behind it.
+/// Maximum time that a line is delayed for batching.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 
-/// Copies up to what there is now, or with `follow` until the container ends.
+/// Copies the output so far or, with `follow`, until the container exits.
 pub(crate) async fn copy(
     daemon: &Daemon,
     container: &ContainerInfo,
@@ -85,9 +84,9 @@ pub(crate) async fn copy(
         let new_bytes = copier.new_bytes(&chunks)?;
         if !new_bytes.is_empty() {
             file.write_all(&new_bytes).await?;
-            // Followers read the file: what the workload said must not wait in a buffer.
+            // Flush, because followers read the file.
             file.flush().await?;
-            // An agent that dies before this copies the block twice, and never loses one.
+            // A crash before this write may duplicate the batch, but never loses it.
             position_file.write_all_at(copier.last.to_string().as_bytes(), 0)?;
         }
         if let Some(error) = stream_error {
@@ -97,8 +96,7 @@ pub(crate) async fn copy(
     Ok(())
 }
 
-/// Copies what following may have missed of a container that has ended. That is seldom anything, and the engine takes long
-/// to tell a long log again: it is asked for the last line first.
+/// Copies any missed output of an exited container. Replaying a long log is slow, so checks the last line first.
 pub(crate) async fn copy_remaining(
     daemon: &Daemon,
     container: &ContainerInfo,
@@ -127,7 +125,7 @@ pub(crate) async fn copy_remaining(
     copy(daemon, container, path, false).await
 }
 
-/// The next piece, with all that come soon after it. The engine sends each line by itself.
+/// Batches the chunks that arrive in quick succession. The daemon sends each line separately.
 async fn next_batch<T>(output: &mut (impl Stream<Item = T> + Unpin)) -> Option<Vec<T>> {
     let mut chunks = vec![output.next().await?];
     let until = Instant::now() + BATCH_DELAY;
@@ -139,7 +137,6 @@ async fn next_batch<T>(output: &mut (impl Stream<Item = T> + Unpin)) -> Option<V
     Some(chunks)
 }
 
-/// What came whole, and why nothing came after it.
 fn split_at_error(chunks: Vec<Result<LogOutput, Error>>) -> (Vec<LogOutput>, Option<Error>) {
     let mut received = Vec::with_capacity(chunks.len());
     for chunk in chunks {
@@ -151,18 +148,16 @@ fn split_at_error(chunks: Vec<Result<LogOutput, Error>>) -> (Vec<LogOutput>, Opt
     (received, None)
 }
 
-/// A container's output on its way into the log of its attempt.
 struct LogCopier<'a> {
     log: &'a Path,
-    /// How much of it was there before.
+    /// Bytes that were already in the log.
     copied_bytes: u64,
     resume: Option<ResumePoint>,
     last: LogPosition,
 }
 
 impl LogCopier<'_> {
-    /// All that is new in these pieces, to be written at once: a program may write a million short lines, and a write for
-    /// each would take longer than it did.
+    /// Concatenates the uncopied bytes of the chunks. One write per line could not keep up with a verbose program.
     fn new_bytes(&mut self, chunks: &[LogOutput]) -> io::Result<Vec<u8>> {
         let mut new_bytes = Vec::new();
         for chunk in chunks {
@@ -188,16 +183,15 @@ impl LogCopier<'_> {
     }
 }
 
-/// The last piece that the engine told.
+/// Position of the last chunk received from the daemon.
 #[derive(Debug, Default)]
 struct LogPosition {
     timestamp: String,
-    /// How much came with this date, for all pieces of a line have the same.
+    /// Bytes received with this timestamp, which all chunks of a line share.
     bytes: u64,
 }
 
 impl LogPosition {
-    /// What an agent wrote down that copied to this log.
     fn read(log: &Path) -> Option<(Timestamp, u64)> {
         let stored = fs::read_to_string(log.with_file_name(POSITION_FILE)).ok()?;
         let (timestamp, bytes) = stored.split_once(' ')?;
@@ -214,7 +208,7 @@ impl LogPosition {
 }
 
 impl fmt::Display for LogPosition {
-    /// Always as long, so that each takes the place of the one before.
+    /// Uses a fixed width, so that the file can be overwritten in place.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             formatter,
@@ -224,12 +218,12 @@ impl fmt::Display for LogPosition {
     }
 }
 
-/// What of the engine's log is in ours.
+/// The prefix of the daemon's log that has already been copied.
 #[derive(Debug, PartialEq)]
 enum ResumePoint {
-    /// So many bytes from its start.
+    /// A byte count from the start.
     Bytes(u64),
-    /// All up to a piece, of whose date there are still so many bytes to come: its start is gone.
+    /// After rotation: everything before the timestamp, plus `bytes` bytes with that timestamp.
     Until {
         timestamp: Timestamp,
         bytes: u64,
@@ -238,13 +232,13 @@ enum ResumePoint {
 }
 
 impl ResumePoint {
-    /// `first` is the date of the engine's oldest line now.
+    /// Finds the resume point. `first` is the timestamp of the daemon's oldest remaining line.
     fn find(log: &Path, copied_bytes: u64, first: &str) -> io::Result<Self> {
         match fs::read_to_string(log.with_file_name(FIRST_TIMESTAMP_FILE)) {
             Ok(stored) if stored != first => {
                 let (timestamp, bytes) = match LogPosition::read(log) {
                     Some(last) => last,
-                    // Copied by an agent that did not write it down: what had been said by then.
+                    // Older agents stored no position, so use the log's modification time.
                     None => {
                         let written = Timestamp::try_from(fs::metadata(log)?.modified()?);
                         (written.map_err(io::Error::other)?, 0)
@@ -271,7 +265,7 @@ impl ResumePoint {
         }
     }
 
-    /// What of a piece is not in ours yet.
+    /// Returns the part of a chunk that has not been copied yet.
     fn rest<'a>(&mut self, timestamp: &str, chunk: &'a [u8]) -> &'a [u8] {
         let left = match self {
             Self::Bytes(bytes) => bytes,
@@ -285,7 +279,7 @@ impl ResumePoint {
                     bytes
                 }
                 Ok(at) if at < *last && !*is_found => return &[],
-                // Whatever follows that piece is new, also with an earlier date.
+                // Everything after that chunk is new, even with an earlier timestamp.
                 _ => {
                     *self = Self::Bytes(0);
                     return chunk;
@@ -298,7 +292,7 @@ impl ResumePoint {
     }
 }
 
-/// A piece with the date that the engine gave it; the later pieces of a long line may have none.
+/// Splits the timestamp off a chunk. Later chunks of a long line may have none.
 fn split_timestamp(message: &[u8]) -> (&str, &[u8]) {
     let timestamp = message
         .get(..TIMESTAMP_BYTES)
@@ -321,7 +315,7 @@ mod tests {
 
     #[tokio::test]
     async fn batches_lines_that_arrive_separately() {
-        // None is there when the one before it has come.
+        // No line is ready immediately after the previous one.
         let later = |line: u32| async move {
             tokio::task::yield_now().await;
             line
@@ -330,7 +324,7 @@ mod tests {
         let first_batch = next_batch(&mut output).await;
         assert_eq!(first_batch, Some((0..3).collect()));
         assert_eq!(next_batch(&mut output).await, None);
-        // Nobody waits for a line that may never come.
+        // A silent stream does not block the batch.
         let silent = futures::stream::iter([1]).chain(futures::stream::pending());
         assert_eq!(next_batch(&mut silent.fuse()).await, Some(vec![1]));
     }
@@ -385,11 +379,11 @@ mod tests {
         assert_eq!(resume.rest(&second, b"earlier"), b"");
         assert_eq!(resume.rest(&third, b"cop"), b"");
         assert_eq!(resume.rest(&third, b"ied, and more"), b", and more");
-        // All of it was said before our file was written, and nothing of it is there: the agent was behind.
+        // The agent lagged behind: these lines predate the file's last write but were not copied.
         assert_eq!(resume.rest(&second, b"other stream"), b"other stream");
         assert_eq!(resume.rest(&fourth, b"new"), b"new");
         assert_eq!(fs::read_to_string(&log).unwrap(), "copied");
-        // All that is left is newer than what was copied.
+        // All remaining lines are newer than the last copied one.
         let mut resume = ResumePoint::find(&log, 6, &fourth).unwrap();
         assert_eq!(resume.rest(&fourth, b"new"), b"new");
         assert!(

@@ -1,4 +1,4 @@
-//! Finds out whether containers start here, with one that does nothing.
+//! Checks that containers can start on this node by running a no-op container.
 
 use super::spec::{self, Limits};
 use crate::daemon::client::{ContainerGuard, Daemon};
@@ -9,10 +9,10 @@ use agent_core::Exit;
 use agent_runtime::attempt::LaunchFailure;
 use bollard::models::{ContainerCreateBody, HostConfig};
 
-/// Every container has it from the engine, whatever its image is.
+/// The daemon mounts this program into every container, regardless of the image.
 const NOOP_COMMAND: [&str; 2] = ["/sbin/docker-init", "--version"];
 
-/// Starts one from any image that is here. Where there is none, an engine that answers is as good as it gets.
+/// Runs the probe in any local image. Without an image, only checks that the daemon responds.
 pub(crate) async fn run(daemon: &Daemon, owner: &Owner) -> Result<(), LaunchFailure> {
     daemon.refresh_capabilities().await?;
     let Some(image) = daemon.image_names().await?.into_iter().next() else {

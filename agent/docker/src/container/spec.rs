@@ -1,8 +1,7 @@
-//! What is asked of the engine for one attempt. Pure but for a look at the folders.
+//! Builds the container creation request for an attempt. Pure except for folder access.
 //!
-//! The container gets no more than the process would: the agent's own user, no capabilities, no new
-//! privileges, the engine's own filter of system calls, a bound on processes, its own folders and the granted
-//! devices. All else that it sees it cannot change.
+//! A container gets no more than a process would: the agent's user, no capabilities, no new privileges, the default
+//! seccomp profile, a PID limit, its own folders and the granted devices. Everything else is read-only.
 
 use crate::daemon::capabilities::Capabilities;
 use crate::labels::Owner;
@@ -22,11 +21,9 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
-/// Has the container's first process pass a signal on to all that its command has started: for whoever ends containers by
-/// way of the engine, as that does when it stops itself.
+/// Makes init forward signals to the process group, for stops that come from the daemon, as on its shutdown.
 const SIGNAL_ALL: &str = "TINI_KILL_PROCESS_GROUP";
-/// By which images get more of a node than its GPUs from NVIDIA's runtime and its hook: adapters, switches, and devices that
-/// reach the memory of others.
+/// Variables that make NVIDIA's runtime expose more than GPUs: adapters, switches and remote memory devices.
 const BLOCKED_NVIDIA_VARIABLES: [&str; 7] = [
     "NVIDIA_GDRCOPY",
     "NVIDIA_GDS",
@@ -41,45 +38,42 @@ pub(crate) const WORK: &str = "/platform/work";
 const SPOOL: &str = "/platform/spool";
 const SDK: &str = "/platform/sdk";
 const SERVE: &str = "/platform/serve";
-/// What a pipeline gets to reach the coordinators: its token, and the folder of the socket.
+/// Mount points of a pipeline's token and API socket.
 const HOME: &str = "/platform/home";
 const API: &str = "/platform/api";
-/// As engines name the first link of a container's own network.
 const CONTAINER_INTERFACE: &str = "eth0";
-/// Where container engines put secrets, too.
+/// Docker's conventional location for secrets.
 const SECRETS: &str = "/run/secrets";
-/// On the node's disk and not in memory: training unpacks there what it reads.
+/// Backed by disk rather than memory, because training jobs unpack data there.
 const TEMPORARY: &str = "/tmp";
 /// Minor versions of Python 3 that images may have.
 const PYTHON_MINOR_VERSIONS: std::ops::Range<u32> = 9..20;
-/// What programs write there are locks and sockets.
+/// Small tmpfs mounts for lock files and sockets.
 const TMPFS_MOUNTS: [(&str, &str); 2] = [
     ("/run", "rw,nosuid,nodev,size=16m,mode=1777"),
     ("/var/tmp", "rw,nosuid,nodev,size=64m,mode=1777"),
 ];
 
-/// By the socket, as the agent asks. `-c` of any Python.
+/// Script for `python -c` that probes the serving socket as the agent does.
 const READINESS_SCRIPT: &str = "import os, socket
 asked = socket.socket(socket.AF_UNIX)
 asked.connect(os.environ['PLATFORM_SERVE_SOCKET'])
 asked.sendall(b'GET /v2/health/ready HTTP/1.0\\r\\n\\r\\n')
 raise SystemExit(b' 200 ' not in asked.recv(64))";
 
-/// Far above what training needs with all its loaders and threads, far below what a fork bomb needs to
-/// take the node.
+/// Far above the needs of training with data loaders and threads, but low enough to contain a fork bomb.
 pub(crate) const MAX_PROCESSES: i64 = 16_384;
 pub(crate) const BRIDGE: &str = "bridge";
-/// Exceptions that a tenant may have from what containers are held to.
+/// Sandbox exceptions that can be granted to a tenant.
 const WRITABLE_ROOT: &str = "writable-root";
 const HOST_NETWORK: &str = "host-network";
 const MANY_PROCESSES: &str = "many-processes";
 const INFINIBAND: &str = "infiniband";
-/// Where the kernel has the devices by which programs reach such adapters themselves.
 const INFINIBAND_DEVICES: &str = "/dev/infiniband";
-/// The engine accepts no less.
+/// The smallest limit that Docker accepts.
 const MIN_MEMORY_MIB: u64 = 6;
 
-/// Where the command starts, within the package; refused when it leaves it or is not there.
+/// Returns the working folder inside the container. Fails if it is missing or outside the package.
 pub(crate) fn working_folder(attempt: &Attempt) -> Result<PathBuf, LaunchFailure> {
     let requested = Path::new(&attempt.assignment.workload.working_folder);
     let is_inside = requested
@@ -123,7 +117,7 @@ pub(crate) fn write_pipeline_credentials(
     .map_err(|error| storage_failure(&attempt.folder, &error))
 }
 
-/// What [`loader::library_path`] answers.
+/// Wraps [`loader::library_path`], treating its errors as user errors.
 pub(crate) fn library_path<'a>(
     origin: &str,
     variables: impl Iterator<Item = (&'a str, &'a str)>,
@@ -131,7 +125,7 @@ pub(crate) fn library_path<'a>(
     loader::library_path(origin, variables).map_err(LaunchFailure::user)
 }
 
-/// The whole request.
+/// Builds the complete creation request.
 pub(crate) fn container(
     attempt: &Attempt,
     prepared: PreparedImage,
@@ -174,7 +168,7 @@ pub(crate) fn container(
     if let Some(library_path) = prepared.library_path {
         environment.insert(LIBRARY_PATH.to_owned(), library_path);
     }
-    // The SDK stands there already, and what the run sets itself takes the place of what its image sets.
+    // Append the image's PYTHONPATH after the SDK, unless the run overrides it.
     let image_path = prepared
         .variables
         .get(PYTHON_PATH)
@@ -200,21 +194,20 @@ pub(crate) fn container(
         host_config.network_mode = Some(name.clone());
     }
     let user = rustix::process::geteuid();
-    // Whatever home the image has cannot be written to, and libraries keep their caches there. Some ask for the name of
-    // a user that the image does not know.
+    // Libraries cache under HOME, and the image's is read-only. Some also need a name for the unknown UID.
     for (name, value) in [("HOME", TEMPORARY), ("USER", "platform")] {
         environment
             .entry(name.to_owned())
             .or_insert_with(|| value.to_owned());
     }
-    // It sees no others, and there are programs that take numbers alone.
+    // Only granted devices are visible, so renumber from 0. Some programs do not accept UUIDs.
     if !real.is_empty() {
         let numbers: Vec<String> = (0..real.len()).map(|number| number.to_string()).collect();
         environment.insert("CUDA_VISIBLE_DEVICES".to_owned(), numbers.join(","));
     }
     Ok(ContainerCreateBody {
         image: Some(prepared.image),
-        // The command is the whole truth: an entry point of the image would change its meaning.
+        // Override the image's entry point, which would change the meaning of the command.
         entrypoint: (!command.is_empty()).then_some(command),
         env: Some(
             environment
@@ -223,7 +216,7 @@ pub(crate) fn container(
                 .collect(),
         ),
         working_dir: Some(working_folder.display().to_string()),
-        // Files it writes into the bound folders belong to the agent then, which must remove them.
+        // Run as the agent's user, so that the agent can delete the files written to bind mounts.
         user: Some(format!(
             "{}:{}",
             user.as_raw(),
@@ -231,7 +224,7 @@ pub(crate) fn container(
         )),
         labels: Some(owner.labels(assignment, log_base)),
         healthcheck: Some(health_check(python.as_deref())),
-        // By which an engine tells it to end, whatever its image would like.
+        // Override the image's STOPSIGNAL.
         stop_signal: Some("SIGTERM".to_owned()),
         host_config: Some(host_config),
         networking_config: gang_network.map(|network| network.endpoint(&name)),
@@ -239,8 +232,8 @@ pub(crate) fn container(
     })
 }
 
-/// Makes the folders in which pip installs what a run asks it for, as nothing else of a container can be written to. Python
-/// looks for its own when it starts: made later, it would be seen by the run's next program alone.
+/// Creates the user site-packages folders, the only place where pip can install at run time. Python adds them to
+/// `sys.path` only if they exist at start-up.
 pub(crate) fn make_user_packages(home: &Path) -> std::io::Result<()> {
     for minor in PYTHON_MINOR_VERSIONS {
         let packages = format!(".local/lib/python3.{minor}/site-packages");
@@ -249,8 +242,7 @@ pub(crate) fn make_user_packages(home: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Images made for GPUs ask for all of them in their variables, and an engine whose default runtime is NVIDIA's obeys.
-/// These are the last word.
+/// Returns overrides for NVIDIA's variables. GPU images request all devices, and NVIDIA's runtime would comply.
 pub(crate) fn nvidia_variables(
     devices: &[(String, u32)],
 ) -> impl Iterator<Item = (String, String)> {
@@ -264,8 +256,8 @@ pub(crate) fn nvidia_variables(
     blocked.into_iter().chain([visible])
 }
 
-/// For whoever looks at the node with the engine's own tools; the platform asks the socket itself. What an image
-/// checks by itself is about its own command, which does not run here. `python` is what a workload that serves is run by.
+/// Returns a health check for Docker's own tools; the platform probes the socket itself. It replaces the image's check,
+/// whose command does not run here. `python` is the interpreter of a serving workload.
 pub(crate) fn health_check(python: Option<&str>) -> HealthConfig {
     let Some(python) = python else {
         return HealthConfig {
@@ -287,13 +279,13 @@ pub(crate) fn health_check(python: Option<&str>) -> HealthConfig {
     }
 }
 
-/// What every container is held to, whoever says what runs in it.
+/// Returns the restrictions that apply to every container.
 pub(crate) fn sandbox_config(limits: Limits, capabilities: &Capabilities) -> HostConfig {
     let memory_bytes = memory_bytes(limits.memory_mib);
     HostConfig {
         nano_cpus: nano_cpus(limits.cpu_milli, capabilities),
         memory: memory_bytes,
-        // The same amount: no swap beside it.
+        // Equal to the memory limit, which disables swap.
         memory_swap: memory_bytes,
         pids_limit: Some(MAX_PROCESSES),
         cap_drop: Some(vec!["ALL".to_owned()]),
@@ -304,7 +296,7 @@ pub(crate) fn sandbox_config(limits: Limits, capabilities: &Capabilities) -> Hos
             name: Some(RestartPolicyNameEnum::NO),
             maximum_retry_count: None,
         }),
-        // It is copied as it is written, so this is what may come while no agent runs.
+        // Logs are copied continuously, so this only has to cover agent downtime.
         log_config: Some(HostConfigLogConfig {
             typ: Some("json-file".to_owned()),
             config: Some(
@@ -330,7 +322,7 @@ fn host_config(
         bind(&attempt.temporary(), TEMPORARY, false),
         bind(&context.sdk, SDK, true),
     ];
-    // The folder and not the socket, which the workload has yet to make.
+    // Mount the folder, because the workload has not created the socket yet.
     if let Some(folder) = attempt.socket().as_deref().and_then(Path::parent) {
         mounts.push(bind(folder, SERVE, false));
     }
@@ -347,7 +339,7 @@ fn host_config(
         false => Vec::new(),
     };
     let request = device_request(&real_devices(assignment), &capabilities.cdi_devices);
-    // What a hook lets a container use is forgotten when systemd is told of new units, unless the engine knows of it.
+    // A systemd reload revokes device access granted by the hook, unless the daemon also lists the devices.
     let nodes = match &request {
         Some(request) if request.driver.is_none() => gpus::device_files(&real_devices(assignment)),
         _ => Vec::new(),
@@ -357,11 +349,10 @@ fn host_config(
     HostConfig {
         mounts: Some(mounts),
         device_requests: request.map(|request| vec![request]),
-        // An adapter reads and writes memory by itself, which has to stay where it is.
+        // RDMA needs pinned memory.
         ulimits: (!adapters.is_empty()).then(|| vec![unlimited("memlock")]),
         devices: Some(adapters.into_iter().chain(nodes).collect()),
-        // Data loaders pass tensors through it, and the engine's default of 64 MiB is never enough. What is stored there
-        // counts against the memory limit.
+        // Data loaders need more than Docker's default of 64 MiB. Shared memory counts against the memory limit.
         shm_size: memory_bytes(assignment.workload.launch.shm_size_mib.unwrap_or(0))
             .or(sandbox.memory),
         pids_limit: sandbox
@@ -373,15 +364,14 @@ fn host_config(
                 .map(|(folder, options)| (folder.to_owned(), options.to_owned()))
                 .into(),
         ),
-        // Without one the workload would be process 1, which ignores SIGTERM and reaps no orphans.
+        // Without an init process the workload would be PID 1, which ignores SIGTERM and reaps no orphans.
         init: Some(true),
         network_mode: Some(network(assignment, capabilities).to_owned()),
         ..sandbox
     }
 }
 
-/// The devices by which programs use adapters, at the same places inside. Those by which the fabric is run are beside
-/// them, and folders of links.
+/// Maps the user-space RDMA devices, excluding fabric management devices and symlink folders.
 fn adapters(folder: &str) -> Vec<DeviceMapping> {
     let devices = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let is_user_device = |name: &str| name.starts_with("uverbs") || name == "rdma_cm";
@@ -390,7 +380,6 @@ fn adapters(folder: &str) -> Vec<DeviceMapping> {
     paths.map(device_mapping).collect()
 }
 
-/// At the same place inside.
 fn device_mapping(path: String) -> DeviceMapping {
     DeviceMapping {
         path_on_host: Some(path.clone()),
@@ -407,8 +396,7 @@ fn unlimited(name: &str) -> ResourcesUlimits {
     }
 }
 
-/// As the engine is asked for it. What is mounted below the folder stays out: engines before 25 would let
-/// containers write there.
+/// Builds a non-recursive bind mount, because Docker before 25 leaves submounts writable.
 fn mount(bind: &Bind) -> Mount {
     let folder = bind.folder.display().to_string();
     Mount {
@@ -439,19 +427,17 @@ fn bind(source: &Path, target: &str, read_only: bool) -> Mount {
     }
 }
 
-/// Whether its tenant has this exception.
 fn has_exception(assignment: &Assignment, exception: &str) -> bool {
     let exceptions = &assignment.workload.exceptions;
     exceptions.iter().any(|one| one == exception)
 }
 
-/// Whether it shares the engine's bridge with other containers.
+/// Returns whether the container uses the shared default bridge.
 pub(crate) fn is_on_bridge(assignment: &Assignment, capabilities: &Capabilities) -> bool {
     GangNetwork::of(assignment).is_none() && network(assignment, capabilities) == BRIDGE
 }
 
-/// A gang's members speak on ports that no one published; they share the node's network where they have none of their
-/// own.
+/// Selects the network mode. Gangs use unpublished ports, so without an overlay they need host networking.
 fn network(assignment: &Assignment, capabilities: &Capabilities) -> &'static str {
     match assignment.member_count {
         0 | 1 => single_node_network(assignment, capabilities),
@@ -459,7 +445,7 @@ fn network(assignment: &Assignment, capabilities: &Capabilities) -> &'static str
     }
 }
 
-/// Whoever is alone has the node's by an exception only, also where the engine has no bridge.
+/// Selects the mode for a single-node run. Host networking requires an exception, even if there is no bridge.
 pub(crate) fn single_node_network(
     assignment: &Assignment,
     capabilities: &Capabilities,
@@ -473,7 +459,7 @@ pub(crate) fn single_node_network(
     }
 }
 
-/// What a container may have of its node's memory and processors; 0: it is not known what there is.
+/// Memory and CPU limits of a container. 0 if the node's capacity is unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Limits {
     pub(crate) memory_mib: u64,
@@ -481,8 +467,8 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    /// What was asked for, or else the part of the node that its devices are of the node's, and at least what belongs
-    /// to one. An eighth of the memory stays with the node itself.
+    /// Uses the requested limits, or else a share of the node proportional to the granted devices (at least one
+    /// device's share). One eighth of the memory is reserved for the node.
     pub(crate) fn of(assignment: &Assignment, devices: u32, capabilities: &Capabilities) -> Self {
         let device = u64::from(GrantedDevice::WHOLE_MILLI);
         let total = u64::from(devices) * device;
@@ -509,7 +495,7 @@ fn memory_bytes(memory_mib: u64) -> Option<i64> {
     (memory_mib > 0).then(|| mib.saturating_mul(1 << 20))
 }
 
-/// The engine refuses more processors than the machine has, and any limit where it can hold nobody to it.
+/// Clamps the CPU limit. Docker rejects one above the CPU count, and any limit if the kernel lacks CFS quotas.
 fn nano_cpus(cpu_milli: u64, capabilities: &Capabilities) -> Option<i64> {
     let milli = match capabilities.cpu_milli {
         _ if capabilities.unsupported.cpu => 0,
@@ -521,12 +507,11 @@ fn nano_cpus(cpu_milli: u64, capabilities: &Capabilities) -> Option<i64> {
         .filter(|nano| *nano > 0)
 }
 
-/// Whether it is to be given something that exists.
 pub(crate) fn has_real_devices(assignment: &Assignment) -> bool {
     !real_devices(assignment).is_empty()
 }
 
-/// Id and index of the granted devices that exist.
+/// Returns the id and index of each granted device that is not simulated.
 fn real_devices(assignment: &Assignment) -> Vec<(String, u32)> {
     assignment
         .devices
@@ -536,7 +521,7 @@ fn real_devices(assignment: &Assignment) -> Vec<(String, u32)> {
         .collect()
 }
 
-/// By CDI where the engine has found every device under a name of ours, else by NVIDIA's runtime hook.
+/// Requests devices through CDI if the daemon knows them all, otherwise through NVIDIA's runtime hook.
 fn device_request(
     devices: &[(String, u32)],
     cdi_devices: &BTreeSet<String>,
@@ -544,7 +529,7 @@ fn device_request(
     if devices.is_empty() {
         return None;
     }
-    // Only by UUID: the order of indexes is another one for each reader.
+    // Use UUIDs, because tools number devices differently.
     let by_cdi: Vec<String> = devices
         .iter()
         .map(|(id, _)| format!("nvidia.com/gpu={id}"))
@@ -563,10 +548,9 @@ fn device_request(
     })
 }
 
-/// Behind a limit that there is none of.
 const UNSUPPORTED_SUFFIX: &str = ", because this node's kernel does not support one";
 
-/// What is enforced for this assignment, and what that does not cover.
+/// Describes which restrictions are and are not enforced for an assignment.
 pub(crate) fn enforcement(
     assignment: &Assignment,
     context: &NodeContext,
@@ -638,13 +622,12 @@ pub(crate) fn enforcement(
     parts.join("; ")
 }
 
-/// What a container is made from.
 #[derive(Debug, Clone)]
 pub(crate) struct PreparedImage {
     pub(crate) image: String,
-    /// Where it looks for libraries, if that is said anywhere.
+    /// Library search path, if the run or the image sets one.
     pub(crate) library_path: Option<String>,
-    /// The variables that its image sets.
+    /// Environment variables set by the image.
     pub(crate) variables: BTreeMap<String, String>,
 }
 
@@ -710,7 +693,7 @@ mod tests {
         assert_eq!(nano_cpus(500, 2_000, false), Some(500_000_000));
         assert_eq!(nano_cpus(8_000, 2_000, false), Some(2_000_000_000));
         assert_eq!(nano_cpus(8_000, 0, false), Some(8_000_000_000));
-        // The engine would refuse the container.
+        // The daemon would reject the container.
         assert_eq!(nano_cpus(500, 2_000, true), None);
     }
 

@@ -1,4 +1,4 @@
-//! What the container engine of this node can do. It is asked again when it has been restarted.
+//! Detects the Docker daemon's capabilities. They are queried again after a daemon restart.
 
 use super::errors::{DAEMON_REQUEST, is_not_found, unavailable};
 use super::storage::ImageStore;
@@ -12,30 +12,27 @@ use bollard::query_parameters::InspectNetworkOptions;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Option of a bridge network that names its link on the node.
+/// Bridge network option that sets the host interface name.
 pub(crate) const BRIDGE_NAME_OPTION: &str = "com.docker.network.bridge.name";
-/// An engine that lives answers its ping at once; one that does not must not hold up the agent's start.
+/// Short, so that an unresponsive daemon does not delay agent start-up.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What an engine can do.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Capabilities {
-    /// Processors of the machine, in thousandths; 0: unknown.
+    /// Host CPUs in millicores, or 0 if unknown.
     pub(crate) cpu_milli: u64,
-    /// Memory of the machine.
     pub(crate) memory_mib: u64,
-    /// The link of its bridge network, if it has one.
+    /// Interface name of the default bridge, if there is one.
     pub(crate) bridge: Option<String>,
-    /// Whether containers on that have addresses of IPv6.
+    /// Whether the default bridge has IPv6 enabled.
     pub(crate) has_ipv6: bool,
-    /// Names under which devices can be had by CDI; empty on engines that know no CDI.
+    /// CDI device names. Empty if the daemon does not support CDI.
     pub(crate) cdi_devices: BTreeSet<String>,
     pub(crate) unsupported: UnsupportedLimits,
     pub(crate) store: ImageStore,
 }
 
-/// Limits that the machine's kernel does not have, or not for the control groups that the engine uses. It refuses some
-/// that are asked for nevertheless, and forgets about others.
+/// Limits that the kernel or cgroup setup does not support. Docker rejects some and silently ignores others.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct UnsupportedLimits {
     pub(crate) cpu: bool,
@@ -43,11 +40,10 @@ pub(crate) struct UnsupportedLimits {
     pub(crate) processes: bool,
 }
 
-/// Asks an engine what it can do, and what else it says of itself.
 pub(crate) async fn query(client: &Docker) -> Result<(Capabilities, SystemInfo), LaunchFailure> {
     let request = tokio::time::timeout(CONNECT_TIMEOUT, async {
         let _crash_point = around(DAEMON_REQUEST, "tell what it can do");
-        // The version is kept for all who share the connection.
+        // The negotiated version is shared by all clones of the client.
         client.clone().negotiate_version().await?;
         let info = client.info().await?;
         let bridge = client
@@ -60,7 +56,7 @@ pub(crate) async fn query(client: &Docker) -> Result<(Capabilities, SystemInfo),
                 .and_then(|mut options| options.remove(BRIDGE_NAME_OPTION));
             (link.unwrap_or_else(|| "docker0".to_owned()), has_ipv6)
         };
-        // Who has no network of their own has the node's: that must not come of one question that went wrong.
+        // Only a 404 means that there is no bridge. A transient error must not change container networking.
         let bridge = match bridge {
             Ok(network) => Some(link(network)),
             Err(error) if is_not_found(&error) => None,
@@ -82,7 +78,7 @@ pub(crate) async fn query(client: &Docker) -> Result<(Capabilities, SystemInfo),
     let folders = info.cdi_spec_dirs.as_ref();
     let reads_cdi = folders.is_some_and(|folders| !folders.is_empty());
     if cdi_devices.is_empty() && reads_cdi {
-        // Before 28.2 the engine takes them and does not say which there are.
+        // Docker before 28.2 accepts CDI devices but does not list them.
         cdi_devices = toolkit::cdi_devices().await;
     }
     let positive = |number: Option<i64>| number.and_then(|number| u64::try_from(number).ok());

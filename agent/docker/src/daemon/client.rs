@@ -1,7 +1,6 @@
-//! The engine's side of the runtime: what it can do, and each question put to it.
+//! Container and network requests to the Docker daemon.
 //!
-//! Questions are idempotent: removing what is gone, killing what has ended and creating what exists
-//! are no failures.
+//! Requests are idempotent: removing a missing container, killing an exited one and creating an existing one succeed.
 
 use super::capabilities::{self, Capabilities};
 use super::errors::{
@@ -36,59 +35,55 @@ use tokio::runtime::Handle;
 
 const PROGRAM: &str = "dockerd";
 const SOCKET: &str = "unix:///var/run/docker.sock";
-/// An answer may wait for a slow disk; a pull is watched by [`PULL_IDLE_TIMEOUT`] instead.
+/// Allows for slow disks. Image pulls have their own idle timeout.
 const REQUEST_TIMEOUT_S: u64 = 120;
 
-/// A connection to the local engine.
+/// A connection to the local Docker daemon.
 #[derive(Debug)]
 pub(crate) struct Daemon {
     client: Docker,
     socket: PathBuf,
-    /// By which registries know this node.
+    /// Path of the registry credentials file.
     pub(crate) credentials_file: Option<PathBuf>,
     capabilities: Mutex<Arc<Capabilities>>,
-    /// Of the engine.
     pub(crate) version: String,
-    /// When a registry was last asked which image a name means, and whether it said so.
+    /// Time of the last registry lookup for each image name, and whether it succeeded.
     pub(crate) registry_lookups: Mutex<HashMap<String, (Instant, bool)>>,
 }
 
-/// Where a container stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ContainerStatus {
-    /// It was never started.
+    /// Created but never started.
     Created,
-    /// It lives.
+    /// Started and not yet exited.
     Running,
-    /// It has lived.
+    /// Started and since exited.
     Ended,
 }
 
-/// A container as the engine tells it.
+/// The result of inspecting a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ContainerInfo {
     pub(crate) id: String,
     pub(crate) lifecycle: ContainerStatus,
-    /// 0 unless it runs.
+    /// PID of the init process, or 0 if not running.
     pub(crate) process: u32,
     /// Length of the attempt's log before the container wrote to it.
     pub(crate) log_base: u64,
-    /// Where it looks for programs; may be empty.
+    /// The container's `PATH`. May be empty.
     pub(crate) path: String,
     exit_code: i64,
     out_of_memory: bool,
-    /// By the wall clock; absent until it has started.
+    /// Wall-clock start time.
     pub(crate) started_us: Option<u64>,
-    /// By the wall clock; absent while it lives.
+    /// Wall-clock exit time.
     pub(crate) ended_us: Option<u64>,
 }
 
 impl ContainerInfo {
-    /// How it ended.
     pub(crate) fn exit(&self, memory_mib: u64) -> Exit {
         let code = i32::try_from(self.exit_code).unwrap_or(-1);
-        // The mark is set when any process of the container was killed for memory. One that went on to
-        // succeed has not failed.
+        // The flag is set if any process was OOM-killed, so ignore it if the container still succeeded.
         if self.out_of_memory && code != 0 {
             let limit = match memory_mib {
                 0 => "the node's memory".to_owned(),
@@ -98,7 +93,7 @@ impl ContainerInfo {
                 message: format!("the container exceeded {limit}; request more with --memory"),
             };
         }
-        // The engine tells a signal as 128 plus its number, as a shell does.
+        // Docker reports a signal as 128 plus its number, like a shell.
         match code {
             129..=192 => Exit::Signaled { signal: code - 128 },
             code => Exit::Exited { code },
@@ -109,7 +104,7 @@ impl ContainerInfo {
 impl From<ContainerInspectResponse> for ContainerInfo {
     fn from(response: ContainerInspectResponse) -> Self {
         let state = response.state.unwrap_or_default();
-        // What has not happened yet has a time before 1970.
+        // Docker uses a time before 1970 for events that have not happened.
         let time_us = |at: Option<String>| {
             let at: jiff::Timestamp = at?.parse().ok()?;
             u64::try_from(at.as_microsecond()).ok()
@@ -157,7 +152,7 @@ impl From<ContainerInspectResponse> for ContainerInfo {
 }
 
 impl Daemon {
-    /// Connects to the engine of this machine and asks what it can do.
+    /// Connects to the local daemon and queries its capabilities.
     pub(crate) async fn connect(credentials_file: Option<PathBuf>) -> Result<Self, LaunchFailure> {
         let address = std::env::var("DOCKER_HOST").unwrap_or_default();
         let address = match address.as_str() {
@@ -172,7 +167,6 @@ impl Daemon {
         Self::connect_to(address, credentials_file).await
     }
 
-    /// Connects to the engine that listens there.
     pub(crate) async fn connect_to(
         address: &str,
         credentials_file: Option<PathBuf>,
@@ -190,13 +184,12 @@ impl Daemon {
         })
     }
 
-    /// What it can do.
     pub(crate) fn capabilities(&self) -> Arc<Capabilities> {
         let capabilities = self.capabilities.lock();
         Arc::clone(&capabilities.unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Asks again what it can do: one that was restarted may have other settings.
+    /// Queries the capabilities again, because a restarted daemon may have different settings.
     pub(crate) async fn refresh_capabilities(&self) -> Result<(), LaunchFailure> {
         let (capabilities, _) = capabilities::query(&self.client).await?;
         *self
@@ -206,29 +199,27 @@ impl Daemon {
         Ok(())
     }
 
-    /// Where it listens.
     pub(crate) fn socket(&self) -> &Path {
         &self.socket
     }
 
-    /// The file systems as the engine's process sees them, which mounts them in containers.
+    /// Returns the root of the daemon's mount namespace, in which bind mounts are resolved.
     pub(crate) fn root(&self) -> PathBuf {
         let peer = || socket_peercred(&UnixStream::connect(&self.socket).ok()?).ok();
         let process = peer().map_or(1, |peer| peer.pid.as_raw_nonzero().get());
         format!("/proc/{process}/root").into()
     }
 
-    /// Whether the engine was started after this moment of CLOCK_BOOTTIME.
     pub(crate) fn has_started_since(&self, boottime_us: u64) -> bool {
         listener_started_us(&self.socket, PROGRAM).is_some_and(|started| started > boottime_us)
     }
 
-    /// Whether the engine remembers that it told a container to end. It forgets that when it ends itself.
+    /// Returns whether the daemon sent the container a stop signal. Its event history is lost when it restarts.
     pub(crate) async fn has_stopped(&self, id: &str) -> Result<bool, LaunchFailure> {
         let _crash_point = around(DAEMON_REQUEST, "tell whom it stopped");
         let filters = HashMap::from([("container", vec![id]), ("event", vec!["kill"])]);
         let now = clock::now().wall_us;
-        // In whole seconds the newest events would be missing.
+        // Rounding to seconds would miss the newest events.
         let until = format!("{}.{:06}000", now / 1_000_000, now % 1_000_000);
         let options = EventsOptionsBuilder::default().filters(&filters);
         let options = options.since("1").until(&until).build();
@@ -246,12 +237,11 @@ impl Daemon {
         Ok(false)
     }
 
-    /// For the log's stream, for images, and for who goes into a container.
     pub(crate) fn client(&self) -> &Docker {
         &self.client
     }
 
-    /// Creates a container, or finds the one that has its name.
+    /// Creates a container, or returns the existing one with that name.
     pub(crate) async fn create(
         &self,
         name: &str,
@@ -271,14 +261,14 @@ impl Daemon {
         })
     }
 
-    /// Starts a container; one that lives already stays as it is.
+    /// Starts a container. Does nothing if it is already running.
     pub(crate) async fn start(&self, id: &str) -> Result<(), LaunchFailure> {
         let _crash_point = around(DAEMON_REQUEST, "start");
         let started = self.client.start_container(id, None).await;
         started.map_err(|error| rejected(error, failures::start))
     }
 
-    /// Looks for a container by name or id.
+    /// Inspects a container by name or id.
     pub(crate) async fn find(&self, name: &str) -> Result<Option<ContainerInfo>, LaunchFailure> {
         let _crash_point = around(DAEMON_REQUEST, "find");
         match self.client.inspect_container(name, None).await {
@@ -288,7 +278,6 @@ impl Daemon {
         }
     }
 
-    /// Whether a container has something at this path.
     pub(crate) async fn has_file(&self, id: &str, path: &str) -> Result<bool, LaunchFailure> {
         let _crash_point = around(DAEMON_REQUEST, "look into");
         let options = ContainerArchiveInfoOptionsBuilder::default()
@@ -297,13 +286,13 @@ impl Daemon {
         let request = self.client.get_container_archive_info(id, Some(options));
         match request.await {
             Ok(_) => Ok(true),
-            // An image may have something else where its folder should be, or links that lead in a circle.
+            // A parent may not be a directory, or the path may contain a symlink loop.
             Err(error) if status(&error).is_some() => Ok(false),
             Err(error) => Err(unavailable(error)),
         }
     }
 
-    /// As [`find`](Self::find), but asks until the engine answers: for whoever must know.
+    /// Like [`find`](Self::find), but retries until the daemon responds.
     pub(crate) async fn find_with_retry(&self, name: &str) -> Option<ContainerInfo> {
         loop {
             match self.find(name).await {
@@ -316,18 +305,18 @@ impl Daemon {
         }
     }
 
-    /// Waits until a container does not run. Any answer means that the caller should look.
+    /// Waits until a container is not running. Also returns on errors, so the caller must inspect it.
     pub(crate) async fn wait(&self, id: &str) {
         let _crash_point = around(DAEMON_REQUEST, "wait for");
         let options = WaitContainerOptionsBuilder::default()
             .condition("not-running")
             .build();
         let mut responses = std::pin::pin!(self.client.wait_container(id, Some(options)));
-        // An exit code above zero comes as an error of this client; looking tells more in any case.
+        // bollard reports a non-zero exit code as an error. The caller inspects the container anyway.
         let _ = responses.next().await;
     }
 
-    /// Signals a container; one that does not run is left alone.
+    /// Signals a container. Does nothing if it is not running.
     pub(crate) async fn kill(&self, name: &str, signal: Signal) -> Result<(), LaunchFailure> {
         let _crash_point = around(DAEMON_REQUEST, "signal");
         let signal = match signal {
@@ -345,13 +334,12 @@ impl Daemon {
         }
     }
 
-    /// Removes a container, alive or not, with its anonymous volumes.
+    /// Force-removes a container and its anonymous volumes.
     pub(crate) async fn remove(&self, name: &str) -> Result<(), LaunchFailure> {
         let _crash_point = around(DAEMON_REQUEST, "remove");
         remove(&self.client, name).await
     }
 
-    /// Creates a network.
     pub(crate) async fn create_network(
         &self,
         network: NetworkCreateRequest,
@@ -367,7 +355,6 @@ impl Daemon {
         }
     }
 
-    /// Removes a network that no container is part of.
     pub(crate) async fn remove_network(&self, name: &str) -> Result<(), LaunchFailure> {
         let _crash_point = around(DAEMON_REQUEST, "remove a network");
         match self.client.remove_network(name).await {
@@ -377,7 +364,7 @@ impl Daemon {
         }
     }
 
-    /// Names of all networks of this agent.
+    /// Lists the names of this agent's networks.
     pub(crate) async fn networks(&self, owner: &Owner) -> Result<Vec<String>, LaunchFailure> {
         let _crash_point = around(DAEMON_REQUEST, "list networks");
         let options = ListNetworksOptionsBuilder::default()
@@ -388,7 +375,7 @@ impl Daemon {
         Ok(networks.filter_map(|network| network.name).collect())
     }
 
-    /// Names of all containers of this agent.
+    /// Lists the names of this agent's containers.
     pub(crate) async fn container_names(
         &self,
         owner: &Owner,
@@ -411,12 +398,11 @@ impl Daemon {
     }
 }
 
-/// What tells an agent's own from all that the engine has.
 fn owner_filter(owner: &Owner) -> HashMap<&'static str, Vec<String>> {
     HashMap::from([("label", vec![format!("{LABEL_AGENT}={}", owner.agent)])])
 }
 
-/// The same for whoever has no more of the engine than a way to it.
+/// Force-removes a container using only a bollard client.
 pub(crate) async fn remove(client: &Docker, name: &str) -> Result<(), LaunchFailure> {
     let options = RemoveContainerOptionsBuilder::default()
         .force(true)
@@ -424,14 +410,13 @@ pub(crate) async fn remove(client: &Docker, name: &str) -> Result<(), LaunchFail
         .build();
     match client.remove_container(name, Some(options)).await {
         Ok(()) => Ok(()),
-        // Gone, or being removed by an earlier question.
+        // Already removed, or removal is in progress.
         Err(error) if matches!(status(&error), Some(404 | 409)) => Ok(()),
         Err(error) => Err(unavailable(error)),
     }
 }
 
-/// A container that is removed in any case, also where its run is given up. What an agent cannot remove any more, the
-/// next one finds by its labels.
+/// Removes a container on drop, even on cancellation. If that fails, the next agent finds it by its labels.
 #[derive(Debug)]
 pub(crate) struct ContainerGuard {
     client: Docker,
@@ -510,7 +495,7 @@ mod tests {
         assert_eq!(ended(3, false).exit(0), Exit::Exited { code: 3 });
         assert_eq!(ended(143, false).exit(0), Exit::Signaled { signal: 15 });
         assert_eq!(ended(255, false).exit(0), Exit::Exited { code: 255 });
-        // A child was killed for memory and the workload coped.
+        // A child was OOM-killed, but the workload succeeded.
         assert_eq!(ended(0, true).exit(64), Exit::Exited { code: 0 });
         let Exit::OutOfMemory { message } = ended(137, true).exit(64) else {
             panic!("expected an out-of-memory exit");

@@ -1,4 +1,4 @@
-//! How this node is known at registries: by what `docker login` wrote down, or the helper that it names.
+//! Reads registry credentials from Docker's config file or a credential helper.
 
 use super::storage::is_on_docker_hub;
 use bollard::auth::DockerCredentials;
@@ -8,20 +8,18 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// As `docker login` and its helpers call Docker Hub, whatever an image's name says
-/// (<https://docs.docker.com/reference/cli/docker/login/>).
+/// Docker Hub's key in the credential store (<https://docs.docker.com/reference/cli/docker/login/>).
 const DOCKER_HUB_URL: &str = "https://index.docker.io/v1/";
-/// A helper answers at once.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where `docker login` writes: `DOCKER_CONFIG`, or `.docker` at home.
+/// Returns the path of Docker's config file, in `DOCKER_CONFIG` or `~/.docker`.
 pub fn file() -> Option<PathBuf> {
     let folder = std::env::var_os("DOCKER_CONFIG").map(PathBuf::from);
     let home = || Some(std::env::home_dir()?.join(".docker"));
     Some(folder.or_else(home)?.join("config.json"))
 }
 
-/// Name and password for the registry of an image; none where nobody logged in.
+/// Returns the credentials for an image's registry, if any.
 pub(crate) async fn for_image(image: &str, file: Option<PathBuf>) -> Option<DockerCredentials> {
     let name = ImageName::parse(image)?;
     let registry = name.registry().filter(|_| !is_on_docker_hub(&name));
@@ -50,7 +48,7 @@ pub(crate) async fn for_image(image: &str, file: Option<PathBuf>) -> Option<Dock
             ..credentials
         }),
         Err(CredentialRetrievalError::NoCredentialConfigured) => None,
-        // A helper says so by its end (<https://github.com/docker/docker-credential-helpers>).
+        // Helpers report missing credentials as a failure (<https://github.com/docker/docker-credential-helpers>).
         Err(CredentialRetrievalError::HelperFailure { stdout, .. })
             if stdout.starts_with("credentials not found") =>
         {

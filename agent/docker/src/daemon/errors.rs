@@ -4,14 +4,13 @@ use agent_runtime::attempt::LaunchFailure;
 use bollard::errors::Error;
 use std::time::Duration;
 
-/// Kind of the places at which an agent under test dies.
+/// Crash point prefix for daemon requests.
 pub(crate) const DAEMON_REQUEST: &str = "ask the engine to";
-/// Between two questions to an engine that does not answer: it may be restarting.
+/// Delay between requests to an unresponsive daemon, which may be restarting.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a signal or a removal is tried while the engine does not answer.
+/// Maximum attempts to signal or remove a container.
 pub(crate) const MAX_TRIES: u32 = 30;
 
-/// The engine's answer to a question about something that is not there.
 pub(crate) fn is_not_found(error: &Error) -> bool {
     status(error) == Some(404)
 }
@@ -23,7 +22,7 @@ pub(crate) fn status(error: &Error) -> Option<u16> {
     }
 }
 
-/// The engine's own words, without the client's.
+/// Returns the daemon's error message without bollard's prefix.
 pub(crate) fn error_message(error: Error) -> String {
     match error {
         Error::DockerResponseServerError { message, .. } => message,
@@ -39,7 +38,7 @@ pub(crate) fn unavailable(error: Error) -> LaunchFailure {
     ))
 }
 
-/// Has `explain` interpret an error response of the daemon. Any other error means that the daemon is unreachable.
+/// Maps an error response with `explain`. Any other error means that the daemon is unreachable.
 pub(crate) fn rejected(error: Error, explain: impl FnOnce(&str) -> LaunchFailure) -> LaunchFailure {
     match status(&error) {
         Some(_) => explain(&error_message(error)),

@@ -1,8 +1,7 @@
-//! Words of the engine and of registries, told apart: whose fault, and what to do.
+//! Classifies daemon and registry errors as user or node faults, and adds hints.
 //!
-//! Pure. What a spec or an image can cause at will (a mistyped image, a registry that is not there, a file where a folder
-//! belongs) is the user's fault, or one bad spec would cordon node after node. A full disk and a missing driver are the
-//! node's.
+//! Anything that a spec or image can cause (a mistyped name, a missing registry, a file in place of a folder) is a user
+//! fault. Otherwise one bad spec would cordon node after node. A full disk or missing driver is a node fault.
 
 use agent_core::Exit;
 use agent_runtime::attempt::LaunchFailure;
@@ -22,7 +21,7 @@ const UNREACHABLE: [&str; 12] = [
     "server misbehaving",
     "unexpected eof",
 ];
-/// The registry is there, and cannot serve anybody now.
+/// The registry is reachable but temporarily unavailable.
 const BUSY: [&str; 7] = [
     "too many requests",
     "toomanyrequests",
@@ -47,7 +46,7 @@ const NOT_FOUND: [&str; 5] = [
     "repository does not exist",
     "not found",
 ];
-/// In the words of pip.
+/// Network errors as printed by pip.
 const INDEX_UNREACHABLE: [&str; 7] = [
     "failed to establish a new connection",
     "name resolution",
@@ -74,13 +73,12 @@ fn disk_full(image: &str, message: &str) -> LaunchFailure {
     ))
 }
 
-/// Whether a pull that failed so may well succeed in a moment.
 pub(crate) fn is_transient(message: &str) -> bool {
     !contains_any(message, &NO_SPACE)
         && (contains_any(message, &UNREACHABLE) || contains_any(message, &BUSY))
 }
 
-/// Why an image could not be pulled.
+/// Classifies a failed pull.
 pub(crate) fn pull(image: &str, message: &str) -> LaunchFailure {
     let message = message.trim();
     if contains_any(message, &NO_SPACE) {
@@ -112,7 +110,6 @@ pub(crate) fn pull(image: &str, message: &str) -> LaunchFailure {
     }
 }
 
-/// Why a name is none.
 pub(crate) fn invalid_name(image: &str) -> LaunchFailure {
     LaunchFailure::user(format!(
         "invalid image name {image:?}; expected a name such as {}",
@@ -120,14 +117,13 @@ pub(crate) fn invalid_name(image: &str) -> LaunchFailure {
     ))
 }
 
-/// Why an image cannot start a run: it has no such program.
 pub(crate) fn missing_program(image: &str, program: &str, reason: &str) -> LaunchFailure {
     LaunchFailure::user(format!(
         "image {image} has no {program}, {reason}: use an image that includes it, or give the program's full path"
     ))
 }
 
-/// Why nothing can be installed on an image: the installer did not start.
+/// Classifies a failure to start the installer.
 pub(crate) fn installer(image: &str, message: &str) -> LaunchFailure {
     if contains_any(message, &["executable file not found"]) {
         return LaunchFailure::user(format!(
@@ -139,11 +135,10 @@ pub(crate) fn installer(image: &str, message: &str) -> LaunchFailure {
     start(message).with_prefix(&format!("cannot install requirements on image {image}"))
 }
 
-/// How an installer ends whose pip was killed.
+/// The installer's exit code if pip was killed by SIGKILL.
 const PIP_KILLED: i32 = 247;
 
-/// Why packages could not be installed on an image. `said` is the end of what the installer wrote, which anybody's package
-/// may have: whether the engine's disk `is_full` is for the node to say.
+/// Classifies a failed installation. Packages control the output, so a node fault also requires `is_full`.
 pub(crate) fn install(image: &str, exit: &Exit, output: &str, is_full: bool) -> LaunchFailure {
     let is_killed = matches!(
         exit,
@@ -168,7 +163,7 @@ pub(crate) fn install(image: &str, exit: &Exit, output: &str, is_full: bool) -> 
     }
 }
 
-/// Why no image could be made of what was installed.
+/// Classifies a failure to build the environment image.
 pub(crate) fn build(image: &str, message: &str) -> LaunchFailure {
     let message = message.trim();
     if contains_any(message, &NO_SPACE) {
@@ -185,8 +180,7 @@ pub(crate) fn build(image: &str, message: &str) -> LaunchFailure {
     }
 }
 
-/// What a run or its image brings with it: all the words by which the engine, its runtime or NVIDIA's hook say so, what
-/// that means, and what to do about it.
+/// Start errors caused by the run or its image: (substrings that must all match, explanation, hint).
 const USER_START_ERRORS: [(&[&str], &str, &str); 9] = [
     (
         &["requirement"],
@@ -235,7 +229,7 @@ const USER_START_ERRORS: [(&[&str], &str, &str); 9] = [
     ),
 ];
 
-/// Why a container could not be created or started.
+/// Classifies a failure to create or start a container.
 pub(crate) fn start(message: &str) -> LaunchFailure {
     let message = message.trim();
     let is_match = |&pattern: &&str| contains_any(message, &[pattern]);

@@ -1,4 +1,4 @@
-//! The engine's side of environment images: built, pushed, and removed in their time.
+//! Image requests to the Docker daemon: inspect, build, push, list and remove.
 
 use super::client::Daemon;
 use super::errors::{DAEMON_REQUEST, error_message, is_not_found, status, unavailable};
@@ -19,38 +19,36 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::future::ready;
 use std::time::Duration;
 
-/// One that was wanted since is likely to be wanted again.
+/// Images used more recently than this are never evicted.
 const MIN_RETENTION: Duration = Duration::from_secs(24 * 3600);
-/// Names that are told of: the newest are the likeliest to be asked for.
+/// Maximum image names reported to the coordinator, newest first.
 const MAX_IMAGE_NAMES: usize = 200;
-/// How often an engine is asked to remove what is left over, and how long it is left alone in between.
 const MAX_PRUNE_TRIES: usize = 40;
 const PRUNE_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// An image that lies on this node.
+/// A local image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Image {
-    /// Of its content: no registry can change what it names.
+    /// Content-addressed image id.
     pub(crate) id: String,
-    /// Of what a registry would have: an engine may give them to images that were built here, too.
+    /// Repository digests. Some daemons also assign them to locally built images.
     pub(crate) digests: Vec<String>,
-    /// The registry that its name leads to has had it.
+    /// Whether the image came from the registry in its name.
     pub(crate) is_from_registry: bool,
-    /// Variables that it sets, `NAME=value`.
+    /// Environment variables as `NAME=value`.
     pub(crate) environment: Vec<String>,
-    /// It has the builder do something whenever an image is built on it, as whatever user.
+    /// Whether the image has ONBUILD instructions, which can run as any user.
     pub(crate) has_onbuild: bool,
 }
 
 impl Image {
-    /// By which registries know it; its id where none can.
+    /// Returns the repository digest, or the id if there is none.
     pub(crate) fn digest(&self) -> &str {
         self.digests.first().unwrap_or(&self.id)
     }
 }
 
-/// Of images by how long nobody has wanted them, the last wanted first, those past the limit that nobody is likely to
-/// want again, or is about to start.
+/// Selects the images beyond `limit` that were not used recently. The input is sorted by ascending idle time.
 pub(crate) fn evictable<T>(
     entries: impl IntoIterator<Item = (T, Duration)>,
     limit: usize,
@@ -60,8 +58,8 @@ pub(crate) fn evictable<T>(
     excess.map(|(image, _)| image)
 }
 
-/// What `names` answers now and after each change. It ends when an answer fails, or no change can come any more: whoever
-/// waited for the next one could have an old list for days.
+/// Yields the image names now and after each change. Ends on error, so that the caller retries rather than keep a stale
+/// list until the next change.
 pub(crate) fn watch_names<Names, Fut>(
     changes: impl Stream<Item = ()>,
     names: Names,
@@ -79,24 +77,23 @@ where
     })
 }
 
-/// What is to be built.
 #[derive(Debug)]
 pub(crate) struct BuildRequest<'a> {
     pub(crate) name: &'a str,
-    /// The image that was named, for messages.
+    /// Base image name, for error messages.
     pub(crate) base: &'a str,
     pub(crate) context: Vec<u8>,
     pub(crate) labels: BTreeMap<String, String>,
 }
 
 impl Daemon {
-    /// The image, if it lies on this node.
+    /// Inspects a local image.
     pub(crate) async fn image(&self, name: &str) -> Result<Option<Image>, LaunchFailure> {
         let _crash_point = around(DAEMON_REQUEST, "inspect an image");
         let info = match self.client().inspect_image(name).await {
             Ok(info) => info,
             Err(error) if is_not_found(&error) => return Ok(None),
-            // A name that is no name is refused as a bad request.
+            // The daemon rejects an invalid name with status 400.
             Err(error) if status(&error) == Some(400) => {
                 return Err(failures::pull(name, &error_message(error)));
             }
@@ -121,14 +118,14 @@ impl Daemon {
         }))
     }
 
-    /// Builds an image, for which nothing is run. Dropping the future ends the build.
+    /// Builds an image without running any commands. Dropping the future cancels the build.
     pub(crate) async fn build(&self, build: BuildRequest<'_>) -> Result<(), LaunchFailure> {
         let options = BuildImageOptionsBuilder::default()
             .t(build.name)
             .labels(&build.labels.into_iter().collect::<HashMap<_, _>>())
             .networkmode("none")
             .forcerm(true)
-            // What another build has left could be taken over, and is removed with that.
+            // Cached layers from another build could be pruned together with that build.
             .nocache(true)
             .build();
         let context = body_full(build.context.into());
@@ -146,7 +143,7 @@ impl Daemon {
         Ok(())
     }
 
-    /// Removes the images with all of these labels that have no name, and that nothing is built on.
+    /// Prunes dangling images that have all of the labels.
     pub(crate) async fn prune_dangling(&self, labels: &[String]) -> Result<(), LaunchFailure> {
         let filters = HashMap::from([("label", labels.to_vec())]);
         let options = PruneImagesOptionsBuilder::default()
@@ -155,7 +152,7 @@ impl Daemon {
         let _crash_point = around(DAEMON_REQUEST, "remove what a build left");
         for _ in 0..MAX_PRUNE_TRIES {
             match self.client().prune_images(Some(options.clone())).await {
-                // An engine does one at a time, and somebody else's is under way.
+                // The daemon runs one prune at a time, and another is in progress.
                 Err(error) if status(&error) == Some(409) => {
                     tokio::time::sleep(PRUNE_RETRY_INTERVAL).await
                 }
@@ -167,7 +164,6 @@ impl Daemon {
         ))
     }
 
-    /// Gives an image to the registry that its name begins with.
     pub(crate) async fn push(&self, repository: &str, tag: &str) -> Result<(), LaunchFailure> {
         let options = PushImageOptionsBuilder::default().tag(tag).build();
         let login = credentials::for_image(repository, self.credentials_file.clone()).await;
@@ -180,7 +176,7 @@ impl Daemon {
         Ok(())
     }
 
-    /// Names of the images that lie here, by tag and by digest. What was built here for runs is no run's to ask for.
+    /// Lists the tags and digests of local images, excluding environment images built by the platform.
     pub(crate) async fn image_names(&self) -> Result<BTreeSet<String>, LaunchFailure> {
         let _crash_point = around(DAEMON_REQUEST, "tell which images it has");
         let images = self.client().list_images(None::<ListImagesOptions>).await;
@@ -194,10 +190,10 @@ impl Daemon {
         Ok(names.take(MAX_IMAGE_NAMES).collect())
     }
 
-    /// Something for each image that comes, goes or is named; the end when the engine is gone.
+    /// Yields an item for each image event. Ends when the daemon disconnects.
     pub(crate) fn image_changes(&self) -> impl Stream<Item = ()> {
         let filters = HashMap::from([("type", vec!["image"])]);
-        // The question goes out when somebody first waits, and what came before that is not to be missed.
+        // The request is sent on the first poll, so include the events from now until then.
         let since = (clock::now().wall_us / 1_000_000).to_string();
         let options = EventsOptionsBuilder::default();
         let options = options.filters(&filters).since(&since).build();
@@ -206,7 +202,7 @@ impl Daemon {
         events.take_while(|event| ready(event.is_ok())).map(drop)
     }
 
-    /// Name and age of the images with a label.
+    /// Lists the name and age of each image with the label.
     pub(crate) async fn images_with_label(
         &self,
         label: &str,
@@ -230,7 +226,7 @@ impl Daemon {
         Ok(entries.collect())
     }
 
-    /// Removes an image that has lost its last name to another, unless a container uses it.
+    /// Removes an image if it has no tags and no container uses it.
     pub(crate) async fn remove_if_untagged(&self, id: &str) -> Result<(), LaunchFailure> {
         let _crash_point = around(DAEMON_REQUEST, "inspect an image");
         let info = self.client().inspect_image(id).await;
@@ -241,7 +237,7 @@ impl Daemon {
         Ok(())
     }
 
-    /// Removes an image, unless a container uses it; whether it is gone.
+    /// Removes an image unless a container uses it. Returns whether it is gone.
     pub(crate) async fn remove_image(&self, name: &str) -> Result<bool, LaunchFailure> {
         let _crash_point = around(DAEMON_REQUEST, "remove an image");
         let removed = self
@@ -257,7 +253,6 @@ impl Daemon {
     }
 }
 
-/// Whether the engine itself says what went wrong, in the stream of a build.
 fn is_stream_error(error: &Error) -> bool {
     matches!(error, Error::DockerStreamError { .. })
 }
@@ -269,7 +264,7 @@ mod tests {
 
     #[tokio::test]
     async fn image_watch_ends_when_listing_fails() {
-        // One image comes, and then none for days.
+        // One image event, and then no more.
         let changes = stream::iter([()]).chain(stream::pending());
         let local = BTreeSet::from(["a:1".to_owned()]);
         let calls = Cell::new(0);

@@ -15,31 +15,28 @@ use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
-/// A registry that says nothing for this long is away.
 const PULL_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long to wait before a registry that cannot be reached is asked again.
 const PULL_RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
 const DOCKER_HUB_LOOKUP_INTERVAL: Duration = Duration::from_secs(600);
-/// A registry that did not answer costs each run that asks it seconds.
+/// Backoff after a failed lookup, which would otherwise delay every run by seconds.
 const FAILED_LOOKUP_BACKOFF: Duration = Duration::from_secs(60);
-/// What a name without a tag means, and what each release takes over from the last.
+/// The default tag, and the only one that is checked for updates.
 const LATEST_TAG: &str = "latest";
-/// Between two words on a pull's progress.
 const PULL_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Daemon {
-    /// Whether the registry from which an image came has another one by now under a name that moves. One that is away has
-    /// not. `is_pulled`: this agent has pulled it, whatever the engine says.
+    /// Returns whether the registry has a different image under `latest`; false if it is unreachable. `is_pulled` means
+    /// that this agent pulled the image, even if the daemon does not record its origin.
     pub(crate) async fn is_outdated(&self, name: &str, local: &Image, is_pulled: bool) -> bool {
         let Some(parsed) = ImageName::parse(name) else {
             return false;
         };
         let is_latest = parsed.digest.is_none() && parsed.tag.unwrap_or(LATEST_TAG) == LATEST_TAG;
-        // Of the name of an image that was built here a registry has a stranger's, if any.
+        // A registry image with the same name as a locally built one may belong to someone else.
         if !is_latest || !(local.is_from_registry || is_pulled) {
             return false;
         }
-        // Docker's own counts each question as a pull, of which everybody has few.
+        // Docker Hub counts each lookup against its pull rate limit.
         let is_rate_limited = is_on_docker_hub(&parsed);
         let lookups = || {
             self.registry_lookups
@@ -65,7 +62,7 @@ impl Daemon {
         digest.is_some_and(|digest| !local.digests.contains(&digest))
     }
 
-    /// Pulls an image. A registry that is away for a moment costs no run; one that stays away is told as such.
+    /// Pulls an image, retrying transient registry errors.
     pub(crate) async fn pull(
         &self,
         image: &str,
@@ -87,7 +84,6 @@ impl Daemon {
         pulled.map_err(|message| failures::pull(image, &message))
     }
 
-    /// What goes wrong is told in the engine's words.
     async fn pull_once(
         &self,
         image: &str,
@@ -134,7 +130,7 @@ impl Daemon {
     }
 }
 
-/// A name without a tag would pull every tag there is.
+/// Adds the default tag, because pulling an untagged name would fetch all tags.
 fn with_tag(image: &str) -> String {
     match ImageName::parse(image) {
         Some(name) if name.tag.is_none() && name.digest.is_none() => {

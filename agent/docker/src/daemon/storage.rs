@@ -1,7 +1,7 @@
-//! Where an engine keeps images and what containers write.
+//! Locates the daemon's image and container storage.
 //!
-//! New installations of Docker 29 and later keep both with containerd, outside of the engine's own folder, and give
-//! images digests that no registry knows (<https://docs.docker.com/engine/storage/containerd/>).
+//! New installations of Docker 29 and later store both in containerd, outside Docker's data folder, and assign digests
+//! to local builds (<https://docs.docker.com/engine/storage/containerd/>).
 
 use agent_telemetry::host::is_disk_full;
 use bollard::models::{ImageInspect, SystemInfo};
@@ -9,25 +9,22 @@ use platform_spec::runs::images::ImageName;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Settings of a containerd that the engine has started itself, beside its socket.
+/// Config file of a Docker-managed containerd, located next to its socket.
 const MANAGED_CONFIG: &str = "containerd.toml";
-/// Settings of one that is a service of the machine, and its folder where they name none
-/// (<https://github.com/containerd/containerd/blob/main/docs/ops.md>).
+/// Default paths of a system containerd (<https://github.com/containerd/containerd/blob/main/docs/ops.md>).
 const SYSTEM_CONFIG: &str = "/etc/containerd/config.toml";
 const DEFAULT_ROOT: &str = "/var/lib/containerd";
-/// Docker Hub, as engines write the names of its images in full.
 const DOCKER_HUB: &str = "docker.io";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ImageStore {
-    /// Folders with images, and with what containers write.
+    /// Folders that hold images and writable container layers.
     pub(crate) folders: Vec<PathBuf>,
-    /// Whether containerd keeps the images.
+    /// Whether containerd stores the images.
     uses_containerd: bool,
 }
 
 impl ImageStore {
-    /// Of the engine that answers `GET /info` so.
     pub(crate) fn from_info(info: &SystemInfo) -> Self {
         Self::with_settings(info, Path::new(SYSTEM_CONFIG))
     }
@@ -55,21 +52,21 @@ impl ImageStore {
         }
     }
 
-    /// The first of its folders whose disk is nearly full.
+    /// Returns the first folder whose disk is nearly full.
     pub(crate) fn full_folder(&self) -> Option<&Path> {
         let mut folders = self.folders.iter().map(PathBuf::as_path);
         folders.find(|folder| is_disk_full(folder))
     }
 
-    /// Whether an image came from the registry that its name leads to. One that was built or renamed here did not, and
-    /// the registry may have a stranger's image of that name.
+    /// Returns whether the image was pulled from the registry in its name. If it was built or retagged locally, the
+    /// registry's image of that name may belong to someone else.
     pub(crate) fn is_from_registry(&self, name: &str, image: &ImageInspect) -> bool {
         let Some(repository) = full_repository(name) else {
             return false;
         };
         let is_same_repository = |other: &str| full_repository(other).as_ref() == Some(&repository);
         if self.uses_containerd {
-            // Engines before 29.2 do not say it: what is not known to be a registry's is taken for this node's own.
+            // Docker before 29.2 does not report the origin. Treat an unknown origin as local.
             let identity = image.identity.as_ref();
             let mut pulled = identity
                 .and_then(|one| one.pull.as_ref())
@@ -83,7 +80,6 @@ impl ImageStore {
     }
 }
 
-/// Where containerd keeps its data by these settings.
 fn containerd_root(settings: &Path) -> PathBuf {
     let text = fs::read_to_string(settings).unwrap_or_default();
     let settings: toml::Table = text.parse().unwrap_or_default();
@@ -94,7 +90,7 @@ fn containerd_root(settings: &Path) -> PathBuf {
         .into()
 }
 
-/// The repository of a name with its registry in front: `docker.io/library/python` of `python:3.12`.
+/// Returns the fully qualified repository, such as `docker.io/library/python` for `python:3.12`.
 fn full_repository(name: &str) -> Option<String> {
     let name = ImageName::parse(name)?;
     if !is_on_docker_hub(&name) {
@@ -108,7 +104,6 @@ fn full_repository(name: &str) -> Option<String> {
     Some(format!("{DOCKER_HUB}/{library}{path}"))
 }
 
-/// Whether a name leads to Docker Hub.
 pub(crate) fn is_on_docker_hub(name: &ImageName<'_>) -> bool {
     matches!(name.registry(), None | Some(DOCKER_HUB | "index.docker.io"))
 }
@@ -118,7 +113,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// What an engine answers to `GET /info`: 29 as newly installed, or one that was upgraded.
+    /// Builds the storage description from a fake `GET /info` response.
     fn store(driver_status: serde_json::Value, socket: &Path, settings: &Path) -> ImageStore {
         let info = json!({
             "DockerRootDir": "/var/lib/docker",
@@ -157,7 +152,7 @@ mod tests {
             folders(by_containerd()),
             [docker.clone(), "/data/containerd".into()]
         );
-        // The engine has started one of its own, and tells it where to keep things.
+        // The config of a Docker-managed containerd takes precedence.
         let own = "root = '/var/lib/docker/containerd/daemon'\n";
         fs::write(machine.path().join(MANAGED_CONFIG), own).unwrap();
         assert_eq!(
@@ -183,7 +178,7 @@ mod tests {
         };
         let (train, hub) = ("team/train", "docker.io/team/train");
         for (store, name, image, expected) in [
-            // With containerd a build has a digest as what was pulled has.
+            // With containerd, local builds have digests too.
             (&new, "team/train:latest", image(&[train], None), false),
             (&new, "team/train:latest", image(&[train], Some(&[])), false),
             (
@@ -200,7 +195,7 @@ mod tests {
             ),
             (&old, "team/train:latest", image(&[], None), false),
             (&old, "team/train:latest", image(&[train], None), true),
-            // Given another name here, as by docker tag.
+            // Retagged locally with `docker tag`.
             (
                 &new,
                 "team/train",

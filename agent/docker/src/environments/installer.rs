@@ -1,6 +1,5 @@
-//! Installs what a run requires on its image. What runs there is the image's own Python, and whatever else its maker left
-//! to be run, programs that make others root included. A container can be held to do no more than the run itself may, and
-//! the engine's builds cannot.
+//! Installs a run's requirements on its image. This executes untrusted code from the image, possibly setuid, so it uses
+//! a container with the run's restrictions. `docker build` cannot be restricted in that way.
 
 use super::sources::{NOBODY, Sources};
 use crate::container::spec::{self, Limits};
@@ -24,28 +23,25 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
-/// Where it works.
 const WORKING_FOLDER: &str = "/opt/platform";
-/// How much of its output goes into the message.
+/// Amount of installer output included in an error message.
 const TAIL_BYTES: usize = 2048;
-/// What the engine may take to keep what was installed: frameworks for GPUs have gigabytes.
+/// Long, because GPU frameworks take up gigabytes.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(1800);
 
-/// What is installed, and on what.
 #[derive(Debug)]
 pub(crate) struct Installation<'a> {
-    /// Of the run that requires it.
     pub(crate) attempt: &'a Attempt,
-    /// The run's own: what a package does while it is installed must not cost others their memory.
+    /// The run's limits, so that installation cannot exhaust the memory of other runs.
     pub(crate) limits: Limits,
     pub(crate) base: &'a Image,
-    /// `install.py` and what it reads.
+    /// Tar archive of `install.py` and its inputs.
     pub(crate) archive: Vec<u8>,
-    /// What the requirements refer to in the run's folder.
+    /// Files in the run's folder that the requirements reference.
     pub(crate) sources: Option<&'a Sources>,
-    /// Where packages come from, unless the image says so itself.
+    /// Package index settings. The image's own variables take precedence.
     pub(crate) variables: BTreeMap<String, String>,
-    /// Of the container and of the image that it leaves.
+    /// Labels for the container and the committed image.
     pub(crate) labels: HashMap<String, String>,
 }
 
@@ -75,7 +71,7 @@ impl Installation<'_> {
             healthcheck: Some(spec::health_check(None)),
             host_config: Some(HostConfig {
                 network_mode: Some(network.to_owned()),
-                // Only then the engine itself says that there is no Python.
+                // Without init, the daemon itself reports a missing Python.
                 init: Some(false),
                 ..spec::sandbox_config(self.limits, &daemon.capabilities())
             }),
@@ -85,8 +81,8 @@ impl Installation<'_> {
 }
 
 impl Daemon {
-    /// Installs packages, with all that is said meanwhile in the run's log, and answers the id of an image that has them
-    /// and whatever the installer was told. Dropping the future ends it.
+    /// Installs packages, streaming the output to the run's log. Returns the id of an intermediate image that also
+    /// contains the installer's settings. Dropping the future cancels the installation.
     pub(crate) async fn install(
         &self,
         installation: Installation<'_>,
@@ -135,7 +131,7 @@ impl Daemon {
         };
         let exit = ended.exit(limits.memory_mib);
         if exit != (Exit::Exited { code: 0 }) {
-            // Asked while all that was installed is still there.
+            // Check before the container is removed and frees its space.
             let is_full = self.capabilities().store.full_folder().is_some();
             let failure = failures::install(image, &exit, tail.trim(), is_full);
             return Err(match network {
@@ -152,7 +148,7 @@ impl Daemon {
         Ok(commit.await.map_err(failed)?.id)
     }
 
-    /// Adds all that a container writes to a log, and answers the end of it.
+    /// Appends a container's output to the log and returns its tail.
     async fn copy_output(&self, id: &str, log: &Path) -> Result<String, LaunchFailure> {
         let write_error = |error: io::Error| storage_failure(log, &error);
         let file = OpenOptions::new().create(true).append(true).open(log);

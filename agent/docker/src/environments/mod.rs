@@ -1,8 +1,7 @@
-//! Images that the platform builds itself: what a run requires, on the image that it names. Built once on a node and
-//! shared by every run that asks for the same, training and serving alike.
+//! Environment images: a run's requirements installed on its base image. Each is built once per node and shared by all
+//! training and serving runs with the same inputs.
 //!
-//! Neither code nor weights are ever in them: both are laid out on the node and bound into the container, so that
-//! a change of either builds, pushes and pulls nothing.
+//! Code and weights are bind-mounted instead, so changing them needs no build, push or pull.
 
 mod installer;
 mod packages;
@@ -29,39 +28,38 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 use tokio::sync::OnceCell;
 
-/// Where they stand in front of `:HASH` on a node without a registry.
+/// Repository name used when no registry is configured.
 const LOCAL_REPOSITORY: &str = "platform/environments";
-/// Where certificates are said to lie, as pip and its libraries look for them.
+/// Variables from which pip and its libraries read the CA bundle path.
 const CA_BUNDLE_VARIABLES: [&str; 3] = ["PIP_CERT", "REQUESTS_CA_BUNDLE", "SSL_CERT_FILE"];
 
-/// What a node's environment images are bound by.
+/// Settings for a node's environment images.
 #[derive(Debug, Clone, Default)]
 pub struct ImageSettings {
-    /// Where they are shared with other nodes, as `registry.example/team`; none: nowhere.
+    /// Registry for sharing images between nodes, such as `registry.example/team`.
     pub registry: Option<String>,
-    /// How many are kept; those go first that no run has asked for longest.
+    /// Number of images to keep. The least recently used are evicted first.
     pub limit: usize,
-    /// What `docker login` wrote for this node, if it may have.
+    /// Path of Docker's config file with registry credentials.
     pub credentials_file: Option<PathBuf>,
 }
 
-/// Builds and finds them.
+/// Builds and caches environment images.
 #[derive(Debug)]
 pub(crate) struct Environments {
     settings: ImageSettings,
-    /// Tells this agent's builds from another's at the same engine.
+    /// Distinguishes the builds of agents that share a daemon.
     owner: Owner,
     build_locks: InstallLocks,
     usage: ImageUsage,
     packages: ImagePackages,
-    /// Names of those that members need until they are forgotten.
+    /// The image of each rank, protected from eviction until the rank is removed.
     pinned: Mutex<BTreeMap<Key, String>>,
-    /// Whether what a build left that was given up is gone: of an agent before this one, too.
+    /// Set once the leftovers of interrupted builds, including a previous agent's, are pruned.
     has_cleaned: OnceCell<()>,
 }
 
 impl Environments {
-    /// Those of the agent with this folder.
     pub(crate) fn new(settings: ImageSettings, owner: Owner, agent: &Path) -> Self {
         Self {
             settings,
@@ -74,7 +72,7 @@ impl Environments {
         }
     }
 
-    /// The name of the image with all that is required on top of `base`, which the attempt's workload names.
+    /// Returns the name of an image with the requirements installed on `base`, pulling or building it if needed.
     pub(crate) async fn ensure(
         &self,
         daemon: &Daemon,
@@ -89,7 +87,7 @@ impl Environments {
             Some(registry) => format!("{registry}/environments"),
             None => LOCAL_REPOSITORY.to_owned(),
         };
-        // A repeated run uses the image of the original one, if that is here and still has the same versions.
+        // A rerun reuses the original run's image if it is cached and still has the same versions.
         if let Some(unconstrained) = requirements.unconstrained() {
             let original = Recipe::new(&base.id, &unconstrained, attempt)?;
             let name = format!("{repository}:{}", original.digest());
@@ -119,7 +117,7 @@ impl Environments {
                     .await?;
                 if self.settings.registry.is_some() {
                     progress.report("sharing the image with other nodes");
-                    // They build their own then.
+                    // Not fatal: other nodes can build the image themselves.
                     if let Err(error) = daemon.push(&repository, &tag).await {
                         tracing::warn!(image = name, %error, "failed to push the environment image");
                     }
@@ -138,7 +136,7 @@ impl Environments {
         Ok(name)
     }
 
-    /// Lets the image go that a member needed.
+    /// Makes a rank's image evictable again.
     pub(crate) fn forget(&self, key: Key) {
         self.pinned().remove(&key);
     }
@@ -198,7 +196,7 @@ impl Environments {
         built
     }
 
-    /// Whether another node has built it already. A registry that is away costs a build and no run.
+    /// Tries to pull an image that another node has built. On failure, the caller builds it.
     async fn try_pull(&self, daemon: &Daemon, name: &str, progress: &Progress) -> bool {
         if self.settings.registry.is_none() {
             return false;
@@ -221,7 +219,7 @@ impl Environments {
         for name in self.evictable(entries, SystemTime::now()) {
             match daemon.remove_image(&name).await {
                 Ok(true) => self.usage.forget(&name),
-                // A container has it still.
+                // A container still uses the image.
                 Ok(false) => {}
                 Err(error) => {
                     tracing::warn!(image = name, %error, "failed to evict an environment image");
@@ -230,7 +228,7 @@ impl Environments {
         }
     }
 
-    /// Of images by their age, those to remove.
+    /// Selects the images to evict from a list of names and ages.
     fn evictable(&self, entries: Vec<(String, Duration)>, now: SystemTime) -> Vec<String> {
         let by_use = entries.into_iter().map(|(name, age)| {
             let unused = self.usage.idle_time(&name, now).unwrap_or(age);
@@ -246,14 +244,14 @@ impl Environments {
     }
 }
 
-/// Removes the images in which packages were installed: what is wanted of them stands in another.
+/// Prunes the installer's intermediate images.
 async fn clean(daemon: &Daemon, labels: &[String]) {
     if let Err(error) = daemon.prune_dangling(labels).await {
         tracing::warn!(%error, "failed to prune intermediate images");
     }
 }
 
-/// What this machine's pip believes a server by, if it is told; a base image seldom knows a company's own authority.
+/// Reads the CA bundle configured for pip on this node. Base images rarely include a corporate CA.
 fn certificates() -> Result<Option<Vec<u8>>, LaunchFailure> {
     let Some(path) = CA_BUNDLE_VARIABLES
         .iter()

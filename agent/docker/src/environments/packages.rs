@@ -21,7 +21,7 @@ const MAX_CACHED: usize = 128;
 pub(super) struct ImagePackages(Mutex<BTreeMap<String, InstalledPackages>>);
 
 impl ImagePackages {
-    /// None if the image is not on this node or cannot be read.
+    /// Returns `None` if the image is not on this node or cannot be read.
     pub(super) async fn get(
         &self,
         daemon: &Daemon,
@@ -45,7 +45,7 @@ impl ImagePackages {
     }
 }
 
-/// Docker copies files only out of containers. This one is never started.
+/// Reads the file from a container that is never started, because Docker cannot copy from images.
 async fn read(daemon: &Daemon, owner: &Owner, image: &str) -> io::Result<InstalledPackages> {
     let body = ContainerCreateBody {
         image: Some(image.to_owned()),

@@ -1,5 +1,4 @@
-//! What an environment image is made of. Pure: one base and one list of requirements give one text, and so one name
-//! on every node.
+//! Build inputs of an environment image. The same base and requirements give the same image name on every node.
 
 use super::sources::{NOBODY, Sources, add};
 use crate::labels::LABEL_SBOM;
@@ -11,17 +10,14 @@ use std::collections::BTreeMap;
 use std::io;
 use tar::Builder;
 
-/// Makes the environment.
 const INSTALL_SCRIPT: &str = include_str!("install.py");
-/// Where packages are installed, and nowhere else: by whom, and for which environment.
+/// Labels that identify the agent and environment of an intermediate image.
 const LABEL_INSTALLER: &str = "platform.installer";
 const LABEL_INSTALLS: &str = "platform.installs";
 const SBOM_PATH: &str = "/opt/platform/environment/bill-of-materials.cdx.json";
-/// Where the installer works.
 const CA_BUNDLE_FILE: &str = "certificates.pem";
 
-/// Settings of pip that say where packages come from and how they are reached. Its others name folders of this
-/// machine, or change what a list of requirements means.
+/// pip's index and network settings. Its other variables name host paths or change how requirements resolve.
 const PIP_VARIABLES: [&str; 10] = [
     "PIP_DEFAULT_TIMEOUT",
     "PIP_EXTRA_INDEX_URL",
@@ -44,7 +40,7 @@ const PROXY_VARIABLES: [&str; 8] = [
     "ALL_PROXY",
     "all_proxy",
 ];
-/// What the installer is told of how pip reaches its index, out of the agent's own environment.
+/// Selects the agent's environment variables that the installer needs to reach the package index.
 pub(super) fn variables(
     environment: impl Iterator<Item = (String, String)>,
 ) -> BTreeMap<String, String> {
@@ -56,7 +52,7 @@ pub(super) fn variables(
             if name != "PIP_FIND_LINKS" {
                 return (name, value);
             }
-            // A folder of this machine is not there in a container.
+            // Host paths do not exist in the container.
             let links = value.split_whitespace().filter(|link| link.contains("://"));
             (name, links.collect::<Vec<_>>().join(" "))
         })
@@ -64,19 +60,19 @@ pub(super) fn variables(
         .collect()
 }
 
-/// A base image and what is installed on it.
+/// A base image and the packages to install on it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Recipe {
     base: String,
     requirements: String,
-    /// What the requirements refer to in the run's folder, if anything.
+    /// Files in the run's folder that the requirements reference.
     pub(super) sources: Option<Sources>,
     /// Further files for the installer, by name: the policy's package indexes, and constraints.
     files: Vec<(&'static str, String)>,
 }
 
 impl Recipe {
-    /// `base` is an id, which no registry can give to another image.
+    /// Creates a recipe. `base` must be an image id, because tags are mutable.
     pub(super) fn new(
         base: &str,
         requirements: &Requirements,
@@ -104,7 +100,7 @@ impl Recipe {
         })
     }
 
-    /// Names the image: whatever changes it changes this.
+    /// Hashes all build inputs to form the image tag.
     pub(super) fn digest(&self) -> String {
         let dockerfile = self.dockerfile("");
         let mut hasher = Sha256::new();
@@ -122,7 +118,6 @@ impl Recipe {
         hex::encode(&hasher.finalize()[..16])
     }
 
-    /// By which the images are found in which an agent has installed packages.
     pub(super) fn installer_labels(&self, agent: &str) -> [(String, String); 2] {
         [
             (LABEL_INSTALLER.to_owned(), agent.to_owned()),
@@ -130,8 +125,7 @@ impl Recipe {
         ]
     }
 
-    /// Of the image in which packages were installed only the environment is taken over: the rest remembers what pip was
-    /// told, credentials of an index included.
+    /// Copies only the environment from the intermediate image, whose metadata may contain index credentials.
     fn dockerfile(&self, installed: &str) -> String {
         let base = &self.base;
         format!(
@@ -143,7 +137,7 @@ impl Recipe {
         )
     }
 
-    /// What the engine is sent to make the image, out of the one in which packages were installed.
+    /// Packs the Docker build context. `installed` is the id of the intermediate image.
     pub(super) fn context(&self, installed: &str) -> io::Result<Vec<u8>> {
         let mut archive = Builder::new(Vec::new());
         let dockerfile = self.dockerfile(installed);
@@ -151,14 +145,14 @@ impl Recipe {
         archive.into_inner()
     }
 
-    /// What the installer works with, and which variables it gets.
+    /// Returns the installer's input archive and environment variables.
     pub(super) fn installer(
         &self,
         mut variables: BTreeMap<String, String>,
         certificates: Option<&[u8]>,
     ) -> io::Result<(Vec<u8>, BTreeMap<String, String>)> {
         let mut archive = Builder::new(Vec::new());
-        // Made here, or it could not write to it.
+        // Create the folder in the archive, so that the installer owns it.
         add(&mut archive, "environment/", b"")?;
         add(&mut archive, "install.py", INSTALL_SCRIPT.as_bytes())?;
         add(
@@ -177,7 +171,7 @@ impl Recipe {
         Ok((archive.into_inner()?, variables))
     }
 
-    /// What the image says of itself, by the names that the OCI gives to it.
+    /// Returns the image's OCI labels.
     pub(super) fn labels(&self, base: &str, base_digest: &str) -> BTreeMap<String, String> {
         let digest = self.digest();
         [
@@ -237,7 +231,6 @@ mod tests {
         assert_ne!(one, new("sha256:aa", &notebook).digest());
     }
 
-    /// Of a run with these files.
     fn recipe_with_files(files: &[(&str, &str)]) -> Result<Recipe, LaunchFailure> {
         let folder = tempfile::tempdir().unwrap();
         let mut attempt = attempt(folder.path(), 1, "a:1", &["true"]);
@@ -261,7 +254,7 @@ mod tests {
         assert_eq!(one, same);
         let other = digest(&[list, project, ("base.txt", "scipy"), ("own.py", "1")]);
         assert_ne!(one, other);
-        // What is compiled is part of the image.
+        // Compiled sources are part of the image.
         let compiled = |code| digest(&[list, project, ("base.txt", "numpy"), ("own.pyx", code)]);
         assert_ne!(compiled("1"), compiled("2"));
     }
@@ -389,7 +382,7 @@ mod tests {
             }
             let made = Recipe::new("sha256:aa", &requirements(&text), &attempt).unwrap();
             digests.push(made.digest());
-            // As in the container.
+            // Run the installer as the container would.
             let root = tempfile::tempdir().unwrap();
             let (archive, _) = made.installer(BTreeMap::new(), None).unwrap();
             let mut archive = tar::Archive::new(archive.as_slice());
@@ -408,7 +401,7 @@ mod tests {
         assert_ne!(digests[0], digests[1]);
     }
 
-    /// On a Python that has fields raise an error where they are missing, as 3.15 does.
+    /// Emulates Python 3.15, where a missing metadata field raises an error.
     const LIST_PACKAGES: &str = r#"
 import sys
 import importlib.metadata._adapters as adapters
@@ -453,7 +446,7 @@ for one in installer["bill_of_materials"]([sys.argv[2]])["components"]:
         assert_eq!(output.stdout, b"bare 2\nown 1 MIT\n");
     }
 
-    /// Whose each is, and what is in it.
+    /// Returns the owner and content of each archive entry.
     fn files(archive: &[u8]) -> BTreeMap<String, (u64, String)> {
         let mut found = BTreeMap::new();
         for entry in tar::Archive::new(archive).entries().unwrap() {

@@ -1,5 +1,4 @@
-//! Files of a run's folder that its requirements refer to: other lists, wheels and projects. The installer gets them where
-//! the run has them.
+//! Packs the requirements files, wheels and projects that a run's requirements reference, at the run's own paths.
 
 use crate::container::spec::WORK;
 use agent_runtime::attempt::{Attempt, LaunchFailure, storage_failure};
@@ -11,29 +10,27 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use tar::{Builder, EntryType, Header};
 
-/// The user and the group of whoever installs, and of whoever uses it.
+/// UID and GID of the installer and the environment image.
 pub(crate) const NOBODY: u64 = 65534;
-/// Of a project. What is larger is data, and no part of a package's code.
+/// Larger project files are treated as data and skipped.
 const MAX_SOURCE_BYTES: u64 = 1 << 20;
-/// Code that is compiled when its project is installed.
+/// Extensions of sources that are compiled during installation.
 const COMPILED_EXTENSIONS: [&str; 9] = ["c", "cc", "cpp", "cu", "f90", "go", "pyx", "rs", "swg"];
 
-/// What the installer needs of the run's folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Sources {
-    /// The first list, as the installer finds it.
+    /// Container path of the top-level requirements file.
     pub(super) list: String,
-    /// Where paths in lists are relative to, and the projects whose code is read where it lies. Each run brings its own, so
-    /// that a change of it builds no image.
+    /// The base for relative paths, then the projects installed in place, whose code can change without a rebuild.
     pub(crate) arguments: Vec<String>,
-    /// The files, from the container's root.
+    /// Tar archive, relative to the container's root.
     pub(crate) archive: Vec<u8>,
-    /// Of all by which one image differs from another.
+    /// Hash of the files that affect the image.
     pub(super) digest: [u8; 32],
 }
 
 impl Sources {
-    /// None where the requirements are one list of packages.
+    /// Collects the referenced files. Returns `None` if the requirements reference none.
     pub(super) fn collect(
         requirements: &Requirements,
         attempt: &Attempt,
@@ -85,7 +82,6 @@ impl Sources {
     }
 }
 
-/// Where a file of the run's folder is in its container.
 fn container_path(path: &Path) -> String {
     let path = Path::new(WORK).join(path).display().to_string();
     path.trim_end_matches('/').to_owned()
@@ -99,7 +95,7 @@ fn pack(folder: &Dir, paths: &BTreeSet<PathBuf>, files: &BTreeSet<PathBuf>) -> i
             && folder
                 .metadata(path)
                 .is_ok_and(|metadata| metadata.len() > MAX_SOURCE_BYTES);
-        // One that cannot be read is the installer's to miss.
+        // Skip unreadable files. The installer reports them if it needs them.
         let Some(mut file) = folder.open(path).ok().filter(|_| !is_data) else {
             continue;
         };
@@ -112,7 +108,7 @@ fn pack(folder: &Dir, paths: &BTreeSet<PathBuf>, files: &BTreeSet<PathBuf>) -> i
         }
         let path = container_path(path);
         let path = path.trim_start_matches('/');
-        // Each is made here, or the installer could not write to it.
+        // Add each parent folder, so that the installer owns it.
         for (at, _) in path.match_indices('/') {
             let parent = &path[..=at];
             if created.insert(parent.to_owned()) {
@@ -124,7 +120,7 @@ fn pack(folder: &Dir, paths: &BTreeSet<PathBuf>, files: &BTreeSet<PathBuf>) -> i
     archive.into_inner()
 }
 
-/// A folder where the path ends like one.
+/// Adds a file, or a folder if the path ends with a slash.
 pub(super) fn add(archive: &mut Builder<Vec<u8>>, path: &str, content: &[u8]) -> io::Result<()> {
     let (kind, mode) = match path.ends_with('/') {
         true => (EntryType::Directory, 0o755),

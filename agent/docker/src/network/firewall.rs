@@ -1,8 +1,7 @@
-//! Rules of the node's firewall that keep containers from what is for their node alone: packets of VXLAN, by which they
-//! would speak in other gangs' networks, and a cloud's own service on each machine, which gives whoever asks there the
-//! node's credentials.
+//! Firewall rules that block containers from sending VXLAN packets, which could enter other gangs' networks, and from
+//! reaching cloud metadata services, which expose the node's credentials.
 //!
-//! Whoever reloads the node's firewall removes them with all others, so they are looked at again and again.
+//! A firewall reload removes the rules, so they are checked periodically.
 
 use super::links;
 use crate::daemon::capabilities::Capabilities;
@@ -14,22 +13,21 @@ use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::Command;
 
-/// Of VXLAN (RFC 7348, section 5).
+/// See RFC 7348, section 5.
 pub(crate) const VXLAN_PORT: u16 = 4789;
 pub(crate) const BRIDGE_PREFIX: &str = "plg-";
-/// How long containers may reach what they should not after the firewall was reloaded.
+/// Bounds how long the rules are missing after a firewall reload.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const IPTABLES: &str = "iptables";
 const IP6TABLES: &str = "ip6tables";
-/// Where clouds answer their machines. RFC 3927 has the first network lead no further than the next link. Azure and
-/// Alibaba have addresses of their own beside, and Oracle had.
+/// The link-local range (RFC 3927), plus the metadata addresses of Azure, Alibaba and (formerly) Oracle.
 const METADATA_IPV4: [&str; 4] = [
     "169.254.0.0/16",
     "168.63.129.16/32",
     "100.100.100.200/32",
     "192.0.0.192/32",
 ];
-/// The same of AWS, Google, Oracle, Linode and Scaleway.
+/// IPv6 metadata addresses of AWS, Google, Oracle, Linode and Scaleway.
 const METADATA_IPV6: [&str; 5] = [
     "fd00:ec2::/32",
     "fd20:ce::254/128",
@@ -38,14 +36,14 @@ const METADATA_IPV6: [&str; 5] = [
     "fd00:42::42/128",
 ];
 
-/// The rules for each program, written as the program lists them.
+/// Returns each rule with its program, in the format of `--list-rules`.
 fn rules(bridge: Option<&str>) -> Vec<(&'static str, String)> {
     let gang_bridges = format!("{BRIDGE_PREFIX}+");
     let mut rules = Vec::new();
     for link in bridge.into_iter().chain([gang_bridges.as_str()]) {
         let clouds = METADATA_IPV4.map(|address| (IPTABLES, address)).into_iter();
         for (program, address) in clouds.chain(METADATA_IPV6.map(|address| (IP6TABLES, address))) {
-            // Some clouds answer DNS there, too, which containers may use.
+            // Allow DNS, which some clouds serve at these addresses.
             let packets = format!("-d {address} -i {link} -p tcp -m tcp ! --dport 53");
             rules.push((program, format!("PREROUTING {packets} -j DROP")));
         }
@@ -59,15 +57,11 @@ fn rules(bridge: Option<&str>) -> Vec<(&'static str, String)> {
     rules
 }
 
-/// Adds each rule that is missing.
-///
-/// # Errors
-///
-/// This agent may not say so to the firewall. Where containers have no addresses of IPv6 its rules may be missing.
+/// Adds any missing rules. IPv6 failures are ignored if containers have no IPv6 addresses.
 pub(crate) async fn ensure_rules(capabilities: &Capabilities) -> Result<(), LaunchFailure> {
     let listed = list_rules().await;
     for (program, rule) in rules(capabilities.bridge.as_deref()) {
-        // Each check is a process. It is left for a rule that is missing, or that this version lists in other words.
+        // `--check` spawns a process, so run it only for rules that are missing or listed in another format.
         let existing = listed.get(usize::from(program == IP6TABLES));
         if existing
             .is_some_and(|all| String::from_utf8_lossy(all).contains(&format!("-A {rule}\n")))
@@ -90,8 +84,7 @@ pub(crate) async fn ensure_rules(capabilities: &Capabilities) -> Result<(), Laun
     Ok(())
 }
 
-/// All rules that stand where ours do, in the firewall's own words. Another answer than before means that somebody has
-/// changed them.
+/// Lists the raw PREROUTING chain of each address family, for detecting changes.
 pub(crate) async fn list_rules() -> Vec<Vec<u8>> {
     let mut listed = Vec::new();
     for program in [IPTABLES, IP6TABLES] {
@@ -116,11 +109,11 @@ mod tests {
     use std::os::fd::AsFd as _;
     use std::process::Child;
 
-    /// A network that nobody else is in, and that goes nowhere.
+    /// An isolated network namespace.
     struct NetworkNamespace(Child);
 
     impl NetworkNamespace {
-        /// Moves this thread there, and so whatever it starts.
+        /// Moves this thread, and the processes that it spawns, into a new namespace.
         fn enter() -> std::io::Result<Self> {
             let mut sleeping = std::process::Command::new("unshare");
             sleeping.args(["--net", "sh", "-c", "echo; exec sleep 1000"]);
@@ -157,7 +150,7 @@ mod tests {
         if !has_raw_table(IPTABLES) || !has_raw_table(IP6TABLES) {
             return skip("no ip or iptables");
         }
-        // This thread never comes back from there.
+        // Use a separate thread, because it never leaves the namespace.
         let test = std::thread::spawn(|| {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()

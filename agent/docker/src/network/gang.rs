@@ -1,13 +1,10 @@
-//! A network for the members of one gang alone, where they live in containers on several nodes.
+//! A private overlay network for the containers of one multi-node gang.
 //!
-//! Who trains together speaks on many ports, and believes whoever comes in there: PyTorch's store asks nobody who
-//! they are, and loads what it is sent. On their nodes' own networks that could be any container and any machine. So
-//! the engine of each node makes a bridge for the one member there, and a VXLAN device on it (RFC 7348) carries what
-//! the members say to the nodes of the others. Nodes need to agree on nothing: every address follows from the
-//! assignment.
+//! Distributed training opens many unauthenticated ports: PyTorch's store deserializes whatever it receives. With host
+//! networking, any container or machine could connect. So each node creates a bridge for its rank and connects it to
+//! the other nodes with VXLAN (RFC 7348). All addresses derive from the assignment, so nodes need no coordination.
 //!
-//! What the nodes send each other is neither sealed nor signed. No container can send the like; a machine in the
-//! nodes' own network can.
+//! The traffic is neither encrypted nor authenticated. Containers cannot forge it, but hosts on the nodes' network can.
 
 use super::firewall::{self, BRIDGE_PREFIX, VXLAN_PORT};
 use super::links::{self, exists};
@@ -24,33 +21,33 @@ use sha2::{Digest, Sha256};
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
-/// 198.18.0.0/15, which RFC 2544 sets aside for measurements: no company's own machines are there.
+/// 198.18.0.0/15 is reserved for benchmarking (RFC 2544), so it does not overlap with corporate networks.
 const FIRST_ADDRESS: u32 = 0xc612_0000;
 const ADDRESS_COUNT: u32 = 1 << 17;
-/// It has 24 bits for what tells one network from another.
+/// A VXLAN network identifier has 24 bits.
 const VNI_COUNT: u64 = 1 << 24;
-/// What being carried takes of a packet: the headers of Ethernet, VXLAN and UDP, and those of IPv4 or IPv6.
+/// Encapsulation overhead in bytes: the Ethernet, VXLAN, UDP and IP headers.
 const IPV4_OVERHEAD: u32 = 50;
 const IPV6_OVERHEAD: u32 = 70;
 const DEFAULT_MTU: u32 = 1500;
 const TUNNEL_PREFIX: &str = "plx-";
 
-/// The network of a gang, as the node of one member has to lay it.
+/// One node's configuration of a gang network.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct GangNetwork {
     vni: u64,
     subnet: String,
-    /// Of this node alone: every node is a way out for its own member.
+    /// Unique per node, because each node routes its own rank's outbound traffic.
     gateway: Ipv4Addr,
     address: Ipv4Addr,
-    /// The first member's.
+    /// Address of rank 0.
     master: Ipv4Addr,
     local: IpAddr,
     peers: Vec<IpAddr>,
 }
 
 impl GangNetwork {
-    /// `None` where members share their nodes' networks.
+    /// Returns `None` if the gang uses host networking.
     pub(crate) fn of(assignment: &Assignment) -> Option<Self> {
         let (rank, nodes) = (assignment.key.member, &assignment.gang_addresses);
         Self::plan(rank, nodes, assignment.epoch)
@@ -58,12 +55,12 @@ impl GangNetwork {
 
     fn plan(rank: u32, nodes: &[IpAddr], epoch: u64) -> Option<Self> {
         let local = *nodes.get(rank as usize)?;
-        // For each member its own address and its gateway's, and the two that no subnet gives away.
+        // One address and one gateway per rank, plus the network and broadcast addresses.
         let size = u32::try_from(2 * nodes.len() + 2).ok()?;
         let size = size.checked_next_power_of_two()?;
         let subnets = u64::from(ADDRESS_COUNT / size).max(1);
-        // Two gangs that share a node seldom meet here, for epochs grow by one. When they do, the engine refuses the
-        // second, and its next attempt has another epoch.
+        // Epochs are sequential, so subnets rarely collide on a node. If they do, the daemon rejects the second
+        // network, and the next attempt gets a new epoch.
         let position = u32::try_from(epoch % subnets).ok()?;
         let first = FIRST_ADDRESS + position * size;
         Some(Self {
@@ -81,12 +78,11 @@ impl GangNetwork {
         })
     }
 
-    /// Where the first member is.
     pub(crate) fn master(&self) -> String {
         self.master.to_string()
     }
 
-    /// How a container becomes part of the network that has its name.
+    /// Returns the configuration that attaches a container to the network `name`.
     pub(crate) fn endpoint(&self, name: &str) -> NetworkingConfig {
         let settings = EndpointSettings {
             ipam_config: Some(EndpointIpamConfig {
@@ -100,7 +96,7 @@ impl GangNetwork {
         }
     }
 
-    /// Lays it, or what is missing of it, under the name of the member's container.
+    /// Creates any missing parts of the network, which is named after the rank's container.
     pub(crate) async fn create(
         &self,
         daemon: &Daemon,
@@ -136,7 +132,7 @@ impl GangNetwork {
             labels: Some([(LABEL_AGENT.to_owned(), owner.agent.clone())].into()),
             ..NetworkCreateRequest::default()
         };
-        // Engines before version 25 would make another of the same name.
+        // Docker before 25 would create a duplicate with the same name.
         if !daemon.networks(owner).await?.contains(&network.name) {
             daemon.create_network(network).await?;
         }
@@ -149,7 +145,7 @@ impl GangNetwork {
         }
         links += &format!("link set {tunnel} mtu {mtu} master {bridge} up\n");
         run_batch("ip", &links).await?;
-        // What is for all of them, or for one not heard of yet, goes to every other node.
+        // Flood broadcast and unknown unicast frames to all other nodes.
         let mut fdb_commands = String::new();
         for peer in &self.peers {
             let _ = writeln!(
@@ -160,10 +156,10 @@ impl GangNetwork {
         run_batch("bridge", &fdb_commands).await
     }
 
-    /// How long a packet within it may be, for what carries it to fit the ways between the nodes.
+    /// Returns the smallest path MTU to the other nodes, minus the encapsulation overhead.
     fn mtu(&self) -> u32 {
         let mtu_to = |peer: &IpAddr| {
-            // Nothing is sent: the kernel says what it knows of the way.
+            // Connecting a UDP socket only looks up the route and sends nothing.
             let socket = UdpSocket::bind((self.local, 0)).ok()?;
             socket.connect((*peer, VXLAN_PORT)).ok()?;
             match peer {
@@ -176,22 +172,18 @@ impl GangNetwork {
     }
 }
 
-/// Whether this node can lay such networks.
-///
-/// # Errors
-///
-/// Why it cannot.
+/// Checks that this node can create VXLAN devices.
 pub(crate) async fn check(owner: &Owner) -> Result<(), LaunchFailure> {
     let tunnel = link_name(TUNNEL_PREFIX, &owner.agent);
     let vni = u64::from(digest(&owner.agent)) % VNI_COUNT;
     let delete = format!("link delete {tunnel}\n");
-    // An agent before this one may have been killed in between.
+    // A previous agent may have been killed before it deleted the test device.
     let before = if exists(&tunnel) { &delete } else { "" };
     let add = format!("link add {tunnel} type vxlan id {vni} dstport {VXLAN_PORT}\n");
     run_batch("ip", &format!("{before}{add}{delete}")).await
 }
 
-/// Takes away what [`GangNetwork::lay`] laid under this name, if anything. The container is gone.
+/// Removes the network if it exists. Its container must be removed first.
 pub(crate) async fn remove(daemon: &Daemon, name: &str) -> Result<(), LaunchFailure> {
     let tunnel = link_name(TUNNEL_PREFIX, name);
     if exists(&tunnel) {
@@ -203,7 +195,7 @@ pub(crate) async fn remove(daemon: &Daemon, name: &str) -> Result<(), LaunchFail
     Ok(())
 }
 
-/// A link's name has 15 characters at most.
+/// Hashes the name, because interface names are limited to 15 characters.
 fn link_name(kind: &str, name: &str) -> String {
     format!("{kind}{:08x}", digest(name))
 }
@@ -213,7 +205,6 @@ fn digest(name: &str) -> u32 {
     u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]])
 }
 
-/// Has a program of iproute2 do what these lines say.
 async fn run_batch(program: &str, lines: &str) -> Result<(), LaunchFailure> {
     links::run_batch(program, lines).await.map_err(setup_error)
 }

@@ -1,15 +1,10 @@
-//! Containers share one bridge, and what listens in one believes whoever comes in there, as PyTorch's store does. So
-//! each has a port of the bridge that speaks with the node alone, and not with those of other containers.
+//! Isolates containers on the shared bridge, because services such as PyTorch's store are unauthenticated.
 
 use super::links;
 use agent_runtime::attempt::LaunchFailure;
 use std::{fs, io};
 
-/// Keeps a container that has just started apart from the others on its bridge.
-///
-/// # Errors
-///
-/// It has ended, or this agent may not change links.
+/// Isolates a container's bridge port. Fails if the container has exited or the agent may not configure links.
 pub(crate) async fn isolate(process: u32) -> Result<(), LaunchFailure> {
     let link = format!("/proc/{process}/root/sys/class/net/eth0/iflink");
     let failed = |error: io::Error| LaunchFailure::node(format!("{link}: {error}"));

@@ -1,4 +1,4 @@
-//! Network links of this node, and the programs that change them.
+//! Queries and configures the node's network interfaces.
 
 use agent_host::crash_points::around;
 use agent_host::subprocess;
@@ -9,7 +9,7 @@ use std::os::fd::OwnedFd;
 use std::process::Stdio;
 use tokio::process::Command;
 
-/// The kernel is asked about links by any socket.
+/// Opens a socket for interface ioctls, which work on any socket.
 fn ioctl_socket() -> Answer<OwnedFd> {
     socket(AddressFamily::INET, SocketType::DGRAM, None)
 }
@@ -20,18 +20,17 @@ pub(crate) fn exists(link: &str) -> bool {
         .is_ok()
 }
 
-/// Name of the link with this number.
 pub(crate) fn name(index: u32) -> Answer<String> {
     ioctl_socket().and_then(|fd| netdevice::index_to_name(fd, index))
 }
 
-/// Has a program of iproute2 do what these lines say.
+/// Runs an iproute2 program in batch mode.
 pub(crate) async fn run_batch(program: &str, lines: &str) -> Result<(), LaunchFailure> {
     let _crash_point = around("change links by", program);
     run_checked(Command::new(program).args(["-batch", "-"]), lines).await
 }
 
-/// Has a program end well that is told this.
+/// Runs a command with the given standard input, and returns its standard error on failure.
 pub(crate) async fn run_checked(command: &mut Command, input: &str) -> Result<(), LaunchFailure> {
     let reason =
         match subprocess::run(command.stdout(Stdio::null()).stderr(Stdio::piped()), input).await {

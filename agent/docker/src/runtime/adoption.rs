@@ -1,4 +1,4 @@
-//! What is found of this agent's containers when it starts: those of its runs are taken over, and all others removed.
+//! Adopts the containers of known runs at agent start-up, and removes orphans.
 
 use super::exit;
 use super::launch::record_start;
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Runs are held on to by a lease, which the agent has to renew meanwhile.
+/// Short, because the agent must go on to renew its lease.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Shared {
@@ -31,7 +31,7 @@ impl Shared {
         orphans.retain(|name| !wanted.contains_key(name));
         for name in orphans {
             tracing::info!(container = name, "removing an orphaned container");
-            // One that hangs in the kernel cannot be removed, and must not keep the agent from all others.
+            // A container stuck in the kernel cannot be removed and must not block adoption.
             let cleared = tokio::time::timeout(CLEANUP_TIMEOUT, self.clean_up(&name)).await;
             if !matches!(cleared, Ok(Ok(()))) {
                 self.handle
@@ -41,7 +41,7 @@ impl Shared {
         let mut observations = Vec::new();
         for attempt in attempts {
             let key = attempt.key();
-            // Asked again, for the engine broke off: its log is followed already.
+            // Adoption is being retried after a daemon error, and this container is already watched.
             if let Some(RankState::Running {
                 observation: observed,
                 ..
@@ -53,7 +53,7 @@ impl Shared {
             let name = self.owner.container_name(key);
             let record = ContainerRecord::read(&attempt.folder)?;
             let observation = match (self.daemon.find(&name).await?, record) {
-                // Created at most: `start` will find it. A record may say that a start was near.
+                // Created but never started, even if a record exists. `start` reuses the container.
                 (Some(info), _) if info.lifecycle == ContainerStatus::Created => continue,
                 (None, None) => continue,
                 (None, Some(_)) => exit::ended_now(lost(format!(
@@ -90,13 +90,12 @@ impl Shared {
         Ok(observations)
     }
 
-    /// Removes a container, and the network that was laid for it.
+    /// Removes a container and its gang network.
     async fn clean_up(&self, name: &str) -> Result<(), LaunchFailure> {
         self.daemon.remove(name).await?;
         gang::remove(&self.daemon, name).await
     }
 
-    /// The same, from an engine that may be away.
     pub(super) async fn clean_up_with_retry(self: Arc<Self>, name: String) {
         for tried in 0..MAX_TRIES {
             match self.clean_up(&name).await {
@@ -108,6 +107,6 @@ impl Shared {
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
-        // The next start of this agent finds it by its labels and removes it as an orphan.
+        // Give up. The next agent start removes the container as an orphan.
     }
 }

@@ -1,4 +1,4 @@
-//! How a container's end is found out: when it ended, whether by itself, and that its log is whole.
+//! Determines when and why a container exited, and completes its log.
 
 use super::state::{RankState, Shared};
 use crate::container::log;
@@ -12,12 +12,11 @@ use agent_runtime::attempt::exit::{ContainerEnd, read_container_end};
 use agent_runtime::lost;
 use std::sync::Arc;
 
-/// In the folder of an attempt whose container was told to end.
+/// Marker file in the attempt's folder, written when the agent stops the container.
 pub(crate) const STOP_MARKER: &str = "told-to-end";
-/// How often the end of a log is read again after the container has ended and reading failed.
 const MAX_LOG_TRIES: u32 = 5;
 
-/// An end that nobody can say the time of.
+/// Builds an observation for an exit whose actual time is unknown.
 pub(super) fn ended_now(exit: Exit) -> Observation {
     Observation::Ended {
         exit,
@@ -25,11 +24,10 @@ pub(super) fn ended_now(exit: Exit) -> Observation {
     }
 }
 
-/// Whether a container was stopped by its engine, and not by the run's own end: while the engine stops, or once it is back
-/// after a crash, it tells all that it runs to end. A program that saves its work then may exit with 0, half done.
+/// Returns whether the daemon stopped the container, as it does on shutdown and after a crash. A workload that
+/// checkpoints on SIGTERM may then exit with 0 although it is unfinished.
 ///
-/// `remembers` is the engine's own word. It forgets when it is restarted, which is why the launcher writes down what it
-/// says. Where the launcher was not there either, nobody can say that the run was done.
+/// A restart clears the daemon's events, so the launcher records them. Without either, the run counts as stopped.
 fn is_stopped(has_stop_event: bool, recorded: Option<ContainerEnd>, has_restarted: bool) -> bool {
     match recorded {
         Some(ContainerEnd::Stopped) => true,
@@ -42,7 +40,7 @@ fn is_stopped(has_stop_event: bool, recorded: Option<ContainerEnd>, has_restarte
 impl Shared {
     pub(super) fn end(&self, key: Key, observation: Observation) {
         let mut ranks = self.ranks();
-        // Forgotten meanwhile: nobody asks any more.
+        // The rank may have been removed in the meantime.
         if let Some(entry) = ranks.get_mut(&key) {
             *entry = RankState::Ended {
                 observation: observation.clone(),
@@ -52,8 +50,7 @@ impl Shared {
         }
     }
 
-    /// Follows the log to the container's end and tells how it ended. The log is whole before that, so that whoever
-    /// reads it then reads all of it.
+    /// Follows the log until the container exits. Reports the exit only once the log is complete.
     pub(super) async fn watch(self: Arc<Self>, attempt: Arc<Attempt>, container: ContainerInfo) {
         let file = attempt.log();
         let observation = loop {
@@ -76,7 +73,7 @@ impl Shared {
         self.end(attempt.key(), observation);
     }
 
-    /// What is to be told of a container that has ended, once its log is whole.
+    /// Completes an exited container's log and returns the observation to report.
     pub(super) async fn ended(&self, attempt: &Attempt, info: &ContainerInfo) -> Observation {
         self.drain(attempt, info).await;
         let exit = if self.was_stopped(attempt, info).await {
@@ -92,7 +89,7 @@ impl Shared {
 
     async fn was_stopped(&self, attempt: &Attempt, info: &ContainerInfo) -> bool {
         if attempt.folder.join(STOP_MARKER).exists() {
-            // By this agent, or one before it.
+            // This agent or a previous one stopped the container.
             return false;
         }
         let has_stop_event = loop {
@@ -114,7 +111,7 @@ impl Shared {
         )
     }
 
-    /// Reads what following may have missed.
+    /// Copies any output that was missed while following.
     async fn drain(&self, attempt: &Attempt, container: &ContainerInfo) {
         for _ in 0..MAX_LOG_TRIES {
             match log::copy_remaining(&self.daemon, container, &attempt.log()).await {
@@ -128,7 +125,7 @@ impl Shared {
     }
 }
 
-/// How a container is told as ended that its engine stopped, or that is not there while nobody can be asked about it.
+/// Returns the exit of a container that the daemon stopped, or that disappeared while the daemon was down.
 pub fn stopped_by_daemon() -> Exit {
     lost("the Docker daemon was stopped, or stopped the container, before the run finished")
 }

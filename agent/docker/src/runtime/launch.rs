@@ -77,7 +77,7 @@ impl Shared {
                     )
                     .await?
             }
-            // Its name may mean another by the time that the container is made.
+            // Use the id, because the tag may change before the container is created.
             None => base.id,
         };
         let prepared = PreparedImage {
@@ -95,7 +95,7 @@ impl Shared {
             Ok(started) => self.observe(attempt, started),
             Err(failure) => {
                 tracing::info!(member = %key, %failure, "the container did not start");
-                // Nothing of it may live on: what failed to start must stay unstarted.
+                // Remove the container, so that it cannot start after the failure is reported.
                 if let Err(error) = self.daemon.remove(&self.owner.container_name(key)).await {
                     tracing::warn!(member = %key, %error, "cannot remove a container that did not start");
                 }
@@ -111,7 +111,7 @@ impl Shared {
         }
     }
 
-    /// Creates and starts, or finds what an earlier start of the same member has left.
+    /// Creates and starts the container, reusing one from an earlier start of the same rank.
     async fn create_and_start(&self, attempt: &Attempt) -> Result<StartOutcome, LaunchFailure> {
         let name = self.owner.container_name(attempt.key());
         let earlier = ContainerRecord::read(&attempt.folder)?;
@@ -124,7 +124,7 @@ impl Shared {
             && container::is_enabled(attempt)
             && !self.daemon.has_file(&info.id, SHELL).await?
         {
-            // A record without its container would say that it has lived.
+            // Remove the record first: a record without a container means that it ran and was lost.
             ContainerRecord::remove(&attempt.folder);
             self.daemon.remove(&name).await?;
             let removed = container::remove(attempt);
@@ -134,12 +134,11 @@ impl Shared {
         if info.lifecycle != ContainerStatus::Created {
             return Ok(StartOutcome::from_container(attempt, info, earlier));
         }
-        // Written before the start: a record without a life means "it may have started", never the
-        // other way round.
+        // Write the record first, so that no container ever runs without one.
         let record = ContainerRecord::requested(&info.id);
         record.write(&attempt.folder)?;
         let response = self.daemon.start(&info.id).await;
-        // An answer may be lost while the start was not, so the container itself is asked.
+        // The start may have succeeded even if the response was lost, so inspect the container.
         match (self.daemon.find_with_retry(&info.id).await, response) {
             (Some(info), _) if info.lifecycle != ContainerStatus::Created => {
                 self.isolate(attempt, &info).await;
@@ -156,7 +155,7 @@ impl Shared {
         }
     }
 
-    /// Creates its container, with the command as its image can start it.
+    /// Creates the container, substituting the interpreter if the image lacks the requested one.
     async fn create(&self, attempt: &Attempt, name: &str) -> Result<ContainerInfo, LaunchFailure> {
         if let Some(network) = GangNetwork::of(&attempt.assignment) {
             network.create(&self.daemon, &self.owner, name).await?;
@@ -201,7 +200,7 @@ impl Shared {
         self.daemon.create(name, body).await
     }
 
-    /// Lets no other container reach it, where this agent may say so.
+    /// Isolates the container from others on the bridge, if the agent has the privileges.
     pub(super) async fn isolate(&self, attempt: &Attempt, info: &ContainerInfo) {
         if info.lifecycle == ContainerStatus::Running
             && spec::is_on_bridge(&attempt.assignment, &self.daemon.capabilities())
@@ -211,7 +210,7 @@ impl Shared {
         }
     }
 
-    /// Takes charge of a container that has been started: tells it, follows its log, awaits its end.
+    /// Reports a started container and spawns a task that watches it.
     fn observe(self: &Arc<Self>, attempt: Arc<Attempt>, started: StartOutcome) {
         let key = attempt.key();
         match started {
@@ -244,7 +243,7 @@ impl Shared {
     }
 }
 
-/// When a container that has lived was started, as it is written down from now on.
+/// Updates the record with the container's actual start time.
 pub(crate) fn record_start(
     attempt: &Attempt,
     info: &ContainerInfo,
@@ -260,15 +259,14 @@ pub(crate) fn record_start(
     started
 }
 
-/// What became of a start.
 #[derive(Debug)]
 enum StartOutcome {
-    /// It has lived, and lives or has ended since.
+    /// The container started and may have exited since.
     Container {
         info: ContainerInfo,
         record: ContainerRecord,
     },
-    /// It was started once, and is gone.
+    /// The container started earlier and has been removed.
     Vanished { message: String },
 }
 

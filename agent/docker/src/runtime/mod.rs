@@ -40,17 +40,15 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
-/// How long those of a container may be looked at that are to hear of a signal, before the engine is asked to send it.
+/// Time limit for signalling a container's processes directly, before falling back to the daemon.
 const DIRECT_SIGNAL_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often an engine that was away when the agent started is looked for.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What is known without an engine of the attempt with this folder: that it was started, and its first process if it still
-/// lives. Nothing where it never was.
+/// Returns an attempt's recorded start and its init PID if alive, or `None` if it never started.
 ///
 /// # Errors
 ///
-/// What was written down of it cannot be read.
+/// Fails if the container record cannot be read.
 pub fn inspect_without_daemon(
     attempt: &Path,
 ) -> Result<Option<(Observation, Option<u32>)>, LaunchFailure> {
@@ -61,20 +59,20 @@ pub fn inspect_without_daemon(
     }))
 }
 
-/// The local engine, for people.
+/// Diagnostic information about the local Docker daemon.
 #[derive(Debug, Clone)]
 pub struct DaemonInfo {
-    /// Its version.
+    /// Daemon version.
     pub version: String,
-    /// Where it keeps images or what containers write, if that disk is nearly full.
+    /// A storage folder whose disk is nearly full, if any.
     pub full_folder: Option<PathBuf>,
 }
 
-/// Asks the local engine what it is.
+/// Queries the local Docker daemon.
 ///
 /// # Errors
 ///
-/// None answers.
+/// Fails if the daemon does not respond.
 pub async fn daemon_info() -> Result<DaemonInfo, LaunchFailure> {
     let daemon = Daemon::connect(None).await?;
     Ok(DaemonInfo {
@@ -87,18 +85,18 @@ pub async fn daemon_info() -> Result<DaemonInfo, LaunchFailure> {
     })
 }
 
-/// Runs workloads in containers of the local Docker engine.
+/// Runs workloads in containers on the local Docker daemon.
 #[derive(Debug)]
 pub struct DockerRuntime {
     shared: Arc<Shared>,
-    /// Keeps [`Shared::images`] and what the engine can do true.
+    /// Keeps the image list and the daemon's capabilities up to date.
     _daemon_task: AbortOnDropHandle<()>,
-    /// Keeps the firewall's rules for containers.
+    /// Restores the container firewall rules.
     _firewall_task: AbortOnDropHandle<()>,
 }
 
 impl DockerRuntime {
-    /// Finds the local engine. Must be called within tokio; fails where no engine answers.
+    /// Connects to the local daemon. Must be called within a tokio runtime.
     pub async fn connect(
         context: Arc<NodeContext>,
         agent_folder: &Path,
@@ -141,7 +139,7 @@ impl DockerRuntime {
         }))
     }
 
-    /// Finds an engine that did not answer when the agent started, as soon as it does.
+    /// Retries until a daemon that was down at agent start-up responds.
     pub async fn connect_later(
         context: Arc<NodeContext>,
         agent_folder: &Path,
@@ -156,7 +154,7 @@ impl DockerRuntime {
         }
     }
 
-    /// The same as to adopt, from an engine that may be away again.
+    /// Adopts the attempts, retrying until the daemon responds.
     pub async fn adopt_with_retry(&self, attempts: Vec<Arc<Attempt>>) -> Vec<(Key, Observation)> {
         loop {
             match self.adopt(attempts.clone()).await {
@@ -277,7 +275,7 @@ impl Runtime for DockerRuntime {
             .ranks()
             .iter()
             .filter_map(|(key, state)| match state {
-                // 0: it had ended when it was looked at, and its end is about to be told.
+                // PID 0 means that the container has exited and the exit is about to be reported.
                 RankState::Running { process, .. } if *process > 0 => Some((*key, *process)),
                 RankState::Starting { .. }
                 | RankState::Running { .. }
@@ -288,8 +286,7 @@ impl Runtime for DockerRuntime {
 }
 
 impl Shared {
-    /// Looks which images are here whenever the engine says that one came or went. An engine that was away has them
-    /// still when it is back, and may have other settings.
+    /// Refreshes the image list on each image event, and the capabilities after the daemon reconnects.
     async fn watch_daemon(self: Arc<Self>) {
         loop {
             let names = || self.daemon.image_names();
@@ -306,7 +303,7 @@ impl Shared {
         }
     }
 
-    /// Adds the firewall's rules for containers again when somebody has removed them, as a reload does.
+    /// Restores the container firewall rules when they are removed, for example by a reload.
     async fn guard_firewall(self: Arc<Self>) {
         let mut previous = None;
         loop {
@@ -316,7 +313,7 @@ impl Shared {
                 let is_first = previous.is_none();
                 let trouble = match firewall::ensure_rules(&capabilities).await {
                     Ok(()) => None,
-                    // No container has a way to anything.
+                    // Without a bridge, containers have no network.
                     Err(_) if capabilities.bridge.is_none() => None,
                     Err(error) => Some(format!(
                         "containers can reach the cloud metadata service, which exposes the node's \
@@ -349,7 +346,7 @@ impl Shared {
         handle.spawn(async move {
             let name = self.owner.container_name(key);
             let shared = Arc::clone(&self);
-            // Whoever looks at a process that hangs in a driver may hang, too.
+            // Reading /proc can block on a process that is stuck in a driver.
             let sent = tokio::task::spawn_blocking(move || shared.signal_directly(key, signal));
             if let Ok(Ok(true)) = tokio::time::timeout(DIRECT_SIGNAL_TIMEOUT, sent).await {
                 return;
@@ -366,8 +363,7 @@ impl Shared {
         });
     }
 
-    /// Has the command end, and what a shell has started, or warns whoever listens: by way of the engine those would be
-    /// told, too, that do no more than load data. Whether that is done.
+    /// Signals the workload directly, because the daemon would also signal data loaders. Returns whether it did.
     fn signal_directly(&self, key: Key, signal: Signal) -> bool {
         let (process, marker) = match self.ranks().get(&key) {
             Some(RankState::Running {
@@ -378,16 +374,16 @@ impl Shared {
             ),
             _ => return false,
         };
-        // The first process waits for the command, which is its oldest child, and for whatever else has lost its parent.
+        // The command is init's oldest child. Any other children are reparented orphans.
         let mut children = process.map(processes::children).into_iter().flatten();
         match signal {
-            // A program that saves its work takes a second time for the last word.
+            // A second SIGTERM would make a workload abort its checkpoint.
             Signal::Terminate if marker.exists() => true,
             Signal::Terminate | Signal::Kill => {
                 let _crash_point = around("tell", "a container to end");
                 let is_sent =
                     signal == Signal::Terminate && children.next().is_some_and(signals::terminate);
-                // Also before the engine is asked to: its events do not say who asked.
+                // Write the marker before any daemon request too, because its events do not identify the sender.
                 if let Err(error) = fs::write(&marker, "") {
                     tracing::warn!(member = %key, %error, "failed to write the stop marker");
                 }

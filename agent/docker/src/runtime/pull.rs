@@ -1,4 +1,4 @@
-//! The image that a run gets by the name that it asks for.
+//! Resolves a run's image name to a local image.
 
 use super::state::Shared;
 use crate::daemon::images::Image;
@@ -7,7 +7,7 @@ use agent_runtime::Progress;
 use agent_runtime::attempt::LaunchFailure;
 
 impl Shared {
-    /// The image of this name, pulled where it is not here or an older one is.
+    /// Returns the image, pulling it if it is missing or outdated.
     pub(super) async fn image(
         &self,
         key: Key,
@@ -46,7 +46,7 @@ impl Shared {
         }
     }
 
-    /// The image that a name means here, which the member needs from now on.
+    /// Looks up a local image and pins it for the rank.
     async fn find_image(&self, key: Key, name: &str) -> Result<Option<Image>, LaunchFailure> {
         let found = self.daemon.image(name).await?;
         if let Some(image) = &found {
@@ -55,14 +55,14 @@ impl Shared {
         Ok(found)
     }
 
-    /// With the id of an image that was pulled just now.
+    /// Records an image use. `pulled` is the id of an image that was just pulled.
     fn record_use(&self, image: &str, pulled: Option<&str>) {
         if let Err(error) = self.pulled.record_use(image, pulled) {
             tracing::warn!(image, %error, "failed to record image use");
         }
     }
 
-    /// Removes an image that has lost its name, unless a run needs it.
+    /// Removes an image that has lost its tag, unless a rank has pinned it.
     async fn remove_superseded(&self, image: &str) {
         let is_pinned = self.pinned().values().any(|pinned| pinned == image);
         if !is_pinned && let Err(error) = self.daemon.remove_if_untagged(image).await {

@@ -19,35 +19,34 @@ pub(crate) struct Shared {
     pub(super) context: Arc<NodeContext>,
     pub(super) daemon: Daemon,
     pub(super) owner: Owner,
-    /// Where other nodes reach the networks that it lays for gangs; absent: it can lay none.
+    /// This node's VXLAN endpoint, or `None` if it cannot create gang networks.
     pub(super) gang_address: Option<IpAddr>,
     pub(super) environments: Environments,
     pub(super) pulled: PulledImages,
-    /// Names of those that are here; absent: the engine has yet to say.
+    /// Local image names, or `None` until the daemon has listed them.
     pub(super) images: Mutex<Option<Arc<BTreeSet<String>>>>,
-    /// Ids of the images that members need until they are forgotten.
+    /// The image id of each rank, protected from removal while the rank exists.
     pub(super) pinned: Mutex<BTreeMap<Key, String>>,
-    /// What attempts are started from that are prepared, until they are forgotten.
     pub(super) prepared: Mutex<BTreeMap<Key, PreparedImage>>,
     pub(super) ranks: Mutex<BTreeMap<Key, RankState>>,
-    /// What containers are not kept from, and why.
+    /// Set if the firewall rules could not be installed.
     pub(super) health_warning: Mutex<Option<String>>,
     pub(super) handle: Handle,
 }
 
-/// What is known of a member whose start was asked for.
+/// State of a rank whose start was requested.
 #[derive(Debug, Clone)]
 pub(crate) enum RankState {
-    /// The engine is being asked; a signal that comes meanwhile is sent once it lives.
+    /// The start is in flight. A signal received meanwhile is sent once the container runs.
     Starting { pending: Option<Signal> },
-    /// It lives.
+    /// The container is running.
     Running {
         process: u32,
         observation: Observation,
-        /// The attempt's.
+        /// The attempt's folder.
         folder: PathBuf,
     },
-    /// It has ended, and this was said.
+    /// The exit has been reported.
     Ended { observation: Observation },
 }
 
@@ -69,7 +68,7 @@ impl Shared {
     }
 
     pub(super) fn report(&self, key: Key, observation: Observation) {
-        // The supervisor is gone only when the agent ends; nobody is left to tell.
+        // The receiver is only dropped when the agent shuts down.
         let _ = self.context.events.send(RuntimeEvent { key, observation });
     }
 

@@ -1,5 +1,5 @@
-//! `container.json` in the attempt's folder, written before its container is started: so a container that somebody
-//! removed is not started again, and time limits count from the true start.
+//! The attempt's `container.json`. It is written before the start, so that a removed container is not started again,
+//! and it holds the start time for time limits.
 
 use super::{LaunchFailure, storage_failure};
 use agent_core::{Key, Now, Observation};
@@ -11,7 +11,7 @@ use std::{fs, io};
 
 const FILE: &str = "container.json";
 
-/// The start of a container.
+/// The persisted start of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerRecord {
     /// The container's id.
@@ -19,13 +19,13 @@ pub struct ContainerRecord {
     /// Start time, on `CLOCK_BOOTTIME`.
     pub started_boottime_us: u64,
     pub(crate) started_at_us: u64,
-    /// These are the times when the engine was asked to start it.
+    /// Whether the times are those of the start request rather than the actual start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_asked_for: bool,
 }
 
 impl ContainerRecord {
-    /// For a container that is about to be started.
+    /// Creates the record for a container that is about to start.
     pub fn requested(container: &str) -> Self {
         Self {
             is_asked_for: true,
@@ -33,8 +33,8 @@ impl ContainerRecord {
         }
     }
 
-    /// With the true start, once the engine says it. A busy one takes seconds to start a container, which are no part of the
-    /// run's time. A clock that was set since moves it to no time before the engine was asked.
+    /// Applies the daemon's start time, so that start-up latency does not count as run time. The result is never
+    /// earlier than the request, even if the clock was stepped.
     pub fn started(self, actual: Option<Now>) -> Self {
         let Some(started) = actual.filter(|_| self.is_asked_for) else {
             return self;
@@ -47,7 +47,7 @@ impl ContainerRecord {
         }
     }
 
-    /// For a container that was found without its record.
+    /// Creates a record for a container that was found without one.
     pub fn now(container: &str) -> Self {
         let now = clock::now();
         Self {
@@ -58,7 +58,7 @@ impl ContainerRecord {
         }
     }
 
-    /// As an observation.
+    /// Converts the record to a `Running` observation.
     pub fn running(&self) -> Observation {
         Observation::Running {
             started_boottime_us: self.started_boottime_us,
@@ -66,7 +66,7 @@ impl ContainerRecord {
         }
     }
 
-    /// Id of the container of the attempt with this folder, without asking the engine.
+    /// Reads the container id from an attempt's folder, without querying the daemon.
     pub fn container_of(folder: &Path) -> Option<String> {
         Some(Self::read(folder).ok()??.container)
     }
@@ -79,7 +79,7 @@ impl ContainerRecord {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(storage_failure(&path, &error)),
         };
-        // Replaced by rename only, so a file that cannot be read was not written by us.
+        // The file is replaced atomically, so invalid content is not a partial write.
         serde_json::from_slice(&text).map(Some).map_err(|error| {
             LaunchFailure::node(format!("failed to parse {}: {error}", path.display()))
         })
@@ -93,12 +93,12 @@ impl ContainerRecord {
 
     /// Removes the record from an attempt's folder.
     pub fn remove(folder: &Path) {
-        // Left behind, it turns a later start into "lost", which is safe.
+        // A leftover record makes a later start report "lost", which is safe.
         let _ = fs::remove_file(folder.join(FILE));
     }
 }
 
-/// The member to which a container with these labels belongs.
+/// Parses the rank key from a container's labels.
 pub fn key_from_labels(labels: &HashMap<String, String>) -> Option<Key> {
     let [run, attempt, rank] =
         ["run", "attempt", "member"].map(|name| labels.get(&format!("platform.{name}")));
@@ -124,7 +124,7 @@ mod tests {
         let started = requested.clone().started(Some(at(90)));
         assert_eq!(started.started_boottime_us, 90);
         assert_eq!(started.started_at_us, 1_090);
-        // The engine is believed once: its clock may be set later.
+        // The daemon's time is applied only once, because the clock may be stepped later.
         assert_eq!(started.clone().started(Some(at(95))), started);
         assert_eq!(requested.started(Some(at(10))).started_boottime_us, 50);
     }

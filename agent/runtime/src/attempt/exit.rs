@@ -1,4 +1,4 @@
-//! How an attempt ended, as the launcher writes it into the attempt's folder.
+//! Exit records that the launcher writes to an attempt's folder.
 
 use agent_core::Now;
 use agent_host::clock;
@@ -7,44 +7,44 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
 
-/// Created before a workload is forked. Only who creates it may fork, so that an attempt never starts twice.
+/// Created exclusively before the workload is forked, so that an attempt never starts twice.
 pub const STARTED: &str = "started.json";
 /// Written by rename once the workload has ended.
 const EXIT: &str = "exit.json";
 /// [`write_exit`] writes here before it renames.
 const NEW_EXIT: &str = "exit.json.new";
-/// Longer than any [`ExitRecord`].
+/// Larger than any serialized [`ExitRecord`].
 const EXIT_RESERVED_BYTES: usize = 4096;
-/// What the launcher saw of a container's end.
+/// File in which the launcher records how a container ended.
 pub const CONTAINER_END_FILE: &str = "container-end";
 
 /// `exit.json`: how a workload ended.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ExitRecord {
-    /// Exit code, unless signalled.
+    /// Exit code, if the workload exited normally.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code: Option<i32>,
-    /// Signal, unless exited.
+    /// Number of the terminating signal, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signal: Option<i32>,
-    /// It never started, and why.
+    /// Error message if the workload failed to start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed: Option<String>,
-    /// With `failed`.
+    /// Whether the node is at fault for `failed`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub node_fault: bool,
-    /// Why its exit does not tell whether it succeeded: nobody saw it, or its node was being stopped.
+    /// Reason the outcome is unknown: the exit was not observed, or the node was shutting down.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<String>,
-    /// Wall clock.
+    /// Wall-clock exit time.
     pub at_us: u64,
-    /// CLOCK_BOOTTIME; earlier versions did not say it.
+    /// Exit time on CLOCK_BOOTTIME. Missing in records of earlier versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boottime_us: Option<u64>,
 }
 
 impl ExitRecord {
-    /// When, by both clocks.
+    /// Returns the exit time on both clocks.
     pub fn at(&self) -> Now {
         let wall_us = self.at_us;
         let measured = self.boottime_us.map(|boottime_us| Now {
@@ -55,17 +55,17 @@ impl ExitRecord {
     }
 }
 
-/// Reserves disk space for the exit record. If the disk were full by then, the run would count as lost and start again.
+/// Reserves disk space for the exit record. Otherwise a full disk would make the run count as lost and restart.
 pub fn reserve_exit_space(folder: &Path) -> io::Result<()> {
     fs::write(folder.join(NEW_EXIT), [0; EXIT_RESERVED_BYTES])
 }
 
-/// Writes down how a workload has ended, so that a reader sees all of it or nothing, into the room that was kept for it.
+/// Writes the exit record atomically, using the reserved space.
 pub fn write_exit(folder: &Path, exit: &ExitRecord) -> io::Result<()> {
     let _crash_point = agent_host::crash_points::around("persist", EXIT);
     let content = serde_json::to_vec(exit)?;
     let temporary = folder.join(NEW_EXIT);
-    // Cut to its length afterwards: cutting it first would give the room away.
+    // Truncate after writing, because truncating first would release the reserved space.
     let mut options = File::options();
     let mut file = options
         .write(true)
@@ -77,7 +77,7 @@ pub fn write_exit(folder: &Path, exit: &ExitRecord) -> io::Result<()> {
     fs::rename(&temporary, folder.join(EXIT))
 }
 
-/// How the workload of the attempt with this folder ended, if it has.
+/// Reads the exit record from an attempt's folder, if there is one.
 pub fn read_exit(folder: &Path) -> Option<ExitRecord> {
     let path = folder.join(EXIT);
     let exit = serde_json::from_slice(&fs::read(&path).ok()?);
@@ -87,24 +87,24 @@ pub fn read_exit(folder: &Path) -> Option<ExitRecord> {
     .ok()
 }
 
-/// What the launcher saw of a container's end.
+/// How a container ended, as observed by the launcher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ContainerEnd {
-    /// The engine told it to end.
+    /// The daemon sent the container a stop signal.
     Stopped,
-    /// It ended without being told to.
+    /// The container exited on its own.
     Ended,
-    /// The engine went away and left it running.
+    /// The daemon exited while the container was running.
     LeftRunning,
 }
 
-/// What the launcher recorded of the container of the attempt with this folder.
+/// Reads the launcher's record of how an attempt's container ended.
 pub fn read_container_end(attempt: &Path) -> Option<ContainerEnd> {
     serde_json::from_slice(&fs::read(attempt.join(CONTAINER_END_FILE)).ok()?).ok()
 }
 
-/// Whether an engine that sends a container this signal stops it: SIGKILL or SIGTERM. Others only warn.
+/// Returns whether the signal number in a Docker event is SIGKILL or SIGTERM. Other signals are warnings.
 pub fn is_stop_signal(signal: &str) -> bool {
     matches!(signal, "9" | "15")
 }

@@ -1,21 +1,21 @@
-//! Why an attempt does not start, and whose fault that is.
+//! Launch errors, classified as node or user faults.
 
 use agent_core::Observation;
 use std::io;
 use std::path::Path;
 
-/// Why a workload could not be prepared or started.
+/// An error preparing or starting a workload.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct LaunchFailure {
-    /// For the user: value, limit, hint.
+    /// User-facing message with the offending value, the limit and a hint.
     pub message: String,
-    /// Counts against the node (full disk, no engine), not against the user (no such command).
+    /// Whether the node (full disk, no Docker daemon) rather than the user (unknown command) is at fault.
     pub node_fault: bool,
 }
 
 impl LaunchFailure {
-    /// A fault of this node.
+    /// Creates a failure caused by this node.
     pub fn node(message: impl Into<String>) -> Self {
         Self {
             message: message.into(),
@@ -23,7 +23,7 @@ impl LaunchFailure {
         }
     }
 
-    /// A fault of what was asked for.
+    /// Creates a failure caused by the run's spec.
     pub fn user(message: impl Into<String>) -> Self {
         Self {
             message: message.into(),
@@ -31,7 +31,7 @@ impl LaunchFailure {
         }
     }
 
-    /// The same, with what it is about in front.
+    /// Prefixes the message with context.
     #[must_use]
     pub fn with_prefix(self, prefix: &str) -> Self {
         Self {
@@ -50,7 +50,7 @@ impl From<LaunchFailure> for Observation {
     }
 }
 
-/// A failure of this node's disk, in words; a full disk says so.
+/// Converts a disk error to a node fault, with a hint if the disk is full.
 pub fn storage_failure(path: &Path, error: &io::Error) -> LaunchFailure {
     let hint = match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {

@@ -1,4 +1,4 @@
-//! Journal records that the agent writes about an attempt. Each has a writer of its own, so that repeating it is harmless.
+//! Journal records that the agent writes for an attempt. Each has its own writer, which makes it idempotent.
 
 use super::Attempt;
 use agent_core::Key;
@@ -8,19 +8,19 @@ use sha2::{Digest as _, Sha256};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// A writer id of the SDK's form that is the same for the same name and member.
+/// Derives a stable writer id in the SDK's format from a name and a rank.
 pub fn writer(name: &str, key: Key) -> String {
     let digest = Sha256::digest(format!("{name} of {key}"));
     format!("w-{}", hex::encode(&digest[..8]))
 }
 
-/// A record as the first line of a journal.
+/// Formats a record as the first line of a journal.
 pub fn first_line(mut record: Value) -> String {
     record["s"] = 1.into();
     format!("{record}\n")
 }
 
-/// Puts a record into the spool, from where the relay sends it. It is stored once for each `name`.
+/// Writes a record to the spool for the relay to send. It is stored once per `name`.
 pub(crate) fn record(attempt: &Attempt, name: &str, record: Value) -> io::Result<()> {
     let Some(spool) = beneath::root(&attempt.spool())? else {
         return Ok(());
@@ -35,8 +35,7 @@ pub(crate) fn record(attempt: &Attempt, name: &str, record: Value) -> io::Result
 }
 
 impl Attempt {
-    /// Where the agent journals readings of its devices, beneath the spool. The writer's name, `w-` and 16 hexadecimal
-    /// digits as the SDK's have it, is the same after a restart of the agent.
+    /// Returns the folder of the device metrics journal, relative to the spool. It is stable across agent restarts.
     pub fn device_journal(&self) -> PathBuf {
         PathBuf::from(self.tracked_run()).join(writer("devices", self.key()))
     }

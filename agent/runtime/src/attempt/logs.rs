@@ -1,7 +1,7 @@
-//! Reads logs for those who ask: from an offset, and on as they grow.
+//! Serves and follows attempt logs, and enforces their size limits.
 //!
-//! Chunks are at most 64 KiB and wait for the session to take them, so a slow reader costs no memory. A
-//! log is bytes: half a line, terminal escapes and broken UTF-8 travel as they are.
+//! Chunks are at most 64 KiB and subject to backpressure, so a slow reader uses no extra memory. Logs are raw bytes:
+//! partial lines, terminal escapes and invalid UTF-8 pass through unchanged.
 
 use futures::StreamExt;
 use inotify::{Inotify, WatchMask};
@@ -18,37 +18,36 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 const CHUNK_BYTES: usize = 64 << 10;
-/// Only where inotify has run out of watches is a log looked at this often.
+/// Fallback for when inotify has run out of watches.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const DROPPED_RANGES_FILE: &str = "log.cuts";
-/// How many bytes of a log are the platform's own words.
+/// Stores the number of log bytes that are platform notices.
 const NOTICE_BYTES_FILE: &str = "log.noted";
-/// How often logs are held against their limits.
+/// Interval between log limit checks.
 pub const LIMIT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// What may be written in that time: 25 MiB a second are no words for anybody.
+/// Maximum growth per check interval, about 25 MiB/s.
 const MAX_BURST_BYTES: u64 = 128 << 20;
-/// Length of a log when it was last looked at, where this agent has not: nobody knows how fast it grew.
+/// Previous length of a log that this agent has not checked yet.
 const UNKNOWN_LENGTH: u64 = u64::MAX;
 
-/// How much of a log a node keeps.
 #[derive(Debug, Clone, Copy)]
 struct Limits {
-    /// Of the whole.
+    /// Maximum retained size.
     log_bytes: u64,
-    /// Of what is written between two looks.
+    /// Maximum growth between two checks.
     burst_bytes: u64,
 }
 
-/// Holds the logs of a node to their limits.
+/// Enforces the size limits of a node's logs.
 #[derive(Debug, Clone)]
 pub struct LogLimiter {
     limits: Limits,
-    /// How long each was when it was last looked at.
+    /// Length of each log at the last check.
     lengths: Arc<Mutex<HashMap<PathBuf, u64>>>,
 }
 
 impl LogLimiter {
-    /// One that leaves so much of each.
+    /// Creates a limiter that retains `log_bytes` of each log.
     pub fn new(log_bytes: u64) -> Self {
         Self {
             limits: Limits {
@@ -59,7 +58,7 @@ impl LogLimiter {
         }
     }
 
-    /// To be called each [`LOOK_EVERY`] with the folders of all attempts that live. Blocks for the disk.
+    /// Checks the logs of all live attempts. Call every [`LIMIT_CHECK_INTERVAL`]. Blocks on disk I/O.
     pub fn check(&self, folders: Vec<PathBuf>) {
         let mut lengths = self.lengths.lock().unwrap_or_else(PoisonError::into_inner);
         let before = std::mem::take(&mut *lengths);
@@ -82,9 +81,9 @@ impl LogLimiter {
 pub struct DroppedRange {
     /// First byte dropped.
     from: u64,
-    /// First byte kept again.
+    /// First byte after the dropped range.
     to: u64,
-    /// It was written too fast, however short the log is.
+    /// Whether the rate limit, rather than the size limit, was exceeded.
     is_burst: bool,
 }
 
@@ -93,7 +92,7 @@ impl DroppedRange {
         self.to - self.from
     }
 
-    /// The line a reader sees in place of what was dropped.
+    /// Returns the line that readers see in place of the dropped range.
     fn marker(self) -> String {
         let reason = match self.is_burst {
             true => "it was written faster than the node's rate limit",
@@ -104,15 +103,15 @@ impl DroppedRange {
     }
 }
 
-/// The cuts of an attempt's log, in their order; most logs have none.
+/// Reads the dropped ranges of an attempt's log, in order. Most logs have none.
 pub fn dropped_ranges(folder: &Path) -> Vec<DroppedRange> {
     let json = fs::read(folder.join(DROPPED_RANGES_FILE)).ok();
     let ranges = json.and_then(|json| serde_json::from_slice(&json).ok());
     ranges.unwrap_or_default()
 }
 
-/// What is to be dropped of a log that was `looked_at` when it was last looked at and is `length` now: of either the
-/// first and the last half of what may stay do. A quarter of slack, so that a steady writer is not cut at every look.
+/// Returns the range to drop from a burst or an oversized log, keeping half of the limit at each end. 25 % of slack
+/// avoids trimming a steady writer at every check.
 fn range_to_drop(
     ranges: &[DroppedRange],
     last_length: u64,
@@ -128,7 +127,7 @@ fn range_to_drop(
             is_burst: true,
         });
     }
-    // A workload may cut its log short itself.
+    // The workload may have truncated the log itself.
     let retained = length.saturating_sub(ranges.iter().map(|range| range.length()).sum());
     let half = limits.log_bytes / 2;
     exceeds(retained, limits.log_bytes).then(|| DroppedRange {
@@ -138,7 +137,7 @@ fn range_to_drop(
     })
 }
 
-/// Where a log stands after so many bytes that are still there.
+/// Converts a count of retained bytes to a file offset.
 fn offset_after(ranges: &[DroppedRange], retained: u64) -> u64 {
     ranges.iter().fold(retained, |offset, range| {
         if offset <= range.from {
@@ -149,8 +148,7 @@ fn offset_after(ranges: &[DroppedRange], retained: u64) -> u64 {
     })
 }
 
-/// Keeps a log within its limits by giving back the disk of what is dropped, and answers its length, for the next look.
-/// Offsets stay true, because the file keeps its length.
+/// Punches holes to keep a log within its limits, which preserves offsets. Returns the log's length.
 fn enforce(folder: &Path, last_length: u64, limits: Limits) -> io::Result<u64> {
     let log = folder.join("log");
     let metadata = match fs::metadata(&log) {
@@ -165,10 +163,10 @@ fn enforce(folder: &Path, last_length: u64, limits: Limits) -> io::Result<u64> {
         ranges.retain(|earlier| earlier.to <= range.from || earlier.from >= range.to);
         ranges.push(range);
         ranges.sort_unstable_by_key(|range| range.from);
-        // The record first: a reader must not take the hole for zeros that the workload wrote.
+        // Record the range first, so that readers do not mistake the hole for output.
         agent_host::disk::replace(folder, DROPPED_RANGES_FILE, &serde_json::to_vec(&ranges)?)?;
     }
-    // An agent before this one may have died with the record written and the disk not given back.
+    // A previous agent may have died between recording a range and punching the hole.
     let dropped = match last_length {
         UNKNOWN_LENGTH => ranges.as_slice(),
         _ => new.as_slice(),
@@ -179,13 +177,13 @@ fn enforce(folder: &Path, last_length: u64, limits: Limits) -> io::Result<u64> {
         for range in dropped {
             fallocate(&file, hole, range.from, range.length())?;
         }
-        // Its time stays that of the workload's last words.
+        // Keep the modification time of the workload's last output.
         file.set_modified(metadata.modified()?)?;
     }
     Ok(length)
 }
 
-/// How much of a log others wrote than [`note`]; 0 where there is none.
+/// Returns the log's length excluding platform notices, or 0 if there is no log.
 pub fn output_bytes(log: &Path) -> io::Result<u64> {
     let file = match File::open(log) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
@@ -200,7 +198,7 @@ fn notice_bytes(log: &Path) -> u64 {
     count.and_then(|count| count.parse().ok()).unwrap_or(0)
 }
 
-/// The last of a log, at most so many bytes.
+/// Reads up to `max_bytes` from the end of a log.
 pub fn tail(log: &Path, max_bytes: u16) -> io::Result<Vec<u8>> {
     let file = File::open(log)?;
     let start = file.metadata()?.len().saturating_sub(max_bytes.into());
@@ -210,7 +208,7 @@ pub fn tail(log: &Path, max_bytes: u16) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// Adds a line of the platform's own to a log, on a line of its own.
+/// Appends a platform notice to a log, on its own line.
 pub fn append_notice(log: &Path, text: &str) -> io::Result<()> {
     use std::io::Write;
     let mut file = OpenOptions::new()
@@ -227,20 +225,18 @@ pub fn append_notice(log: &Path, text: &str) -> io::Result<()> {
     }
     let before = if last == *b"\n" { "" } else { "\n" };
     let line = format!("{before}[platform: {text}]\n");
-    // Counted first: whoever goes on copying a container's output leaves out as much as was copied, and would
-    // rather copy a line twice than lose one.
+    // Update the count first, so that a crash here duplicates container output rather than loses it.
     let count = notice_bytes(log) + line.len() as u64;
     let folder = log.parent().unwrap_or(Path::new("."));
     agent_host::disk::replace(folder, NOTICE_BYTES_FILE, count.to_string().as_bytes())?;
-    // One write, so that it stays whole beside what the workload writes.
+    // Use a single write to avoid interleaving with workload output.
     file.write_all(line.as_bytes())?;
-    // Its time stays that of the workload's last words.
+    // Keep the modification time of the workload's last output.
     file.set_modified(metadata.modified()?)
 }
 
-/// Where a log goes on for who has seen so many bytes of it, and how many of a marker's are among those.
+/// Converts a reader's offset to a file offset and the number of marker bytes already read there.
 fn to_file_offset(ranges: &[DroppedRange], seen: u64) -> (u64, usize) {
-    // As if nothing had been dropped, until a cut says otherwise.
     let mut offset = seen;
     for range in ranges {
         let Some(distance) = offset.checked_sub(range.from) else {
@@ -255,10 +251,10 @@ fn to_file_offset(ranges: &[DroppedRange], seen: u64) -> (u64, usize) {
     (offset, 0)
 }
 
-/// One piece of a log as a reader sees it, and the offset after it.
+/// Reads one chunk or drop marker, and returns it with the next offset.
 pub fn read_at(folder: &Path, file: &File, offset: u64) -> io::Result<(Vec<u8>, u64)> {
     let mut max_bytes = CHUNK_BYTES;
-    // The first one that does not lie before.
+    // Find the first dropped range that ends after the offset.
     if let Some(range) = dropped_ranges(folder)
         .into_iter()
         .find(|range| offset < range.to)
@@ -276,8 +272,7 @@ pub fn read_at(folder: &Path, file: &File, offset: u64) -> io::Result<(Vec<u8>, 
     Ok((content, offset + read as u64))
 }
 
-/// Answers one log request until its end, from `offset` of what readers see, markers and all. `ended` says that the
-/// workload writes no more.
+/// Streams a log from `offset`, which counts marker bytes. `ended` signals that the workload has exited.
 pub async fn serve(
     request: u64,
     folder: PathBuf,
@@ -301,10 +296,10 @@ pub async fn serve(
         async move { out.send(message).await.is_ok() }
     };
     let (mut file_offset, mut seen) = to_file_offset(&dropped_ranges(&folder), offset);
-    // The folder is watched, because the log may not be there yet.
+    // Watch the folder, because the log may not exist yet.
     let mut changes = if follow { watch(&folder) } else { None };
     loop {
-        // Read after this look: what was written before the end is seen before we stop.
+        // Check before reading, so that all output written before the exit is sent.
         let last = !follow || ended.is_cancelled();
         match File::open(folder.join("log")) {
             Ok(file) => loop {
@@ -415,7 +410,7 @@ mod tests {
         assert_eq!(all, output.repeat(3));
     }
 
-    /// All that is left of a log, as whoever reads it from its beginning sees it.
+    /// Reads the entire log, including drop markers.
     fn read_all(folder: &Path) -> String {
         let log = File::open(folder.join("log")).unwrap();
         let (mut all, mut offset) = (Vec::new(), 0);
@@ -442,11 +437,11 @@ mod tests {
         let markers = |text: &str| text.matches("[platform: ").count();
         let letters = |text: &str, letter| text.matches(letter).count();
 
-        // Slack is no burst.
+        // Growth within the slack is not a burst.
         write(b'a', 120_000);
         let last_length = enforce(folder, 0, limits).unwrap();
         assert_eq!(read_all(folder), "a".repeat(120_000));
-        // A burst loses its middle, though the log is short.
+        // The middle of a burst is dropped regardless of the size limit.
         write(b'b', 900_000);
         let last_length = enforce(folder, last_length, limits).unwrap();
         let text = read_all(folder);
@@ -454,7 +449,7 @@ mod tests {
         assert!(text.contains("800000 bytes of this log were dropped here, it was written faster"));
         assert_eq!(letters(&text[..170_000], 'a'), 120_000);
         assert!(text.ends_with(&"b".repeat(50_000)) && !text.contains('\0'));
-        // What a steady writer leaves is held to the cap, and the burst's hole is counted as what it is.
+        // A steady writer hits the size limit, which does not count the burst's hole.
         let mut last_length = last_length;
         for _ in 0..10 {
             write(b'c', 100_000);
@@ -471,7 +466,7 @@ mod tests {
         assert!(!text.contains('\0'));
         let on_disk = fs::metadata(folder.join("log")).unwrap().blocks() * 512;
         assert!(on_disk < last_length / 2, "{on_disk} of {last_length}");
-        // The workload holds the file open, and may do with it what it likes.
+        // The workload can truncate the file through its open descriptor.
         log.set_len(10).unwrap();
         assert_eq!(enforce(folder, last_length, limits).unwrap(), 10);
     }

@@ -1,7 +1,7 @@
-//! Attempt folders: the agent's durable record and outbox.
+//! Attempt folders: the agent's persistent state and outbox.
 //!
-//! Each step is recorded here before it is taken, so that the next agent knows of it. Nothing is synced to the disk: the
-//! page cache survives the agent, and a crash of the machine, which shows in the boot id, ends every workload.
+//! Each step is recorded before it is taken, so that a restarted agent can recover. There is no fsync: the page cache
+//! survives an agent crash, and a machine crash ends every workload and changes the boot id.
 
 use crate::attempt::exit::{ContainerEnd, STARTED, read_container_end, read_exit};
 use crate::attempt::{Attempt, logs, secrets, socket, state};
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
-/// Beneath the agent's folder: one folder for each member, by its name.
+/// Subfolder of the agent's folder that holds one folder per rank.
 pub const FOLDER: &str = "attempts";
 const ASSIGNMENT: &str = "assignment.json";
 const STOP: &str = "stop.json";
@@ -40,15 +40,15 @@ struct VersionHeader {
 /// The attempts that the previous agent left.
 #[derive(Debug, Default)]
 pub struct RecoveredAttempts {
-    /// Taken since the machine started: their runtime knows what became of them.
+    /// Attempts from this boot or with a recorded exit. Their runtime knows their state.
     pub adoptable: Vec<Arc<Attempt>>,
-    /// Taken before the machine last started, with how they ended; nothing if they had not started.
+    /// Attempts interrupted by a reboot, with their end, or `None` if they had not started.
     pub interrupted: Vec<(Arc<Attempt>, Option<Observation>)>,
-    /// Ended and released by the coordinator; only their journals or logs are still to be stored.
+    /// Attempts released by the coordinator whose journals or logs still need uploading.
     pub retired: Vec<Arc<Attempt>>,
 }
 
-/// Makes the folder and writes the assignment down. Safe to repeat.
+/// Creates the attempt's folder and persists its assignment. Idempotent.
 pub fn record(attempt: &Attempt, boot_id: &str) -> io::Result<()> {
     fs::create_dir_all(attempt.spool())?;
     let record = AssignmentRecord {
@@ -59,7 +59,7 @@ pub fn record(attempt: &Attempt, boot_id: &str) -> io::Result<()> {
     replace(&attempt.folder, ASSIGNMENT, &serde_json::to_vec(&record)?)
 }
 
-/// Writes down why it is being stopped, before it is signalled; of one that is signalled again nothing new.
+/// Persists the stop cause before the signal is sent. Skips the write if it is unchanged.
 pub fn record_stop(attempt: &Attempt, cause: &StopCause) -> io::Result<()> {
     let cause = serde_json::to_vec(cause)?;
     if fs::read(attempt.folder.join(STOP)).is_ok_and(|stored| stored == cause) {
@@ -68,7 +68,7 @@ pub fn record_stop(attempt: &Attempt, cause: &StopCause) -> io::Result<()> {
     replace(&attempt.folder, STOP, &cause)
 }
 
-/// Records the warning of its time limit before it is sent. False when it was recorded already.
+/// Records the time limit warning before it is sent. Returns false if it was already recorded.
 pub fn record_warning(attempt: &Attempt) -> io::Result<bool> {
     let _crash_point = agent_host::crash_points::around("persist", WARNED);
     match fs::File::create_new(attempt.folder.join(WARNED)) {
@@ -78,7 +78,7 @@ pub fn record_warning(attempt: &Attempt) -> io::Result<bool> {
     }
 }
 
-/// Writes a notice of the platform into its log, once: a restarted agent asks again with the same notice.
+/// Appends a notice to the log unless it equals the last one, which a restarted agent repeats.
 pub fn record_notice(attempt: &Attempt, notice: &str) -> io::Result<()> {
     let last = fs::read(attempt.folder.join(NOTICE)).unwrap_or_default();
     if last == notice.as_bytes() {
@@ -88,13 +88,13 @@ pub fn record_notice(attempt: &Attempt, notice: &str) -> io::Result<()> {
     replace(&attempt.folder, NOTICE, notice.as_bytes())
 }
 
-/// Whether the attempt with this folder ends with the node's lease. One whose record cannot be read does:
-/// a run that was stopped for nothing starts again, and one that lives twice may spoil what it wrote.
+/// Returns whether the attempt must stop at lease expiry. True if its record is unreadable: a needless stop only costs
+/// a retry, but two live attempts can corrupt their output.
 pub fn is_fenced(folder: &Path) -> bool {
     read_assignment(folder).is_none_or(|assignment| assignment.fence)
 }
 
-/// How long the attempt with this folder may take to end when it is told to, if its record can be read.
+/// Returns the attempt's grace period if its record is readable.
 pub fn grace(folder: &Path) -> Option<Duration> {
     Some(Duration::from_millis(read_assignment(folder)?.grace_ms))
 }
@@ -105,12 +105,12 @@ fn read_assignment(folder: &Path) -> Option<Assignment> {
     Some(record.assignment)
 }
 
-/// Why it was being stopped, if it was.
+/// Returns the recorded stop cause, if any.
 pub fn stop_cause(attempt: &Attempt) -> Option<StopCause> {
     serde_json::from_slice(&fs::read(attempt.folder.join(STOP)).ok()?).ok()
 }
 
-/// When it was sent SIGTERM, if it was.
+/// Returns the time at which the attempt was sent SIGTERM, if it was.
 pub fn terminated_at(attempt: &Attempt) -> Option<SystemTime> {
     match stop_cause(attempt)? {
         StopCause::Desired {
@@ -123,7 +123,7 @@ pub fn terminated_at(attempt: &Attempt) -> Option<SystemTime> {
     }
 }
 
-/// Reads every folder. One that cannot be read is an error, never skipped: it may hold a live workload.
+/// Loads all attempt folders. An unreadable one is an error, because its workload may still be running.
 pub fn find(attempts: &Path, boot_id: &str) -> io::Result<RecoveredAttempts> {
     let mut found = RecoveredAttempts::default();
     for entry in fs::read_dir(attempts)? {
@@ -137,15 +137,14 @@ pub fn find(attempts: &Path, boot_id: &str) -> io::Result<RecoveredAttempts> {
             continue;
         };
         let Some((assignment, boot)) = read(&folder, key)? else {
-            // Only a crash of the machine leaves that: without the epoch nobody takes it, and a person may want it.
+            // Left by a machine crash. The data cannot be uploaded without the epoch, so keep it for manual recovery.
             if has_orphaned_data(&folder) {
                 tracing::warn!(folder = %folder.display(), "attempt record is lost; keeping its journal and log");
                 continue;
             }
-            // The agent died before it wrote the assignment, or in the midst of removing it: nothing
-            // was started here, or all is over.
+            // The agent died before writing the assignment or while removing the folder, so nothing is running.
             if let Err(error) = remove(&folder) {
-                // Only disk is lost by leaving it; the node must not stand still for it.
+                // A leftover folder only wastes disk space and must not block start-up.
                 tracing::warn!(folder = %folder.display(), %error, "cannot remove an attempt");
             }
             continue;
@@ -155,14 +154,14 @@ pub fn find(attempts: &Path, boot_id: &str) -> io::Result<RecoveredAttempts> {
         let is_gone = boot != boot_id && !has_ended(&attempt.folder);
         let mut at = agent_host::clock::now();
         if is_gone {
-            // No clock goes on through a restart: it was there for as long as it left traces.
+            // CLOCK_BOOTTIME resets on reboot, so estimate the duration from file times.
             let duration_us = estimate_duration_us(&attempt);
             attempt.assignment.taken_us = duration_us.map(|_| 0);
             at.boottime_us = duration_us.unwrap_or(0);
         } else if boot != boot_id
             && read_exit(&attempt.folder).is_none_or(|exit| exit.boottime_us.is_none())
         {
-            // It ended before, and what says so has only a wall clock.
+            // The attempt ended before the reboot, and only its wall-clock exit time is known.
             attempt.assignment.taken_us = None;
         }
         let attempt = Arc::new(attempt);
@@ -185,12 +184,12 @@ pub fn find(attempts: &Path, boot_id: &str) -> io::Result<RecoveredAttempts> {
     Ok(found)
 }
 
-/// Whether the launcher saw it end by itself. How a container did is known to its engine, also after a reboot.
+/// Returns whether the launcher recorded an exit. Docker keeps a container's exit status across reboots.
 fn has_ended(attempt: &Path) -> bool {
     read_exit(attempt).is_some() || read_container_end(attempt) == Some(ContainerEnd::Ended)
 }
 
-/// Whether the assignment in this folder is lost, but a log or a journal is there.
+/// Returns whether the assignment is lost but a log or journal remains.
 fn has_orphaned_data(folder: &Path) -> bool {
     let is_empty = |path: &Path| fs::read(path).is_ok_and(|bytes| is_blank(&bytes));
     let has_log = fs::metadata(folder.join("log")).is_ok_and(|metadata| metadata.len() > 0);
@@ -199,12 +198,12 @@ fn has_orphaned_data(folder: &Path) -> bool {
     is_empty(&folder.join(ASSIGNMENT)) && (has_log || has_journal)
 }
 
-/// Whether nothing of a file has come to the disk: some file systems then show zeros in its length.
+/// Returns whether a file's data never reached the disk. Some file systems then show it as zeros.
 fn is_blank(bytes: &[u8]) -> bool {
     bytes.iter().all(|byte| *byte == 0)
 }
 
-/// From when an attempt was written down until the last that was heard of it, by the times of its files.
+/// Estimates an attempt's duration from the modification times of its files.
 fn estimate_duration_us(attempt: &Attempt) -> Option<u64> {
     let modified = |path: &Path| fs::symlink_metadata(path).ok()?.modified().ok();
     let taken = modified(&attempt.folder.join(ASSIGNMENT))?;
@@ -217,7 +216,7 @@ fn estimate_duration_us(attempt: &Attempt) -> Option<u64> {
     u64::try_from(duration.ok()?.as_micros()).ok()
 }
 
-/// When the last reading of its devices was written down.
+/// Returns the time of the last write to the device metrics journal.
 fn devices_last_read(attempt: &Attempt) -> Option<SystemTime> {
     let spool = beneath::root(&attempt.spool()).ok()??;
     let segments = spool
@@ -230,7 +229,7 @@ fn devices_last_read(attempt: &Attempt) -> Option<SystemTime> {
     Some(newest.into_std())
 }
 
-/// Removes all that is left of an attempt.
+/// Removes all of an attempt's files.
 pub fn remove(attempt: &Path) -> io::Result<()> {
     let _crash_point = agent_host::crash_points::around("remove", "an attempt");
     socket::remove(attempt)?;
@@ -246,8 +245,7 @@ fn read(folder: &Path, key: Key) -> io::Result<Option<(Assignment, String)>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
-    // It is written whole and renamed, so only a crash of the machine leaves a name without its bytes, and
-    // that has ended whatever ran.
+    // The file is replaced atomically, so only a machine crash leaves it blank, and that ended the workload.
     if is_blank(&bytes) {
         return Ok(None);
     }
@@ -282,7 +280,7 @@ fn read(folder: &Path, key: Key) -> io::Result<Option<(Assignment, String)>> {
 mod tests {
     use super::*;
 
-    /// The bytes of version 1, as agents in the field have written them.
+    /// A version 1 record as written by released agents.
     const GOLDEN: &str = r#"{"version":1,"boot_id":"b","assignment":{"key":{"run":17,"attempt":1,"member":0},"epoch":3,"intent":"run","grace_ms":10000,"workload":{"name":"n","command":["true"]},"member_count":1,"fence":false}}"#;
 
     #[test]

@@ -1,9 +1,8 @@
-//! Secrets of members as files in memory: in no record, no environment and no log, and on no disk.
+//! Stores secrets as files on a tmpfs, so that they never reach a record, the environment, a log or a disk.
 //!
-//! Each member has a folder of its own beneath `/dev/shm`, named after its attempt's folder, so that the next agent
-//! finds it without a word. It goes when the member ends. Those of one agent lie in one folder, which is closed to
-//! workloads without a container where they can have mounts of their own; elsewhere they are the
-//! same user's, and could read each other's.
+//! Each rank has a folder under `/dev/shm`, removed when the rank ends. Its name derives from the attempt folder, so a
+//! restarted agent can find it. An agent's folders share one parent, which is hidden from process workloads if mount
+//! namespaces are available. Otherwise those workloads, running as one user, can read each other's secrets.
 
 use crate::attempt::{Attempt, LaunchFailure};
 use agent_core::Key;
@@ -19,12 +18,12 @@ use std::path::{Path, PathBuf};
 
 const TMPFS_ROOT: &str = "/dev/shm";
 const FOLDER_PREFIX: &str = "platform-secrets-";
-/// `TMPFS_MAGIC` of statfs(2).
+/// See statfs(2).
 const TMPFS_MAGIC: i64 = 0x0102_1994;
 
-/// Who knows the values: the coordinator, or a test.
+/// Provides secret values. Implemented by the coordinator client and by tests.
 pub trait SecretSource: Send + Sync + std::fmt::Debug + 'static {
-    /// The values of what a member may read, by name.
+    /// Fetches the secrets that a rank may read, keyed by name.
     fn secrets(
         &self,
         key: Key,
@@ -32,7 +31,7 @@ pub trait SecretSource: Send + Sync + std::fmt::Debug + 'static {
     ) -> BoxFuture<'_, Result<HashMap<String, Vec<u8>>, LaunchFailure>>;
 }
 
-/// Where the secrets of an attempt are, if it has asked for any.
+/// Returns the attempt's secrets folder, or `None` if it requested no secrets.
 pub fn folder(attempt: &Attempt) -> Option<PathBuf> {
     let secrets = &attempt.assignment.workload.secrets;
     (!secrets.is_empty()).then(|| path(&attempt.folder))
@@ -42,17 +41,17 @@ fn path(attempt: &Path) -> PathBuf {
     parent_folder(attempt).join(digest(attempt))
 }
 
-/// Where the secrets of all attempts beside this one are.
+/// Returns the parent of all secrets folders of this attempt's agent.
 pub fn parent_folder(attempt: &Path) -> PathBuf {
     tmpfs_path(FOLDER_PREFIX, attempt.parent().unwrap_or(attempt))
 }
 
-/// Where an agent of before 0.2 has put those of an attempt, which may live on.
+/// Returns the path used by agents before 0.2, whose attempts may still be running.
 fn legacy_path(attempt: &Path) -> PathBuf {
     tmpfs_path(FOLDER_PREFIX, attempt)
 }
 
-/// A folder in memory that belongs to one on the disk.
+/// Maps a folder on disk to a unique folder on the tmpfs.
 pub(crate) fn tmpfs_path(name: &str, folder: &Path) -> PathBuf {
     Path::new(TMPFS_ROOT).join(format!("{name}{}", digest(folder)))
 }
@@ -62,7 +61,7 @@ fn digest(folder: &Path) -> String {
     hex::encode(&digest[..8])
 }
 
-/// Asks for the values and writes them into memory. Safe to repeat.
+/// Fetches the secrets and writes them to the tmpfs. Idempotent.
 pub(crate) async fn materialize(
     attempt: &Attempt,
     source: &dyn SecretSource,
@@ -71,7 +70,6 @@ pub(crate) async fn materialize(
     let values = values.await?;
     let folder = path(&attempt.folder);
     write(&folder, &values).map_err(|error| {
-        // What is half there is of no use to anybody.
         let _ = fs::remove_dir_all(&folder);
         LaunchFailure::node(format!(
             "failed to write secrets to {}: {error}",
@@ -89,12 +87,12 @@ fn write(folder: &Path, values: &HashMap<String, Vec<u8>>) -> io::Result<()> {
     remove_folder(folder)?;
     let _crash_point = agent_host::crash_points::around("persist", "secrets");
     match create_folder(folder) {
-        // The end of another run has just removed the folder of all, which was empty.
+        // Another run's cleanup has just removed the empty parent folder.
         Err(error) if error.kind() == io::ErrorKind::NotFound => create_folder(folder)?,
         result => result?,
     }
     for (name, value) in values {
-        // The coordinator lets no other name in; a file elsewhere would be worse than a run that fails.
+        // Defense in depth against path traversal; the coordinator already validates names.
         if name.contains('/') || name.starts_with('.') {
             return Err(io::Error::other(format!("invalid secret name {name:?}")));
         }
@@ -130,7 +128,7 @@ impl std::fmt::Debug for SecretValues {
     }
 }
 
-/// `None` if one of them is gone, as after a reboot.
+/// Reads the attempt's secrets. Returns `None` if any is missing, e.g. after a reboot.
 pub fn values(attempt: &Attempt) -> Option<SecretValues> {
     /// The workload may have replaced the file.
     const MAX_BYTES: u64 = 1 << 20;
@@ -148,10 +146,10 @@ pub fn values(attempt: &Attempt) -> Option<SecretValues> {
     names.map(read).collect::<Option<_>>().map(SecretValues)
 }
 
-/// Forgets the secrets of the attempt with this folder, if there are any.
+/// Removes the attempt's secrets, if any.
 pub fn remove(attempt: &Path) -> io::Result<()> {
     remove_folder(&path(attempt))?;
-    // Of the last one the folder of all goes as well.
+    // Succeeds only if the parent is now empty.
     let _ = fs::remove_dir(parent_folder(attempt));
     remove_folder(&legacy_path(attempt))
 }
@@ -164,7 +162,7 @@ fn remove_folder(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// Everybody may make things in there, and the names can be guessed.
+/// Verifies that we own the folder: `/dev/shm` is world-writable and the names are predictable.
 fn check_owner(folder: &Path) -> io::Result<()> {
     let metadata = fs::symlink_metadata(folder)?;
     if !metadata.is_dir() || metadata.uid() != rustix::process::geteuid().as_raw() {

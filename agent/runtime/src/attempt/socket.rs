@@ -1,8 +1,7 @@
-//! Where a workload that serves listens: a socket in a folder that no other user can enter.
+//! The Unix socket of a serving workload, in a folder that only its owner can access.
 //!
-//! The path of a socket has 107 bytes at most, and a data folder may lie deeper than that. Then the socket's
-//! folder lies in `/tmp`, and a link in the attempt's folder leads there: by it the next agent finds it, and
-//! by it it is removed with the attempt.
+//! Socket paths are limited to 107 bytes. If the data folder is too deep, the socket folder is created in `/tmp` and
+//! symlinked from the attempt folder, so that a restarted agent can find and remove it.
 
 use agent_host::beneath;
 use agent_host::disk::ignore_missing;
@@ -13,15 +12,15 @@ use std::path::{Path, PathBuf};
 
 const FOLDER: &str = "serve";
 const SOCKET: &str = "socket";
-/// `sun_path` of a socket's address, without the zero at its end.
+/// Size of `sun_path`, excluding the trailing NUL.
 const MAX_PATH_BYTES: usize = 107;
 const FALLBACK_ROOT: &str = "/tmp";
 const FALLBACK_PREFIX: &str = "platform-serve-";
 
-/// Makes the socket's folder. Safe to repeat.
+/// Creates the socket folder. Idempotent.
 pub fn create_folder(attempt: &Path) -> io::Result<()> {
     let folder = attempt.join(FOLDER);
-    // Through the link, if it is one: what it leads to is gone after a boot.
+    // Follows the symlink, whose target is gone after a reboot.
     if folder.is_dir() {
         return Ok(());
     }
@@ -31,7 +30,7 @@ pub fn create_folder(attempt: &Path) -> io::Result<()> {
     if is_valid_socket_path(&folder.join(SOCKET)) {
         return private.create(&folder);
     }
-    // Whoever makes a folder there first has it; a name that is taken is somebody else's.
+    // Never reuse an existing folder: it may belong to another user.
     let names = (0_u64..).map(|number| format!("{FALLBACK_PREFIX}{}-{number}", std::process::id()));
     for fallback in names.map(|name| Path::new(FALLBACK_ROOT).join(name)) {
         match private.create(&fallback) {
@@ -43,18 +42,18 @@ pub fn create_folder(attempt: &Path) -> io::Result<()> {
     Err(io::ErrorKind::AlreadyExists.into())
 }
 
-/// Where the socket of an attempt with this folder is, or will be.
+/// Returns the attempt's socket path, which may not exist yet.
 pub fn path(attempt: &Path) -> PathBuf {
     let folder = attempt.join(FOLDER);
     fs::read_link(&folder).unwrap_or(folder).join(SOCKET)
 }
 
-/// Removes what of it lies outside the attempt's folder.
+/// Removes the fallback folder in `/tmp`, if any.
 pub(crate) fn remove(attempt: &Path) -> io::Result<()> {
     let Ok(fallback) = fs::read_link(attempt.join(FOLDER)) else {
         return Ok(());
     };
-    // The workload could have changed the link: nothing is removed but what `make` can have made.
+    // The workload can change the symlink, so only remove paths that `create_folder` could have created.
     let is_ours = fallback.parent() == Some(Path::new(FALLBACK_ROOT))
         && fallback
             .file_name()
@@ -66,7 +65,7 @@ pub(crate) fn remove(attempt: &Path) -> io::Result<()> {
     beneath::remove_folder(&fallback)
 }
 
-/// Whether a socket can have this path, also in a report and in a variable, which are text.
+/// Whether the path fits `sun_path` and is UTF-8, as reports and environment variables require.
 fn is_valid_socket_path(path: &Path) -> bool {
     path.to_str()
         .is_some_and(|path| path.len() <= MAX_PATH_BYTES)

@@ -1,5 +1,4 @@
-//! What the agent stores about an attempt's checkpoints and outputs. It lies outside the attempt's folder, which the
-//! workload can write.
+//! An attempt's checkpoint and output state, stored outside the attempt folder, which the workload can write to.
 
 use super::Attempt;
 use agent_host::disk::replace;
@@ -8,7 +7,7 @@ use serde::de::DeserializeOwned;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// `attempts/run-17-1-0.state` for `attempts/run-17-1-0`. It is created on first use.
+/// Returns the state folder, e.g. `attempts/run-17-1-0.state`. It is created on first use.
 pub fn folder(attempt: &Path) -> PathBuf {
     attempt.with_extension("state")
 }
@@ -18,7 +17,7 @@ pub fn exists(attempt: &Attempt, name: &str) -> bool {
     folder(&attempt.folder).join(name).exists()
 }
 
-/// `None` if the file is missing, or a power loss has damaged it.
+/// Loads a value. Returns `None` if the file is missing or corrupt, e.g. after a power loss.
 pub fn load<T: DeserializeOwned>(attempt: &Attempt, name: &str) -> Option<T> {
     serde_json::from_slice(&fs::read(folder(&attempt.folder).join(name)).ok()?).ok()
 }
@@ -30,7 +29,7 @@ pub fn save(attempt: &Attempt, name: &str, value: &impl Serialize) -> io::Result
     replace(&folder, name, &serde_json::to_vec(value)?)
 }
 
-/// For state that only a restarted agent needs: a full disk must not stop the uploads that would free it.
+/// Saves state needed only after a restart. Errors are logged: a full disk must not block uploads that free it.
 pub fn save_or_warn(attempt: &Attempt, name: &str, value: &impl Serialize) {
     if let Err(error) = save(attempt, name, value) {
         tracing::warn!(run = %attempt.key(), %error, "failed to write {name}");

@@ -1,5 +1,5 @@
-//! The files of an attempt that the coordinator already has. None is uploaded twice, and a checkpoint's local snapshot can
-//! be deleted although a later record refers to the same content.
+//! Tracks the files that an attempt has uploaded. This avoids duplicate uploads, and lets a local snapshot be deleted
+//! even if a later record refers to the same content.
 
 use super::{Attempt, state};
 use platform_spec::checkpoints::CheckpointFile;
@@ -8,12 +8,12 @@ use std::io::{self, BufRead as _, BufReader, Write as _};
 
 const FILE: &str = "uploads.ndjson";
 
-/// Appends files to the list. Path and time are empty for one that is not part of a checkpoint.
+/// Records files as uploaded. Path and time are empty for files that are not part of a checkpoint.
 pub fn add(attempt: &Attempt, files: &[CheckpointFile]) -> io::Result<()> {
     if files.is_empty() {
         return Ok(());
     }
-    // Each begins a line, so that one torn by a full disk does not spoil the next.
+    // The newline goes first, so that a torn write cannot corrupt the next entry.
     let mut lines = Vec::new();
     for file in files {
         lines.push(b'\n');
@@ -28,7 +28,7 @@ pub fn add(attempt: &Attempt, files: &[CheckpointFile]) -> io::Result<()> {
         .write_all(&lines)
 }
 
-/// The list, oldest first.
+/// Lists the uploaded files, oldest first.
 pub fn list(attempt: &Attempt) -> impl Iterator<Item = CheckpointFile> + use<> {
     let file = File::open(state::folder(&attempt.folder).join(FILE));
     let lines = file

@@ -1,8 +1,7 @@
-//! The node's cache of content-addressed blobs: fetched once, checked, kept up to a size.
+//! The node's size-limited LRU cache of content-addressed blobs.
 //!
-//! A blob in use is never evicted: [`Blob`] holds it. Two who want the same blob wait for one fetch. What an agent
-//! before has left is read once before it is given to anybody: a disk may have changed it, and a run would take other
-//! code or weights for its own.
+//! A [`Blob`] handle pins its file against eviction. Concurrent requests share one download. Blobs left by a previous
+//! agent are verified before first use, so that disk corruption never reaches a run.
 
 use crate::attempt::{LaunchFailure, storage_failure};
 use agent_host::tree;
@@ -16,20 +15,20 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::SystemTime;
 
-/// Why a blob could not be read from its source.
+/// An error reading a blob from its source.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
-    /// The store lacks it.
+    /// The blob does not exist in the store.
     #[error("blob {0} not found in the store")]
     Missing(String),
-    /// The store cannot be reached or broke off.
+    /// The store is unreachable or the transfer was interrupted.
     #[error("{0}")]
     Unavailable(String),
 }
 
-/// Where blobs come from: the coordinator, or a test.
+/// Provides blob content. Implemented by the coordinator client and by tests.
 pub trait BlobSource: Send + Sync + std::fmt::Debug + 'static {
-    /// Streams one blob into `sink`, chunk by chunk; an error of the sink ends it.
+    /// Streams a blob into `sink`, stopping at the first sink error.
     fn read<'a>(
         &'a self,
         sha256: &'a str,
@@ -37,14 +36,14 @@ pub trait BlobSource: Send + Sync + std::fmt::Debug + 'static {
     ) -> BoxFuture<'a, Result<io::Result<()>, FetchError>>;
 }
 
-/// A cached blob; it stays while this lives.
+/// Handle to a cached blob, which prevents its eviction.
 #[derive(Debug)]
 pub struct Blob {
     path: PathBuf,
 }
 
 impl Blob {
-    /// Where its bytes lie.
+    /// Returns the path of the cached file.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -54,11 +53,11 @@ type FetchLock = Arc<tokio::sync::Mutex<()>>;
 
 #[derive(Debug, Default)]
 struct CacheState {
-    /// One gate for each hash being fetched.
+    /// Per-hash locks of in-flight fetches.
     fetching: HashMap<String, FetchLock>,
-    /// Blobs somebody holds.
+    /// Blobs with a live handle.
     pinned: HashMap<String, Weak<Blob>>,
-    /// Blobs that this agent has fetched or read, with their sizes.
+    /// Sizes in bytes of the blobs verified by this process.
     verified: HashMap<String, u64>,
 }
 
@@ -92,7 +91,7 @@ impl BlobCache {
         })
     }
 
-    /// The blob of this hash, from the cache or the source.
+    /// Returns the blob, downloading it on a cache miss.
     pub async fn fetch(&self, sha256: &str) -> Result<Arc<Blob>, LaunchFailure> {
         if !is_sha256(sha256) {
             return Err(LaunchFailure::user(format!(
@@ -121,7 +120,7 @@ impl BlobCache {
             {
                 state.verified.insert(sha256.to_owned(), metadata.len());
             }
-            // Who still waits keeps the gate: a newcomer with another would write the same file.
+            // Keep the lock while it has waiters: a second lock would allow concurrent writes to the file.
             if Arc::strong_count(&fetch_lock) <= 2 {
                 state.fetching.remove(sha256);
             }
@@ -146,7 +145,7 @@ impl BlobCache {
             return Some(blob);
         }
         let path = self.folder.join(sha256);
-        // Its modification time says when it was last asked for: eviction takes the oldest.
+        // The mtime records the last use, for LRU eviction.
         let file = fs::File::open(&path).ok()?;
         if state.verified.get(sha256) != Some(&file.metadata().ok()?.len()) {
             return None;
@@ -159,7 +158,7 @@ impl BlobCache {
         Some(blob)
     }
 
-    /// Whether the blob is there with the bytes that its name says.
+    /// Whether the cached file exists and matches its hash.
     async fn is_intact(&self, sha256: &str) -> bool {
         let path = self.folder.join(sha256);
         let read = match fs::File::open(&path) {
@@ -193,7 +192,7 @@ impl BlobCache {
                 let actual = hex::encode(hasher.finalize());
                 if actual == sha256 {
                     let _crash_point = agent_host::crash_points::around("persist", "a blob");
-                    // Its name is taken as proof of its bytes from here on, also after a power loss.
+                    // Sync before renaming: the name must imply the content, even after a power loss.
                     file.sync_all().map_err(storage)?;
                     return fs::rename(&temporary, self.folder.join(sha256)).map_err(storage);
                 }
@@ -211,7 +210,7 @@ impl BlobCache {
         Err(failure)
     }
 
-    /// Removes the least recently used blobs that nobody holds, until the cache fits.
+    /// Evicts unpinned blobs in LRU order until the cache is within its limit.
     fn evict(&self) {
         let mut state = self.lock();
         state.pinned.retain(|_, pinned| pinned.strong_count() > 0);
@@ -248,7 +247,7 @@ pub async fn has_hash(mut file: fs::File, sha256: &str) -> io::Result<bool> {
     Ok(hash == sha256)
 }
 
-/// What tells what belongs to an agent with this folder from what belongs to another on the same machine.
+/// Derives a short ID from the agent's folder, to distinguish agents on one machine.
 pub fn agent_id(agent: &Path) -> String {
     let folder = agent.canonicalize().unwrap_or_else(|_| agent.to_owned());
     hex::encode(&Sha256::digest(folder.as_os_str().as_encoded_bytes())[..4])

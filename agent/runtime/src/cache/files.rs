@@ -1,9 +1,8 @@
-//! Lays out the files of a list beneath a root and nowhere else: models, whose weights many runs share.
+//! Copies the files of a manifest, such as model weights, from the blob cache into a root folder.
 //!
-//! The list is checked as a whole before the first byte is fetched. Files are copied out of the node's cache
-//! and never linked to it: a workload runs as the agent's own user, and by a link it could change what the
-//! cache holds for others. The copy is the kernel's, which shares the blocks of both where the file system
-//! can (XFS, Btrfs); elsewhere a GiB costs what its disk takes to write it.
+//! The manifest is validated before anything is fetched. Files are copied rather than linked, because workloads run as
+//! the agent's user and could modify the shared cache through a link. The kernel uses reflinks where supported (XFS,
+//! Btrfs); elsewhere the copy runs at disk speed.
 
 use crate::attempt::{LaunchFailure, storage_failure};
 use crate::cache::blobs::{Blob, BlobCache};
@@ -18,17 +17,17 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// Most files of a list. A model has a handful, one in shards some hundreds.
+/// A sharded model has a few hundred files.
 const MAX_FILES: usize = 100_000;
-/// Longest list that is read: 100,000 files with long names.
+/// Enough for 100,000 files with long names.
 const MAX_LIST_BYTES: u64 = 32 << 20;
-/// Longest path, as the registry of models has it.
+/// Matches the model registry's limit.
 const MAX_PATH_BYTES: usize = 1024;
-/// Longest part of a path on the file systems of Linux.
+/// Linux's `NAME_MAX`.
 const MAX_NAME_BYTES: usize = 255;
-/// Small files wait for the store and the disk rather than for bytes; four at once hide most of that.
+/// Small files are latency-bound; four concurrent fetches hide most of the latency.
 const MAX_CONCURRENT_FETCHES: usize = 4;
-/// A copy whose run was given up ends after so much.
+/// Cancellation is checked between chunks of this size.
 const COPY_CHUNK_BYTES: u64 = 64 << 20;
 
 #[derive(serde::Deserialize)]
@@ -36,62 +35,62 @@ struct FileList {
     files: Vec<Artifact>,
 }
 
-/// Why a list was refused.
+/// A file list validation error.
 #[derive(Debug, thiserror::Error)]
 pub enum FileListError {
-    /// No list at all.
+    /// The list cannot be parsed.
     #[error(
         "invalid file list: {0}; expected {{\"files\":[{{\"path\":...,\"sha256\":...,\"size_bytes\":...}}]}}"
     )]
     Malformed(serde_json::Error),
-    /// Longer than any list is.
+    /// The list exceeds the size limit.
     #[error("file list has {size_bytes} bytes; the limit is {limit_bytes}")]
     TooLong {
-        /// Its length.
+        /// Actual size.
         size_bytes: u64,
-        /// Allowed.
+        /// Maximum size.
         limit_bytes: u64,
     },
     /// Too many files.
     #[error("file list has {count} files; the limit is {limit}")]
     TooMany {
-        /// Named.
+        /// Actual number of files.
         count: usize,
-        /// Allowed.
+        /// Maximum number of files.
         limit: usize,
     },
-    /// A path that is absolute, climbs out, or that no file system takes.
+    /// A path is absolute, escapes the root, or is otherwise invalid.
     #[error(
         "invalid path {0:?} in file list: expected a plain relative path of at most {MAX_PATH_BYTES} \
          bytes, without \"..\""
     )]
     Path(String),
-    /// Bytes that nobody can have.
+    /// A content hash is malformed.
     #[error("invalid hash {sha256:?} for {path:?} in file list: expected a lower-case SHA-256")]
     InvalidHash {
-        /// The file.
+        /// Path of the entry.
         path: String,
-        /// Its address.
+        /// The malformed hash.
         sha256: String,
     },
-    /// One path for two files.
+    /// Two entries have the same path.
     #[error("file list contains {0:?} twice")]
     Duplicate(String),
-    /// A file where a folder is needed.
+    /// An entry is nested under another file.
     #[error("invalid path {path:?} in file list: its parent {file:?} is a file")]
     ParentIsFile {
-        /// The inner one.
+        /// Path of the nested entry.
         path: String,
-        /// The outer one.
+        /// Path of the conflicting file.
         file: String,
     },
 }
 
-/// Reads a list and checks all of it.
+/// Parses and validates a file list.
 ///
 /// # Errors
 ///
-/// What no honest list has.
+/// The list is malformed, exceeds a limit, or has invalid or conflicting paths.
 pub fn parse(list: &[u8]) -> Result<Vec<Artifact>, FileListError> {
     let FileList { mut files } = serde_json::from_slice(list).map_err(FileListError::Malformed)?;
     if files.len() > MAX_FILES {
@@ -111,7 +110,7 @@ pub fn parse(list: &[u8]) -> Result<Vec<Artifact>, FileListError> {
             });
         }
     }
-    // Part by part, so that what lies beneath a path follows it at once.
+    // Sort by component, so that descendants directly follow their ancestor.
     files.sort_by(|one, other| Path::new(&one.path).cmp(Path::new(&other.path)));
     for pair in files.windows(2) {
         let [file, next] = pair else { continue };
@@ -128,7 +127,7 @@ pub fn parse(list: &[u8]) -> Result<Vec<Artifact>, FileListError> {
     Ok(files)
 }
 
-/// A path with one spelling, that a file system takes.
+/// Whether the path is relative, normalized and within file system limits.
 fn is_normalized(path: &str) -> bool {
     path.len() <= MAX_PATH_BYTES
         && !path.contains('\0')
@@ -141,7 +140,6 @@ fn truncate(text: &str) -> String {
     text.chars().take(80).collect()
 }
 
-/// Reads the list that a blob holds.
 pub(crate) async fn read(list: Arc<Blob>) -> Result<Vec<Artifact>, LaunchFailure> {
     let reading = move || {
         let storage = |error: io::Error| {
@@ -164,8 +162,7 @@ pub(crate) async fn read(list: Arc<Blob>) -> Result<Vec<Artifact>, LaunchFailure
     run_blocking(reading).await
 }
 
-/// Fetches each file and lays it out beneath `root`, where nothing may be in its place. Dropping the future
-/// gives up.
+/// Fetches the files and copies them under `root` without overwriting. Dropping the future cancels the copy.
 pub(crate) async fn materialize(
     files: Vec<Artifact>,
     root: &Path,
@@ -237,8 +234,7 @@ fn copy_blob(
     Err(LaunchFailure::node("file copy was cancelled"))
 }
 
-/// Whether a place cannot be had for what stands there, such as a link that leaves the folder; the rest is
-/// the disk's own trouble.
+/// Whether the error is caused by an existing entry, such as an escaping symlink, rather than by the disk.
 fn is_path_conflict(error: &io::Error) -> bool {
     matches!(
         error.kind(),

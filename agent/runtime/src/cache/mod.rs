@@ -1,4 +1,4 @@
-//! What this node fetches or unpacks once for all runs, and lays out for each.
+//! The node's blob cache, and extraction of its packages and files into working directories.
 
 pub mod blobs;
 pub mod files;

@@ -1,8 +1,7 @@
-//! Unpacks a packed folder (tar.zst) beneath a root and nowhere else.
+//! Safely extracts a package (tar.zst) into a root folder.
 //!
-//! Every path is resolved by cap-std beneath the open root, never by string, so `..`, absolute paths
-//! and links that leave the folder fail in the kernel or here, each with its own words. Bytes and
-//! entries are bounded, because a small archive can hold a very large one.
+//! Paths are resolved through cap-std, so `..`, absolute paths and symlinks cannot escape the root. Total size and
+//! entry count are limited to guard against decompression bombs.
 
 use crate::attempt::{LaunchFailure, storage_failure};
 use agent_host::beneath;
@@ -14,67 +13,66 @@ use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 use tar::EntryType;
 
-/// Most bytes a package may unpack to. The packer refuses far smaller folders; this only bounds harm.
+/// Maximum unpacked size. Only a safety limit: the packer rejects much smaller folders.
 pub const MAX_UNPACKED_BYTES: u64 = 20 << 30;
-/// Most bytes of a name, a link or whatever else stands before an entry's content: they are read into memory, and
-/// may be as long as the archive says.
+/// Limits an entry's name, link target and other metadata, which are read into memory.
 const MAX_HEADER_BYTES: u64 = 1 << 20;
-/// Most entries a package may hold.
+/// Maximum number of entries in a package.
 pub const MAX_ENTRIES: u64 = 500_000;
 
-/// Why a package was refused.
+/// A package extraction error.
 #[derive(Debug, thiserror::Error)]
 pub enum PackageError {
-    /// Not absolute is allowed, this was.
+    /// An entry has an absolute path.
     #[error("package entry {0:?} is an absolute path; entries must be relative")]
     Absolute(PathBuf),
-    /// Climbs out.
+    /// An entry's path contains `..`.
     #[error("package entry {0:?} has a \"..\"; entries must stay in the folder")]
     Escapes(PathBuf),
-    /// A link whose target is elsewhere.
+    /// A symlink points outside the root.
     #[error("package entry {path:?} links to {target:?}, which leaves the folder")]
     LinkEscapes {
-        /// The link.
+        /// Path of the symlink.
         path: PathBuf,
-        /// Where it points.
+        /// Target of the symlink.
         target: PathBuf,
     },
-    /// A device, a fifo, or something newer.
+    /// An entry has an unsupported type, such as a device or FIFO.
     #[error(
         "package entry {path:?} is of kind {kind:?}; only files, folders and links are unpacked"
     )]
     UnsupportedType {
-        /// The entry.
+        /// Path of the entry.
         path: PathBuf,
-        /// What it is.
+        /// Type of the entry.
         kind: EntryType,
     },
-    /// Too much in all.
+    /// The unpacked size exceeds the limit.
     #[error("the package unpacks to more than {limit} bytes")]
     TooManyBytes {
-        /// Allowed.
+        /// Maximum size in bytes.
         limit: u64,
     },
     /// Too many entries.
     #[error("the package holds more than {limit} entries")]
     TooManyEntries {
-        /// Allowed.
+        /// Maximum number of entries.
         limit: u64,
     },
-    /// The archive itself is broken.
+    /// The archive is corrupt.
     #[error("the package cannot be read as tar.zst: {0}")]
     Corrupt(io::Error),
-    /// The disk said no.
+    /// A local I/O error.
     #[error("{path}: {error}")]
     Storage {
-        /// Where.
+        /// Path being accessed.
         path: PathBuf,
-        /// What it said.
+        /// Underlying error.
         error: io::Error,
     },
 }
 
-/// Unpacks into `root`, replacing whatever an interrupted try left there.
+/// Unpacks into `root`, replacing any existing content.
 pub fn unpack(archive: &Path, root: &Path) -> Result<(), LaunchFailure> {
     clear(root)?;
     let _crash_point = agent_host::crash_points::around("persist", "a package");
@@ -90,14 +88,13 @@ pub fn unpack(archive: &Path, root: &Path) -> Result<(), LaunchFailure> {
     })
 }
 
-/// Makes `root` an empty folder, whatever an interrupted try left there.
 pub(crate) fn clear(root: &Path) -> Result<(), LaunchFailure> {
     beneath::remove_folder(root)
         .and_then(|()| fs::create_dir_all(root))
         .map_err(|error| storage_failure(root, &error))
 }
 
-/// Unpacks a stream with the bounds given.
+/// Unpacks a stream within the given limits.
 pub fn unpack_from(
     archive: impl Read,
     root: &Path,
@@ -173,7 +170,7 @@ pub fn unpack_from(
     Ok(())
 }
 
-/// Ends a stream with an error where more is read of it than is left.
+/// A reader that fails once `remaining` bytes have been read.
 struct LimitedReader<'a, R> {
     from: R,
     remaining: &'a Cell<u64>,
@@ -218,7 +215,6 @@ fn relative(path: &Path) -> Result<PathBuf, PackageError> {
     Ok(clean)
 }
 
-/// Whether a link's target, read from where the link stands, stays beneath the root.
 fn link_stays_in_root(link: &Path, target: &Path) -> bool {
     let mut depth = link.components().count().saturating_sub(1);
     for component in target.components() {
@@ -237,7 +233,7 @@ enum CopyError {
     Write(io::Error),
 }
 
-/// Copies and says which side failed: a broken archive is the user's, a full disk the node's.
+/// Distinguishes read errors (the user's corrupt archive) from write errors (the node's disk).
 fn copy(from: &mut impl Read, to: &mut impl io::Write) -> Result<(), CopyError> {
     let mut buffer = vec![0; 64 << 10];
     loop {

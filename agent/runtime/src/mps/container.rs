@@ -1,8 +1,7 @@
-//! A daemon of MPS in a container, for it alone: it ends with it, nobody else's memory is there, and no error but its
-//! own ends what runs in it. NVIDIA's toolkit puts the programs into the container with the driver.
+//! A private MPS daemon inside a container. It exits with the container and isolates memory and faults from other runs.
+//! NVIDIA's container toolkit injects its binaries together with the driver.
 //!
-//! Processors are not parted here. Several daemons of one device take turns on it, and who has its turn had better have
-//! all of them.
+//! Compute is not limited: daemons on one device are time-sliced, so each should use all SMs during its slice.
 
 use super::Mps;
 use super::daemon::shared_device;
@@ -11,14 +10,14 @@ use agent_host::beneath;
 use std::collections::BTreeMap;
 use std::{fs, io};
 
-/// What the daemon is begun by.
+/// Shell that runs the daemon's start script.
 pub const SHELL: &str = "/bin/sh";
-/// Among the temporary files of an attempt whose container is to have a daemon: where its sockets are.
+/// Socket folder within the attempt's temporary folder. Its presence enables the daemon.
 const FOLDER: &str = "mps";
-/// In that folder once the daemon has a server.
+/// Created in the socket folder once the MPS server is active.
 const READY_MARKER: &str = "serves";
-/// Without a server, whoever used the device would be refused by the daemon. So there is none then, and the container
-/// is watched alone. A server takes a second or so to begin, and some seconds after which it never will.
+/// Starts the daemon and waits up to 5 s for its server (typically 1 s). A daemon without a server rejects all clients,
+/// so on failure it is stopped and the container's GPU memory is only monitored.
 const START_SCRIPT: &str = r#"
 ask() { echo "$1" | nvidia-cuda-mps-control; }
 serves() {
@@ -37,22 +36,22 @@ else
   unset CUDA_MPS_PIPE_DIRECTORY CUDA_MPS_LOG_DIRECTORY CUDA_MPS_PINNED_DEVICE_MEM_LIMIT
 fi > /dev/null 2>&1
 exec "$@""#;
-/// A server takes some of the device itself, which is seen as its container's.
+/// GPU memory used by the MPS server, which counts against the container.
 const SERVER_MIB: u64 = 64;
 
 impl Mps {
-    /// Has the container of an attempt begin with a daemon, if that can hold it and nothing better does. `variables` are
-    /// the names of those that its image sets.
+    /// Enables a daemon in the attempt's container if MPS is the best available way to limit it. `variables` are the
+    /// names of the image's environment variables.
     ///
     /// # Errors
     ///
-    /// The disk's.
+    /// The socket folder cannot be created.
     pub fn enable_in_container<'a>(
         &self,
         attempt: &Attempt,
         variables: impl IntoIterator<Item = &'a str>,
     ) -> io::Result<()> {
-        // What an image does by itself begins with nothing else, and shells pass on no variable of another name.
+        // The image's default command cannot be wrapped, and shells drop variables with non-identifier names.
         let is_shell_identifier = |name: &str| {
             let is_letter = |byte: u8| byte.is_ascii_alphabetic() || byte == b'_';
             let is_inner = |byte: u8| is_letter(byte) || byte.is_ascii_digit();
@@ -67,21 +66,21 @@ impl Mps {
     }
 }
 
-/// Whether the container is to begin with a daemon.
+/// Whether the container should start an MPS daemon.
 pub fn is_enabled(attempt: &Attempt) -> bool {
     attempt.temporary().join(FOLDER).is_dir()
 }
 
-/// Has a container that was never started begin without one.
+/// Disables the daemon for a container that has not started yet.
 ///
 /// # Errors
 ///
-/// The disk's.
+/// The socket folder cannot be removed.
 pub fn remove(attempt: &Attempt) -> io::Result<()> {
     fs::remove_dir(attempt.temporary().join(FOLDER))
 }
 
-/// Puts the daemon in front of a command; `temporary` is where the container has the attempt's temporary files.
+/// Wraps a command in the start script. `temporary` is the attempt's temporary folder inside the container.
 pub fn wrap_command(
     attempt: &Attempt,
     temporary: &str,
@@ -108,7 +107,6 @@ pub fn wrap_command(
     wrapper.into_iter().chain(command).collect()
 }
 
-/// Whether a daemon within holds the attempt's container.
 pub(super) fn is_active(attempt: &Attempt) -> bool {
     let temporary = beneath::root(&attempt.temporary()).ok().flatten();
     let folder = temporary.and_then(|all| beneath::folder(&all, FOLDER).ok()?);
@@ -121,7 +119,7 @@ mod tests {
     use std::path::Path;
     use std::process::Command;
 
-    /// Has a server for whoever asks, if any.
+    /// Installs a fake control program that reports `servers`, and fails to start one if that is empty.
     fn install_fake_control(programs: &Path, servers: &str) {
         let program = programs.join("nvidia-cuda-mps-control");
         let script = format!(
@@ -129,8 +127,7 @@ mod tests {
              start_server*) [ {servers} ] ;;\nget_server_list) echo {servers} ;;\n\
              *status\\ {servers}) echo ACTIVE\nesac\n"
         );
-        // Written by a child. Opened here, the file could be inherited by what another test starts, and a file that is
-        // open for writing cannot be executed.
+        // Write from a child: another test's fork could inherit our descriptor and cause ETXTBSY.
         let write = ["-c", r#"printf %s "$0" > "$1" && chmod +x "$1""#, &script];
         let written = Command::new("sh").args(write).arg(program).status();
         assert!(written.unwrap().success());

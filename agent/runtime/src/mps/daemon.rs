@@ -1,4 +1,4 @@
-//! The MPS daemon of each GPU, which runs without a container share.
+//! Per-GPU MPS daemons, shared by runs without a container.
 
 use crate::attempt::Attempt;
 use crate::attempt::secrets::tmpfs_path;
@@ -12,43 +12,43 @@ use std::{fs, io};
 use tokio::process::Command;
 
 const PROGRAM: &str = "nvidia-cuda-mps-control";
-/// What any daemon answers, and nothing comes of.
+/// A side-effect-free command that every daemon supports.
 const PING_COMMAND: &str = "get_default_active_thread_percentage\n";
 const FOLDER_PREFIX: &str = "platform-mps-";
-/// In the folder of an attempt that it holds: where the daemon's sockets are.
+/// File in an attached attempt's folder that holds the path of the daemon's sockets.
 const MARKER_FILE: &str = "mps";
 
-/// Whether this node has the service.
+/// Whether the MPS control program is on PATH.
 pub fn is_installed() -> bool {
     let folders = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&folders).any(|folder| folder.join(PROGRAM).exists())
 }
 
-/// The daemons of this node's devices.
+/// Manages the MPS daemons of this node's devices.
 #[derive(Debug)]
 pub struct Mps {
     folder: PathBuf,
     logs: PathBuf,
-    /// What holds each device's runs without it.
+    /// Memory cap mechanism of each device without MPS.
     caps: BTreeMap<String, MemoryCap>,
 }
 
 impl Mps {
-    /// Of the agent with this folder; `caps` says what the devices have to hold runs by without it.
+    /// Creates the manager for an agent folder. `caps` gives each device's memory cap mechanism without MPS.
     pub fn new(agent: &Path, caps: BTreeMap<String, MemoryCap>) -> Self {
         Self {
-            // A socket's path is short, and the agent's need not be.
+            // The agent's folder may exceed the length limit of socket paths.
             folder: tmpfs_path(FOLDER_PREFIX, agent),
             logs: agent.join("mps"),
             caps,
         }
     }
 
-    /// Has the device's daemon hold an attempt, if it is one that it can and nothing better does.
+    /// Attaches an attempt to its device's daemon if MPS is the best available way to limit it.
     ///
     /// # Errors
     ///
-    /// In words, why it does not: the attempt is watched alone then.
+    /// The daemon cannot be used. The attempt's GPU memory is then only monitored.
     pub async fn attach(&self, attempt: &Attempt) -> Result<(), String> {
         let Some(device) = self.device_for(attempt) else {
             return Ok(());
@@ -59,18 +59,18 @@ impl Mps {
             .map_err(|error| format!("failed to write the MPS marker: {error}"))
     }
 
-    /// The device whose part a daemon can hold an attempt to, and nothing better does.
+    /// Returns the attempt's shared device, unless it has a stronger memory cap than monitoring.
     pub(super) fn device_for<'a>(&self, attempt: &'a Attempt) -> Option<&'a GrantedDevice> {
         let watched =
             |device: &&GrantedDevice| self.caps.get(&device.id) == Some(&MemoryCap::Watch);
         shared_device(&attempt.assignment).filter(watched)
     }
 
-    /// Starts the daemon of a device where none answers, and says where its sockets are.
+    /// Starts the device's daemon unless it already responds, and returns its socket folder.
     ///
     /// # Errors
     ///
-    /// In words, why there is none.
+    /// The daemon cannot be started.
     pub async fn start(&self, device: &str) -> Result<PathBuf, String> {
         let pipes = self.folder.join(device);
         let logs = self.logs.join(device);
@@ -83,13 +83,13 @@ impl Mps {
                 .env("CUDA_VISIBLE_DEVICES", device)
                 .env("CUDA_MPS_PIPE_DIRECTORY", &pipes)
                 .env("CUDA_MPS_LOG_DIRECTORY", &logs)
-                // The daemon keeps these, and would keep us waiting for the end of them.
+                // The daemon would inherit pipes and keep us waiting for EOF.
                 .stdout(Stdio::null())
                 .stderr(Stdio::null());
             command
         };
         if !succeeds(daemon(None), PING_COMMAND).await? {
-            // Somebody else may have started it meanwhile, and then this one says that it cannot.
+            // Ignore the exit status: the daemon may have been started concurrently.
             succeeds(daemon(Some("-d")), "").await?;
             if !succeeds(daemon(None), PING_COMMAND).await? {
                 return Err(format!("{PROGRAM} failed to start; see {}", logs.display()));
@@ -99,7 +99,6 @@ impl Mps {
     }
 }
 
-/// Whether the program ends well when it is told this.
 async fn succeeds(mut command: Command, input: &str) -> Result<bool, String> {
     match subprocess::run(&mut command, input).await {
         Ok(output) => Ok(output.status.success()),
@@ -110,7 +109,7 @@ async fn succeeds(mut command: Command, input: &str) -> Result<bool, String> {
     }
 }
 
-/// The one device of which an assignment has a part. A process speaks to one daemon, so several are not held.
+/// Returns the assignment's device if it has exactly one, with a memory cap. A process can use only one daemon.
 pub(crate) fn shared_device(assignment: &Assignment) -> Option<&GrantedDevice> {
     match assignment.devices.as_slice() {
         [device] if !device.simulated && device.memory_mib > 0 => Some(device),
@@ -118,7 +117,7 @@ pub(crate) fn shared_device(assignment: &Assignment) -> Option<&GrantedDevice> {
     }
 }
 
-/// The device whose daemon holds an attempt.
+/// Returns the device whose daemon the attempt is attached to.
 pub fn device_of(attempt: &Attempt) -> Option<&str> {
     let device = shared_device(&attempt.assignment)?;
     is_attached(attempt).then_some(&device.id)
@@ -128,7 +127,7 @@ pub(crate) fn is_attached(attempt: &Attempt) -> bool {
     attempt.folder.join(MARKER_FILE).exists()
 }
 
-/// What tells an attempt's processes of the daemon and of their part.
+/// Returns the variables that connect an attempt to its daemon and set its limits.
 pub fn variables(attempt: &Attempt) -> Vec<(String, String)> {
     let pipes = fs::read_to_string(attempt.folder.join(MARKER_FILE)).ok();
     let (Some(pipes), Some(device)) = (pipes, shared_device(&attempt.assignment)) else {
@@ -136,7 +135,7 @@ pub fn variables(attempt: &Attempt) -> Vec<(String, String)> {
     };
     let mut variables = vec![
         ("CUDA_MPS_PIPE_DIRECTORY", pipes),
-        // Of the first device that it sees, which is its only one.
+        // Device 0 is the only device visible to the attempt.
         (
             "CUDA_MPS_PINNED_DEVICE_MEM_LIMIT",
             format!("0={}M", device.memory_mib),

@@ -1,19 +1,19 @@
-//! Packages that the platform's policy binds to an index of packages. An environment keeps its pip to that.
+//! Makes pip install packages only from the index that the policy binds them to.
 //!
-//! uv cannot be kept to it: it binds whole names alone, and only those that a project requires itself.
+//! uv cannot enforce this: it only binds exact names, and only direct dependencies.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::{fs, io};
 
 const HOOK: &str = include_str!("platform_indexes.py");
-/// Has Python read the module when it starts.
+/// Makes Python import the hook at start-up.
 const STARTUP_IMPORT: &str = "import platform_indexes\n";
 
-/// Names of packages, and `prefix*`, to where alone they come from.
+/// Maps a package name or `prefix*` to its only allowed index.
 pub type Indexes = BTreeMap<String, String>;
 
-/// What belongs among the packages of an environment, by name; nothing where nothing is bound.
+/// Returns the hook's files for `site-packages` as (name, content); empty if no package is bound.
 pub fn files(indexes: &Indexes) -> Vec<(&'static str, String)> {
     if indexes.is_empty() {
         return Vec::new();
@@ -28,7 +28,7 @@ pub fn files(indexes: &Indexes) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// Has the pip of an environment keep to them.
+/// Installs the hook into an environment's `site-packages`.
 pub fn bind(packages: &Path, indexes: &Indexes) -> io::Result<()> {
     let mut files = files(indexes).into_iter();
     files.try_for_each(|(name, content)| fs::write(packages.join(name), content))

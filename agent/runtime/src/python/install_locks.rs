@@ -1,18 +1,18 @@
-//! One after the other for each key: what two runs want at once is made once.
+//! Serializes installs per key, so that concurrent runs build an environment only once.
 
 use crate::Progress;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::sync::{Mutex as Gate, OwnedMutexGuard};
 
-/// Whose turn it is, by key.
+/// A set of async locks, one per key.
 #[derive(Debug, Default)]
 pub struct InstallLocks {
     locks: Mutex<HashMap<String, Weak<Gate<()>>>>,
 }
 
 impl InstallLocks {
-    /// Waits for a turn, which ends when it is dropped. Whoever had it before may have left nothing to do.
+    /// Acquires the lock for `key`. The previous holder may already have done the install.
     pub async fn acquire(&self, key: &str, progress: &Progress) -> OwnedMutexGuard<()> {
         let mutex = self.mutex(key);
         if let Ok(guard) = Arc::clone(&mutex).try_lock_owned() {
@@ -24,7 +24,7 @@ impl InstallLocks {
 
     fn mutex(&self, key: &str) -> Arc<Gate<()>> {
         let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
-        // Who waits or works keeps the gate: a newcomer with another would work beside them.
+        // Holders and waiters keep their mutex alive, so there is never a second one for a key.
         locks.retain(|_, mutex| mutex.strong_count() > 0);
         if let Some(mutex) = locks.get(key).and_then(Weak::upgrade) {
             return mutex;

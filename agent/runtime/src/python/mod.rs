@@ -1,4 +1,4 @@
-//! What both runtimes need to install a run's Python packages.
+//! Python package installation code shared by both runtimes.
 
 pub mod indexes;
 pub mod install_locks;

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 /// Name and version are among the first headers; the rest of the file is the package's README.
 const METADATA_HEAD_BYTES: u64 = 4096;
 
-/// What is installed in an environment.
+/// The packages installed in an environment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstalledPackages {
     /// Versions by normalised name.
@@ -44,7 +44,7 @@ impl InstalledPackages {
         installed
     }
 
-    /// Whether no package has another version than these `name==version` constraints allow.
+    /// Whether all installed packages satisfy the `name==version` constraints.
     pub fn satisfies(&self, constraints: &[String]) -> bool {
         let mut pins = constraints.iter().filter_map(|pin| pin.split_once("=="));
         pins.all(|(name, version)| {
@@ -81,7 +81,7 @@ fn name_and_version(site: &Dir, entry: &str) -> Option<(String, String)> {
     Some((normalised(header("Name:")?), header("Version:")?.to_owned()))
 }
 
-/// The name as PEP 503 normalises it.
+/// Normalises a package name per PEP 503.
 fn normalised(name: &str) -> String {
     let words = name.split(['-', '_', '.']).filter(|word| !word.is_empty());
     words.collect::<Vec<_>>().join("-").to_lowercase()

@@ -1,7 +1,7 @@
-//! Which files of a run's folder its requirements refer to: other lists, wheels, archives and projects.
+//! Finds the local files that requirements refer to: other requirements files, wheels, archives and projects.
 //!
-//! An environment is made of their content, so it may only be shared by runs in which that is equal. Paths are read as
-//! pip reads them, beneath the folder of the run and nowhere else.
+//! Runs may share an environment only if these files are identical. Paths are resolved as pip does, but never outside
+//! the run's folder.
 
 use agent_host::text;
 use cap_std::fs::Dir;
@@ -10,13 +10,12 @@ use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 
-/// Largest requirements file that makes sense; a model or an archive given by mistake is larger.
+/// A larger file is probably a model or archive passed by mistake.
 pub(crate) const MAX_REQUIREMENTS_BYTES: u64 = 1 << 20;
-/// Options whose value is another list; the short ones also without a space.
+/// Options that include another requirements file. The short forms need no space before the value.
 const INCLUDE_OPTIONS: [&str; 4] = ["--requirement", "--constraint", "-r", "-c"];
 const EDITABLE_OPTIONS: [&str; 2] = ["--editable", "-e"];
 const FIND_LINKS_OPTIONS: [&str; 2] = ["--find-links", "-f"];
-/// Packages that are one file.
 const ARCHIVE_EXTENSIONS: [&str; 12] = [
     ".whl",
     ".zip",
@@ -31,46 +30,45 @@ const ARCHIVE_EXTENSIONS: [&str; 12] = [
     ".tar.lz",
     ".tar.lzma",
 ];
-/// What tools leave within a project, which is none of its content.
 const IGNORED_FOLDERS: [&str; 3] = [".git", "__pycache__", ".ipynb_checkpoints"];
-/// How deep within a project files are looked at that may state its dependencies, as `packages/own/pyproject.toml` does.
+/// Search depth for files that declare dependencies, such as `packages/own/pyproject.toml`.
 const MAX_MANIFEST_DEPTH: usize = 3;
 
-/// What requirements refer to in the folder of a run. All paths are relative to it.
+/// The files that requirements refer to. Paths are relative to the run's folder.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct References {
-    /// Where the installer has to run: paths of packages are relative to it.
+    /// Working directory for the installer, which package paths are relative to.
     pub base: PathBuf,
-    /// Lists, wheels and archives, the first list among them.
+    /// Requirements files (including the top-level one), wheels and archives.
     pub files: BTreeSet<PathBuf>,
-    /// Folders with a project in source.
+    /// Source project folders.
     pub projects: BTreeSet<PathBuf>,
-    /// Files and folders of the machine, as written.
+    /// Paths outside the run's folder, verbatim.
     pub external: Vec<String>,
     /// Whether a requirement has a `--hash`.
     pub has_hashes: bool,
-    /// Options that say where packages come from and which are taken, as written.
+    /// Index and package selection options, verbatim.
     options: Vec<String>,
-    /// Folders and pages of the run's folder in which packages are looked for.
+    /// `--find-links` targets within the run's folder.
     links: Vec<PathBuf>,
 }
 
-/// Which files of a project count.
+/// Selects which of a project's files are hashed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProjectScope {
-    /// All, as far as they are its content.
+    /// All source files.
     Everything,
-    /// Those that may state what it depends on.
+    /// Only files that may declare dependencies.
     Dependencies,
 }
 
 impl References {
-    /// Those of the list `file`, whose text is known.
+    /// Collects the references of the requirements file `file`, whose content is `text`.
     pub(crate) fn collect(folder: &Dir, file: &Path, text: &str) -> Self {
         let mut references = Self::default();
         let mut packages = Vec::new();
         references.follow(folder, file, text, &mut packages);
-        // pip takes them from the folder that it is started in: that of the list, or the project's.
+        // pip resolves packages against its working directory: try the file's folder, then the project root.
         let parent = file.parent().unwrap_or(Path::new("")).to_owned();
         let exists = |base: &Path| {
             packages.iter().all(|package: &String| {
@@ -89,14 +87,14 @@ impl References {
             match folder.metadata(or_dot(&path)) {
                 Ok(metadata) if metadata.is_dir() => references.projects.insert(path),
                 Ok(_) => references.files.insert(path),
-                // The installer says so.
+                // The installer reports missing files.
                 Err(_) => continue,
             };
         }
         references
     }
 
-    /// Adds a list, and what it names.
+    /// Adds a requirements file and, recursively, its references.
     fn follow(&mut self, folder: &Dir, file: &Path, text: &str, packages: &mut Vec<String>) {
         if !self.files.insert(file.to_owned()) {
             return;
@@ -133,7 +131,7 @@ impl References {
         let Some(path) = resolve(parent, list) else {
             return self.external.push(list.to_owned());
         };
-        // What cannot be read is the installer's to refuse.
+        // The installer reports unreadable files.
         let Ok(bytes) = read(folder, &path) else {
             return;
         };
@@ -145,7 +143,7 @@ impl References {
         }
     }
 
-    /// Adds the packages of a folder in which versions are looked for.
+    /// Adds the archives of a `--find-links` target.
     fn add_links(&mut self, folder: &Dir, parent: &Path, links: &str) {
         let is_url = links.contains("://") && !links.starts_with("file:");
         let Some(path) = resolve(parent, links).filter(|_| !is_url) else {
@@ -165,7 +163,7 @@ impl References {
         self.files.extend(packages.map(|name| path.join(name)));
     }
 
-    /// Whether packages come from an index that the requirements name, or from none.
+    /// Whether the requirements set `--index-url` or `--no-index`.
     pub fn overrides_index(&self) -> bool {
         let is_index_option = |line: &String| {
             value(line, &["--index-url", "-i", "--pypi-url"]).is_some()
@@ -174,7 +172,7 @@ impl References {
         self.options.iter().any(is_index_option)
     }
 
-    /// A list that names no package, and has all options of the others.
+    /// Renders a requirements file with all collected options and no packages.
     pub fn options(&self, folder: &Path) -> String {
         let links = self.links.iter().map(|links| {
             let links = folder.join(links);
@@ -184,7 +182,7 @@ impl References {
         lines.map(|line| format!("{line}\n")).collect()
     }
 
-    /// All files by whose content an environment differs from others.
+    /// Returns the files whose content determines the environment.
     pub fn paths(&self, folder: &Dir, scope: ProjectScope) -> io::Result<BTreeSet<PathBuf>> {
         let mut paths = self.files.clone();
         for project in &self.projects {
@@ -194,8 +192,7 @@ impl References {
     }
 }
 
-/// What an installer is to read in place of a list that has comments in an unknown encoding: the same without them. None of
-/// a file that it can read itself.
+/// Returns the file without comments if those are in an unknown encoding, or `None` if it needs no rewrite.
 pub fn strip_undecodable_comments(folder: &Dir, file: &Path) -> Option<String> {
     if is_archive(&file.to_string_lossy()) {
         return None;
@@ -206,14 +203,14 @@ pub fn strip_undecodable_comments(folder: &Dir, file: &Path) -> Option<String> {
     without_comments.filter(|_| !is_readable)
 }
 
-/// One value for equal files at equal places.
+/// Hashes the paths and contents of the files.
 pub fn digest(folder: &Dir, paths: &BTreeSet<PathBuf>) -> [u8; 32] {
     let mut all = Sha256::new();
     for path in paths {
         let mut content = Sha256::new();
         let file = folder.open(path);
         let added = file.and_then(|file| add_content(file, &mut content));
-        // One that cannot be read is told apart from an empty one; the installer says why, if it needs it.
+        // An unreadable file must hash differently from an empty one. The installer reports the error.
         let exists = added.is_ok();
         let name = path.as_os_str().as_encoded_bytes();
         all.update((name.len() as u64).to_le_bytes());
@@ -262,7 +259,6 @@ fn add_project(
     Ok(())
 }
 
-/// Whether a project's dependencies may stand in a file, or be read from it when the project is built.
 fn may_declare_dependencies(entry: &cap_std::fs::DirEntry, name: &str) -> bool {
     let is_small = || {
         let size = entry.metadata().map(|metadata| metadata.len());
@@ -279,7 +275,7 @@ fn read(folder: &Dir, path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The lines that say something, joined where one goes on in the next, without comments.
+/// Returns the non-empty lines, with continuations joined and comments removed.
 fn lines(text: &str) -> Vec<String> {
     let joined = text.replace("\\\r\n", "").replace("\\\n", "");
     let lines = joined.lines().map(|line| {
@@ -292,7 +288,7 @@ fn lines(text: &str) -> Vec<String> {
     lines.filter(|line| !line.is_empty()).collect()
 }
 
-/// With the agent's variables in place of `${NAME}`, as the installer reads it.
+/// Expands `${NAME}` from the agent's environment, as the installer does.
 fn expanded(line: &str) -> String {
     let mut parts = line.split("${");
     let mut expanded = parts.next().unwrap_or_default().to_owned();
@@ -308,7 +304,7 @@ fn expanded(line: &str) -> String {
     expanded
 }
 
-/// The value of one of these options, if the line is about it.
+/// Returns the option's value if the line starts with one of `options`.
 fn value<'a>(line: &'a str, options: &[&str]) -> Option<&'a str> {
     let parse_option = |option: &&str| {
         let rest = line.strip_prefix(option)?;
@@ -320,7 +316,6 @@ fn value<'a>(line: &'a str, options: &[&str]) -> Option<&'a str> {
     Some(value.trim_matches(['"', '\'']))
 }
 
-/// The path of a package, if it is named by one.
 fn local_path(requirement: &str, is_editable: bool) -> Option<String> {
     let raw = requirement.split(" --").next()?.trim();
     let named = raw.split_once('@').filter(|(name, _)| {
@@ -352,7 +347,7 @@ fn is_package(folder: &Dir, path: &Path) -> bool {
             .any(|file| folder.is_file(path.join(file)))
 }
 
-/// A path of the run's folder, from what is written in one of its folders; none if it leads out.
+/// Resolves a path against `base`. Returns `None` if it escapes the run's folder.
 fn resolve(base: &Path, raw: &str) -> Option<PathBuf> {
     let raw = raw.strip_prefix("file:").unwrap_or(raw);
     let raw = raw.split('#').next()?;
@@ -368,7 +363,6 @@ fn resolve(base: &Path, raw: &str) -> Option<PathBuf> {
     Some(path)
 }
 
-/// The run's folder itself has no name within it.
 fn or_dot(path: &Path) -> &Path {
     match path.as_os_str().is_empty() {
         true => Path::new("."),

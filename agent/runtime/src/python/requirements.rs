@@ -1,5 +1,4 @@
-//! What a run wants installed: its requirements file with all that it refers to, read beneath its package and nowhere
-//! else, and what its command needs beside them. The same for an environment on the node and for one in an image.
+//! Loads a run's Python requirements, for both process and image environments. Reads never escape the package.
 
 use super::references::{MAX_REQUIREMENTS_BYTES, References};
 use crate::attempt::{Attempt, LaunchFailure, storage_failure};
@@ -10,27 +9,27 @@ use std::path::{Path, PathBuf};
 
 /// File name under which installers get the constraints.
 pub const CONSTRAINTS: &str = "constraints.txt";
-/// The module that runs notebooks, and what it needs in the environment.
+/// The module that runs notebooks.
 const NOTEBOOK_MODULE: &str = "engineersofai_platform.notebook";
 const NOTEBOOK_PACKAGES: &[&str] = &["nbclient", "ipykernel"];
 
-/// What is to be installed.
+/// The packages to install for a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Requirements {
-    /// Where the file lies, if there is one: paths in it are relative to it.
+    /// Path of the requirements file, if any. Paths in it are relative to it.
     pub file: Option<PathBuf>,
-    /// Its text.
+    /// Content of the requirements file.
     pub text: String,
-    /// What the file refers to in the package.
+    /// Files of the package that the requirements refer to.
     pub references: References,
     /// Packages that the command needs.
     pub extras: &'static [&'static str],
-    /// `name==version` of the packages of the run that this one repeats.
+    /// `name==version` pins from the original run, if this is a rerun.
     pub constraints: Vec<String>,
 }
 
 impl Requirements {
-    /// None when nothing is to be installed.
+    /// Loads the attempt's requirements. Returns `None` if there is nothing to install.
     pub fn load(attempt: &Attempt) -> Result<Option<Self>, LaunchFailure> {
         let path = attempt.assignment.workload.requirements_path.as_str();
         let declared = declared_path(&attempt.folder);
@@ -68,7 +67,7 @@ impl Requirements {
         }))
     }
 
-    /// The requirements of the run that this one repeats, whose environment may still be cached. None without constraints.
+    /// For a rerun, returns the original run's requirements, whose environment may still be cached.
     pub fn unconstrained(&self) -> Option<Self> {
         (!self.constraints.is_empty()).then(|| Self {
             constraints: Vec::new(),
@@ -77,20 +76,18 @@ impl Requirements {
     }
 }
 
-/// Where requirements may lie that are no file of the package, in the folder of an attempt: `platform run --dev` works in
-/// the user's own folder, and adds nothing to it.
+/// Returns the path for requirements outside the package: `platform run --dev` must not write to the user's folder.
 pub fn declared_path(attempt: &Path) -> PathBuf {
     attempt.join("declared.txt")
 }
 
-/// The folder of the run's package, beneath which all is read.
+/// Opens the root of the run's package.
 pub fn folder(attempt: &Attempt) -> Result<Dir, LaunchFailure> {
     let work = attempt.work();
     Dir::open_ambient_dir(&work, cap_std::ambient_authority())
         .map_err(|error| storage_failure(&work, &error))
 }
 
-/// What a command needs beside the requirements.
 fn extra_packages(command: &[String]) -> &'static [&'static str] {
     let runs_notebook = command
         .windows(2)

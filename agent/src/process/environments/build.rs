@@ -1,4 +1,4 @@
-//! Fills environments: with what is required for all who require the same, and with a run's own projects.
+//! Installs requirements into shared environments, and local projects into per-run environments.
 
 use super::installers::{self, COMPLETE_MARKER, InstallRequest, Python};
 use super::interpreters::InterpreterCache;
@@ -21,26 +21,25 @@ use std::process::Stdio;
 use tokio::process::Command;
 use tokio::sync::OnceCell;
 
-/// In an environment: which projects of a run's folder are installed on top of it.
+/// File in a shared environment that lists the local projects to install on top of it.
 const PROJECTS: &str = "projects";
 const REMOVE_PROJECTS_SCRIPT: &str = include_str!("projects.py");
-/// Has pip install old projects in the way that keeps where they come from.
+/// Makes pip record the source location of legacy projects too.
 const PIP_USE_PEP517: &str = "PIP_USE_PEP517";
-/// In an attempt's folder: options of its requirements.
+/// File in the attempt folder with the options of the requirements.
 const OPTIONS: &str = "options.txt";
-/// In an attempt's folder: its lists of requirements, where the installer cannot read those of the run's folder.
+/// Folder in the attempt folder for requirements files rewritten as UTF-8.
 const LISTS: &str = "lists";
 
-/// Has what it takes to fill them.
 #[derive(Debug)]
 pub(crate) struct EnvironmentBuilder {
     interpreter: PathBuf,
-    /// Where environments with pip alone are, one for each Python.
+    /// Parent of the pip-only environments, one per interpreter.
     pip_root: PathBuf,
     pub(crate) interpreters: InterpreterCache,
     python: OnceCell<Python>,
     uv: OnceCell<Option<PathBuf>>,
-    /// What pip is told here.
+    /// The node's pip configuration.
     settings: OnceCell<pip::Settings>,
 }
 
@@ -70,7 +69,7 @@ impl EnvironmentBuilder {
         self.uv.get_or_init(installers::uv).await.as_deref()
     }
 
-    /// uv, where it may install for a run: it cannot keep to the indexes of a policy.
+    /// Returns uv, unless the policy binds packages to indexes, which uv cannot enforce.
     pub(crate) async fn uv_for(&self, attempt: &Attempt) -> Option<&Path> {
         match attempt.assignment.workload.package_indexes.is_empty() {
             true => self.uv().await,
@@ -83,14 +82,13 @@ impl EnvironmentBuilder {
         self.pip_root.join(&name[..32])
     }
 
-    /// An environment with pip alone.
     pub(crate) async fn build_pip_environment(
         &self,
         python: &Python,
         folder: &Path,
         attempt: &Attempt,
     ) -> Result<(), LaunchFailure> {
-        // What goes wrong here is nothing for the run's own log.
+        // Errors here do not belong in the run's log.
         let log = attempt.folder.join("pip.log");
         if create(None, python, folder, attempt, &log).await.is_ok() {
             return mark_complete(folder).await;
@@ -106,7 +104,7 @@ impl EnvironmentBuilder {
         mark_complete(folder).await
     }
 
-    /// An environment with what is required, but for projects of the run's folder.
+    /// Builds a shared environment with all requirements except local projects.
     pub(crate) async fn build(
         &self,
         python: &Python,
@@ -168,7 +166,7 @@ impl EnvironmentBuilder {
         mark_complete(environment).await
     }
 
-    /// Installs projects into the environment of the run that they belong to. What they depend on is there.
+    /// Installs local projects into the run's own environment. Their dependencies must already be installed.
     pub(crate) async fn install_projects(
         &self,
         own: &Path,
@@ -177,7 +175,7 @@ impl EnvironmentBuilder {
     ) -> Result<(), LaunchFailure> {
         let attempt = request.attempt;
         let work = attempt.work();
-        // Where packages come from is also where the tools come from that build a project.
+        // Build dependencies must come from the same indexes as the requirements.
         let options = attempt.folder.join(OPTIONS);
         fs::write(&options, request.requirements.references.options(&work))
             .map_err(|error| storage_failure(&options, &error))?;
@@ -194,7 +192,7 @@ impl EnvironmentBuilder {
         installed.map_err(|tail| install_failure("installing the projects of the folder", &tail))
     }
 
-    /// What installs into an environment; what it is to install is missing.
+    /// Returns the install command for an environment. The caller appends the packages.
     async fn installer(
         &self,
         environment: &Path,
@@ -221,7 +219,7 @@ impl EnvironmentBuilder {
         pip.args(["-m", "pip", "install", "--disable-pip-version-check"]);
         pip.args(["--no-input", "--progress-bar", "off"]);
         if request.sandbox.is_some() {
-            // It has another home, and does not find the files of the agent's user.
+            // A sandboxed pip has a different home and cannot read the agent user's configuration files.
             pip.envs(pip::variables(self.settings().await));
         }
         if self.uv().await.is_some() {
@@ -230,7 +228,6 @@ impl EnvironmentBuilder {
         Ok(pip)
     }
 
-    /// What pip is told on this node.
     async fn settings(&self) -> &pip::Settings {
         let query = || async {
             if let Ok(python) = self.python().await {
@@ -259,8 +256,8 @@ fn sandbox_failure(error: &io::Error) -> LaunchFailure {
     LaunchFailure::node(format!("failed to sandbox the package installer: {error}"))
 }
 
-/// A list that the installer can read: comments may have any encoding, and installers want UTF-8 there too. Where one has
-/// another, all lists are written without comments to a folder of their own, with links to what else they refer to.
+/// Returns a requirements file that installers can decode. If any file has non-UTF-8 comments, a mirror folder is built
+/// with those comments stripped and the other referenced files symlinked.
 fn utf8_requirements(
     list: &Path,
     requirements: &Requirements,
@@ -299,7 +296,7 @@ fn utf8_requirements(
     Ok(lists.join(first))
 }
 
-/// The projects of a run's folder that belong on top of an environment, and whether each is editable.
+/// Returns the local projects to install on top of an environment, and whether each is editable.
 pub(crate) fn projects(environment: &Path) -> Vec<(PathBuf, bool)> {
     let folder = beneath::root(environment).ok().flatten();
     let file = folder.and_then(|folder| beneath::open(&folder, PROJECTS).ok());
@@ -321,7 +318,7 @@ fn uv_installer(
     install
 }
 
-/// Ends what an agent before this one has left at work in an environment: the lock says that nobody else builds here.
+/// Kills installers left by a previous agent. The caller's lock ensures that no other build is running.
 pub(crate) async fn kill_stale_installers(environment: &Path) -> Result<(), LaunchFailure> {
     let folder = environment.to_owned();
     blocking(move || orphans::kill_installers(&folder))
@@ -329,7 +326,7 @@ pub(crate) async fn kill_stale_installers(environment: &Path) -> Result<(), Laun
         .map_err(|error| storage_failure(environment, &error))
 }
 
-/// An empty environment, in place of what is there.
+/// Creates an empty virtual environment, replacing any existing one.
 async fn create(
     uv: Option<&Path>,
     python: &Python,
@@ -349,12 +346,12 @@ async fn create(
     };
     create.arg(environment);
     create.env(orphans::INSTALL_TARGET_VARIABLE, environment);
-    // Python looks for its own modules there first: a `logging.py` of the run's folder would take their place.
+    // Avoid the run's folder, where a file such as `logging.py` would shadow the standard library.
     create.current_dir(&attempt.folder);
     let Err(tail) = installers::run(create, log).await? else {
         return Ok(());
     };
-    // Every node of such a system lacks it, and all of them would be cordoned, one after the other.
+    // Report a user fault: all nodes with this OS lack ensurepip, and each would be cordoned in turn.
     let patterns = ["ensurepip is not", "No module named ensurepip"];
     if patterns.iter().any(|pattern| tail.contains(pattern)) {
         return Err(LaunchFailure::user(
@@ -368,7 +365,7 @@ async fn create(
     )))
 }
 
-/// Writes down which projects of the run's folder were installed, and removes them from an environment for all.
+/// Records which local projects were installed, and removes them from the shared environment.
 async fn remove_projects(
     python: &Python,
     environment: &Path,
@@ -376,7 +373,7 @@ async fn remove_projects(
 ) -> Result<(), LaunchFailure> {
     let work = request.attempt.work();
     let program = environment.join("bin/python");
-    // What was installed is loaded when Python starts.
+    // Sandboxed, because installed packages can run code when Python starts.
     let command = install_sandbox::command(request.sandbox, &program, &work, environment);
     let output = command
         .map_err(|error| sandbox_failure(&error))?
@@ -397,19 +394,18 @@ async fn remove_projects(
         .map_err(|error| storage_failure(environment, &error))
 }
 
-/// Writes a file into an environment: what was installed may have laid a link in its place.
+/// Writes a file into an environment without following a symlink that a package may have planted.
 fn write(environment: &Path, name: &str, content: &[u8]) -> io::Result<()> {
     let folder = beneath::root(environment)?.ok_or(io::ErrorKind::NotFound)?;
     let _ = folder.remove_file(name);
     folder.write(name, content)
 }
 
-/// Says that an environment is whole.
 async fn mark_complete(environment: &Path) -> Result<(), LaunchFailure> {
     let folder = environment.to_owned();
     let completed = blocking(move || {
         overlay::wrap_scripts(&folder)?;
-        // After a power cut the marker would stand beside files that never reached the disk.
+        // Sync first, so that the marker cannot outlive the files after a power loss.
         syncfs(File::open(&folder)?)?;
         write(&folder, COMPLETE_MARKER, b"")
     });
@@ -418,7 +414,7 @@ async fn mark_complete(environment: &Path) -> Result<(), LaunchFailure> {
         .map_err(|error| storage_failure(environment, &error))
 }
 
-/// Whose fault it is that an installer has failed.
+/// Classifies an installer failure as a node fault or a user fault.
 fn install_failure(action: &str, tail: &str) -> LaunchFailure {
     let message = format!("{action} failed: {tail}");
     match tail.contains("No space left on device") {

@@ -11,12 +11,12 @@ use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// In the folder of environments: `bytecode/USER/ENVIRONMENT/`.
+/// Cache root within the environments folder, laid out as `bytecode/USER/ENVIRONMENT/`.
 pub(crate) const FOLDER: &str = "bytecode";
 /// Marks the cache of an environment whose symlinks are all in place.
 const LINKED: &str = "linked";
 
-/// The cache that a workload may write to. Workloads whose installers are not confined share environments, and so one cache.
+/// Returns the workload's writable cache. Workloads with unconfined installers share environments and one cache.
 pub(crate) fn cache(environments: &Path, workload: &Workload, is_confined: bool) -> PathBuf {
     let name = match is_confined {
         true => short_hash(format!("{}/{}", workload.tenant, workload.user).as_bytes()),

@@ -1,5 +1,4 @@
-//! What an installer of packages may do. Building a package runs its author's code, and who requires it chooses whose that
-//! is: so it may do no more than the run itself, unless that is the machine's own user's.
+//! Sandboxes package installers. Building a package runs arbitrary code, so it gets no more access than the run.
 
 use crate::sandbox::{Access, FileRules, Sandbox, SandboxSupport};
 use std::collections::BTreeMap;
@@ -7,7 +6,7 @@ use std::io;
 use std::path::Path;
 use tokio::process::Command;
 
-/// To what installers are held that work for a run.
+/// File access rules and environment for a run's package installers.
 #[derive(Debug)]
 pub struct InstallSandbox {
     rules: FileRules,
@@ -16,7 +15,6 @@ pub struct InstallSandbox {
 }
 
 impl InstallSandbox {
-    /// By these rules of the run's, with these variables of its own.
     pub(crate) fn new(
         rules: FileRules,
         support: SandboxSupport,
@@ -26,7 +24,7 @@ impl InstallSandbox {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });
         variables.extend(agent_variables.filter(|(name, _)| is_index_variable(name)));
-        // A file that is linked to its cache would be open to its later runs, and to all who share the environment.
+        // Hard links into the user's writable cache would let later runs modify the shared environment.
         variables.insert("UV_LINK_MODE".to_owned(), "copy".to_owned());
         Self {
             rules,
@@ -36,8 +34,7 @@ impl InstallSandbox {
     }
 }
 
-/// Whether a variable of the agent's says where packages come from, or how that is reached. Its caches are closed to runs,
-/// which have their own at home.
+/// Whether a variable configures index access. Cache paths are excluded, because runs use their own caches.
 fn is_index_variable(name: &str) -> bool {
     let prefixes = ["PIP_", "SSL_", "UV_"];
     let matches = prefixes.iter().any(|prefix| name.starts_with(prefix))
@@ -45,8 +42,7 @@ fn is_index_variable(name: &str) -> bool {
     matches && !name.ends_with("_CACHE_DIR")
 }
 
-/// A program that starts in one folder, and is held to that but for writing to another. Without anything to hold it to it may
-/// do what the agent may.
+/// Returns a command that starts in `folder`, confined by `sandbox` (if any) with write access to `writable`.
 pub(crate) fn command(
     sandbox: Option<&InstallSandbox>,
     program: &Path,

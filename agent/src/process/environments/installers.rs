@@ -1,4 +1,4 @@
-//! The programs that make environments: the node's Python, and uv where it is there.
+//! Detects and runs the tools that build environments: the node's Python, and uv if installed.
 
 use super::InstallSandbox;
 use agent_host::processes;
@@ -11,11 +11,9 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use tokio::process::Command;
 
-/// In an environment that is whole.
 pub(crate) const COMPLETE_MARKER: &str = "complete";
-/// How much of the installer's output goes into the message.
+/// Amount of installer output included in error messages.
 const TAIL_BYTES: u64 = 2048;
-/// What Python says of itself.
 const QUERY_SCRIPT: &str = "\
 import json, os, platform, site, sys, sysconfig
 print(json.dumps({
@@ -31,28 +29,28 @@ print(json.dumps({
     'scripts': [sysconfig.get_path('scripts'), os.path.dirname(sys.executable)],
 }))";
 
-/// A Python of the node.
+/// A Python interpreter on this node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Python {
     pub(crate) program: PathBuf,
-    /// The same without the virtual environment that it may belong to.
+    /// The base interpreter, outside any virtual environment.
     pub(crate) base: PathBuf,
     pub(crate) prefix: PathBuf,
-    /// Whether it belongs to one.
+    /// Whether the interpreter belongs to a virtual environment.
     pub(crate) is_virtual: bool,
     implementation: String,
     pub(crate) version: String,
     machine: String,
-    /// Where a virtual environment of it has its packages: `lib/python3.12/site-packages`.
+    /// Package folder relative to a virtual environment, e.g. `lib/python3.12/site-packages`.
     pub(crate) packages: PathBuf,
-    /// Where it looks for packages itself.
+    /// The interpreter's own `site-packages` folders.
     pub(crate) sites: Vec<PathBuf>,
-    /// Where programs of those packages lie.
+    /// Folders of installed scripts.
     pub(crate) scripts: Vec<PathBuf>,
 }
 
 impl Python {
-    /// Asks it; the error says how it answered.
+    /// Runs the interpreter to read its properties.
     pub(crate) async fn query(interpreter: &Path) -> Result<Self, String> {
         let name = interpreter.display();
         let output = Command::new(interpreter)
@@ -69,7 +67,7 @@ impl Python {
         })
     }
 
-    /// An environment fits only a Python of which this is equal.
+    /// Returns a key that is equal for interpreters that can share an environment.
     pub(crate) fn identity(&self) -> String {
         let program = self.program.display();
         format!(
@@ -79,7 +77,7 @@ impl Python {
     }
 }
 
-/// uv, if it is there and works: a shim of a version manager may have nothing behind it.
+/// Finds uv and checks that it runs, because it may be a dangling version manager shim.
 pub(crate) async fn uv() -> Option<PathBuf> {
     let program = find_program(Path::new("uv"))?;
     let version = Command::new(&program)
@@ -102,7 +100,7 @@ pub(crate) fn find_program(program: &Path) -> Option<PathBuf> {
         .find(|candidate| candidate.is_file())
 }
 
-/// Kills the whole group of an installer that is given up.
+/// Kills an installer's process group when the install is cancelled.
 struct ProcessGroupGuard(Option<rustix::process::Pid>);
 
 impl Drop for ProcessGroupGuard {
@@ -113,7 +111,7 @@ impl Drop for ProcessGroupGuard {
     }
 }
 
-/// Runs an installer with its output in the run's log; on failure the end of that output.
+/// Runs an installer and appends its output to `log`. The inner error holds the tail of that output.
 pub(crate) async fn run(
     mut command: Command,
     log: &Path,
@@ -162,11 +160,9 @@ fn tail(output: &mut File, start: u64) -> String {
     String::from_utf8_lossy(&text).trim().to_owned()
 }
 
-/// What is to be installed, and for whom.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct InstallRequest<'a> {
     pub(crate) attempt: &'a Attempt,
     pub(crate) requirements: &'a Requirements,
-    /// To what the installer is held.
     pub(crate) sandbox: Option<&'a InstallSandbox>,
 }

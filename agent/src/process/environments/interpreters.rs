@@ -1,5 +1,5 @@
-//! What the node's Pythons say of themselves, kept on disk. Starting one takes up to a second of CPU where it is the shim
-//! of a version manager, and an agent would wait for that at each of its starts.
+//! On-disk cache of interpreter properties. Querying through a version manager's shim takes up to a second of CPU,
+//! which would delay every agent start.
 
 use super::installers::{Python, find_program};
 use serde::{Deserialize, Serialize};
@@ -9,37 +9,34 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Variables that change what a Python answers begin so.
+/// Variables that affect an interpreter's properties.
 const PYTHON_VARIABLE_PREFIXES: [&str; 2] = ["HOME", "PYTHON"];
-/// Variables by which shims of pyenv and asdf choose a Python begin so.
+/// Variables that pyenv and asdf shims use to select an interpreter.
 const SHIM_VARIABLE_PREFIXES: [&str; 3] = ["ASDF_", "PATH", "PYENV_"];
-/// Files that choose a version for the folder they are in and those below.
+/// Files that select a Python version for a folder tree.
 const LOCAL_VERSION_FILES: [&str; 2] = [".python-version", ".tool-versions"];
-/// What else decides in a version manager's own folder: the version for all, and which ones are installed.
+/// Paths in a version manager's root that hold the global version and the installed versions.
 const GLOBAL_VERSION_FILES: [&str; 3] = ["version", "versions", "installs/python"];
 
-/// Asks each Python once, and again when it may be another.
 #[derive(Debug)]
 pub(crate) struct InterpreterCache {
     folder: PathBuf,
 }
 
-/// An answer, and what it depends on.
 #[derive(Debug, Serialize, Deserialize)]
 struct CacheEntry {
     depends_on: String,
-    /// The Python that a shim has started.
+    /// Fingerprint of the real interpreter behind any shim.
     program: String,
     python: Python,
 }
 
 impl InterpreterCache {
-    /// Keeps answers in this folder.
     pub(crate) fn new(folder: PathBuf) -> Self {
         Self { folder }
     }
 
-    /// What a Python says of itself; the error says how it answered.
+    /// Returns an interpreter's properties, from the cache if still valid.
     pub(crate) async fn query(&self, interpreter: &Path) -> Result<Python, String> {
         let found = find_program(interpreter);
         let key = found.and_then(|found| Some((cache_key(&found)?, found)));
@@ -57,7 +54,7 @@ impl InterpreterCache {
             program: file_fingerprint(&python.program),
             python,
         };
-        // One that is torn cannot be read, and Python is asked again.
+        // A torn write is just a cache miss later.
         let written = serde_json::to_vec(&entry)
             .map_err(io::Error::other)
             .and_then(|entry| {
@@ -78,11 +75,10 @@ fn read_cached(file: &Path, depends_on: &str) -> Option<Python> {
     is_fresh.then_some(entry.python)
 }
 
-/// One value for everything that decides what the program at this path answers; none where that is not known, as for a
-/// script of somebody's own.
+/// Hashes all inputs that affect the query. Returns `None` if they are unknown, as for a custom wrapper script.
 fn cache_key(program: &Path) -> Option<String> {
     let folder = program.parent()?;
-    // The second is there in a virtual environment.
+    // `pyvenv.cfg` exists only in a virtual environment.
     let mut files = vec![program.to_owned(), folder.with_file_name("pyvenv.cfg")];
     let mut variables = PYTHON_VARIABLE_PREFIXES.to_vec();
     if is_script(program).ok()? {
@@ -94,7 +90,7 @@ fn cache_key(program: &Path) -> Option<String> {
         files.extend(folders.flat_map(|folder| LOCAL_VERSION_FILES.map(|name| folder.join(name))));
         variables.extend(SHIM_VARIABLE_PREFIXES);
     } else {
-        // Some version managers are one program with many names, and read files of their own.
+        // Some version managers are multi-call binaries with their own configuration, so they cannot be cached.
         let real = program.canonicalize().ok()?;
         real.file_name()?.to_str()?.strip_prefix("python")?;
     }
@@ -113,7 +109,6 @@ fn is_script(program: &Path) -> io::Result<bool> {
     Ok(prefix == *b"#!")
 }
 
-/// Tells a file from another that takes its place.
 fn file_fingerprint(file: &Path) -> String {
     let metadata = file
         .canonicalize()
@@ -121,7 +116,7 @@ fn file_fingerprint(file: &Path) -> String {
     let Ok((metadata, real)) = metadata else {
         return format!("{} is not there", file.display());
     };
-    // The last moves with every change, also where an installer sets the time of modification back.
+    // ctime changes even if an installer resets the mtime.
     let times = [
         metadata.mtime(),
         metadata.mtime_nsec(),
@@ -137,10 +132,10 @@ mod tests {
     use super::*;
     use std::process::Command;
 
-    /// A program that starts Python, and notes that it was asked to.
+    /// Writes a Python wrapper script that logs each call.
     fn wrapper(program: &Path, call_log: &Path) {
         fs::create_dir_all(program.parent().unwrap()).unwrap();
-        // Written by another process: a test beside this one could hold a file of ours open when it is to be started.
+        // Write from a child: another test's fork could inherit our descriptor and cause ETXTBSY.
         let written = Command::new("sh")
             .args(["-ec", r#"printf '%s\n' "$1" > "$0"; chmod +x "$0""#])
             .arg(program)
@@ -163,7 +158,7 @@ mod tests {
         let cache = root.join("answers");
         let query = async |program: &Path| {
             let before = fs::read(&call_log).unwrap_or_default().len();
-            // As the next agent does.
+            // A new cache instance simulates an agent restart.
             let python = InterpreterCache::new(cache.clone())
                 .query(program)
                 .await
@@ -184,7 +179,7 @@ mod tests {
             fs::write(entry.unwrap().path(), "{\"depends_on\":").unwrap();
         }
         assert_eq!([query(&shim).await, query(&shim).await], [1, 0], "damaged");
-        // Nobody knows what a script of somebody's own looks at.
+        // Custom wrapper scripts are never cached.
         assert_eq!([query(&own).await, query(&own).await], [1, 1]);
     }
 }

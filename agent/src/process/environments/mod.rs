@@ -1,8 +1,7 @@
-//! Cached virtual environments: built once for equal requirements, shared by every run that asks.
+//! Cache of virtual environments, shared by runs with identical requirements.
 //!
-//! The key is the content: requirements with all that they refer to, what the command needs beside them, and the
-//! node's Python. A marker file says that one is complete; without it the folder is rubbish of an interrupted build.
-//! Nothing else is ever installed there: each run has an environment of its own on top.
+//! The key hashes the requirements, the files they refer to, the command's extra packages and the interpreter. A folder
+//! without the marker file is an interrupted build. Shared environments are immutable: each run gets its own overlay.
 
 mod build;
 pub(crate) mod bytecode;
@@ -42,21 +41,17 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use tokio::sync::OnceCell;
 
-/// In an attempt's folder: the environment that it lives in. It stands until the attempt has ended, also
-/// when the agent that wrote it is long gone.
+/// File in the attempt folder that pins its shared environment until the attempt ends, across agent restarts.
 const PIN_FILE: &str = "environment";
-/// Files of the locks on environments: who builds or removes one holds it alone, who takes one into use
-/// beside others.
+/// Folder of per-environment locks: exclusive to build or evict, shared to pin.
 const LOCKS: &str = "locks";
-/// How often a lock that another process holds is asked for.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// An environment on its way out, beside those that are there.
 const EVICTED_PREFIX: &str = "evicted-";
-/// The folder of environments with pip alone, one for each Python.
+/// Folder of pip-only environments, one per interpreter.
 const PIP: &str = "pip";
-/// The folder of programs that the node's own Python has.
+/// Folder of wrappers for the scripts of the node's Python.
 const NODE: &str = "node";
-/// The folder of what the node's Pythons say of themselves.
+/// Folder of the interpreter cache.
 const PYTHONS: &str = "pythons";
 
 /// The cache of environments.
@@ -66,14 +61,13 @@ pub struct Environments {
     programs: PathBuf,
     limit: usize,
     builder: EnvironmentBuilder,
-    /// What runs without requirements have beneath their own environment.
+    /// Base layer for runs without requirements.
     node: OnceCell<BaseLayer>,
     pip: OnceCell<BaseLayer>,
     install_locks: InstallLocks,
 }
 
-/// The right to one environment, also among processes: two `platform run --dev` share a cache. It ends
-/// with the process that holds it; an installer does not inherit it.
+/// Cross-process lock on an environment: several `platform run --dev` share a cache. Installers do not inherit it.
 #[derive(Debug)]
 struct EnvironmentLock {
     _lock: FileLock,
@@ -83,12 +77,12 @@ struct EnvironmentLock {
 type TryLock = fn(&File) -> io::Result<Option<FileLock>>;
 
 impl Environments {
-    /// Opens the cache; `limit` environments are kept, the least recently used go first.
+    /// Opens the cache. Beyond `limit` environments, the least recently used are evicted.
     pub fn open(folder: PathBuf, interpreter: PathBuf, limit: usize) -> io::Result<Self> {
         let programs = folder.join("programs");
         fs::create_dir_all(&programs)?;
         fs::create_dir_all(folder.join(LOCKS))?;
-        // What an agent before us had no time to remove.
+        // Finish evictions that a previous agent left incomplete.
         for entry in fs::read_dir(&folder)?.flatten() {
             if entry
                 .file_name()
@@ -118,13 +112,13 @@ impl Environments {
         })
     }
 
-    /// A folder with `python`, for the end of PATH on machines that only have `python3`.
+    /// Returns a folder with a `python` symlink, to append to PATH on machines that only have `python3`.
     pub fn fallback_programs(&self) -> &Path {
         &self.programs
     }
 
-    /// The environment of an attempt: its own, on top of what it requires, which is built if nobody has. None where the
-    /// node has no Python and nothing is required. Installers are held to what `held` says.
+    /// Creates the attempt's overlay, building the shared environment on a cache miss. Returns `None` if the node has
+    /// no Python and the run has no requirements.
     pub async fn ensure(
         &self,
         attempt: &Attempt,
@@ -146,7 +140,7 @@ impl Environments {
                 LaunchFailure::node(format!("requirements need Python: {error}"))
             })?;
         let pip = match self.builder.uv_for(attempt).await {
-            // It leaves pip out of what it makes.
+            // Environments created by uv have no pip.
             Some(_) => self.pip(python, attempt, progress).await,
             None => BaseLayer::default(),
         };
@@ -183,7 +177,7 @@ impl Environments {
         Ok(Some(own))
     }
 
-    /// The node's Python and what it has. The first run waits for it unless it was asked for before.
+    /// Inspects the node's Python in advance, so that the first run does not wait for it.
     pub async fn warm_up(&self) {
         self.node().await;
     }
@@ -191,7 +185,7 @@ impl Environments {
     async fn node(&self) -> Option<(&Python, &BaseLayer)> {
         let python = self.builder.python().await.ok()?;
         let inspect = || async {
-            // On some machines `python` is another one.
+            // `python` may be a different interpreter than the configured one.
             let named = find_program(Path::new("python"));
             let is_same = match named {
                 Some(named) => self
@@ -211,7 +205,7 @@ impl Environments {
         Some((python, shared))
     }
 
-    /// For a repeated run: the environment of the original one, if it is cached and still has the same versions.
+    /// For a rerun, returns the original run's environment if it is cached and has the same versions.
     async fn original(
         &self,
         python: &Python,
@@ -238,7 +232,7 @@ impl Environments {
         Ok(fits.then_some(environment))
     }
 
-    /// An environment with what is required, for all who require the same.
+    /// Returns the shared environment for the requirements, building it if needed.
     async fn shared(
         &self,
         python: &Python,
@@ -264,7 +258,7 @@ impl Environments {
         let built = self.builder.build(python, &environment, request).await;
         drop(guard);
         built?;
-        // Held before anything is chosen to go, so that this one is not.
+        // Pin before evicting, so that the new environment is not chosen.
         let pinned = lock.pin_if_complete(&environment, attempt)?;
         drop(lock);
         self.evict(&attempt.folder);
@@ -278,7 +272,7 @@ impl Environments {
         }
     }
 
-    /// pip, for environments without one. A run that never calls it does without.
+    /// Returns a layer that provides pip. Failure is not fatal, because a run may never call pip.
     async fn pip(&self, python: &Python, attempt: &Attempt, progress: &Progress) -> BaseLayer {
         let built = async {
             let folder = self.builder.pip_folder(python);
@@ -304,7 +298,7 @@ impl Environments {
         self.folder.join(LOCKS).join(name)
     }
 
-    /// Takes it if it is complete. One that another builds or removes just now is not.
+    /// Pins the environment if it is complete and not being built or evicted.
     fn try_pin(&self, environment: &Path, attempt: &Attempt) -> Result<bool, LaunchFailure> {
         let path = self.lock_path(environment);
         match EnvironmentLock::try_open(&path, FileLock::try_shared) {
@@ -314,7 +308,7 @@ impl Environments {
         }
     }
 
-    /// Waits for the right to build it.
+    /// Waits for the environment's exclusive lock.
     async fn lock(
         &self,
         environment: &Path,
@@ -353,20 +347,19 @@ impl Environments {
         }
     }
 
-    /// Moves an environment out of the way of those who look for it, if it may go. One that a live
-    /// attempt holds stays, however long ago it was taken into use; so does one used within a day, which
-    /// is likely to be wanted again. Both are looked at under the lock: nobody takes it in between.
+    /// Renames an environment for deletion, unless a live attempt pins it or it was used within a day. Both are checked
+    /// under the lock, so that it cannot be pinned concurrently.
     fn move_to_trash(&self, path: &Path, attempts: &Path) -> Option<PathBuf> {
         let lock = EnvironmentLock::try_open(&self.lock_path(path), FileLock::try_exclusive);
         let _lock = lock.ok()??;
         let day = Duration::from_secs(24 * 3600);
         let old = last_used(path)?.elapsed().is_ok_and(|age| age > day);
-        // Who cannot tell what is held removes nothing.
+        // If the pins cannot be read, evict nothing.
         if !old || pinned_environments(attempts).ok()?.contains(path) {
             return None;
         }
-        // The marker first: half an environment must not look whole. Moved, so that one built anew
-        // meanwhile is not what is removed.
+        // Remove the marker first, so that a partly deleted environment never looks complete. Renaming keeps the
+        // deletion from racing with a rebuild.
         let _ = fs::remove_file(path.join(COMPLETE_MARKER));
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let trash = path.with_file_name(format!("{EVICTED_PREFIX}{name}"));
@@ -375,7 +368,7 @@ impl Environments {
         Some(trash)
     }
 
-    /// Removes what is stored about an environment outside its folder. The caller holds its lock.
+    /// Removes an environment's bytecode caches and origin entries. The caller holds its lock.
     fn remove_derived(&self, environment: &Path) {
         let name = environment.file_name().unwrap_or_default();
         for folder in [bytecode::FOLDER, reuse::FOLDER] {
@@ -392,7 +385,7 @@ impl Environments {
 }
 
 impl EnvironmentLock {
-    /// The lock, unless another holds one that it cannot stand beside.
+    /// Returns `None` if a conflicting lock is held.
     fn try_open(path: &Path, try_lock: TryLock) -> io::Result<Option<Self>> {
         let file = OpenOptions::new()
             .create(true)
@@ -402,7 +395,7 @@ impl EnvironmentLock {
         Ok(try_lock(&file)?.map(|held| Self { _lock: held }))
     }
 
-    /// Whether the environment is complete; then the attempt holds it from now on, and it counts as used.
+    /// If the environment is complete, pins it for the attempt, updates its last use and returns true.
     fn pin_if_complete(
         &self,
         environment: &Path,
@@ -425,7 +418,7 @@ impl EnvironmentLock {
     }
 }
 
-/// Names the environment that a run shares: whatever would make another one changes it.
+/// Computes the cache key from every input of the build.
 fn key(python: &Python, request: InstallRequest<'_>) -> Result<String, LaunchFailure> {
     let InstallRequest {
         attempt,
@@ -445,11 +438,11 @@ fn key(python: &Python, request: InstallRequest<'_>) -> Result<String, LaunchFai
     ];
     let workload = &attempt.assignment.workload;
     if !references.projects.is_empty() {
-        // Building one runs code that is not all looked at here.
+        // Project builds run code that is not fully hashed, so never share them across tenants.
         parts.push(workload.tenant.clone().into_bytes());
     }
     if held.is_some() {
-        // The installer's cache and settings lie in the user's home, where their runs can write whatever they like.
+        // The installer's cache and settings are in the user's writable home, so never share across users.
         parts.push(format!("{}/{}", workload.tenant, workload.user).into_bytes());
     }
     parts.extend(
@@ -476,7 +469,7 @@ fn key(python: &Python, request: InstallRequest<'_>) -> Result<String, LaunchFai
     Ok(hex::encode(hasher.finalize()))
 }
 
-/// What is known of a file outside the run's folder. A whole folder may change in any part: nobody shares that.
+/// Fingerprints a path outside the run's folder. Folders get a per-attempt value, which disables sharing.
 fn external_fingerprint(path: &str, attempt: &Attempt) -> Vec<u8> {
     let path = path.strip_prefix("file://").unwrap_or(path);
     let file = fs::metadata(path).ok().filter(fs::Metadata::is_file);
@@ -486,7 +479,6 @@ fn external_fingerprint(path: &str, attempt: &Attempt) -> Vec<u8> {
     }
 }
 
-/// The environment of one run.
 async fn create_overlay(
     folder: PathBuf,
     python: &Python,
@@ -505,7 +497,7 @@ async fn create_overlay(
         .map_err(|error| storage_failure(&folder, &error))
 }
 
-/// When an environment was last taken into use; none when it is not complete.
+/// Returns `None` if the environment is incomplete.
 fn last_used(environment: &Path) -> Option<SystemTime> {
     fs::metadata(environment.join(COMPLETE_MARKER))
         .ok()?
@@ -513,7 +505,7 @@ fn last_used(environment: &Path) -> Option<SystemTime> {
         .ok()
 }
 
-/// The environments that attempts in this folder hold: those whose end is not on the disk.
+/// Returns the environments pinned by attempts that have no exit record.
 fn pinned_environments(attempts: &Path) -> io::Result<BTreeSet<PathBuf>> {
     let mut pinned = BTreeSet::new();
     for entry in fs::read_dir(attempts)? {
@@ -525,7 +517,7 @@ fn pinned_environments(attempts: &Path) -> io::Result<BTreeSet<PathBuf>> {
             Ok(path) => {
                 pinned.insert(PathBuf::from(OsString::from_vec(path)));
             }
-            // It needs none, or its folder is going just now.
+            // The attempt has no shared environment, or is being deleted.
             Err(error)
                 if matches!(
                     error.kind(),

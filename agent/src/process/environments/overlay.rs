@@ -1,7 +1,7 @@
-//! The virtual environment that belongs to one run: almost empty, on top of packages that it shares with others.
+//! A per-run virtual environment, layered over shared packages.
 //!
-//! What the run installs lands here, whatever installs it, and goes with the run. It is made of a handful of small files,
-//! however large the shared packages are: a run starts within milliseconds.
+//! Anything the run installs goes here and is deleted with the run. The overlay is a few small files, so it is created
+//! in milliseconds regardless of the size of the shared packages.
 
 use super::installers::Python;
 use agent_host::disk::ignore_missing;
@@ -16,15 +16,15 @@ use std::io::{self, Write};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-/// In the folder of an attempt.
+/// Name of the overlay within the attempt folder.
 const FOLDER: &str = "python";
-/// Python reads it in the order of names, after what the run installs itself.
+/// `.pth` files load in name order, so this one comes after any that the run installs.
 const SHARED_PACKAGES: &str = "zzz-shared.pth";
-/// In a shared environment: its programs, as runs start them.
+/// Folder of script wrappers in a shared environment.
 const PROGRAMS: &str = "programs";
-/// Names a run's own Python to the programs of packages that it shares.
+/// Variable through which script wrappers find the run's interpreter.
 const RUN_PYTHON_VARIABLE: &str = "PLATFORM_PYTHON";
-/// No program that starts Python packages is larger.
+/// Larger files are assumed not to be entry point scripts.
 const MAX_SCRIPT_BYTES: u64 = 64 << 10;
 
 /// The virtual environment of a run.
@@ -33,41 +33,40 @@ pub struct Environment {
     folder: PathBuf,
     /// Folders of packages, in import order.
     sites: Vec<PathBuf>,
-    /// Whether it was built from requirements, rather than from what the node has.
+    /// Whether the base layer was built from requirements, rather than being the node's own packages.
     is_built: bool,
-    /// Where programs of shared packages are.
+    /// Script folders of the shared packages.
     programs: Vec<PathBuf>,
 }
 
-/// What is beneath the environment of a run.
+/// The shared packages underneath a run's environment.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct BaseLayer {
-    /// Folders of packages; the first that has one counts.
+    /// Package folders, in import order.
     sites: Vec<PathBuf>,
-    /// Folders of their programs.
+    /// Script folders.
     programs: Vec<PathBuf>,
-    /// Whether this is what the node's Python sees by itself.
+    /// Whether to enable `include-system-site-packages`.
     uses_system_packages: bool,
-    /// Whether it was built from requirements.
+    /// Whether the layer was built from requirements.
     is_built: bool,
-    /// Whether `python` is this Python, and not only `python3`.
+    /// Whether to provide `python` in addition to `python3`.
     provides_python: bool,
 }
 
 impl Environment {
-    /// Where that of an attempt is.
     pub(crate) fn path_for(attempt: &Path) -> PathBuf {
         attempt.join(FOLDER)
     }
 
-    /// Makes it in this folder, in place of what is there.
+    /// Creates the overlay in `folder`, replacing any existing one.
     pub(crate) fn create(folder: PathBuf, python: &Python, shared: BaseLayer) -> io::Result<Self> {
         ignore_missing(fs::remove_dir_all(&folder))?;
         let programs = folder.join("bin");
         let packages = folder.join(&python.packages);
         fs::create_dir_all(&programs)?;
         fs::create_dir_all(&packages)?;
-        // Some distributions install what is compiled there.
+        // Some distributions install compiled packages into lib64.
         symlink("lib", folder.join("lib64"))?;
         let home = python.base.parent().unwrap_or(Path::new("/"));
         let settings = format!(
@@ -100,27 +99,25 @@ impl Environment {
         })
     }
 
-    /// Where it is.
     pub(crate) fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// Reads its package versions.
     pub(crate) fn installed(&self) -> InstalledPackages {
         let mut installed = InstalledPackages::read(&self.sites);
-        // The node's own packages may come from apt or conda, and no index need have them.
+        // The node's packages may come from apt or conda and not exist in any index.
         if !self.is_built {
             installed.pins.clear();
         }
         installed
     }
 
-    /// Where `pip install --user` puts packages.
+    /// Returns the target of `pip install --user`.
     pub(crate) fn user_base(&self) -> PathBuf {
         self.folder.join("user")
     }
 
-    /// Has a program use it: its variables are made of those that it would have otherwise.
+    /// Activates the environment by updating `variables`.
     pub fn activate(&self, variables: &mut BTreeMap<String, String>) {
         let path = variables.remove("PATH").unwrap_or_default();
         let own = self.folder.join("bin");
@@ -137,7 +134,7 @@ impl Environment {
 }
 
 impl BaseLayer {
-    /// An environment that was made for many, and whose programs have been shared.
+    /// Creates a layer from a shared environment whose scripts are already wrapped.
     pub(crate) fn environment(folder: &Path, python: &Python) -> Self {
         Self {
             sites: vec![folder.join(&python.packages)],
@@ -148,7 +145,7 @@ impl BaseLayer {
         }
     }
 
-    /// All that a Python of the node has itself. Its programs are shared in a folder beneath this one.
+    /// Creates a layer from the interpreter's own packages, and writes their script wrappers under `folder`.
     pub(crate) fn node(python: &Python, provides_python: bool, folder: &Path) -> io::Result<Self> {
         let folders = [&python.program, &python.base].map(|program| program.parent());
         let folders: Vec<&Path> = folders.into_iter().flatten().collect();
@@ -165,13 +162,13 @@ impl BaseLayer {
             hasher.update(name.as_encoded_bytes());
             hasher.update(Sha256::digest(script));
         }
-        // Runs of an agent before this one may use those of another name.
+        // Named by content, because a previous agent's runs may still use an older set.
         let programs = folder.join(&hex::encode(hasher.finalize())[..32]);
         if !programs.exists() {
             let partial = format!("partial-{}", std::process::id());
             write(folder, &partial, &found)?;
             let partial = folder.join(partial);
-            // Another process may have been faster.
+            // Another process may have won the race.
             if fs::rename(&partial, &programs).is_err() {
                 fs::remove_dir_all(&partial)?;
             }
@@ -185,7 +182,6 @@ impl BaseLayer {
         })
     }
 
-    /// With what another has in addition.
     pub(crate) fn with_fallback(mut self, other: Self) -> Self {
         self.sites.extend(other.sites);
         self.programs.extend(other.programs);
@@ -193,14 +189,14 @@ impl BaseLayer {
     }
 }
 
-/// Has the programs of an environment run by the Python of whoever starts them.
+/// Writes copies of an environment's scripts that use the calling run's interpreter.
 pub(crate) fn wrap_scripts(environment: &Path) -> io::Result<()> {
     let bin = environment.join("bin");
     let found = rewrite_scripts(&bin, &[&bin], &bin.join("python"))?;
     write(environment, PROGRAMS, &found)
 }
 
-/// Writes them to a new folder within another. What was installed there may have laid links.
+/// Writes the scripts to a new folder in `parent`, without following symlinks planted by packages.
 fn write(parent: &Path, name: &str, scripts: &BTreeMap<OsString, Vec<u8>>) -> io::Result<()> {
     fs::create_dir_all(parent)?;
     let parent = Dir::open_ambient_dir(parent, ambient_authority())?;
@@ -218,7 +214,7 @@ fn write(parent: &Path, name: &str, scripts: &BTreeMap<OsString, Vec<u8>>) -> io
     Ok(())
 }
 
-/// A text as Python reads it, in ASCII: the encoding of a `.pth` file differs between versions.
+/// Quotes text as an ASCII Python literal, because the encoding of `.pth` files varies by version.
 fn python_literal(text: &str) -> String {
     let escaped = text.chars().map(|character| match character {
         ' '..='~' if !"'\\".contains(character) => character.to_string(),
@@ -227,8 +223,7 @@ fn python_literal(text: &str) -> String {
     format!("'{}'", escaped.collect::<String>())
 }
 
-/// The scripts of a folder that are run by a Python in one of `interpreters`, changed to be run by that of a run, and by
-/// `otherwise` outside of one.
+/// Rewrites the scripts whose Python is in `interpreters` to use the run's Python, or `fallback` outside a run.
 fn rewrite_scripts(
     folder: &Path,
     interpreters: &[&Path],
@@ -251,8 +246,8 @@ fn rewrite_scripts(
     Ok(found)
 }
 
-/// What follows the first lines of a script that is run by a Python in one of these folders, and the options of that. The
-/// first line says so, or, where that would be too long for the kernel, a shell reads the first three.
+/// Returns a script's interpreter options and body if its Python is in one of `interpreters`. Handles both a plain
+/// shebang and the three-line shell trampoline used for long paths.
 fn parse_shebang<'a>(text: &'a [u8], interpreters: &[&Path]) -> Option<(&'a str, &'a [u8])> {
     let is_known_interpreter = |program: &str| {
         let program = Path::new(program);
@@ -283,7 +278,7 @@ fn split_line(text: &[u8]) -> Option<(&str, &[u8])> {
     Some((line, &text[end + 1..]))
 }
 
-/// Read by a shell, which has Python read the same file: there it is a text that nobody uses.
+/// Returns a header that makes the shell exec Python on the same file. Python parses it as a string literal.
 fn trampoline(options: &str, fallback: &Path) -> String {
     let python = format!("\"${{{RUN_PYTHON_VARIABLE}:-{}}}\"", fallback.display());
     format!("#!/bin/sh\n'''exec' {python} {options} \"$0\" \"$@\"\n' '''\n")
@@ -358,14 +353,14 @@ mod tests {
                 run_script(&own),
                 format!("shared 1 {} a  b\n", folder.display())
             );
-            // As an installer would put it there.
+            // Simulate an install into the overlay.
             let packages = folder.join(&python.packages);
             fs::write(packages.join("beneath.py"), "VALUE = 'own'").unwrap();
             assert_eq!(
                 run_script(&own),
                 format!("own 1 {} a  b\n", folder.display())
             );
-            // What is there is replaced, as after a start that failed.
+            // Recreating the overlay, as after a failed start, discards its content.
             assert_eq!(
                 run_script(&create()),
                 format!("shared 1 {} a  b\n", folder.display())

@@ -1,11 +1,11 @@
-//! The node's settings of pip, told to uv: where uv installs, packages are to come from where pip would take them.
+//! Translates settings between pip and uv, so that both use the same indexes.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Stdio;
 use tokio::process::Command;
 
-/// By name, as `pip config list` has them: of the files and the variables that pip reads, in its order.
+/// Effective pip settings from files and variables, named as in `pip config list`.
 pub(crate) type Settings = BTreeMap<String, String>;
 
 const QUERY_SCRIPT: &str = "\
@@ -20,7 +20,7 @@ for section in ('global.', 'install.', ':env:.'):
             settings[name[len(section):]] = ast.literal_eval(value)
 print(json.dumps(settings))";
 
-/// Variables of uv that say where packages come from. Who sets one of them has told uv itself.
+/// If any of these is set, uv's own index configuration takes precedence.
 const UV_INDEX_VARIABLES: [&str; 4] = [
     "UV_INDEX",
     "UV_DEFAULT_INDEX",
@@ -28,7 +28,7 @@ const UV_INDEX_VARIABLES: [&str; 4] = [
     "UV_EXTRA_INDEX_URL",
 ];
 
-/// Asks the pip of a Python; none if it has none.
+/// Queries an interpreter's pip settings. Returns `None` if it has no pip.
 pub(crate) async fn settings(python: &Path) -> Option<Settings> {
     let output = Command::new(python)
         .args(["-c", QUERY_SCRIPT])
@@ -40,7 +40,6 @@ pub(crate) async fn settings(python: &Path) -> Option<Settings> {
     serde_json::from_slice(&output.stdout).ok()
 }
 
-/// What variables say alone.
 pub(crate) fn settings_from_env(variables: impl Iterator<Item = (String, String)>) -> Settings {
     let named = variables.filter_map(|(name, value)| {
         let name = name.strip_prefix("PIP_")?.to_lowercase().replace('_', "-");
@@ -49,8 +48,8 @@ pub(crate) fn settings_from_env(variables: impl Iterator<Item = (String, String)
     named.collect()
 }
 
-/// Arguments and variables for `uv pip install`. `names_index`: the requirements say where packages come from, and pip
-/// would take them from nowhere else.
+/// Returns arguments and variables for `uv pip install`. With `overrides_index`, the requirements select the index, and
+/// the node's indexes are omitted as pip would.
 pub(crate) fn for_uv(
     settings: &Settings,
     overrides_index: bool,
@@ -75,7 +74,7 @@ pub(crate) fn for_uv(
             arguments.extend([option.to_owned(), word]);
         }
     }
-    // The best version of all indexes, as pip does: uv would stop at the first that knows the name.
+    // Pick the best version across all indexes, like pip. By default uv stops at the first match.
     let mut variables = vec![("UV_INDEX_STRATEGY", "unsafe-best-match".to_owned())];
     if !overrides_index && !UV_INDEX_VARIABLES.iter().any(|name| is_set(name)) {
         if is_on("no-index") {
@@ -105,7 +104,7 @@ pub(crate) fn for_uv(
     (arguments, variables.collect())
 }
 
-/// What a pip is told by variables that reads none of the files.
+/// Converts settings to `PIP_*` variables, for a pip that cannot read the configuration files.
 pub(crate) fn variables(settings: &Settings) -> BTreeMap<String, String> {
     let named = settings.iter().map(|(name, value)| {
         let name = name.to_uppercase().replace('-', "_");
@@ -114,7 +113,7 @@ pub(crate) fn variables(settings: &Settings) -> BTreeMap<String, String> {
     named.collect()
 }
 
-/// Variables for pip where it installs in place of uv, and uv is told where packages come from.
+/// Translates uv's index variables to pip's.
 pub(crate) fn variables_from_uv(
     variable: impl Fn(&str) -> Option<String>,
 ) -> BTreeMap<&'static str, String> {
@@ -164,7 +163,7 @@ mod tests {
         let indexes = "UV_EXTRA_INDEX_URL=https://a.example https://b.example \
                        UV_INDEX_URL=https://packages.example/simple";
         assert_eq!(uv_options(&[company, extra], false, &[]), indexes);
-        // What the requirements say counts alone, and so does what uv was told.
+        // An index set in the requirements or in uv's variables takes precedence.
         assert_eq!(uv_options(&[company, extra], true, &[]), "");
         assert_eq!(
             uv_options(&[company, extra], false, &["UV_DEFAULT_INDEX"]),

@@ -1,6 +1,6 @@
-//! Starts the environment of a model with the packages that its training run has installed on this node.
+//! Seeds a model's environment with the packages that its training run installed on this node.
 //!
-//! uv links packages from its cache. pip would download, unpack and compile them again.
+//! Only needed for pip, which would download, unpack and compile them again. uv links them from its cache.
 
 use super::install_sandbox;
 use super::installers::{self, COMPLETE_MARKER, InstallRequest, Python};
@@ -9,12 +9,12 @@ use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// In the folder of environments: an empty file `origins/ORIGIN/ENVIRONMENT` for each. Installers cannot write there.
+/// Holds an empty file `origins/ORIGIN/ENVIRONMENT` per environment. Not writable by installers.
 pub(crate) const FOLDER: &str = "origins";
 const SCRIPT: &str = include_str!("reuse.py");
 
-/// The folder that lists the environments with the same Python, user and indexes: among them, equal name and version mean
-/// the same package. None if that does not hold, as with a folder of wheels.
+/// Returns the folder listing environments with the same Python, user and indexes, among which name and version
+/// identify a package. Returns `None` if they do not, as with `--find-links`.
 fn origin(python: &Python, environment: &Path, request: InstallRequest<'_>) -> Option<PathBuf> {
     let workload = &request.attempt.assignment.workload;
     let options = request.requirements.references.options(Path::new(""));
@@ -33,7 +33,7 @@ fn origin(python: &Python, environment: &Path, request: InstallRequest<'_>) -> O
     Some(environment.with_file_name(FOLDER).join(name))
 }
 
-/// Offers the packages of an environment to later ones.
+/// Makes an environment's packages available for seeding.
 pub(crate) fn register(
     python: &Python,
     environment: &Path,
@@ -57,7 +57,7 @@ pub(crate) async fn seed(
         requirements,
         ..
     } = request;
-    // Models arrive as a list of files. Other runs expect the newest versions of unpinned dependencies.
+    // Seed only models, which come with a file list. Other runs expect the latest unpinned dependencies.
     let has_files = !attempt.assignment.workload.files_sha256.is_empty();
     // pip does not check the hashes of packages that are already installed.
     let file = requirements

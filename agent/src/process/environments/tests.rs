@@ -1,4 +1,4 @@
-//! The cache of environments, with the node's real Python and installer.
+//! Tests of the environment cache, using the machine's real Python and installer.
 
 use super::*;
 use crate::process::orphans;
@@ -21,7 +21,6 @@ impl Fixture {
         }
     }
 
-    /// An attempt with requirements of its own.
     fn attempt(&self, run: u64, requirements: &str) -> Attempt {
         let folder = self.folder.path().join(format!("attempts/run-{run}-1-0"));
         fs::create_dir_all(folder.join("work")).unwrap();
@@ -64,7 +63,7 @@ impl Fixture {
         overlay.unwrap().unwrap()
     }
 
-    /// The environment that it shares.
+    /// Prepares the attempt and returns the path of its shared environment.
     async fn ensure(&self, attempt: &Attempt) -> PathBuf {
         self.overlay(attempt).await;
         PathBuf::from(fs::read_to_string(attempt.folder.join(PIN_FILE)).unwrap())
@@ -84,7 +83,6 @@ fn backdate(environment: &Path) {
     marker.set_modified(days).unwrap();
 }
 
-/// Whether a script ends well in an environment.
 fn script_succeeds(overlay: &Environment, folder: &Path, script: &str) -> bool {
     let path = std::env::var("PATH").unwrap();
     let mut variables = BTreeMap::from([("PATH".to_owned(), path)]);
@@ -109,7 +107,7 @@ END
 ";
     let fixture = Fixture::new();
     let folder = fixture.folder.path();
-    // With requirements, and on what the node has.
+    // Test both with requirements and with the node's packages.
     for requirements in ["# one\n", ""] {
         let attempt = |run| {
             let mut attempt = fixture.attempt(run, requirements);
@@ -147,7 +145,7 @@ async fn bound_package_always_comes_from_its_index() {
     let requires = format!("--index-url {outside}\napp\n");
     let overlay = fixture.overlay(&bound(1, &requires)).await;
     assert!(script_succeeds(&overlay, folder, is_inside));
-    // What a run installs itself is held to it, too, also on what the node has.
+    // The binding also applies to the run's own installs, even without requirements.
     let mut attempt = bound(2, "");
     attempt.assignment.workload.requirements_path.clear();
     let overlay = fixture.overlay(&attempt).await;
@@ -164,7 +162,7 @@ async fn bound_package_always_comes_from_its_index() {
     ));
 }
 
-/// Builds a package that says whether it could read a file.
+/// A build backend that records whether it could read a secret file.
 const PROBING_BACKEND: &str = r#"
 import os, zipfile
 def build_wheel(folder, config_settings=None, metadata_directory=None):
@@ -280,7 +278,7 @@ async fn cache_key_depends_on_referenced_files_and_user() {
     assert_eq!(code, first);
     assert_ne!(key(3, &[("base.txt", "scipy"), ("own.whl", "1")]), first);
     assert_ne!(key(4, &[("base.txt", "numpy"), ("own.whl", "2")]), first);
-    // A user whose installer reads what their runs have written shares with nobody else.
+    // Sandboxed users never share an environment, because their runs can influence the installer.
     let files = [("base.txt", "numpy"), ("own.whl", "1")];
     let [one, other] =
         [(5, "one"), (6, "other")].map(|(run, user)| key_of(run, &files, Some(user)));
@@ -293,7 +291,7 @@ async fn pinned_environment_survives_restart_until_run_ends() {
     let long = fixture.attempt(1, "# one\n");
     let environment = fixture.ensure(&long).await;
     backdate(&environment);
-    // The next agent knows no more than the disk.
+    // Simulate an agent restart.
     fixture.environments = open_cache(fixture.folder.path());
     let second = fixture.ensure(&fixture.attempt(2, "# two\n")).await;
     assert!(environment.join(COMPLETE_MARKER).exists());
@@ -307,7 +305,7 @@ async fn pinned_environment_survives_restart_until_run_ends() {
     assert!(second.join(COMPLETE_MARKER).exists(), "used within a day");
 }
 
-/// What a killed agent leaves: an installer in a group of its own, and what that has started.
+/// Spawns a fake installer with a child process, as left behind by a killed agent.
 fn orphaned_installer(environment: &Path) -> std::process::Child {
     use std::os::unix::process::CommandExt;
     let mut installer = std::process::Command::new("sh");
@@ -325,7 +323,7 @@ fn orphaned_installer(environment: &Path) -> std::process::Child {
 async fn orphaned_installer_is_killed_before_rebuild() {
     let fixture = Fixture::new();
     let environment = fixture.ensure(&fixture.attempt(1, "# one\n")).await;
-    // As an agent that was killed in the midst of it leaves it.
+    // Simulate an agent killed during the build.
     fs::remove_file(environment.join(COMPLETE_MARKER)).unwrap();
     let mut orphan = orphaned_installer(&environment);
     let mut unrelated = orphaned_installer(&fixture.folder.path().join("elsewhere"));
@@ -359,14 +357,14 @@ async fn build_waits_for_other_process_holding_lock() {
         event = receiver.recv() => event.unwrap(),
     };
     assert!(format!("{event:?}").contains("waiting for another run"));
-    // The other is done: what it built is taken as it is.
+    // The other process finishes, and its environment is reused.
     fs::write(environment.join(COMPLETE_MARKER), b"").unwrap();
     drop(other);
     build.await.unwrap();
     assert!(receiver.try_recv().is_err(), "nothing should be installed");
 }
 
-/// The lock on an environment, as another process has it.
+/// Locks an environment as another process would.
 fn acquire_lock(environment: &Path, try_lock: TryLock) -> EnvironmentLock {
     let locks = environment.parent().unwrap().join(LOCKS);
     let path = locks.join(environment.file_name().unwrap());
@@ -380,7 +378,7 @@ async fn eviction_skips_environment_being_pinned() {
     let environment = fixture.ensure(&first).await;
     fs::remove_dir_all(&first.folder).unwrap();
     backdate(&environment);
-    // It is looked at before the other has written down that it holds it.
+    // Eviction runs before the other process has recorded its pin.
     let other = acquire_lock(&environment, FileLock::try_shared);
     fixture.ensure(&fixture.attempt(2, "# two\n")).await;
     assert!(environment.join(COMPLETE_MARKER).exists());
@@ -397,7 +395,7 @@ async fn eviction_skips_environment_being_pinned() {
 async fn environment_being_evicted_is_rebuilt() {
     let fixture = Fixture::new();
     let environment = fixture.ensure(&fixture.attempt(1, "# one\n")).await;
-    // The other has seen that nobody holds it, and removes it next.
+    // Another process is about to evict the environment.
     let other = acquire_lock(&environment, FileLock::try_exclusive);
     let attempt = fixture.attempt(2, "# one\n");
     let build = fixture.ensure(&attempt);

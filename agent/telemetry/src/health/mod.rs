@@ -1,6 +1,6 @@
-//! What is wrong with this node and its devices, told as facts: what follows of them is the platform's policy. Pure.
+//! Detects node and GPU faults from samples, without I/O. The platform's policy decides how to react to them.
 //!
-//! Words say what a person does about each.
+//! Each fault message includes a remedy for the operator.
 
 mod remedies;
 
@@ -14,63 +14,62 @@ use std::collections::BTreeMap;
 /// `nvmlClocksThrottleReasonHwThermalSlowdown` and `…SwThermalSlowdown` of nvml.h.
 const THERMAL_SLOWDOWN: u64 = 0x40 | 0x20;
 
-/// How long a device's fault that comes and goes is told of after it was last seen: runs must not be sent to and fro.
+/// How long a device fault stays reported after it was last seen, so that a flapping fault does not bounce runs.
 const DEVICE_FAULT_HOLD_US: u64 = 60_000_000;
-/// The same of the node's own faults. Somebody mended them, and waits.
+/// How long a node fault stays reported. It is short because an operator has fixed the fault and is waiting.
 const NODE_FAULT_HOLD_US: u64 = 5_000_000;
-/// A process that ends holds its device a little longer than its run: one that is still there after this is no run's.
+/// Minimum duration of off-platform use before it is reported. An exiting run holds its GPU for a moment.
 const OFF_PLATFORM_GRACE_US: u64 = 5_000_000;
-/// Before the number of a critical error.
 const XID_PREFIX: &str = "xid-";
 const OFF_PLATFORM: &str = "off-platform";
-/// Who uses a device beside the platform is told by so many names.
+/// Maximum off-platform processes named in a fault message.
 const MAX_NAMED_PROCESSES: usize = 3;
-/// What a device did is the cause of an end that comes so long after it at most.
+/// Maximum time between a device fault and an exit that is attributed to it.
 const ATTRIBUTION_WINDOW_US: u64 = 60_000_000;
 
-/// Something that is wrong.
+/// A fault of a node or of one of its devices.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {
-    /// Device id; absent: the node as a whole.
+    /// Device id, or `None` for a node-wide fault.
     pub device: Option<String>,
-    /// As the policy calls it.
+    /// Name of the fault in the policy.
     pub name: String,
-    /// What was seen, and what to do.
+    /// Description and remedy.
     pub words: String,
-    /// Whether it ends what runs on the device, whatever that does.
+    /// Whether the fault kills any workload on the device.
     is_fatal: bool,
-    /// Nothing more can run on the device before it has been restarted.
+    /// Whether the device is unusable until it is reset.
     #[serde(default)]
     pub needs_reset: bool,
-    /// How often it was seen, where that is counted.
+    /// Number of occurrences, or 0 for faults that are not counted.
     times: u64,
 }
 
-/// What is wrong with the node beside what a sample shows, with what to do.
+/// Node problems that a sample does not show. Each message includes a remedy.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NodeProblems<'a> {
-    /// Where it takes containers alone.
+    /// Problem with the Docker daemon.
     pub container_engine: Option<&'a str>,
-    /// By which containers get their devices.
+    /// Problem with the NVIDIA Container Toolkit.
     pub container_toolkit: Option<&'a str>,
-    /// Why the node takes no new runs.
+    /// Reason why the node accepts no new runs.
     pub launches: Option<&'a str>,
     /// Killed processes that still hold a GPU.
     pub hung: &'a [HungProcess],
 }
 
-/// A device that is held by a run that was killed and hangs in the kernel.
+/// A GPU held by a killed process that is stuck in the kernel.
 #[derive(Debug, Clone)]
 pub struct HungProcess {
     /// The id of the GPU.
     pub device: String,
     /// The attempt that holds the GPU.
     pub key: Key,
-    /// The first of the run's processes.
+    /// Pid of the run's root process.
     pub process: u32,
 }
 
-/// Everything that a sample shows. `is_own` says of a process beside the platform whether it is its user's own affair.
+/// Returns all current faults. Off-platform processes for which `is_exempt` returns true are ignored.
 fn detect_faults(
     sample: &Sample,
     problems: NodeProblems<'_>,
@@ -163,7 +162,7 @@ fn detect_faults(
 fn device_faults(sample: &DeviceSample) -> Vec<Fault> {
     let mut faults = Vec::new();
     let device = Some(sample.device.as_str());
-    // A MIG instance is reset with all of its board.
+    // A MIG instance can only be reset through its physical GPU.
     let board = sample.board.as_deref().unwrap_or(&sample.device);
     let fatal = |name: &str, message: String, times| Fault {
         is_fatal: true,
@@ -275,19 +274,18 @@ impl Fault {
     }
 }
 
-/// A fault, and since when it is there.
 #[derive(Debug, Serialize, Deserialize)]
 struct TrackedFault {
     fault: Fault,
-    /// For people.
+    /// Wall-clock time of the first detection, for display only.
     since_us: u64,
-    /// By the clock that nobody sets, as is all that is reckoned with.
+    /// CLOCK_BOOTTIME of the first detection. All durations use this monotonic clock.
     since_boottime_us: u64,
-    /// When it last happened, where that is counted.
+    /// Time of the latest occurrence of a counted fault.
     #[serde(default)]
     happened_boottime_us: u64,
     seen_boottime_us: u64,
-    /// Not before it has lasted, where something much like it passes by itself.
+    /// False while off-platform use is still within its grace period.
     is_told: bool,
 }
 
@@ -303,14 +301,14 @@ impl TrackedFault {
         }
     }
 
-    /// Whether this is the event that is known, and no new one: errors come in bursts.
+    /// Returns whether `fault` continues this event. A burst of errors counts as one event.
     fn is_same_event(&self, fault: &Fault, now: Now) -> bool {
         let age_us = now.boottime_us.saturating_sub(self.since_boottime_us);
         self.fault.times == fault.times || (self.fault.times > 0 && age_us < DEVICE_FAULT_HOLD_US)
     }
 
-    /// How long it is told of after it was last seen. What the driver tells of once stays, whoever has heard it: that is
-    /// mended by a restart, or somebody says that it is.
+    /// Returns how long the fault stays reported after it was last seen. The driver reports an XID only once, so it
+    /// stays until the node reboots or an operator clears it.
     fn hold_us(&self) -> u64 {
         match (self.is_told, &self.fault.device) {
             (false, _) => 0,
@@ -321,13 +319,13 @@ impl TrackedFault {
     }
 }
 
-/// What is wrong now, and since when. An agent that starts anew goes on with what the last one knew.
+/// The node's active faults and their start times. Persisted across agent restarts.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Faults(Vec<TrackedFault>);
 
 impl Faults {
-    /// What an agent before us knew. Errors are counted anew, and nobody has looked since it wrote this down: what is still
-    /// wrong may take more than one look to be seen, as who a stranger is.
+    /// Prepares faults loaded from a previous agent. Resets error counts and marks each fault as just seen, because
+    /// detecting it again can take several samples, e.g. while a user name is resolved.
     pub fn after_restart(mut self, now: Now) -> Self {
         for tracked in &mut self.0 {
             tracked.fault.times = 0;
@@ -336,7 +334,7 @@ impl Faults {
         self
     }
 
-    /// Takes in what a sample shows. Whether there is news to tell.
+    /// Updates the faults from a sample. Returns whether the reported faults changed.
     pub fn update(
         &mut self,
         sample: &Sample,
@@ -383,7 +381,7 @@ impl Faults {
             unresponsive.any(|sample| Some(&sample.device) == device.as_ref())
         };
         self.0.retain_mut(|tracked| {
-            // A driver that hangs shows nothing, which is no sign that all is well.
+            // An unresponsive device yields no readings, which does not mean that the fault is gone.
             if is_unresponsive(&tracked.fault.device) {
                 tracked.seen_boottime_us = now.boottime_us;
             }
@@ -393,13 +391,13 @@ impl Faults {
         changed || self.reported().count() != reported_before
     }
 
-    /// What the coordinator is to hear of, with the wall clock's time since when.
+    /// Returns the faults to report, each with its wall-clock start time in microseconds.
     pub fn reported(&self) -> impl Iterator<Item = (&Fault, u64)> {
         let reported = self.0.iter().filter(|tracked| tracked.is_told);
         reported.map(|tracked| (&tracked.fault, tracked.since_us))
     }
 
-    /// Why whoever held these devices has just ended, if one of them ended them.
+    /// Returns a recent fatal fault of one of `devices` that would explain a workload's exit.
     pub fn explain(&self, devices: &[&str], now: Now) -> Option<String> {
         let is_cause = |tracked: &&TrackedFault| {
             tracked.fault.is_fatal
@@ -423,7 +421,6 @@ mod tests {
 
     const SECOND_US: u64 = 1_000_000;
 
-    /// Both clocks, so long after they began.
     fn at(seconds: u64) -> Now {
         Now {
             boottime_us: seconds * SECOND_US,
@@ -491,10 +488,10 @@ mod tests {
                 &["ecc", "reset-pending"],
             ),
             (with(&[(PagesPending, 1.0)], &[]), &["reset-pending"]),
-            // Idle and held to its power are no heat.
+            // Idle and power-cap throttling are not thermal.
             (with(&[(ThrottleReasons, 5.0)], &[]), &[]),
             (with(&[(ThrottleReasons, 65.0)], &[]), &["too-hot"]),
-            // What follows an error does not hide it.
+            // A follow-up XID does not hide the original one.
             (with(&[], &[(45, 3), (79, 1)]), &["xid-45", "xid-79"]),
         ] {
             assert_eq!(names(&sample), expected, "{sample:?}");
@@ -526,7 +523,7 @@ mod tests {
             (0.0, None),
             (1.0, Some("--gpu-reset")),
             (2.0, Some("restart the node")),
-            // What is to be drained can go on by itself.
+            // A drain action needs no operator.
             (3.0, None),
             (4.0, Some("--gpu-reset")),
         ] {
@@ -652,7 +649,7 @@ mod tests {
         assert_eq!(update(&[(79, 1)], 3), (false, vec![2]));
         assert_eq!(update(&[(79, 9)], 61), (false, vec![2]));
         assert_eq!(update(&[(79, 10)], 62), (true, vec![62]));
-        // Whoever begins anew hears nothing of it, and it is as broken as before.
+        // A restarted agent does not see the XID again, but the GPU is still faulty.
         assert_eq!(update(&[], 4_000), (false, vec![62]));
     }
 
@@ -676,7 +673,7 @@ mod tests {
         assert_eq!(reported, [1, 1, 0]);
     }
 
-    /// With so many programs of a stranger on a device.
+    /// Returns a sample with `jobs` off-platform processes on one device.
     fn used_by(jobs: u32) -> Sample {
         let job = |number| ForeignProcess {
             device: "GPU-1".to_owned(),
@@ -702,7 +699,7 @@ mod tests {
             let reported = faults.reported().map(|(fault, _)| fault.words.clone());
             (changed, reported.collect::<Vec<_>>())
         };
-        // Gone before it was told of, it begins anew.
+        // The grace period restarts if the process exits before it is reported.
         assert_eq!(update(1, 1), (false, vec![]));
         assert_eq!(update(0, 5), (false, vec![]));
         assert_eq!(update(9, 6), (false, vec![]));
@@ -720,7 +717,7 @@ mod tests {
             faults.update(&used_by(1), NodeProblems::default(), |_| false, at(at_s));
         }
         let mut faults = faults.after_restart(at(3_600));
-        // Its user's name comes from a directory, and is not there at the first look.
+        // The first sample omits the process because its user name is still being resolved.
         for (jobs, at_s) in [(0, 3_601), (1, 3_603), (0, 3_662)] {
             let changed =
                 faults.update(&used_by(jobs), NodeProblems::default(), |_| false, at(at_s));
@@ -754,7 +751,7 @@ mod tests {
         assert_eq!(update(true, &unresponsive, at(900)), (true, vec![100, 900]));
         assert_eq!(update(true, &broken, at(901)), (false, vec![100, 900]));
         assert_eq!(update(false, &broken, at(906)), (true, vec![100]));
-        // Somebody sets the clock back: that makes it last no longer.
+        // Setting the wall clock back does not prolong the fault.
         let healthy = with(DeviceCondition::Responsive, 0.0);
         let set_back = |seconds| Now {
             wall_us: 0,
@@ -794,7 +791,7 @@ mod tests {
             |_| false,
             at(1),
         );
-        // A program's own mistake.
+        // XID 31 is an application error.
         assert_eq!(faults.explain(&["GPU-1"], at(1)), None);
         faults.update(
             &sample(&[(31, 1), (79, 1)]),
@@ -817,7 +814,7 @@ mod tests {
         );
         assert_eq!(faults.explain(&["GPU-2"], at(3)), None);
         assert_eq!(faults.explain(&["GPU-1"], at(62)), None);
-        // Another one of the same burst.
+        // Another error in the same burst extends the window.
         contained.update(
             &sample(&[(94, 2)]),
             NodeProblems::default(),

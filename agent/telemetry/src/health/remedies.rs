@@ -1,4 +1,4 @@
-//! What a person does about errors of a device. Those of critical errors (XID) are NVIDIA's catalogue's
+//! Operator remedies for GPU errors. The XID remedies follow NVIDIA's catalogue
 //! (<https://docs.nvidia.com/deploy/xid-errors/analyzing-xid-catalog.html>).
 
 pub(super) const RESTART: &str =
@@ -7,7 +7,6 @@ pub(super) const REPLACE: &str = "replace the device";
 const WAIT: &str = "no action is needed; replace the device if the error recurs";
 pub(super) const LOOK_UP: &str = "see NVIDIA's XID error catalogue";
 
-/// What a person does about an error of a device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Remedy {
     Reset,
@@ -16,7 +15,7 @@ pub(super) enum Remedy {
 }
 
 impl Remedy {
-    /// What the driver itself asks for, by `nvmlDeviceGpuRecoveryAction_t` of nvml.h.
+    /// Converts an `nvmlDeviceGpuRecoveryAction_t` value from nvml.h.
     pub(super) fn from_recovery_action(action: f64) -> Option<Self> {
         [(1.0, Self::Reset), (2.0, Self::Restart), (4.0, Self::Reset)]
             .into_iter()
@@ -32,8 +31,8 @@ impl Remedy {
     }
 }
 
-/// Nobody may have the board open meanwhile. With a lease of 30 s, what runs on the others is stopped 20 s after the agent at
-/// the earliest, and an agent may need half of that to start.
+/// Returns reset instructions. The agent must stop because no process may have the GPU open. With a 30 s lease, runs on
+/// other GPUs are fenced after 20 s at the earliest, and the agent may need 10 s to start.
 pub(super) fn reset_instructions(board: &str) -> String {
     format!(
         "reset it (nvidia-smi --gpu-reset -i {board}, with platform-agent stopped: drain the node before, or start it again \
@@ -41,7 +40,7 @@ pub(super) fn reset_instructions(board: &str) -> String {
     )
 }
 
-/// Errors of a device itself, whatever ran there.
+/// XIDs that indicate a GPU fault rather than an application error.
 pub(super) const FATAL_XIDS: [(u64, &str, Remedy); 17] = {
     use Remedy::{Reset, Restart, Wait};
     [

@@ -1,4 +1,4 @@
-//! One board, with a thread of its own: a call to it that hangs holds up nobody who asks another.
+//! One physical GPU (board). Each has a worker thread, so that a hung call does not block queries to the others.
 
 use super::super::quantities::Quantity;
 use super::super::{DeviceCondition, DeviceSample};
@@ -21,19 +21,19 @@ use std::sync::{Arc, mpsc};
 use std::thread::{self, Scope};
 use std::time::{Duration, Instant};
 
-/// How long a board in trouble is left alone at most.
+/// Maximum delay between probes of a slow board.
 const MAX_RECOVERY_DELAY: Duration = Duration::from_secs(10);
 
 type BoardQuery<'nvml> = Box<dyn FnOnce(&Board<'nvml>) + Send + 'nvml>;
 
-/// A board whose thread asks it what it is.
+/// A board that its worker thread is still opening.
 pub(super) struct PendingBoard<'nvml> {
     queries: mpsc::Sender<BoardQuery<'nvml>>,
     opened: mpsc::Receiver<Result<Arc<Board<'nvml>>, NvmlError>>,
 }
 
 impl<'nvml> PendingBoard<'nvml> {
-    /// Begins with the board of this number. Whoever asks it something later waits for so long.
+    /// Starts opening board `number`. `timeout` applies to later queries.
     pub(super) fn begin<'scope>(
         nvml: &'nvml Nvml,
         number: u32,
@@ -46,7 +46,7 @@ impl<'nvml> PendingBoard<'nvml> {
         let spawned = thread.spawn_scoped(scope, move || {
             match Board::open(nvml, number, timeout).map(Arc::new) {
                 Ok(board) => {
-                    // Who opens it may have given up, and asks nothing then.
+                    // The caller may have timed out, in which case no queries follow.
                     let _ = open_result.send(Ok(Arc::clone(&board)));
                     for query in query_receiver {
                         query(&board);
@@ -63,7 +63,7 @@ impl<'nvml> PendingBoard<'nvml> {
         Self { queries, opened }
     }
 
-    /// The way to it, or why there is none by then.
+    /// Waits until the board is open or the deadline passes.
     pub(super) fn finish(self, deadline: Instant) -> Result<BoardWorker<'nvml>, NvmlError> {
         let remaining = deadline.saturating_duration_since(Instant::now());
         match self.opened.recv_timeout(remaining) {
@@ -78,7 +78,7 @@ impl<'nvml> PendingBoard<'nvml> {
     }
 }
 
-/// The way to a board's thread.
+/// Handle to a board's worker thread.
 pub(super) struct BoardWorker<'nvml> {
     pub(super) board: Arc<Board<'nvml>>,
     queries: mpsc::Sender<BoardQuery<'nvml>>,
@@ -86,12 +86,12 @@ pub(super) struct BoardWorker<'nvml> {
 }
 
 impl<'nvml> BoardWorker<'nvml> {
-    /// Whether the last answer is still to come.
+    /// Returns whether a query is in flight.
     pub(super) fn is_busy(&self) -> bool {
         self.is_busy.load(Ordering::Relaxed)
     }
 
-    /// Asks it, unless the last answer is still to come.
+    /// Submits a query, or returns `None` if one is already in flight.
     pub(super) fn submit<T: Send + 'nvml>(
         &self,
         query: impl FnOnce(&Board<'nvml>) -> T + Send + 'nvml,
@@ -105,9 +105,9 @@ impl<'nvml> BoardWorker<'nvml> {
             let started = Instant::now();
             let result = query(board);
             board.recover(started.elapsed());
-            // Before the answer, for that may bring the next question.
+            // Clear the flag before replying, because the reply may trigger the next query.
             is_busy.store(false, Ordering::Relaxed);
-            // Who asked may have given up.
+            // The caller may have timed out.
             let _ = reply.send(result);
         });
         self.queries.send(query).ok()?;
@@ -115,27 +115,27 @@ impl<'nvml> BoardWorker<'nvml> {
     }
 }
 
-/// A board, as its thread knows it.
+/// A physical GPU.
 pub(super) struct Board<'nvml> {
-    /// As the driver counts.
+    /// NVML device index.
     pub(super) number: u32,
     pub(super) uuid: String,
     pub(super) handle: nvml_wrapper::Device<'nvml>,
-    /// In MIG mode: power and errors, for instance, are its own and no instance's.
+    /// Whether MIG mode is on. Readings such as power and errors then exist only for the board.
     is_mig: bool,
-    /// What can be granted of it: itself, or its MIG instances.
+    /// Allocatable devices: the board itself, or its MIG instances.
     pub(super) devices: Vec<NvmlDevice<'nvml>>,
-    /// Such as do not say what they are.
+    /// Devices whose properties could not be read.
     pub(super) unusable: Vec<UnusableGpu>,
     timeout: Duration,
 }
 
-/// A grantable device.
+/// An allocatable device and its NVML handle.
 pub(super) struct NvmlDevice<'nvml> {
     pub(super) device: Device,
-    /// It has no memory of its own.
+    /// Whether the GPU shares the host's memory.
     pub(super) is_integrated: bool,
-    /// Absent: it is a whole board.
+    /// MIG instance ids, or `None` for a whole board.
     pub(super) instance: Option<raw::MigInstance>,
     pub(super) handle: nvml_wrapper::Device<'nvml>,
 }
@@ -146,7 +146,7 @@ impl<'nvml> Board<'nvml> {
         let uuid = handle.uuid()?;
         let is_mig = handle.mig_mode().is_ok_and(|mode| mode.current == 1);
         let handles: Vec<_> = if is_mig {
-            // Places of instances may be empty, so gaps are normal.
+            // MIG slots may be empty, so gaps are normal.
             let slots = 0..handle.mig_device_count().unwrap_or(0);
             let instances = slots.filter_map(|slot| handle.mig_device_by_index(slot).ok());
             instances.collect()
@@ -181,18 +181,17 @@ impl<'nvml> Board<'nvml> {
         })
     }
 
-    /// Whether it is in MIG mode without an instance.
     pub(super) fn is_mig_without_instances(&self) -> bool {
         self.is_mig && self.devices.is_empty() && self.unusable.is_empty()
     }
 
-    /// Its device with this id.
+    /// Finds one of the board's devices by id.
     pub fn device(&self, id: &str) -> Option<&NvmlDevice<'nvml>> {
         self.devices.iter().find(|entry| entry.device.id == id)
     }
 
-    /// After a question that took so long. A call to a board in trouble may last most of a minute, and hold up whoever else
-    /// the driver serves: it is asked one thing now and then, until it is quick again.
+    /// After a slow query, probes with single calls until the board is fast again. A call to a failing board can take
+    /// most of a minute and block the driver's other clients.
     fn recover(&self, mut took: Duration) {
         while took >= self.timeout {
             thread::sleep(took.min(MAX_RECOVERY_DELAY));
@@ -202,7 +201,7 @@ impl<'nvml> Board<'nvml> {
         }
     }
 
-    /// One reading of all that it has.
+    /// Samples the board's devices and their processes.
     pub fn read(&self) -> Reading {
         let board_values = match self.is_mig {
             true => readings(&self.handle),
@@ -233,13 +232,13 @@ impl<'nvml> Board<'nvml> {
         Reading { devices, processes }
     }
 
-    /// The processes on some of its devices.
+    /// Returns the processes on the devices selected by `filter`.
     pub fn processes(&self, filter: impl Fn(&str) -> bool) -> Vec<GpuProcess> {
         let found = self.devices.iter().filter(|entry| filter(&entry.device.id));
         found.flat_map(NvmlDevice::processes).collect()
     }
 
-    /// Has the driver hold a control group to so much memory of a device.
+    /// Limits a cgroup's use of a device's memory.
     pub fn limit(&self, device: &str, cgroup: &Path, limit_mib: u64) -> Result<(), String> {
         let found = self.device(device);
         let found = found.ok_or_else(|| format!("device {device} not found"))?;
@@ -248,7 +247,7 @@ impl<'nvml> Board<'nvml> {
 }
 
 impl NvmlDevice<'_> {
-    /// What it can say of itself; what it does not support is absent.
+    /// Samples the device, omitting unsupported readings.
     fn sample(&self, is_mig_instance: bool) -> DeviceSample {
         use crate::Quantity as Q;
         let handle = &self.handle;
@@ -259,8 +258,8 @@ impl NvmlDevice<'_> {
         }
         let mut values = readings(handle);
         if memory.is_err() && values.is_empty() {
-            // Not one call is answered, whatever the driver calls it. A board that it does not even know any more is gone;
-            // an instance may have been cut anew.
+            // Every call failed. A board that the driver no longer knows is lost, but a missing MIG instance may only
+            // have been repartitioned.
             let known = handle.nvml().device_by_uuid(self.device.id.as_str());
             return without(match known {
                 Err(NvmlError::NotFound | NvmlError::GpuLost) if !is_mig_instance => {
@@ -288,12 +287,11 @@ impl NvmlDevice<'_> {
         }
     }
 
-    /// Who is on it.
     fn processes(&self) -> Vec<GpuProcess> {
         let mut found = self.process_usage();
         let known_bytes = found.values().filter_map(|(memory, _)| *memory).sum();
         let mut unknown = found.values_mut().filter(|(memory, _)| memory.is_none());
-        // Of one alone it is what the others leave, unless somebody has come or gone meanwhile.
+        // If exactly one process has unknown usage, assign it the remainder, unless the process list changed.
         if let (Some((memory, _)), None) = (unknown.next(), unknown.next()) {
             let used = self.handle.memory_info().ok().map(|memory| memory.used);
             let rest = used.map(|used| used.saturating_sub(known_bytes));
@@ -313,8 +311,8 @@ impl NvmlDevice<'_> {
             .collect()
     }
 
-    /// Its processes, how much memory each is said to hold, and whether it computes. One may draw and compute, and come
-    /// through the MPS server; its memory is the same memory then.
+    /// Returns memory use in bytes and a compute flag by pid. A process can appear in the compute, MPS and graphics
+    /// lists, and its memory is counted once.
     fn process_usage(&self) -> BTreeMap<u32, (Option<u64>, bool)> {
         let lists = [
             (raw::COMPUTE, true),
@@ -334,13 +332,13 @@ impl NvmlDevice<'_> {
     }
 }
 
-/// What a device can say of itself beside its memory; what it does not support is absent.
+/// Reads all supported quantities except memory use.
 fn readings(handle: &nvml_wrapper::Device<'_>) -> BTreeMap<Quantity, f64> {
     use crate::Quantity as Q;
     let rates = handle.utilization_rates().ok();
     let to_f64 = |value: Result<u32, NvmlError>| value.ok().map(f64::from);
     let links = raw::nvlink_bytes(handle);
-    // Measured by the driver over 20 ms. Its counter of bytes has 32 bits, and may wrap ten times between two readings.
+    // Use the driver's 20 ms measurement: the 32-bit byte counter can wrap ten times between two samples.
     let pcie =
         |direction| to_f64(handle.pcie_throughput(direction)).map(|kilobytes| kilobytes * 1_000.0);
     let mut values: BTreeMap<Q, f64> = [
@@ -377,7 +375,7 @@ fn readings(handle: &nvml_wrapper::Device<'_>) -> BTreeMap<Quantity, f64> {
     values
 }
 
-/// Everything that one call has.
+/// Reads all NVML field values in one call.
 fn fields(handle: &nvml_wrapper::Device<'_>) -> Vec<(Quantity, f64)> {
     let requested: Vec<(Quantity, FieldId)> = Quantity::ALL
         .iter()
@@ -403,7 +401,6 @@ fn fields(handle: &nvml_wrapper::Device<'_>) -> Vec<(Quantity, f64)> {
         .collect()
 }
 
-/// Absent where the driver cannot say.
 fn memory_bytes(process: &ProcessInfo) -> Option<u64> {
     match process.used_gpu_memory {
         UsedGpuMemory::Used(bytes) => Some(bytes),
@@ -411,9 +408,8 @@ fn memory_bytes(process: &ProcessInfo) -> Option<u64> {
     }
 }
 
-/// All but its index and wiring, which only all together have, and whether it is integrated: such a GPU shares the
-/// machine's memory, and the driver says no more of that than that it does not support the question
-/// (`nvmlDeviceGetMemoryInfo_v2` of nvml.h).
+/// Reads a device's properties, except index and topology, and whether it is integrated. An integrated GPU shares the
+/// host's memory, and `nvmlDeviceGetMemoryInfo_v2` returns "not supported" for it.
 fn describe(handle: &nvml_wrapper::Device<'_>) -> Result<(Device, bool), NvmlError> {
     let (memory_mib, is_integrated) = match handle.memory_info() {
         Ok(memory) => (memory.total >> 20, false),

@@ -1,4 +1,4 @@
-//! What is asked of the driver: the boards when it is opened, and their readings from then on.
+//! Driver-level NVML queries: board enumeration, sampling and XID events.
 
 use super::super::quantities::Quantity;
 use super::super::{DeviceCondition, DeviceSample};
@@ -19,52 +19,50 @@ use std::sync::{Arc, mpsc};
 use std::thread::Scope;
 use std::time::{Duration, Instant};
 
-/// Links a device may have: `NVML_NVLINK_MAX_LINKS` of nvml.h since driver 590.
+/// `NVML_NVLINK_MAX_LINKS` from nvml.h, as of driver 590.
 const MAX_NVLINKS: u32 = 36;
-/// Events taken at a time: a board that tells of more has told enough.
+/// Maximum XID events consumed per sample.
 const MAX_EVENTS_PER_SAMPLE: usize = 256;
-/// A board that would not tell of errors is asked to again after this.
+/// Retry delay after a board fails to register for XID events.
 const RESUBSCRIBE_DELAY: Duration = Duration::from_secs(600);
-/// Errors of memory that reached more than one program, whichever MIG instance the driver names.
+/// The XID for an uncontained memory error. It affects every MIG instance, whichever one the event names.
 const XID_UNCONTAINED: u64 = 95;
 
-/// An open driver.
 pub(super) struct Driver<'nvml> {
     nvml: &'nvml Nvml,
     boards: Vec<BoardWorker<'nvml>>,
-    /// What can be granted of them.
+    /// Allocatable devices of all boards.
     devices: Vec<Device>,
-    /// Absent while the driver tells of none.
+    /// XID subscription, or `None` while no board is registered.
     events: Option<EventSet<'nvml>>,
-    /// UUIDs of boards that tell of none.
+    /// UUIDs of boards that do not support XID events.
     events_unsupported: BTreeSet<String>,
-    /// Of those that would not say when the others were asked to tell, and when they are asked again.
+    /// Next registration attempt for each board that was busy or failed, by UUID.
     resubscribe_at: BTreeMap<String, Instant>,
-    /// They could not be heard the last time.
+    /// Whether the last poll for events failed.
     event_poll_failed: bool,
-    /// Critical errors that were told of, by device.
+    /// XID errors by device id.
     errors: BTreeMap<String, XidErrors>,
-    /// Of all PCIe and NVLink traffic, by device: what it was at the last reading, and when that was.
+    /// Previous value and read time of each traffic counter, by device.
     traffic: BTreeMap<(String, Quantity), (f64, Instant)>,
-    /// How long a board has for an answer.
+    /// Timeout for a query to one board.
     board_timeout: Duration,
-    /// Boards that the driver offers, and why runs cannot have which.
+    /// Number of boards that the driver lists, including unusable ones.
     pub(super) board_count: usize,
     pub(super) unusable: Vec<UnusableGpu>,
-    /// Numbers of boards in MIG mode without an instance, by UUID.
+    /// NVML indices of boards in MIG mode without instances, by UUID.
     pub(super) empty_mig: BTreeMap<String, u32>,
 }
 
-/// Critical errors of a device.
 #[derive(Debug, Default)]
 struct XidErrors {
     last: u64,
-    /// How often each was told of.
+    /// Occurrences by XID.
     counts: BTreeMap<u64, u64>,
 }
 
 impl<'nvml> Driver<'nvml> {
-    /// Lists what there is. A board that does not say what it is cannot be offered, and is left out.
+    /// Enumerates the boards, skipping those that fail to open.
     pub(super) fn open<'scope>(
         nvml: &'nvml Nvml,
         timeouts: NvmlTimeouts,
@@ -129,14 +127,14 @@ impl<'nvml> Driver<'nvml> {
         boards.flat_map(|board| board.devices.iter().map(move |one| (board, one)))
     }
 
-    /// UUID of the board that each device is, or is cut from.
+    /// Maps each device id to the UUID of its board.
     pub(super) fn boards(&self) -> BTreeMap<String, String> {
         self.nvml_devices()
             .map(|(board, one)| (one.device.id.clone(), board.uuid.clone()))
             .collect()
     }
 
-    /// The number of each board, by UUID.
+    /// Maps each board's UUID to its NVML index.
     pub(super) fn numbers(&self) -> BTreeMap<String, u32> {
         let boards = self.boards.iter().map(|worker| &worker.board);
         boards
@@ -148,7 +146,7 @@ impl<'nvml> Driver<'nvml> {
         self.devices.clone()
     }
 
-    /// How each device keeps a workload to a part of its memory.
+    /// Returns the memory cap mechanism of each device.
     pub(super) fn memory_caps(&self) -> BTreeMap<String, MemoryCap> {
         let cap = |board: &Board<'_>, one: &NvmlDevice<'_>| {
             if one.device.id != board.uuid {
@@ -164,8 +162,7 @@ impl<'nvml> Driver<'nvml> {
             .collect()
     }
 
-    /// One reading of everything. Critical errors come first, and stay until somebody hears them: a board in trouble may
-    /// never answer.
+    /// Samples all boards. XID events are collected first and retained, because a failing board may never respond.
     pub(super) fn read(&mut self) -> Reading {
         self.poll_xid_events();
         let responses = self.query_boards(|_| true, |board| (board.read(), Instant::now()));
@@ -201,7 +198,7 @@ impl<'nvml> Driver<'nvml> {
         combined
     }
 
-    /// The driver counts what went over its links, and boards are drawn of how much goes. The first reading says nothing.
+    /// Converts cumulative traffic counters to the rates that dashboards expect. The first sample has no rate.
     fn convert_to_rates(&mut self, device: &mut DeviceSample, now: Instant) {
         for quantity in Quantity::TRAFFIC {
             let Some(total) = device.values.remove(&quantity) else {
@@ -217,7 +214,6 @@ impl<'nvml> Driver<'nvml> {
         }
     }
 
-    /// The processes on some devices.
     pub(super) fn processes(&self, devices: &BTreeSet<String>) -> Vec<GpuProcess> {
         let has_device = |board: &Board<'nvml>| {
             let mut own = board.devices.iter();
@@ -242,7 +238,7 @@ impl<'nvml> Driver<'nvml> {
         response.unwrap_or_else(|| Err("the device is not responding".to_owned()))
     }
 
-    /// Asks boards all at once. One that does not answer in time is asked no more until it has.
+    /// Queries boards concurrently. A board that times out is skipped until its pending query finishes.
     fn query_boards<T: Send + 'nvml>(
         &self,
         filter: impl Fn(&Board<'nvml>) -> bool,
@@ -263,8 +259,8 @@ impl<'nvml> Driver<'nvml> {
             .collect()
     }
 
-    /// Asks to be told of critical errors, by all boards that can and are not busy with an old question. One that refuses
-    /// ends the whole set: it is begun again without that.
+    /// Subscribes to XID events on all idle boards that support them. A failed registration destroys the event set, so
+    /// the set is then rebuilt without that board.
     fn subscribe_to_xids(&mut self) {
         const ERRORS: EventTypes = EventTypes::CRITICAL_XID_ERROR;
         let now = Instant::now();
@@ -336,7 +332,7 @@ impl<'nvml> Driver<'nvml> {
                     return;
                 }
                 Err(error) => {
-                    // As where a board is lost: the next set is without it.
+                    // This happens when a board is lost, for example. The next event set excludes it.
                     if !std::mem::replace(&mut self.event_poll_failed, true) {
                         tracing::warn!(%error, "failed to poll XID events: resubscribing");
                     }
@@ -362,7 +358,7 @@ impl<'nvml> Driver<'nvml> {
     }
 }
 
-/// The board that the driver speaks of. One in trouble may not say which it is, or never end saying so.
+/// Finds an event's board. Compares handles first, because a UUID query can fail or hang on a failing board.
 fn board_of<'a, 'nvml>(
     boards: &'a [BoardWorker<'nvml>],
     handle: &nvml_wrapper::Device<'_>,
@@ -377,7 +373,7 @@ fn board_of<'a, 'nvml>(
     })
 }
 
-/// What can be granted of all boards, with what only all together know.
+/// Returns the allocatable devices of all boards, with their node-wide index and topology.
 fn devices(nvml: &Nvml, boards: &[BoardWorker<'_>]) -> Vec<Device> {
     let found: Vec<&NvmlDevice<'_>> = boards
         .iter()
@@ -394,7 +390,7 @@ fn devices(nvml: &Nvml, boards: &[BoardWorker<'_>]) -> Vec<Device> {
     .collect()
 }
 
-/// What the driver says of the ways between devices. MIG instances and old drivers do not answer: unknown.
+/// Queries the interconnect topology. It stays unknown for MIG instances and old drivers.
 fn read_topology(nvml: &Nvml, devices: &[&nvml_wrapper::Device<'_>]) -> Vec<DeviceTopology> {
     let addresses: Vec<String> = devices
         .iter()
@@ -411,7 +407,7 @@ fn read_topology(nvml: &Nvml, devices: &[&nvml_wrapper::Device<'_>]) -> Vec<Devi
         })
         .collect();
     compute_topology(&addresses, &links, |one, other| {
-        // The call consumes the other device, so that is opened once more.
+        // The call consumes the other device's handle, so open a second one.
         let other = nvml.device_by_uuid(devices[other].uuid().ok()?).ok()?;
         let level = devices[one].topology_common_ancestor(other).ok()?;
         Some(match level {
@@ -424,12 +420,11 @@ fn read_topology(nvml: &Nvml, devices: &[&nvml_wrapper::Device<'_>]) -> Vec<Devi
     })
 }
 
-/// How long an answer may take.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NvmlTimeouts {
     pub(super) open: Duration,
-    /// For a board to be opened.
+    /// Timeout for opening one board.
     pub(super) board: Duration,
-    /// Of which a board has half, so that the others are told in time.
+    /// Timeout for a query. Each board gets half, so that healthy boards are still reported in time.
     pub(super) query: Duration,
 }

@@ -1,8 +1,8 @@
-//! Real devices, read through NVML on threads of their own.
+//! Reads physical GPUs through NVML on dedicated threads.
 //!
-//! A driver in trouble can hang a call for ever, and one board in trouble any call about itself. Every question therefore
-//! has a deadline, each board has a thread beside the driver's own, and while an answer is overdue no further question is
-//! asked there: the node goes on without those readings, and nothing else waits.
+//! A failing driver or board can block a call indefinitely. Every query therefore has a timeout, and the driver and
+//! each board have their own thread. A thread gets no new query while one is overdue, and the node continues without
+//! its readings.
 
 mod board;
 mod driver;
@@ -30,60 +30,59 @@ use std::{fs, thread};
 
 /// Loading the library may wake a sleeping driver, which takes seconds for each device.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Where it is known which devices there are: runs are held on to by a lease, which the agent has to renew meanwhile.
+/// Shorter open timeout when an inventory is cached: runs may be active, so the lease must be renewed in time.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(12);
-/// A healthy driver answers all questions of a sample in less than a tenth of a second.
+/// Query timeout. A healthy driver completes a sample in less than 100 ms.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(8);
-/// A library that is being upgraded is there again within minutes.
+/// Retry delay for loading the library, which can be missing for minutes during an upgrade.
 const LOAD_RETRY_DELAY: Duration = Duration::from_secs(10);
 const VERSION_MISMATCH: &str = "the NVIDIA kernel driver and its library have different versions, probably after an upgrade: restart the node";
-/// Version of the driver in the kernel.
 const KERNEL_DRIVER_VERSION_PATH: &str = "/sys/module/nvidia/version";
 
-/// Where it lists the boards that it has taken, each with a folder.
+/// Folder with one entry per GPU bound to the kernel driver.
 const BOUND_GPUS_PATH: &str = "/proc/driver/nvidia/gpus";
 
-/// As PCI numbers makers, and its classes for what draws (VGA) and what computes alone (3D).
+/// NVIDIA's PCI vendor id, and the PCI classes of VGA and 3D controllers.
 const PCI_VENDOR_NVIDIA: &str = "0x10de";
 const PCI_GPU_CLASSES: [&str; 2] = ["0x0300", "0x0302"];
 
-/// Which devices there were: runs may hold them still while the driver does not answer.
+/// Cached device inventory. Runs may still hold these devices while the driver is unresponsive.
 const INVENTORY_FILE: &str = "devices.json";
 
-/// Where the library is: drivers install the first, development packages the second.
+/// Library names: drivers install the first, development packages the second.
 const LIBRARIES: [&str; 2] = ["libnvidia-ml.so.1", "libnvidia-ml.so"];
 
-/// What was found when the library was opened.
+/// The devices found when NVML was initialized.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Inventory {
     driver_version: String,
     devices: Vec<Device>,
     memory_caps: BTreeMap<String, MemoryCap>,
-    /// UUID of the board that each is, or is cut from.
+    /// Board UUID by device id.
     #[serde(default)]
     boards: BTreeMap<String, String>,
-    /// The driver's number of each board, by UUID.
+    /// NVML index by board UUID.
     #[serde(default)]
     numbers: BTreeMap<String, u32>,
-    /// Boards that are there and cannot be used.
+    /// Number of boards that are installed but unusable.
     #[serde(default)]
     missing: usize,
-    /// UUIDs of those that are to be cut, and are cut into nothing.
+    /// UUIDs of boards in MIG mode without instances.
     #[serde(default)]
     uncut: BTreeSet<String>,
-    /// Why runs cannot have which of them, as far as the driver says; each reason once.
+    /// Known reasons why boards are unusable.
     #[serde(default)]
     unusable: BTreeSet<UnusableGpu>,
 }
 
-/// What is known where there are no devices.
+/// Diagnostics for a node without usable devices.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct NoDevices {
-    /// Why there are none though there should be, and what to do.
+    /// The driver problem and its remedy, if any.
     pub(super) problem: Option<String>,
-    /// Of the driver, if one answers.
+    /// Driver version, or empty if no driver responds.
     pub(super) driver_version: String,
-    /// Boards that it knows, and that are of no use.
+    /// Number of boards that are installed but unusable.
     pub(super) missing: usize,
     pub(super) unusable: BTreeSet<UnusableGpu>,
 }
@@ -102,8 +101,7 @@ impl Inventory {
         self.missing + self.uncut.len()
     }
 
-    /// With the boards that were there earlier in this boot and do not say now what they are: runs may hold them. A
-    /// device keeps its index.
+    /// Adds unresponsive boards seen earlier in this boot, because runs may hold them. Devices keep their indices.
     fn merge_cached(mut self, cached: Inventory) -> Self {
         if self.missing == 0 {
             return self;
@@ -154,24 +152,24 @@ type DriverQuery = Box<dyn for<'nvml> FnOnce(&mut Driver<'nvml>) + Send>;
 #[derive(Debug)]
 struct DriverWorker {
     queries: mpsc::Sender<DriverQuery>,
-    /// Says when the question is over whose deadline has passed.
+    /// Signals the completion of a query that timed out.
     overdue: Option<mpsc::Receiver<()>>,
-    /// Why it could not be opened, until it answers.
+    /// The initialization error, cleared once the driver responds.
     problem: Option<String>,
 }
 
-/// The thread that speaks to the driver, and what it found first.
+/// Handle to the NVML thread, with the inventory found at start-up.
 #[derive(Debug)]
 pub(super) struct NvmlThread {
     inventory: Inventory,
     worker: Mutex<DriverWorker>,
     timeout: Duration,
-    /// The file that is loaded.
+    /// Path of the loaded library.
     library: Option<PathBuf>,
     bound_gpus: BoundGpus,
 }
 
-/// The boards that the kernel's driver had taken when the library was opened, which hears of no further ones.
+/// The GPUs bound to the kernel driver at NVML initialization. NVML does not see GPUs that are bound later.
 #[derive(Debug)]
 struct BoundGpus {
     folder: PathBuf,
@@ -192,12 +190,8 @@ impl BoundGpus {
 }
 
 impl NvmlThread {
-    /// Loads the driver's library and lists the devices. Where the driver does not say, they are those that an agent
-    /// before us has found in this boot and written down in the folder `kept`.
-    ///
-    /// # Errors
-    ///
-    /// There is no library, or no device that runs could have.
+    /// Loads NVML and lists the devices. If the driver is unavailable, falls back to the inventory stored in
+    /// `cache_folder` during this boot. Fails if there is no library or no usable device.
     pub(super) fn open(cache_folder: Option<&Path>) -> Result<Self, NoDevices> {
         let cached = cache_folder.and_then(|folder| boot_state::read(folder, INVENTORY_FILE));
         let open = match cached {
@@ -206,7 +200,7 @@ impl NvmlThread {
         };
         let timeouts = NvmlTimeouts {
             open,
-            // Where one hangs, the others are known in time.
+            // Shorter than `open`, so that one hung board does not hide the others.
             board: open * 5 / 6,
             query: QUERY_TIMEOUT,
         };
@@ -220,7 +214,7 @@ impl NvmlThread {
         Ok(opened)
     }
 
-    /// The first of these libraries that loads.
+    /// Opens the first of `libraries` that loads.
     fn open_from(
         libraries: Vec<OsString>,
         timeouts: NvmlTimeouts,
@@ -297,7 +291,7 @@ impl NvmlThread {
         })
     }
 
-    /// Why programs that start now cannot use the devices, and what to do.
+    /// Returns the problem that prevents new processes from using the GPUs, with its remedy.
     pub(super) fn problem(&self) -> Option<String> {
         let worker = self.worker.lock().unwrap_or_else(PoisonError::into_inner);
         let is_replaced = || self.library.as_deref().is_some_and(is_replaced);
@@ -309,17 +303,16 @@ impl NvmlThread {
         self.inventory.missing()
     }
 
-    /// Why runs cannot have which of the boards.
     pub(super) fn unusable(&self) -> &BTreeSet<UnusableGpu> {
         &self.inventory.unusable
     }
 
-    /// Whether a driver hangs that somebody has asked: another question would hang, too.
+    /// Returns whether an earlier NVML thread is still blocked, in which case a new one would block too.
     pub(super) fn is_stuck() -> bool {
         NVML_THREADS.load(Ordering::Relaxed) > 0
     }
 
-    /// Whether there are boards that were not when the library was opened.
+    /// Returns whether GPUs have appeared since NVML was initialized.
     pub(super) fn has_new_devices(&self) -> bool {
         self.bound_gpus.has_grown()
     }
@@ -328,7 +321,7 @@ impl NvmlThread {
         &self.inventory.devices
     }
 
-    /// The driver's number of each GPU by UUID; empty if CUDA may skip a GPU when it counts them.
+    /// Returns each GPU's NVML index by UUID, or an empty map if CUDA's numbering could differ.
     pub(super) fn cuda_indices(&self) -> BTreeMap<String, u32> {
         let has_mig = self
             .inventory
@@ -349,7 +342,7 @@ impl NvmlThread {
         &self.inventory.memory_caps
     }
 
-    /// One reading; none while the driver hangs.
+    /// Samples all devices. Returns `None` while the driver hangs.
     pub(super) fn read(&self) -> Option<Reading> {
         let mut reading = self.run_query(|driver| driver.read())?;
         let devices = self.devices().iter();
@@ -374,16 +367,12 @@ impl NvmlThread {
         Some(reading)
     }
 
-    /// Who holds how much memory of these devices; none while the driver hangs.
+    /// Returns the processes on `devices` with their memory use, or `None` while the driver hangs.
     pub(super) fn processes(&self, devices: BTreeSet<String>) -> Option<Vec<GpuProcess>> {
         self.run_query(move |driver| driver.processes(&devices))
     }
 
-    /// Has the driver refuse the processes of a control group more than so much memory of a device.
-    ///
-    /// # Errors
-    ///
-    /// In words: the driver is older than 615, or refused.
+    /// Limits a cgroup's use of a device's memory. Fails if the driver is older than 615 or rejects the limit.
     pub(super) fn limit(
         &self,
         device: String,
@@ -403,13 +392,13 @@ impl NvmlThread {
             if overdue.try_recv() == Err(mpsc::TryRecvError::Empty) {
                 return None;
             }
-            // Its late answer was an old one, and nobody has it.
+            // The overdue query has finished, and its stale result was discarded.
             worker.overdue = None;
         }
         let (reply, response) = mpsc::channel();
         let (done, done_receiver) = mpsc::channel();
         let query: DriverQuery = Box::new(move |driver| {
-            // Who asked may have given up.
+            // The caller may have timed out.
             let _ = reply.send(query(driver));
             let _ = done.send(());
         });
@@ -431,7 +420,7 @@ impl NvmlThread {
     }
 }
 
-/// Threads of this process that have a driver open, or wait for one.
+/// Number of threads that have NVML open or are waiting to open it.
 static NVML_THREADS: AtomicUsize = AtomicUsize::new(0);
 
 struct ThreadCountGuard;
@@ -449,7 +438,7 @@ impl Drop for ThreadCountGuard {
     }
 }
 
-/// The driver's own thread: the library lives and dies here. One that does not load is tried again for as long as anybody waits.
+/// Runs the NVML thread, which owns the library. Retries loading until the `NvmlThread` is dropped.
 fn serve(
     libraries: &[OsString],
     pci_count: usize,
@@ -463,11 +452,11 @@ fn serve(
         match load(libraries) {
             Ok(nvml) => break nvml,
             Err(error) => {
-                // The opener is gone only when it gave up waiting.
+                // The caller may have timed out.
                 let _ = found.send(Err(error));
             }
         }
-        // Nothing is asked of a driver that has not been opened: this ends with the one who would.
+        // No queries arrive before the driver is open, so this only detects that the handle was dropped.
         if !matches!(
             query_receiver.recv_timeout(LOAD_RETRY_DELAY),
             Err(mpsc::RecvTimeoutError::Timeout)
@@ -498,7 +487,7 @@ fn serve(
     });
 }
 
-/// "580.95.05, CUDA 13.0".
+/// Formats the driver and CUDA versions, e.g. "580.95.05, CUDA 13.0".
 fn version(nvml: &Nvml) -> String {
     let driver = nvml.sys_driver_version().unwrap_or_default();
     match nvml.sys_cuda_driver_version() {
@@ -511,7 +500,7 @@ fn version(nvml: &Nvml) -> String {
     }
 }
 
-/// How many GPUs of NVIDIA the machine has on its PCI bus, whatever any driver says.
+/// Counts the NVIDIA GPUs on the PCI bus, independently of the driver.
 pub(super) fn pci_gpu_count() -> usize {
     let is_board = |folder: &PathBuf| {
         let attribute = |name: &str| fs::read_to_string(folder.join(name)).unwrap_or_default();
@@ -526,7 +515,6 @@ pub(super) fn pci_gpu_count() -> usize {
     folders.filter(is_board).count()
 }
 
-/// Where the library lies that this process has loaded.
 fn loaded_library_path() -> Option<PathBuf> {
     let maps = fs::read_to_string("/proc/self/maps").ok()?;
     let mut files = maps
@@ -537,8 +525,8 @@ fn loaded_library_path() -> Option<PathBuf> {
         .map(PathBuf::from)
 }
 
-/// Whether a program that starts now finds another version of the library than the kernel's driver is of. An upgrade
-/// does that, and who has loaded the old one goes on.
+/// Returns whether the library on disk differs in version from the kernel driver. This happens after an upgrade, and
+/// affects only new processes.
 fn is_replaced(library: &Path) -> bool {
     let kernel = fs::read_to_string(KERNEL_DRIVER_VERSION_PATH);
     let now = library.with_file_name(LIBRARIES[0]).canonicalize();
@@ -551,7 +539,7 @@ fn versions_differ(kernel: &str, library: &Path) -> bool {
     version.is_some_and(|version| version.contains('.') && version != kernel)
 }
 
-/// The first that is there: whatever its driver says, the other names would lead to the same one or to none.
+/// Initializes the first library that loads. Other errors are final, because all names refer to the same driver.
 fn load(libraries: &[OsString]) -> Result<Nvml, NvmlError> {
     let mut last = NvmlError::NotFound;
     for library in libraries {

@@ -1,4 +1,4 @@
-//! What the wrapper of NVML does not have.
+//! Direct NVML calls that `nvml-wrapper` does not provide.
 
 #![allow(unsafe_code, reason = "FFI calls into NVML")]
 
@@ -20,30 +20,30 @@ use std::ffi::{CString, c_char, c_uint, c_ulonglong};
 use std::path::Path;
 use std::ptr;
 
-/// Whether both are the same device. It is not asked.
+/// Compares two device handles without calling the driver.
 pub(super) fn is_same(one: &Device<'_>, other: &Device<'_>) -> bool {
-    // SAFETY: the handles are compared, and nothing is done by them.
+    // SAFETY: the handles are only compared, never dereferenced.
     unsafe { one.handle() == other.handle() }
 }
 
-/// A MIG instance, by its numbers on its board.
+/// The GPU instance id and compute instance id of a MIG device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct MigInstance {
     gpu: c_uint,
     compute: c_uint,
 }
 
-/// In place of an instance's number: all of them.
+/// Wildcard instance id.
 const ANY: c_uint = c_uint::MAX;
 
 impl MigInstance {
-    /// Absent: the device is none.
+    /// Returns `None` if the device is not a MIG instance.
     pub(super) fn of(device: &Device<'_>) -> Option<Self> {
         let library = device.nvml().lib();
         let gpu = library.nvmlDeviceGetGpuInstanceId.as_ref().ok()?;
         let compute = library.nvmlDeviceGetComputeInstanceId.as_ref().ok()?;
         let mut found = Self { gpu: 0, compute: 0 };
-        // SAFETY: each call writes the one number.
+        // SAFETY: each call writes one integer through a valid pointer.
         unsafe {
             nvml_try(gpu(device.handle(), &raw mut found.gpu)).ok()?;
             nvml_try(compute(device.handle(), &raw mut found.compute)).ok()?;
@@ -51,28 +51,27 @@ impl MigInstance {
         Some(found)
     }
 
-    /// Whether it is, or belongs to, what an error names.
+    /// Returns whether this instance equals, or is part of, the instance named in an event.
     pub(super) fn is_within(self, named: Self) -> bool {
         named.gpu == self.gpu && (named.compute == ANY || named.compute == self.compute)
     }
 }
 
-/// A critical error.
 pub(super) struct XidEvent<'nvml> {
     pub(super) board: Device<'nvml>,
-    /// 999: the driver does not know its number.
+    /// The XID, or 999 if it is unknown to the driver.
     pub(super) xid: u64,
-    /// To which it is confined, which the wrapper leaves out. Absent: to none.
+    /// The MIG instance that the error is confined to, if any. `nvml-wrapper` omits this field.
     pub(super) instance: Option<MigInstance>,
 }
 
-/// The next critical error that has come; `Timeout` without any. The set asks for nothing else.
+/// Returns the next pending event of a set that subscribes only to XIDs, or `Timeout` if there is none.
 pub(super) fn next_xid_event<'nvml>(
     events: &EventSet<'nvml>,
 ) -> Result<XidEvent<'nvml>, NvmlError> {
     let call = events.nvml.lib().nvmlEventSetWait_v2.as_ref();
     let call = call.map_err(|error| NvmlError::FailedToLoadSymbol(error.to_string()))?;
-    // SAFETY: the structure may be zero, and has a device of this library once the call has filled it.
+    // SAFETY: the struct is valid when zeroed, and holds a device handle of this library after a successful call.
     unsafe {
         let mut event: nvmlEventData_t = std::mem::zeroed();
         nvml_try(call(events.handle(), &raw mut event, 0))?;
@@ -87,8 +86,7 @@ pub(super) fn next_xid_event<'nvml>(
     }
 }
 
-/// In degrees Celsius. Drivers before 570 know the older question alone, which others are to forget
-/// (`nvmlDeviceGetTemperatureV` of nvml.h).
+/// Reads the temperature in degrees Celsius. Drivers before 570 have only the deprecated call.
 pub(super) fn temperature(device: &Device<'_>) -> Result<f64, NvmlError> {
     let Ok(call) = &device.nvml().lib().nvmlDeviceGetTemperatureV else {
         return device.temperature(TemperatureSensor::Gpu).map(f64::from);
@@ -98,25 +96,24 @@ pub(super) fn temperature(device: &Device<'_>) -> Result<f64, NvmlError> {
         sensorType: nvmlTemperatureSensors_enum_NVML_TEMPERATURE_GPU,
         temperature: 0,
     };
-    // SAFETY: the structure says of which version it is, and outlives the call.
+    // SAFETY: the struct declares its version and outlives the call.
     unsafe { nvml_try(call(device.handle(), &raw mut reading))? };
     Ok(reading.temperature.into())
 }
 
-/// Why clocks are held back, bits of `nvmlClocksEventReasons`. Drivers before 535 call them by the older name alone, which
-/// others are to forget.
+/// Reads the `nvmlClocksEventReasons` bit mask. Drivers before 535 have only the deprecated name of the call.
 pub(super) fn clock_event_reasons(device: &Device<'_>) -> Result<u64, NvmlError> {
     let library = device.nvml().lib();
     let call = library.nvmlDeviceGetCurrentClocksEventReasons.as_ref();
     let call = call.or(library.nvmlDeviceGetCurrentClocksThrottleReasons.as_ref());
     let call = call.map_err(|error| NvmlError::FailedToLoadSymbol(error.to_string()))?;
     let mut reasons = 0;
-    // SAFETY: the call writes the one number.
+    // SAFETY: the call writes one integer through a valid pointer.
     unsafe { nvml_try(call(device.handle(), &raw mut reasons))? };
     Ok(reasons)
 }
 
-/// A list of processes that the driver keeps for each device: the name of its call, without the version.
+/// One of the driver's per-device process lists, identified by its NVML function name without the version suffix.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ProcessList(&'static str);
 
@@ -127,7 +124,7 @@ pub(super) const GRAPHICS: ProcessList = ProcessList("nvmlDeviceGetGraphicsRunni
 type GetProcesses =
     unsafe extern "C" fn(nvmlDevice_t, *mut c_uint, *mut nvmlProcessInfo_t) -> nvmlReturn_t;
 
-/// Processes that may start between the question how many there are and the question which.
+/// Spare capacity for processes that start between the count call and the list call.
 const SPARE_PROCESS_SLOTS: c_uint = 5;
 
 /// The processes in one of a device's lists.
@@ -146,7 +143,7 @@ pub(super) fn processes(
         Err(_) => 2,
     };
     let name = format!("{}_v{version}\0", list.0);
-    // SAFETY: the type is the one of nvml.h, and the call is told how much room there is.
+    // SAFETY: the signature matches nvml.h, and `count` is the buffer's length.
     unsafe {
         let call = library.__library.get::<GetProcesses>(name.as_bytes());
         let call = call.map_err(|error| NvmlError::FailedToLoadSymbol(error.to_string()))?;
@@ -163,17 +160,16 @@ pub(super) fn processes(
     }
 }
 
-/// Bytes sent and received over all NVLinks of a device since the driver was loaded. The wrapper asks for the first
-/// link alone.
+/// Returns the bytes sent and received over all NVLinks since driver load. `nvml-wrapper` reads only the first link.
 pub(super) fn nvlink_bytes(device: &Device<'_>) -> Option<(u64, u64)> {
     let call = device.nvml().lib().nvmlDeviceGetFieldValues.as_ref().ok()?;
-    // SAFETY: the structures may be zero, and the call is told how many there are.
+    // SAFETY: the structs are valid when zeroed, and the count matches the array's length.
     let values = unsafe {
         let mut values: [nvmlFieldValue_t; 2] = std::mem::zeroed();
         values[0].fieldId = NVML_FI_DEV_NVLINK_THROUGHPUT_DATA_TX;
         values[1].fieldId = NVML_FI_DEV_NVLINK_THROUGHPUT_DATA_RX;
         for value in &mut values {
-            // Over all links.
+            // This scope sums over all links.
             value.scopeId = c_uint::MAX;
         }
         nvml_try(call(device.handle(), 2, values.as_mut_ptr())).ok()?;
@@ -181,28 +177,26 @@ pub(super) fn nvlink_bytes(device: &Device<'_>) -> Option<(u64, u64)> {
     };
     let bytes = |value: &nvmlFieldValue_t| {
         nvml_try(value.nvmlReturn).ok()?;
-        // SAFETY: both fields are told in KiB as `unsigned long long`, whatever the link.
+        // SAFETY: NVML returns both fields as `unsigned long long`, in KiB.
         Some(unsafe { value.value.ullVal }.saturating_mul(1024))
     };
     Some((bytes(&values[0])?, bytes(&values[1])?))
 }
 
-/// `nvmlGpuFabricInfo_v3` and `…_v2` of nvml.h: how long the structure is, and its version. The second begins as the first
-/// does. It is all that drivers before 580 know, and those after will forget it
-/// (<https://docs.nvidia.com/deploy/nvml-api/change-log.html>).
+/// Version tags of `nvmlGpuFabricInfo_v3` and `_v2`, which is a prefix of v3. Drivers before 580 support only v2, and
+/// later ones deprecate it (<https://docs.nvidia.com/deploy/nvml-api/change-log.html>).
 const FABRIC_INFO_VERSIONS: [c_uint; 2] = [
     size_of::<nvmlGpuFabricInfo_v3_t>() as c_uint | (3 << 24),
     size_of::<nvmlGpuFabricInfo_v2_t>() as c_uint | (2 << 24),
 ];
 
-/// Whether a board waits to be joined to its NVSwitches, or could not be. One without any, and a driver before 550, do not
-/// say so.
+/// Returns whether NVSwitch fabric registration is pending or failed. False without NVSwitch or before driver 550.
 pub(super) fn lacks_fabric(board: &Device<'_>) -> bool {
     let Ok(call) = &board.nvml().lib().nvmlDeviceGetGpuFabricInfoV else {
         return false;
     };
     let query = |version: c_uint| {
-        // SAFETY: the structure may be zero, has room for either version, and says of which it is.
+        // SAFETY: the struct is valid when zeroed, fits either version, and declares its version.
         unsafe {
             let mut info: nvmlGpuFabricInfo_v3_t = std::mem::zeroed();
             info.version = version;
@@ -233,20 +227,19 @@ type SetMemoryLimits = unsafe extern "C" fn(nvmlDevice_t, *mut MemoryLimits) -> 
 
 const SET_MEMORY_LIMITS: &[u8] = b"nvmlDeviceSetMemoryLimits_v1\0";
 
-/// Whether the driver, 615 or later, can hold a control group to an amount of memory.
+/// Returns whether the driver supports cgroup memory limits (615 or later).
 pub(super) fn supports_memory_limits(device: &Device<'_>) -> bool {
-    // SAFETY: the type is the one of nvml.h.
+    // SAFETY: the signature matches nvml.h.
     unsafe {
         let library = &device.nvml().lib().__library;
         library.get::<SetMemoryLimits>(SET_MEMORY_LIMITS).is_ok()
     }
 }
 
-/// Holds the control group with this folder to so much memory of a device. The group needs the controller `dmem`, where
-/// the kernel has one.
+/// Sets a hard limit on a cgroup's use of device memory. The cgroup needs the `dmem` controller if the kernel has it.
 ///
-/// Nothing is reserved for it by a soft limit. The driver adds that to all groups above and takes it back only when it is
-/// set to zero before the group is removed, which nobody can do for a container that ends by itself
+/// No soft limit is set. The driver adds it to all ancestor cgroups and releases it only if it is zeroed before the
+/// cgroup is removed, which is impossible for a container that exits on its own
 /// (<https://docs.nvidia.com/deploy/mps/latest/mpsv3-memory-partitioning.html>).
 pub(super) fn limit_memory(
     device: &Device<'_>,
@@ -259,7 +252,7 @@ pub(super) fn limit_memory(
         soft_bytes: 0,
         hard_bytes: limit_bytes,
     };
-    // SAFETY: the type is the one of nvml.h, and the structure outlives the call.
+    // SAFETY: the signature matches nvml.h, and the struct outlives the call.
     unsafe {
         let library = &device.nvml().lib().__library;
         let call = library

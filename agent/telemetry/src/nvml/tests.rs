@@ -1,4 +1,4 @@
-//! The agent's own code over a library that does what a driver does, good and bad.
+//! Tests of the NVML backend against a scriptable fake library.
 
 use super::super::{DeviceCondition, DeviceSample, Quantity as Q};
 use super::*;
@@ -6,7 +6,6 @@ use fake_nvml::Driver as Library;
 use serde_json::{Value, json};
 use std::time::Instant;
 
-/// Long enough for any machine that answers.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn open(library: &Library) -> Option<NvmlThread> {
@@ -39,7 +38,7 @@ fn open_with(
     timeouts: NvmlTimeouts,
     cached: Option<Inventory>,
 ) -> Result<NvmlThread, NoDevices> {
-    // As on machines where nobody builds programs: of the two names one is there.
+    // Only the first library name exists, as on a machine without development packages.
     let libraries = vec![library.library().into(), "libnvidia-ml-of-nobody.so".into()];
     NvmlThread::open_from(libraries, timeouts, cached, 0)
 }
@@ -177,7 +176,7 @@ fn nvlink_rate_requires_two_samples() {
     let started = Instant::now();
     assert_eq!(sent(), None);
     let mut later = board(1);
-    // In KiB, as the driver counts.
+    // The driver counts in KiB.
     later["fields"]["138"] = (3 + 1_000).into();
     library.set_script(&machine(&[later])).unwrap();
     let rate = sent().expect("the second sample should have a rate");
@@ -252,7 +251,6 @@ fn lost_gpu_does_not_affect_other_gpus() {
     );
 }
 
-/// Asks a device again until it answers.
 fn wait_until_responsive(nvml: &NvmlThread, device: &str) {
     let started = Instant::now();
     while sample_of(nvml, device).condition != DeviceCondition::Responsive {
@@ -321,7 +319,7 @@ fn hung_board_reports_xids_without_blocking_others() {
     assert_eq!(hung.condition, DeviceCondition::Unresponsive);
     assert_eq!(hung.errors, BTreeMap::from([(119, 1)]));
     returns_during_hang(&library, &script, || {
-        // So many that waiting for the board in each query would look like a hang.
+        // Enough queries that waiting for the hung board in each would exceed the test timeout.
         for _ in 0..50 {
             let healthy = sample_of(&nvml, "GPU-2");
             assert_eq!(healthy.value(Q::Power), Some(350.5));
@@ -349,7 +347,7 @@ fn board_that_hangs_on_open_counts_as_missing() {
     let condition = |device| sample_of(&nvml, device).condition;
     assert_eq!(condition("GPU-1"), DeviceCondition::Unresponsive);
     assert_eq!(condition("GPU-2"), DeviceCondition::Responsive);
-    // Its thread ends, too.
+    // End the hang so that the worker thread can exit.
     library.set_script(&script).unwrap();
 }
 
@@ -371,7 +369,7 @@ fn uses_cached_inventory_while_driver_is_unavailable() {
     assert_eq!(nvml.problem().as_deref(), Some(VERSION_MISMATCH));
     assert_eq!(nvml.read(), None);
 
-    // NVML_ERROR_DRIVER_NOT_LOADED: a package is being exchanged.
+    // NVML_ERROR_DRIVER_NOT_LOADED, as during a package upgrade.
     upgraded["fails"] = json!({"nvmlInit_v2": 9});
     let library = Library::new(&upgraded).unwrap();
     let nvml = open_with_cache(&library, timeout, cached.clone()).unwrap();
@@ -421,7 +419,7 @@ fn cached_board_that_fails_to_open_is_unresponsive() {
     let nvml = open_with_cache(&library, TIMEOUT, Some(cached)).unwrap();
     let both = vec![("GPU-1".to_owned(), 0), ("GPU-2".to_owned(), 1)];
     assert_eq!((ids(&nvml), nvml.missing()), (both, 1));
-    // The agent after that one knows of it, too.
+    // The board stays in the inventory after another agent restart.
     let again = open_with_cache(&library, TIMEOUT, Some(nvml.inventory.clone())).unwrap();
     assert_eq!(ids(&again), ids(&nvml));
     let condition = |device| sample_of(&nvml, device).condition;
@@ -504,7 +502,7 @@ fn attributes_xids_to_mig_instance_or_entire_board() {
     script["events"] = json!([
         {"device": 0, "xid": 119},
         {"device": 0, "xid": 109, "slice": 0},
-        // Not confined, whatever is named.
+        // XID 95 is uncontained, whichever instance the event names.
         {"device": 0, "xid": 95, "slice": 1},
         {"device": 0, "xid": 94, "slice": 1},
     ]);
@@ -530,7 +528,7 @@ fn xid_subscription_survives_failing_or_lost_board() {
     library.set_script(&script).unwrap();
     let errors = || sample_of(&nvml, "GPU-2").errors;
     assert_eq!(errors(), BTreeMap::from([(48, 1)]));
-    // NVML_ERROR_GPU_IS_LOST: of the set that was asked nothing more is heard.
+    // NVML_ERROR_GPU_IS_LOST invalidates the current event set.
     script["fails"] = json!({"nvmlEventSetWait_v2": 15});
     library.set_script(&script).unwrap();
     errors();
@@ -585,7 +583,7 @@ fn detects_pending_or_failed_fabric_registration() {
         let sample = sample_of(&nvml, "GPU-1");
         assert_eq!(sample.lacks_fabric, lacks, "{state}, {status}");
     }
-    // Drivers of 550 know one version of the question, and some to come another.
+    // Driver 550 supports only version 2 of the struct, and future drivers only version 3.
     for version in [2, 3] {
         let mut waits = board(1);
         waits["fabric_version"] = version.into();
@@ -634,7 +632,7 @@ fn deduplicates_processes_across_lists() {
     ];
     assert_eq!(seen, expected);
     assert!(!sample_of(&nvml, "GPU-1").lacks_process_memory);
-    // Which of two holds how much, nobody knows.
+    // With two processes of unknown usage, the remainder cannot be attributed.
     busy["processes"] = json!([{"process": 9}, {"process": 10}]);
     library.set_script(&machine(&[busy, board(2)])).unwrap();
     assert!(sample_of(&nvml, "GPU-1").lacks_process_memory);
@@ -698,10 +696,10 @@ fn degrades_gracefully_when_driver_lacks_functions() {
     let sample = sample_of(&nvml, "GPU-1");
     assert_eq!(sample.value(Q::Power), Some(350.5));
     assert_eq!(sample.value(Q::Energy), None);
-    // It knows these by older names.
+    // Old drivers provide these readings through deprecated calls.
     assert_eq!(sample.value(Q::Temperature), Some(61.0));
     assert_eq!(sample.value(Q::ThrottleReasons), Some(4.0));
-    // Newer ones are to forget those.
+    // Future drivers will remove the deprecated calls.
     let older = [
         "nvmlDeviceGetCurrentClocksThrottleReasons",
         "nvmlDeviceGetTemperature",
@@ -714,7 +712,7 @@ fn degrades_gracefully_when_driver_lacks_functions() {
     assert_eq!(nvml.memory_caps()["GPU-1"], MemoryCap::Watch);
     let library = Library::without(&["nvmlDeviceGetMemoryInfo_v2"], &script).unwrap();
     let none = open_with_cache(&library, TIMEOUT, None).unwrap_err();
-    // It takes other runs meanwhile.
+    // No driver problem is reported, so the node still accepts CPU runs.
     assert_eq!((none.problem, none.missing), (None, 1));
     assert_eq!(none.driver_version, "580.95.05, CUDA 13.0");
     assert!(
@@ -756,7 +754,7 @@ fn sets_cgroup_memory_limit_on_supporting_driver() {
         "device": "GPU-1", "control_group": group, "soft_bytes": 0, "hard_bytes": 20_480_u64 << 20,
     });
     assert_eq!(library.limits(), [expected]);
-    // As when its container ends by itself.
+    // Simulate a container that exits on its own.
     fs::remove_dir_all(&group).unwrap();
     assert_eq!(library.leaked_bytes(), 0);
 }

@@ -1,19 +1,17 @@
-//! Made-up devices for machines that have none: `--devices 8xA100-80G`, or `8xA100-80G/4` for two NVLink
-//! islands of four.
+//! Simulated GPUs: `--devices 8xA100-80G`, or `8xA100-80G/4` for two NVLink islands of four.
 //!
-//! Pure. Deliberately lacks readings: a made-up utilisation would be a lie in somebody's report.
+//! They have no readings by default, because invented utilization would mislead in reports.
 
 pub(crate) mod readings;
 
 use agent_core::{Device, DeviceTopology};
 use std::str::FromStr;
 
-/// Most devices in one simulated node. A real one has at most 16; this leaves room for tests of scale.
+/// Maximum simulated devices. Real nodes have at most 16, but scale tests need more.
 const MAX_DEVICES: u32 = 1_024;
-/// Most memory of one device, in GiB.
 const MAX_MEMORY_GIB: u64 = 1_024;
 
-/// Memory of models as they are mostly sold, where the user leaves it out.
+/// Default memory size of common models.
 const DEFAULT_MEMORY_GIB: [(&str, u64); 18] = [
     ("T4", 16),
     ("P100", 16),
@@ -38,58 +36,58 @@ const DEFAULT_MEMORY_GIB: [(&str, u64); 18] = [
 const SYNTAX_HINT: &str = "use COUNTxMODEL-MEMORYG, such as 8xA100-80G, 1xH100-80G or 4xT4 (memory is optional for known models), and \
  append /N for NVLink islands of N";
 
-/// Why a description of simulated devices was refused.
+/// An invalid specification of simulated devices.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SimulatedDevicesError {
-    /// Not of the form at all.
+    /// The value does not match `COUNTxMODEL`.
     #[error("invalid devices {0:?}; {SYNTAX_HINT}")]
     Syntax(String),
     /// The count is not a number, or out of range.
     #[error("devices {value:?}: count {count:?} must be 1 to {MAX_DEVICES}; {SYNTAX_HINT}")]
     Count {
-        /// What was given.
+        /// The full specification.
         value: String,
-        /// Its count.
+        /// The invalid count.
         count: String,
     },
-    /// The model has letters that a model cannot have.
+    /// The model contains invalid characters.
     #[error(
         "devices {value:?}: model {model:?} must be letters, digits, dots and dashes; {SYNTAX_HINT}"
     )]
     Model {
-        /// What was given.
+        /// The full specification.
         value: String,
-        /// Its model.
+        /// The invalid model.
         model: String,
     },
     /// The memory is out of range.
     #[error("devices {value:?}: memory {memory:?} must be 1G to {MAX_MEMORY_GIB}G; {SYNTAX_HINT}")]
     Memory {
-        /// What was given.
+        /// The full specification.
         value: String,
-        /// Its memory.
+        /// The invalid memory size.
         memory: String,
     },
-    /// The size of islands does not divide the devices.
+    /// The island size does not divide the device count.
     #[error(
         "devices {value:?}: island size {island:?} must divide the device count {count}; {SYNTAX_HINT}"
     )]
     Island {
-        /// What was given.
+        /// The full specification.
         value: String,
-        /// Its islands.
+        /// The invalid island size.
         island: String,
-        /// Its devices.
+        /// The device count.
         count: u32,
     },
-    /// No memory given, and the model is not known here.
+    /// The memory size is omitted and the model has no default.
     #[error(
         "devices {value:?}: the memory of model {model:?} is not known; add it, such as {value}-24G"
     )]
     UnknownModel {
-        /// What was given.
+        /// The full specification.
         value: String,
-        /// Its model.
+        /// The unknown model.
         model: String,
     },
 }
@@ -161,7 +159,7 @@ impl FromStr for SimulatedDevices {
     }
 }
 
-/// Splits "A100-80G" in "A100" and "80G".
+/// Splits "A100-80G" into "A100" and "80G".
 fn memory_suffix(model: &str) -> Option<(&str, &str)> {
     let (family, memory) = model.rsplit_once('-')?;
     let digits = memory.strip_suffix(['G', 'g'])?;
@@ -169,8 +167,7 @@ fn memory_suffix(model: &str) -> Option<(&str, &str)> {
     (all_digits && !family.is_empty()).then_some((family, memory))
 }
 
-/// The devices of a node, in the order given. Ids depend on node and index alone, so that a restart
-/// finds the same devices.
+/// Creates a node's devices in order. Ids depend only on node and index, so they are stable across restarts.
 pub fn devices(node: &str, groups: &[SimulatedDevices]) -> Vec<Device> {
     let mut islands_before = 0;
     let mut devices = Vec::new();
@@ -184,7 +181,7 @@ pub fn devices(node: &str, groups: &[SimulatedDevices]) -> Vec<Device> {
                 model: group.model.clone(),
                 memory_mib: group.memory_mib,
                 simulated: true,
-                // Of an island nothing more is made up than that it is one.
+                // Only NVLink islands are simulated, not PCIe or NUMA topology.
                 wiring: DeviceTopology {
                     nvlink_island: island,
                     ..DeviceTopology::default()
@@ -196,16 +193,16 @@ pub fn devices(node: &str, groups: &[SimulatedDevices]) -> Vec<Device> {
     devices
 }
 
-/// `8xA100-80G`, `8xA100-80G/4`.
+/// A group of identical simulated devices, such as `8xA100-80G` or `8xA100-80G/4`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SimulatedDevices {
-    /// How many.
+    /// Number of devices.
     pub count: u32,
     /// Short model name.
     pub model: String,
-    /// Memory of each.
+    /// Memory per device.
     pub memory_mib: u64,
-    /// Devices in each NVLink island; absent: how they are wired is not known.
+    /// Devices per NVLink island, or `None` for an unknown topology.
     pub island: Option<u32>,
 }
 

@@ -1,8 +1,6 @@
-//! What simulated devices are said to be used, from a file that a trial or a test writes: an index, or `*`
-//! for every other device, to its readings.
+//! Loads readings for simulated devices from a JSON file, keyed by device index or `*` for all other devices.
 //!
-//! Nothing is made up: a device or a reading that the file does not name is unread, and so is all of them
-//! while the file is not there or cannot be understood.
+//! Values that the file omits have no reading. A missing or invalid file yields no readings at all.
 
 use crate::{DeviceSample, Quantity};
 use agent_core::Device;
@@ -10,22 +8,20 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Readings by index of the device, or `*`.
+/// Readings by device index or `*`.
 pub(crate) type Readings = BTreeMap<String, SimulatedReading>;
 
-/// What the file says of one device.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SimulatedReading {
-    /// Of its compute.
+    /// GPU utilization.
     #[serde(default)]
     used_percent: Option<f64>,
-    /// Of its memory.
+    /// GPU memory in use.
     #[serde(default)]
     memory_used_mib: Option<u64>,
 }
 
-/// Reads the file as it is now.
 pub(crate) fn read(path: &Path) -> Readings {
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
@@ -40,7 +36,6 @@ pub(crate) fn read(path: &Path) -> Readings {
     })
 }
 
-/// The sample of one device.
 pub(crate) fn sample(device: &Device, readings: &Readings) -> DeviceSample {
     let readings = readings
         .get(&device.index.to_string())

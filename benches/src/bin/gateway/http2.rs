@@ -1,5 +1,5 @@
-//! Callers that share one HTTP/2 connection. Like those of HTTP/1.1 they send bytes made once and share no code with
-//! what is measured, so they know just enough of the protocol for one small request.
+//! Minimal HTTP/2 load generator that multiplexes requests on one connection. It sends precomputed bytes, shares no
+//! code with the gateway, and implements only enough of the protocol for one small request.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use std::collections::BTreeMap;
@@ -18,14 +18,14 @@ const END_STREAM: u8 = 1;
 const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
 
-/// HPACK: a header that is spelled out and added to the dynamic table.
+/// HPACK literal header field with incremental indexing.
 const LITERAL: u8 = 0x40;
-/// HPACK: a header from a table; the index is in the other bits.
+/// HPACK indexed header field; the low bits hold the index.
 const INDEXED: u8 = 0x80;
 const STATUS_200: u8 = INDEXED | 8;
 const NEWEST_ENTRY: u8 = INDEXED | 62;
 
-/// Keeps so many requests in flight until `ends`. Returns how long each answer took.
+/// Keeps `callers` requests in flight until `deadline`. Returns the latency of each request.
 pub async fn call(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     headers: &[(&str, &str)],
@@ -35,7 +35,7 @@ pub async fn call(
 ) -> Result<Vec<Duration>> {
     let mut output = PREFACE.to_vec();
     write_frame(&mut output, SETTINGS, 0, 0, &[]);
-    // Room for all answers of a round. The servers' windows never fill up with so few small requests in flight.
+    // Open the receive window for a full round. The requests are too few and small to fill the server's window.
     write_frame(
         &mut output,
         WINDOW_UPDATE,
@@ -89,7 +89,7 @@ pub async fn call(
     }
 }
 
-/// The header block of a connection's first request. Names and values must be shorter than 127 bytes.
+/// Encodes the header block of a connection's first request. Names and values must be shorter than 127 bytes.
 fn encode_literal_headers(headers: &[(&str, &str)]) -> Vec<u8> {
     let mut block = Vec::new();
     for (name, value) in headers {
@@ -109,7 +109,7 @@ fn write_frame(output: &mut Vec<u8>, kind: u8, flags: u8, id: u32, payload: &[u8
     output.extend(payload);
 }
 
-/// Takes type, flags, stream and payload of the first frame, if all of it has arrived.
+/// Consumes the next frame if it is complete. Returns its type, flags, stream id and payload.
 fn next_frame<'a>(input: &mut &'a [u8]) -> Option<(u8, u8, u32, &'a [u8])> {
     let (head, rest) = input.split_first_chunk::<FRAME_HEAD_BYTES>()?;
     let [high, middle, low, kind, flags, id @ ..] = *head;

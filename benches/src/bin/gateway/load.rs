@@ -1,5 +1,4 @@
-//! Callers and a replica that cost next to nothing: bytes made once, sent and counted by hand. They share no
-//! code with what is measured.
+//! Low-overhead load generator and stub replica. Both send precomputed bytes and share no code with the gateway.
 
 use crate::http2;
 use anyhow::{Context as _, Result, ensure};
@@ -17,11 +16,11 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
-/// A prediction as a person would ask for it, with what `curl` and libraries add.
+/// Head of a typical prediction request, including the headers that HTTP libraries add.
 const HEAD: &str = "POST /tiny HTTP/1.1\r\nHost: models.example\r\nAuthorization: Bearer plt_0123456789abcdef\r\n\
     User-Agent: python-requests/2.32.3\r\nAccept-Encoding: gzip, deflate\r\nAccept: */*\r\n\
     Connection: keep-alive\r\nContent-Type: application/json\r\nContent-Length: 44\r\n\r\n";
-/// The same in HTTP/2.
+/// HTTP/2 equivalent of [`HEAD`].
 const HEADERS: &[(&str, &str)] = &[
     (":method", "POST"),
     (":scheme", "https"),
@@ -38,12 +37,12 @@ const BODY: &str = r#"{"rows": [{"tenure": 12, "charges": 29.85}]}"#;
 const RESPONSE: &str = "HTTP/1.1 200 OK\r\nserver: tiny\r\ncontent-type: application/json\r\ncontent-length: 56\r\n\r\n\
     {\"predictions\": [0.25], \"model\": \"tiny\", \"version\": \"1\"}";
 
-/// Callers that share one HTTP/2 connection.
+/// Concurrent streams per HTTP/2 connection.
 const STREAMS: usize = 8;
 
 type Stream = Either<TcpStream, TlsStream<TcpStream>>;
 
-/// How callers reach the proxy.
+/// Protocol between the clients and the proxy.
 #[derive(Clone, Copy, PartialEq, Serialize)]
 pub enum Protocol {
     #[serde(rename = "HTTP/1.1")]
@@ -54,24 +53,24 @@ pub enum Protocol {
     Http2,
 }
 
-/// Who calls, and how.
+/// Parameters of the generated load.
 #[derive(Clone, Copy)]
 pub struct Load {
     pub protocol: Protocol,
     pub callers: usize,
-    /// Each caller asks once in so long; `None`: again as soon as it is answered, as callers by HTTP/2 always do.
+    /// Time between a client's requests. `None` sends them back to back, as HTTP/2 clients always do.
     pub interval: Option<Duration>,
 }
 
-/// What callers have seen.
+/// Latencies and duration of one load run.
 pub struct LoadResult {
-    /// How long each answer took, sorted.
+    /// Request latencies, sorted.
     pub times: Vec<Duration>,
     pub elapsed: Duration,
 }
 
 impl Load {
-    /// Opens the callers' connections. `authority` has signed the proxy's certificate.
+    /// Opens the client connections. `ca_pem` is the CA that signed the proxy's certificate.
     pub async fn connect(self, address: SocketAddr, ca_pem: &str) -> Result<Vec<Stream>> {
         let (connections, alpn) = match self.protocol {
             Protocol::Plain | Protocol::Tls => (self.callers, "http/1.1"),
@@ -92,14 +91,14 @@ impl Load {
         Ok(streams)
     }
 
-    /// Sends requests on them for so long.
+    /// Sends requests on `streams` for `duration`.
     pub async fn run(self, streams: Vec<Stream>, duration: Duration) -> Result<LoadResult> {
         let connections = streams.len();
         let mut tasks = JoinSet::new();
         let started = Instant::now();
         let deadline = started + duration;
         for (number, stream) in streams.into_iter().enumerate() {
-            // Not all at once.
+            // Stagger the clients' first requests.
             let first = |interval| started + interval * number as u32 / connections as u32;
             let ticker = self
                 .interval
@@ -122,7 +121,7 @@ impl Load {
     }
 }
 
-/// One caller by HTTP/1.1. Returns how long each answer took.
+/// Runs one HTTP/1.1 client. Returns the latency of each request.
 async fn call(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     mut ticker: Option<Interval>,
@@ -151,7 +150,7 @@ async fn call(
     Ok(times)
 }
 
-/// Answers every request with the same bytes, until it is killed.
+/// Serves a fixed response to every request until the process is killed.
 pub async fn replica(socket: &Path) -> Result<()> {
     let listener = UnixListener::bind(socket)?;
     println!("ready");
@@ -168,7 +167,7 @@ pub async fn replica(socket: &Path) -> Result<()> {
     }
 }
 
-/// Reads one message with a length; `None` where the other end has closed instead.
+/// Reads one HTTP message with a Content-Length. Returns `None` if the peer closed the connection.
 async fn read_message(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     buffer: &mut Vec<u8>,

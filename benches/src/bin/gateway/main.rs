@@ -1,7 +1,7 @@
-//! Requests through the gateway beside nginx, to the same tiny replica on a unix socket, in turns.
+//! Compares the gateway with nginx as a proxy to the same stub replica on a Unix socket.
 //!
-//! Each of the parts is a process of its own: this binary starts itself as replica and as gateway. It prints one line
-//! for each of [`LOADS`]. Ratios are medians over rounds in which the two were measured one right after the other.
+//! The binary re-executes itself to run the replica and the gateway in separate processes. It prints one line per entry
+//! of [`LOADS`]. Ratios are medians over rounds that measure both proxies back to back.
 
 mod http2;
 mod load;
@@ -37,7 +37,7 @@ const LOADS: [Load; 6] = [
     saturating(Protocol::Plain, 256),
     saturating(Protocol::Tls, 32),
     saturating(Protocol::Http2, 32),
-    // 4,000 requests a second, which leaves the processors idle in between.
+    // 4,000 requests per second, which leaves the CPUs idle between requests.
     Load {
         interval: Some(Duration::from_millis(8)),
         ..saturating(Protocol::Plain, 32)
@@ -83,11 +83,11 @@ async fn serve(coordinator: &str, certificate: Option<Certificate>) -> Result<()
     Ok(())
 }
 
-/// A part of the measurement in a process of its own, ended with it.
+/// A child process that is killed on drop.
 struct ChildGuard(Child);
 
 impl ChildGuard {
-    /// Answers its first line too: it is ready then.
+    /// Spawns the process and waits for its first output line, which signals readiness and is returned.
     fn start(arguments: &[&str]) -> Result<(Self, String)> {
         let mut command = Command::new(std::env::current_exe()?);
         let child = command.args(arguments).stdout(Stdio::piped()).spawn()?;
@@ -133,7 +133,7 @@ async fn compare() -> Result<()> {
             ProxyUnderTest::new(nginx_address, nginx.worker_pids()?),
         ];
         for proxy in &proxies {
-            // Connections to the replica, caches and the token are warm for both.
+            // Warm up the upstream connections, caches and token lookup of both proxies.
             let streams = load.connect(proxy.address, &ca).await?;
             load.run(streams, WARM_UP).await?;
         }
@@ -147,7 +147,7 @@ async fn compare() -> Result<()> {
     Ok(())
 }
 
-/// Writes the certificate that both show, `chain.pem` and `key.pem`. Returns that of its authority.
+/// Writes `chain.pem` and `key.pem` for both proxies. Returns the CA certificate.
 fn write_certificate(folder: &Path) -> Result<String> {
     let now = SystemTime::now();
     let (ca, request) = (CertificateAuthority::new(now)?, SigningRequest::new()?);
@@ -192,7 +192,6 @@ fn report(load: Load, [gateway, nginx]: &[ProxyUnderTest; 2]) -> Result<()> {
     Ok(())
 }
 
-/// One of the two, and what was seen through it.
 struct ProxyUnderTest {
     address: SocketAddr,
     processes: Vec<u32>,
@@ -201,7 +200,7 @@ struct ProxyUnderTest {
 
 struct Round {
     per_second: f64,
-    /// Of the proxy alone, for each request.
+    /// CPU time of the proxy per request.
     cpu_us: f64,
     p50_ms: f64,
     p99_ms: f64,
@@ -259,7 +258,7 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
-/// Tells the gateway of one replica, and that whoever calls may.
+/// Starts a stub coordinator that advertises one replica and accepts every token.
 async fn coordinator(socket: &Path) -> Result<String> {
     let table = RouteTable {
         index: 1,
@@ -298,7 +297,7 @@ async fn coordinator(socket: &Path) -> Result<String> {
                 let (table, whoami) = (table.clone(), whoami.clone());
                 async move {
                     Ok::<_, Infallible>(match (request.uri().path(), request.uri().query()) {
-                        // Nothing changes any more.
+                        // The routes never change, so a long poll never returns.
                         ("/v1/routes", Some(_)) => std::future::pending().await,
                         ("/v1/routes", None) => document(&table),
                         ("/v1/whoami", _) => document(&whoami),

@@ -1,4 +1,4 @@
-//! The peer: nginx as a reverse proxy to the same replica, set up as one would for speed.
+//! Baseline: nginx as a reverse proxy to the same replica, tuned for throughput.
 
 use anyhow::{Context as _, Result};
 use std::fs;
@@ -9,16 +9,16 @@ use std::time::{Duration, Instant};
 
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A running nginx. Dropping it ends it.
+/// An nginx instance that is stopped on drop.
 pub struct Nginx {
     pub plain: SocketAddr,
-    /// Offers HTTP/1.1 and HTTP/2.
+    /// TLS address, which serves HTTP/1.1 and HTTP/2.
     pub tls: SocketAddr,
     master: Child,
 }
 
 impl Nginx {
-    /// `None` where nginx is not installed. The folder has its certificate, `chain.pem` and `key.pem`.
+    /// Starts nginx, or returns `None` if it is not installed. `folder` must contain `chain.pem` and `key.pem`.
     pub fn start(folder: &Path, replica: &Path) -> Result<Option<Self>> {
         if Command::new("nginx").arg("-v").output().is_err() {
             eprintln!("nginx not found; install it with: apt-get install nginx-light");
@@ -56,7 +56,7 @@ impl Nginx {
         Ok(Some(nginx))
     }
 
-    /// Those that pass requests on: the master only watches them.
+    /// Returns the PIDs of the workers. The master process handles no requests.
     pub fn worker_pids(&self) -> Result<Vec<u32>> {
         let master = self.master.id();
         let children = fs::read_to_string(format!("/proc/{master}/task/{master}/children"))?;
@@ -67,7 +67,7 @@ impl Nginx {
 
 impl Drop for Nginx {
     fn drop(&mut self) {
-        // By its own signal: a master that is killed leaves the others behind.
+        // Use SIGTERM, because SIGKILL would orphan the workers.
         let _ = Command::new("kill")
             .arg(self.master.id().to_string())
             .status();
@@ -75,8 +75,8 @@ impl Drop for Nginx {
     }
 }
 
-/// As many processes as processors, connections kept on both sides, nothing logged; the same headers as the
-/// gateway adds, and the token kept from the replica.
+/// Builds a configuration with one worker per CPU, keep-alive on both sides and no access log. Like the gateway, it
+/// adds forwarding headers and strips the token.
 fn configuration(plain: SocketAddr, tls: SocketAddr, replica: &Path) -> String {
     format!(
         "daemon off;

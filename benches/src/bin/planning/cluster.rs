@@ -1,5 +1,5 @@
-//! A cluster under a quota tree of 200 teams, all with a line, a ceiling and per-model caps, and what is
-//! asked of it: fractions, single GPUs, pairs, whole nodes and gangs of four nodes, by turns over the teams.
+//! A simulated cluster of 200 teams with quotas, limits and per-model caps. The teams submit in round-robin order a mix
+//! of fractional, single-GPU, two-GPU, full-node and four-node runs.
 
 use anyhow::Context as _;
 use coordinator_core::commands::{self, Command, Entry, QuotaChange, RankReport};
@@ -16,9 +16,9 @@ pub const TEAMS: usize = 200;
 pub struct Cluster {
     pub state: State,
     pub planner: Planner,
-    /// A run that asks for nothing yet.
+    /// Spec without resource requests, from which the others are derived.
     pub base_spec: WorkloadSpec,
-    /// Time limits that runs have by turns, the same for all of a team's equal runs; empty: none has one.
+    /// Time limits, assigned round-robin so that a team's identical runs share one. Empty means no limits.
     pub limits_ms: &'static [u64],
     now_us: u64,
 }
@@ -69,7 +69,7 @@ impl Cluster {
                 anyhow::bail!("command rejected: {}", rejection.message);
             }
         }
-        // Nobody reads the books here, and they must not fill the memory.
+        // Nothing consumes the outbox here, so acknowledge it to bound memory use.
         let through = self.state.outbox_sequence();
         let entry = Entry {
             stamp_us: self.now_us,
@@ -99,7 +99,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Submits the next of the mix.
+    /// Submits run `number` of the workload mix.
     pub fn submit(&mut self, number: usize) -> anyhow::Result<()> {
         let (gpus, share, ranks) = match number % 16 {
             0 => (Some(8), None, 4),
@@ -123,7 +123,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Submits one run.
+    /// Submits one run for `tenant` and returns its id.
     pub fn submit_spec(&mut self, spec: WorkloadSpec, tenant: TenantName) -> anyhow::Result<RunId> {
         let events = self.apply(Command::Submit(commands::Submit {
             spec: Box::new(WorkloadSpec {
@@ -140,8 +140,8 @@ impl Cluster {
         }
     }
 
-    /// Plans and applies until a plan places nothing: decisions, the time of the plans that made any, and
-    /// of applying them.
+    /// Plans and applies until nothing more fits. Returns the number of placements, the CPU time of the non-empty
+    /// plans, and the CPU time of applying them.
     pub fn fill(&mut self) -> anyhow::Result<(usize, Duration, Duration)> {
         let (mut decisions, mut planned, mut applied) = (0, Duration::ZERO, Duration::ZERO);
         loop {
@@ -159,12 +159,12 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass.
+    /// Advances the simulated clock.
     pub fn advance_time(&mut self, elapsed_us: u64) {
         self.now_us += elapsed_us;
     }
 
-    /// Every run that was placed begins.
+    /// Reports every placed run as running.
     pub fn start_placed_runs(&mut self) -> anyhow::Result<()> {
         let placed: Vec<RunId> = self.state.active_runs().map(|run| run.id).collect();
         for run in placed {
@@ -173,7 +173,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// A run of one GPU that is active.
     fn active_single_gpu_run(&self) -> anyhow::Result<RunId> {
         self.state
             .active_runs()
@@ -182,7 +181,7 @@ impl Cluster {
             .context("no single-GPU run is active")
     }
 
-    /// Every member of a run says so.
+    /// Reports `phase` for every rank of the run.
     fn report(&mut self, run: RunId, phase: RankPhase) -> anyhow::Result<()> {
         let run = self.state.runs().get(&run).context("run not found")?;
         let attempt = run.last_attempt().context("the run has no attempt")?;
@@ -219,7 +218,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// One run of one GPU ends: the time of the plan after it, and what it keeps.
+    /// Ends a single-GPU run. Returns the CPU time of the next plan and its number of reservations.
     pub fn end_run_with_reservations(&mut self) -> anyhow::Result<(Duration, usize)> {
         let run = self.active_single_gpu_run()?;
         self.report(run, RankPhase::Ended)?;
@@ -234,8 +233,7 @@ impl Cluster {
         Ok((elapsed, reservations.len()))
     }
 
-    /// One run of one GPU ends; the time of the plan that gives out what came free, and of the one after
-    /// it, which finds that nothing is left and nobody has to give way.
+    /// Ends a single-GPU run. Returns the CPU time of the plan that reassigns the GPU, and of the following empty plan.
     pub fn end_run(&mut self) -> anyhow::Result<(Duration, Duration)> {
         let run = self.active_single_gpu_run()?;
         self.report(run, RankPhase::Ended)?;
@@ -251,20 +249,20 @@ impl Cluster {
         Ok((first, second))
     }
 
-    /// Takes a waiting run back.
+    /// Cancels a queued run.
     pub fn cancel(&mut self, run: RunId) -> anyhow::Result<()> {
         self.apply(Command::Cancel(commands::Cancel { run, reason: None }))?;
         Ok(())
     }
 
-    // `benches/planning_instructions` counts what this function does, by its name.
+    // `benches/planning_instructions` finds this function by name to count its instructions.
     #[inline(never)]
     pub fn plan(&mut self) -> Plan {
         plan(&mut self.planner, &self.state, self.now_us)
     }
 }
 
-/// Processor time of this thread: what a decision costs, whoever else uses the machine.
+/// CPU time of the current thread, which is independent of other load on the machine.
 #[derive(Clone, Copy)]
 pub struct ThreadCpuTime(Duration);
 
@@ -282,7 +280,7 @@ impl ThreadCpuTime {
     }
 }
 
-/// All planning of the bench goes through here, so that its instructions can be counted alone.
+/// Wraps every planner call, so that its instructions can be counted separately.
 #[inline(never)]
 fn plan(planner: &mut Planner, state: &State, now_us: u64) -> Plan {
     planner.plan(state, now_us)

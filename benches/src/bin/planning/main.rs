@@ -1,11 +1,10 @@
-//! What a plan costs on the replicated state itself: filling an empty cluster plan by plan, one plan when
-//! a run ends on a full cluster while ten times as many runs wait as there are nodes, the refusal of what
-//! can never run, a large gang, the plans that keep devices for who waits, and the memory of what waits. Three sizes, so that growth is seen. Times
-//! are processor time of the one thread, so that a busy machine tells the same.
+//! Measures the planner on the replicated state at three cluster sizes: filling an empty cluster, replanning when a run
+//! ends with ten queued runs per node, rejecting an unschedulable run, placing a large gang, planning with
+//! reservations, and memory per queued run. Times are thread CPU time, so other load does not distort them.
 //!
-//! Nodes as arguments run only these sizes; `planning reservations NODES` only the plans that keep devices
-//! for who has waited for long; `planning count NODES` only fills, and prints how many decisions that took,
-//! for whoever counts instructions.
+//! - `planning [NODES...]` runs the given sizes.
+//! - `planning reservations NODES` measures only planning with reservations.
+//! - `planning count NODES` only fills the cluster and prints the number of decisions, for instruction counting.
 
 mod cluster;
 
@@ -21,14 +20,14 @@ use std::process::Command;
 use std::time::Duration;
 
 const SIZES: [usize; 3] = [1_000, 10_000, 50_000];
-/// Runs that a node holds at the end, on average, with some to spare.
+/// Runs per node needed to fill the cluster, with some margin.
 const FILLING_PER_NODE: usize = 6;
 const WAITING_PER_NODE: usize = 10;
-/// Members of the large gang, 8 GPUs each.
+/// Number of 8-GPU nodes in the large gang.
 const GANG_NODES: u32 = 512;
-/// Time limits of what runs where devices are kept: an hour, four, twelve and a day.
+/// Time limits for the reservation benchmark: 1, 4, 12 and 24 hours.
 const TIME_LIMITS_MS: [u64; 4] = [3_600_000, 14_400_000, 43_200_000, 86_400_000];
-/// Repetitions of what takes too little time to be measured once; the median is told.
+/// Repetitions of short measurements; the median is reported.
 const REPETITIONS: usize = 21;
 
 fn main() -> anyhow::Result<()> {
@@ -53,7 +52,7 @@ fn main() -> anyhow::Result<()> {
     } else {
         arguments
     };
-    // Each in a process of its own: memory that one size gave back would hide what the next one takes.
+    // Use one process per size, because memory freed by one size would hide the allocations of the next.
     let executable = std::env::current_exe().context("failed to locate the current executable")?;
     for nodes in sizes {
         let status = Command::new(&executable).arg(&nodes).status();
@@ -71,7 +70,7 @@ fn count_decisions(nodes: usize) -> anyhow::Result<()> {
     for number in 0..nodes * FILLING_PER_NODE {
         cluster.submit(number)?;
     }
-    // Without a look at the clock, which instrumented programs may not have.
+    // Avoid reading the clock, which may be unavailable under instrumentation.
     let mut decisions = 0;
     loop {
         let Plan { placements, .. } = cluster.plan();
@@ -92,7 +91,6 @@ fn measure(nodes: usize) -> anyhow::Result<()> {
     large_gang(&mut cluster, nodes)?;
     unschedulable_run(&cluster, nodes)?;
 
-    // Asked for in all: what fills the cluster, and what waits behind it.
     let runs = nodes * (FILLING_PER_NODE + WAITING_PER_NODE);
     let empty = resident_bytes()?;
     let started = ThreadCpuTime::now();
@@ -152,8 +150,8 @@ fn measure(nodes: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The plan when a run ends on a full cluster where everybody who waits has waited for long enough to
-/// have devices kept, and what runs has time limits by which they will come free.
+/// Measures replanning when a run ends on a full cluster. All queued runs have waited long enough to get a reservation,
+/// and all active runs have time limits.
 fn reservations(nodes: usize) -> anyhow::Result<()> {
     let mut cluster = Cluster::new(nodes)?;
     cluster.limits_ms = &TIME_LIMITS_MS;
@@ -163,7 +161,7 @@ fn reservations(nodes: usize) -> anyhow::Result<()> {
     cluster.fill()?;
     cluster.start_placed_runs()?;
     cluster.advance_time(2 * cluster.state.policy().reservation_after_ms * 1000);
-    // The first plan that keeps anything reads every node; those after it follow what has changed.
+    // The first plan with reservations scans every node; later plans are incremental.
     let (first, _) = cluster.end_run_with_reservations()?;
     let mut times = Vec::new();
     let mut reserved = 0;
@@ -193,7 +191,7 @@ fn reservations(nodes: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A gang of 4,096 GPUs on the empty cluster: the plan alone, for it is not applied.
+/// Measures planning a 4,096-GPU gang on the empty cluster, without applying the plan.
 fn large_gang(cluster: &mut Cluster, nodes: usize) -> anyhow::Result<()> {
     if nodes < GANG_NODES as usize {
         return Ok(());
@@ -203,7 +201,7 @@ fn large_gang(cluster: &mut Cluster, nodes: usize) -> anyhow::Result<()> {
         nodes: GANG_NODES,
         ..cluster.base_spec.clone()
     };
-    // The first plan of all reads every node; those after it follow what has changed.
+    // The first plan scans every node; later plans are incremental.
     let share = WorkloadSpec {
         gpu_share_milli: Some(10),
         ..cluster.base_spec.clone()
@@ -232,7 +230,7 @@ fn large_gang(cluster: &mut Cluster, nodes: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The refusal of a run that no node can ever hold.
+/// Measures the rejection of a run that fits no node.
 fn unschedulable_run(cluster: &Cluster, nodes: usize) -> anyhow::Result<()> {
     let tenant = TenantName::new("default")?;
     let mut times = Vec::new();
@@ -270,7 +268,6 @@ fn median_ms(mut times: Vec<Duration>) -> f64 {
     times[times.len() / 2].as_secs_f64() * 1e3
 }
 
-/// Memory of this process that is in RAM.
 fn resident_bytes() -> anyhow::Result<u64> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let kibibytes: u64 = status

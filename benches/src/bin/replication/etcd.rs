@@ -1,4 +1,4 @@
-//! The peer: three members of etcd, asked by gRPC as its own clients do.
+//! Baseline: a three-member etcd cluster, accessed through its gRPC API.
 
 use crate::store::Store;
 use anyhow::{Context as _, Result};
@@ -13,10 +13,10 @@ use tonic::client::Grpc;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-/// A try that takes longer goes to another member.
+/// Time after which a request is retried on another member.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// Of the size of a submit in our own log.
+/// Value size, chosen to match a submit entry in the coordinator's log.
 const VALUE_BYTES: usize = 512;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -40,12 +40,12 @@ struct ResponseHeader {
 struct Response {
     #[prost(message, optional, tag = "1")]
     header: Option<ResponseHeader>,
-    /// Of a status alone.
+    /// Member id of the leader. Set only in status responses.
     #[prost(uint64, tag = "4")]
     leader: u64,
 }
 
-/// Three members. Dropping the last clone ends them.
+/// A three-member etcd cluster that stops when the last clone is dropped.
 #[derive(Clone)]
 pub struct Etcd {
     shared: Arc<Shared>,
@@ -70,8 +70,8 @@ fn free_port() -> Result<u16> {
 }
 
 impl Etcd {
-    /// Starts them with heartbeats and elections of so many milliseconds, or with the defaults; `None`
-    /// where etcd is not installed.
+    /// Starts the cluster, or returns `None` if etcd is not installed. `timing` overrides the heartbeat interval and
+    /// the election timeout, in milliseconds.
     pub async fn start(timing: Option<(u32, u32)>) -> Result<Option<Self>> {
         if Command::new("etcd").arg("--version").output().is_err() {
             eprintln!("etcd not found; install it with: apt-get install etcd-server");
@@ -116,7 +116,7 @@ impl Etcd {
         .await
     }
 
-    /// Who leads, once somebody does.
+    /// Waits for a leader and returns its index.
     async fn leader(&self) -> usize {
         loop {
             for member in 0..3 {
@@ -174,7 +174,7 @@ impl Shared {
             .map(|peer| format!("m{peer}={}", url(self.members[peer].peer_port)))
             .collect();
         let data = self.folder.path().join(format!("m{member}"));
-        // Begun once; afterwards its data says who it is.
+        // A restarted member reads its identity from its data directory.
         let state = if Path::new(&data).exists() {
             "existing"
         } else {

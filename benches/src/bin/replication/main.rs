@@ -1,10 +1,8 @@
-//! Three coordinators on one machine beside three members of etcd: writes acknowledged a second, each
-//! durable on a majority, what each costs the members in CPU time, and for how long nothing is acknowledged
-//! after the leader is killed.
+//! Compares three coordinators with three etcd members on one machine: majority-durable writes per second, CPU time per
+//! write, and write downtime after the leader is killed.
 //!
-//! `replication [KILLS]`: how many leaders to kill, 20 when not said, and of etcd no more than that. etcd is
-//! Debian's `etcd-server`; without it only our own figures are printed. Both keep their defaults, and etcd is
-//! measured once more with an election timeout as short as ours.
+//! Usage: `replication [KILLS]` (default 20; at most 20 for etcd). The baseline needs Debian's `etcd-server`. Both
+//! systems use their defaults, and etcd is measured again with an election timeout as short as the coordinator's.
 
 mod etcd;
 mod store;
@@ -22,13 +20,13 @@ use store::Store;
 
 const CLIENTS: [usize; 3] = [1, 16, 64];
 const MEASURE_DURATION: Duration = Duration::from_secs(5);
-/// Clients that go on writing while leaders are killed.
+/// Number of clients that keep writing while leaders are killed.
 const BACKGROUND_CLIENTS: usize = 8;
-/// Leaders of etcd that are killed at most: a member takes seconds to come back, and longer each time.
+/// Limited because an etcd member takes seconds to rejoin, and longer each time.
 const MAX_ETCD_KILLS: usize = 20;
-/// Of ours so many are killed in each cluster: whoever comes back reads all that was written, which grows.
+/// Kills before a new cluster is started, because a restarted coordinator replays an ever longer log.
 const KILLS_PER_CLUSTER: usize = 25;
-/// Between the return of a member and the next kill.
+/// Delay between a member's restart and the next kill.
 const SETTLE_DELAY: Duration = Duration::from_millis(500);
 
 impl Store for Coordinators {
@@ -145,15 +143,14 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-/// What so many clients saw, and what a write cost.
 struct WriteStats {
-    /// Writes acknowledged a second.
+    /// Acknowledged writes per second.
     rate: f64,
     p50_ms: f64,
     p99_ms: f64,
-    /// CPU time of the leader for each.
+    /// Leader CPU time per write.
     leader_us: f64,
-    /// The same of one follower, on average.
+    /// Mean CPU time per write of one follower.
     follower_us: f64,
 }
 
@@ -183,10 +180,10 @@ async fn measure(store: &impl Store, clients: usize) -> Result<WriteStats> {
     })
 }
 
-/// What became of submits while leaders of ours were killed.
+/// Results of the coordinator failover test.
 #[derive(Default)]
 struct Outages {
-    /// Nothing was acknowledged for so long, sorted.
+    /// Write downtime after each kill, sorted.
     times: Vec<Duration>,
     acknowledged: u64,
     lost: u64,
@@ -211,8 +208,7 @@ impl Outages {
     }
 }
 
-/// How long nothing was acknowledged after each kill, sorted, and how many writes were acknowledged by
-/// the clients that went on all the while.
+/// Kills the leader `kills` times. Returns the sorted downtimes and the number of acknowledged background writes.
 async fn outages(name: &str, store: &impl Store, kills: usize) -> Result<(Vec<Duration>, u64)> {
     let running = Arc::new(AtomicBool::new(true));
     let mut callers = tokio::task::JoinSet::new();
@@ -232,7 +228,7 @@ async fn outages(name: &str, store: &impl Store, kills: usize) -> Result<(Vec<Du
         tokio::time::sleep(SETTLE_DELAY).await;
         let member = store.kill_leader().await?;
         let killed = Instant::now();
-        // Asked after the kill, so that no answer of the old leader is counted.
+        // Send the write after the kill, so that the old leader cannot acknowledge it.
         store.write(BACKGROUND_CLIENTS, next_key()).await?;
         let outage = killed.elapsed();
         times.push(outage);

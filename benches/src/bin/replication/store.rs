@@ -4,12 +4,12 @@ use anyhow::Result;
 
 /// A replicated store of three members.
 pub(crate) trait Store: Clone + Send + Sync + 'static {
-    /// Writes once more if need be, until it is acknowledged.
+    /// Writes a key, retrying until the write is acknowledged.
     fn write(&self, client: usize, key: u64) -> impl Future<Output = Result<()>> + Send;
-    /// The processes of the members, the leader's first.
+    /// Returns the members' PIDs, starting with the leader's.
     fn processes(&self) -> impl Future<Output = Result<Vec<u32>>> + Send;
-    /// Kills the leader; answers who it was.
+    /// Kills the leader and returns its member number.
     fn kill_leader(&self) -> impl Future<Output = Result<usize>> + Send;
-    /// Brings a member back, and waits until it follows.
+    /// Restarts a member and waits until it has rejoined.
     fn restart_member(&self, member: usize) -> impl Future<Output = Result<()>> + Send;
 }

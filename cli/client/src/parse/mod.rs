@@ -1,5 +1,5 @@
-//! Values as people write them: `20G`, `2h30m`, `0.5`, `team=nlp`. Pure functions; each refusal says
-//! the value, what is allowed, and what to write instead.
+//! Parsers for option values such as `20G`, `2h30m`, `0.5` and `team=nlp`. Errors state the given value, the allowed
+//! values and a suggested fix.
 
 pub mod months;
 pub mod priorities;
@@ -10,8 +10,7 @@ use platform_spec::Zone;
 use platform_spec::runs::images::ImageName;
 use std::time::Duration;
 
-/// Units of memory and files. Powers of two throughout: a "20G" GPU share means what `nvidia-smi`
-/// calls 20 GiB, and people write `G`, `GB` and `GiB` for the same thing.
+/// Size units. `G`, `GB` and `GiB` are all binary, to match `nvidia-smi` and because users treat them as synonyms.
 const SIZE_UNITS: &[(&str, u64)] = &[
     ("k", 1 << 10),
     ("kb", 1 << 10),
@@ -41,7 +40,7 @@ const TIMES_ALLOWED: &str =
     "2026-11, 2026-11-01, 2026-11-01T08:30 (the platform's time zone), 2026-11-01T08:30+01:00";
 const DURATION_ALLOWED: &str = "numbers and units: 30s, 90m, 2h, 1h30m, 7d";
 
-/// A size in bytes.
+/// Parses a size into bytes.
 pub fn size_bytes(text: &str) -> Result<u64, Failure> {
     let invalid = |hint: String| {
         Failure::usage(format!("`{text}` is not a size"))
@@ -71,7 +70,7 @@ pub fn size_bytes(text: &str) -> Result<u64, Failure> {
     }
 }
 
-/// A size in MiB; less than one MiB is refused rather than rounded to nothing.
+/// Parses a size into MiB. Sizes below 1 MiB are rejected instead of rounded to zero.
 pub fn size_mib(text: &str) -> Result<u64, Failure> {
     match size_bytes(text)? >> 20 {
         0 => Err(Failure::usage(format!("`{text}` is less than 1M"))
@@ -81,7 +80,7 @@ pub fn size_mib(text: &str) -> Result<u64, Failure> {
     }
 }
 
-/// A size in MiB, or `0` for nothing.
+/// Parses a size into MiB, also accepting `0`.
 pub fn size_or_zero_mib(text: &str) -> Result<u64, Failure> {
     match text.trim() {
         "0" => Ok(0),
@@ -89,7 +88,7 @@ pub fn size_or_zero_mib(text: &str) -> Result<u64, Failure> {
     }
 }
 
-/// A time before the limit, and the signal to send then: `5m`, `5m:SIGUSR2`.
+/// Parses a time-limit warning as a lead time and an optional signal: `5m`, `5m:SIGUSR2`.
 pub fn warning(text: &str) -> Result<Warning, Failure> {
     let (time, signal) = text.split_once(':').unwrap_or((text, "SIGUSR1"));
     let signal = signal.to_ascii_uppercase();
@@ -108,8 +107,7 @@ pub fn warning(text: &str) -> Result<Warning, Failure> {
     })
 }
 
-/// What becomes of a run whose node is cut off: `fence`, `keep`, `wait`, `wait:2h`. Which there are is the
-/// server's to say.
+/// Parses a disconnect policy: `fence`, `keep`, `wait`, `wait:2h`. The server validates the mode.
 pub fn on_disconnect(text: &str) -> Result<DisconnectSpec, Failure> {
     let (mode, wait) = match text.split_once(':') {
         Some((mode, time)) => (mode, Some(duration_ms(time)?)),
@@ -121,17 +119,17 @@ pub fn on_disconnect(text: &str) -> Result<DisconnectSpec, Failure> {
     })
 }
 
-/// How long to wait until something happens, or that it never does.
+/// A duration setting that can be disabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OptionalDuration {
-    /// It never happens.
+    /// Disabled.
     Off,
-    /// So long, in milliseconds.
+    /// Duration in milliseconds.
     Ms(u64),
 }
 
 impl OptionalDuration {
-    /// In milliseconds; `None`: never.
+    /// Returns the duration in milliseconds, or `None` if disabled.
     pub fn ms(self) -> Option<u64> {
         match self {
             Self::Off => None,
@@ -140,7 +138,7 @@ impl OptionalDuration {
     }
 }
 
-/// `30m`, or `off`.
+/// Parses a duration such as `30m`, or `off`.
 pub fn optional_duration(text: &str) -> Result<OptionalDuration, Failure> {
     match text.trim() {
         "off" => Ok(OptionalDuration::Off),
@@ -148,12 +146,12 @@ pub fn optional_duration(text: &str) -> Result<OptionalDuration, Failure> {
     }
 }
 
-/// A duration.
+/// Parses a duration such as `1h30m`.
 pub fn duration(text: &str) -> Result<Duration, Failure> {
     duration_ms(text).map(Duration::from_millis)
 }
 
-/// A duration in milliseconds.
+/// Parses a duration into milliseconds.
 pub fn duration_ms(text: &str) -> Result<u64, Failure> {
     let invalid = |hint: &str| {
         Failure::usage(format!("`{text}` is not a duration"))
@@ -183,13 +181,13 @@ pub fn duration_ms(text: &str) -> Result<u64, Failure> {
     }
     match u64::try_from(total) {
         Ok(0) => Err(invalid("the duration must be greater than zero")),
-        // Ten years: beyond it a figure is a slip of the pen, and microseconds still fit everywhere.
+        // More than ten years is almost certainly a typo. The limit also keeps microsecond values from overflowing.
         Ok(ms) if ms <= 315_360_000_000 => Ok(ms),
         _ => Err(invalid("the maximum is 3650d")),
     }
 }
 
-/// Whole GPUs: `0`, `1`, `8`.
+/// Parses an integer GPU count.
 pub fn gpus(text: &str) -> Result<u32, Failure> {
     text.trim().parse().map_err(|_| {
         let failure = Failure::usage(format!("`{text}` is not a whole number of GPUs"));
@@ -204,7 +202,7 @@ pub fn gpus(text: &str) -> Result<u32, Failure> {
     })
 }
 
-/// A part of one GPU, 0.01 to 0.99, in thousandths.
+/// Parses a GPU fraction from 0.01 to 0.99 into thousandths.
 pub fn gpu_fraction_milli(text: &str) -> Result<u32, Failure> {
     let invalid = |hint: &str| {
         Failure::usage(format!("`{text}` is not a valid GPU fraction"))
@@ -219,14 +217,14 @@ pub fn gpu_fraction_milli(text: &str) -> Result<u32, Failure> {
     }
 }
 
-/// GPUs that may be whole or in part, in thousandths: `8`, `1.5`, `0`.
+/// Parses a possibly fractional GPU count into thousandths.
 pub fn gpus_milli(text: &str) -> Result<u64, Failure> {
     decimal_milli(text.trim()).ok_or_else(|| {
         Failure::usage(format!("`{text}` is not a number of GPUs")).allowed("0, 1.5, 8, …")
     })
 }
 
-/// A number of CPUs, in thousandths, at least one thousandth.
+/// Parses a positive CPU count into thousandths.
 pub fn cpus_milli(text: &str) -> Result<u64, Failure> {
     match decimal_milli(text.trim()) {
         Some(milli) if milli > 0 => Ok(milli),
@@ -236,7 +234,7 @@ pub fn cpus_milli(text: &str) -> Result<u64, Failure> {
     }
 }
 
-/// Money in millionths of the currency: `2.5`.
+/// Parses an amount of money into millionths of the currency unit.
 pub fn money_micro(text: &str) -> Result<u64, Failure> {
     let invalid = || {
         Failure::usage(format!("`{text}` is not an amount of money"))
@@ -245,7 +243,7 @@ pub fn money_micro(text: &str) -> Result<u64, Failure> {
     decimal(text.trim(), 6).ok_or_else(invalid)
 }
 
-/// `KEY=VALUE`, with a key that is not empty.
+/// Parses `KEY=VALUE` with a non-empty key.
 pub fn key_value(text: &str) -> Result<(String, String), Failure> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => {
@@ -257,7 +255,7 @@ pub fn key_value(text: &str) -> Result<(String, String), Failure> {
     }
 }
 
-/// `KEY=VALUE` of a cost tag: neither side may be empty.
+/// Parses a cost tag as `KEY=VALUE`. Neither side may be empty.
 pub fn tag(text: &str) -> Result<(String, String), Failure> {
     let (key, value) = key_value(text)?;
     if value.trim().is_empty() {
@@ -268,7 +266,7 @@ pub fn tag(text: &str) -> Result<(String, String), Failure> {
     Ok((key, value.trim().to_owned()))
 }
 
-/// `KEY=VALUE` of the environment: a name that a process can have, and not one the platform sets.
+/// Parses an environment variable as `KEY=VALUE` and validates its name.
 pub fn environment(text: &str) -> Result<(String, String), Failure> {
     let (key, value) = key_value(text)?;
     environment_name(&key)?;
@@ -281,7 +279,7 @@ pub fn environment(text: &str) -> Result<(String, String), Failure> {
     Ok((key, value))
 }
 
-/// Whether a name can stand in the environment of a workload.
+/// Checks that an environment variable name is valid and not reserved by the platform.
 pub fn environment_name(key: &str) -> Result<(), Failure> {
     let letters = key.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     if key.is_empty() || !letters || key.starts_with(|c: char| c.is_ascii_digit()) {
@@ -298,7 +296,7 @@ pub fn environment_name(key: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A moment, in microseconds since the epoch: `7d` means so long before `now_us`, anything else is read by [`date_us`].
+/// Parses a time into microseconds since the epoch: a duration before `now_us` such as `7d`, or see [`date_us`].
 pub fn timestamp_us(text: &str, now_us: u64, zone: &Zone) -> Result<u64, Failure> {
     if let Ok(ms) = duration_ms(text) {
         return Ok(now_us.saturating_sub(ms.saturating_mul(1000)));
@@ -309,8 +307,8 @@ pub fn timestamp_us(text: &str, now_us: u64, zone: &Zone) -> Result<u64, Failure
     })
 }
 
-/// A month, a date or a time, in microseconds since the epoch. Without an offset it is in the platform's time zone and
-/// not the user's, because budgets, prices and reports have one calendar.
+/// Parses a month, date or time into microseconds since the epoch. Without an offset, the platform's time zone applies
+/// instead of the user's, because budgets, prices and reports share one calendar.
 pub fn date_us(text: &str, zone: &Zone) -> Result<u64, Failure> {
     absolute_time_us(text, zone)
         .ok_or_else(|| Failure::usage(format!("`{text}` is not a date")).allowed(TIMES_ALLOWED))
@@ -321,7 +319,7 @@ fn absolute_time_us(text: &str, zone: &Zone) -> Option<u64> {
     if let Ok(timestamp) = text.parse::<jiff::Timestamp>() {
         return u64::try_from(timestamp.as_microsecond()).ok();
     }
-    // As reports print it.
+    // Accept the format that reports print.
     if let Some(plain) = text.strip_suffix("UTC") {
         return local_us(plain.trim_end());
     }
@@ -329,12 +327,12 @@ fn absolute_time_us(text: &str, zone: &Zone) -> Option<u64> {
     Some(zone.utc_us(local_us(plain.trim_end())?))
 }
 
-/// A date or time without a zone, in microseconds since 1970-01-01 00:00 on the same clock.
+/// Parses a date or time without a zone into microseconds since 1970-01-01 00:00 local time.
 fn local_us(text: &str) -> Option<u64> {
     if let Some(first) = platform_spec::parse_month(text) {
         return Some(first.start_us());
     }
-    // A parser of dates alone skips the time behind one, and one of times a zone.
+    // Reject zones and offsets explicitly, because the civil time parser would silently ignore them.
     let is_plain = |letter: char| letter.is_ascii_digit() || "-:. T".contains(letter);
     let has_offset = text
         .bytes()
@@ -348,17 +346,17 @@ fn local_us(text: &str) -> Option<u64> {
     u64::try_from(time.timestamp().as_microsecond()).ok()
 }
 
-/// Checks the text of a moment at parse time; the clock and the time zone are read later.
+/// Validates the syntax of a relative or absolute time. It is resolved later, once the time zone is known.
 pub fn timestamp_text(text: &str) -> Result<String, Failure> {
     timestamp_us(text, u64::MAX, &placeholder_zone(text)).map(|_| text.to_owned())
 }
 
-/// The same for a date.
+/// Validates the syntax of a date. It is resolved later, once the time zone is known.
 pub fn date_text(text: &str) -> Result<String, Failure> {
     date_us(text, &placeholder_zone(text)).map(|_| text.to_owned())
 }
 
-/// A zone with the name that a text ends in, as `Europe/Berlin`: whether that is the platform's is checked later.
+/// Returns a zone named after the suffix of `text`, such as `Europe/Berlin`. The name is validated later.
 fn placeholder_zone(text: &str) -> Zone {
     let last = text.trim().rsplit_once(' ').map(|(_, last)| last);
     Zone {
@@ -370,19 +368,19 @@ fn placeholder_zone(text: &str) -> Zone {
     }
 }
 
-/// `MODEL=SIZE`, for caps.
+/// Parses a GPU memory cap as `MODEL=SIZE`.
 pub fn model_size(text: &str) -> Result<(String, u64), Failure> {
     let (key, value) = key_value(text)?;
     Ok((key, size_mib(&value)?))
 }
 
-/// `MODEL=MONEY`, for prices.
+/// Parses a price as `MODEL=MONEY`.
 pub fn model_money(text: &str) -> Result<(String, u64), Failure> {
     let (key, value) = key_value(text)?;
     Ok((key, money_micro(&value)?))
 }
 
-/// `KEY` or `KEY=VALUE,VALUE`: a required tag and the values it may have.
+/// Parses a required tag and its allowed values: `KEY` or `KEY=VALUE,VALUE`.
 pub fn tag_rule(text: &str) -> Result<(String, Vec<String>), Failure> {
     let (key, values) = text.split_once('=').unwrap_or((text, ""));
     if key.trim().is_empty() {
@@ -398,16 +396,16 @@ pub fn tag_rule(text: &str) -> Result<(String, Vec<String>), Failure> {
     Ok((key.trim().to_owned(), values))
 }
 
-/// Pools in the order in which they are tried.
+/// Pools in order of preference.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pools {
-    /// The first.
+    /// Preferred pool.
     pub first: String,
-    /// Those after it.
+    /// Pools to try next, in order.
     pub fallbacks: Vec<String>,
 }
 
-/// One pool, or several between commas: `a100,t4`. Which there are is the server's to say.
+/// Parses a comma-separated list of pools. The server checks that they exist.
 pub fn pools(text: &str) -> Result<Pools, Failure> {
     let mut names = text.split(',').map(|pool| pool.trim().to_owned());
     let first = names.next().unwrap_or_default();
@@ -420,7 +418,7 @@ pub fn pools(text: &str) -> Result<Pools, Failure> {
     Ok(Pools { first, fallbacks })
 }
 
-/// A run by its id; the bare number is accepted for hurried hands.
+/// Parses a run id. A bare number is short for `run-N`.
 pub fn run_id(text: &str) -> Result<String, Failure> {
     let trimmed = text.trim();
     if !trimmed.is_empty() && trimmed.bytes().all(|b| b.is_ascii_digit()) {
@@ -441,7 +439,7 @@ pub fn run_id(text: &str) -> Result<String, Failure> {
         .hint("platform runs list"))
 }
 
-/// An array by its id.
+/// Parses an array id. A bare number is short for `array-N`.
 pub fn array_id(text: &str) -> Result<String, Failure> {
     let trimmed = text.trim();
     let digits = trimmed.strip_prefix("array-").unwrap_or(trimmed);
@@ -453,7 +451,7 @@ pub fn array_id(text: &str) -> Result<String, Failure> {
         .hint("platform runs list"))
 }
 
-/// A run, or an array when it says so.
+/// Parses an array id if `text` starts with `array-`, and a run id otherwise.
 pub fn run_or_array(text: &str) -> Result<String, Failure> {
     if text.trim().starts_with("array-") {
         array_id(text)
@@ -462,7 +460,7 @@ pub fn run_or_array(text: &str) -> Result<String, Failure> {
     }
 }
 
-/// A run to follow, and how it must have ended: `17`, `run-17:ok`, `run-17:any`.
+/// Parses a run dependency with an optional condition: `17`, `run-17:ok`, `run-17:any`.
 pub fn dependency(text: &str) -> Result<String, Failure> {
     let (run, condition) = text.split_once(':').unwrap_or((text, "ok"));
     match (run_or_array(run), condition) {
@@ -473,13 +471,11 @@ pub fn dependency(text: &str) -> Result<String, Failure> {
     }
 }
 
-/// A decimal number, not negative, in thousandths.
 fn decimal_milli(text: &str) -> Option<u64> {
     decimal(text, 3)
 }
 
-/// A decimal number, not negative, times ten to the `places`. Exact: no float passes through, and
-/// digits beyond the places are refused rather than dropped.
+/// Parses a non-negative decimal exactly, scaled by 10^`places`. Extra decimal places are rejected, not truncated.
 fn decimal(text: &str, places: usize) -> Option<u64> {
     let (whole, part) = text.split_once('.').unwrap_or((text, ""));
     let digits = |s: &str| s.bytes().all(|b| b.is_ascii_digit());
@@ -501,7 +497,7 @@ fn decimal(text: &str, places: usize) -> Option<u64> {
         .checked_add(part)
 }
 
-/// The one of `known` that is nearest to `wrong`, when one is near enough to be meant.
+/// Returns the entry of `known` closest to `input` by edit distance, if `input` is a plausible typo of it.
 pub fn nearest<'a>(input: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let near = known
         .into_iter()
@@ -525,10 +521,10 @@ fn edit_distance(a: &str, b: &str) -> usize {
     row[b.len()]
 }
 
-/// `registry.example/team`: where images are pushed to, and pulled from by whoever can.
+/// Parses a container registry with an optional path prefix, such as `registry.example/team`.
 pub fn registry(text: &str) -> Result<String, Failure> {
     let text = text.trim_end_matches('/');
-    // As it will be used. Without a host it would mean a public registry.
+    // Validate a full image name. Without a host, it would refer to a public registry.
     let name = format!("{text}/environments");
     let is_registry = ImageName::parse(&name).is_some_and(|name| name.registry().is_some());
     if is_registry {

@@ -1,21 +1,21 @@
-//! Months as people name them: `2026-11`, `last`, `this`.
+//! Parser for month arguments: `2026-11`, `last`, `this`.
 
 use cli_output::failure::Failure;
 use platform_spec::{Date, Zone, parse_month};
 
-/// A month, before the time zone and the clock are known.
+/// A month argument, not yet resolved against the clock and time zone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MonthChoice {
-    /// The current one.
+    /// The current month.
     This,
-    /// The one before it.
+    /// The previous month.
     Last,
-    /// The one of this date.
+    /// The month that contains this date.
     Of(Date),
 }
 
 impl MonthChoice {
-    /// A date within it.
+    /// Returns a date in the selected month.
     pub fn date(self, zone: &Zone, now_us: u64) -> Date {
         let today = zone.date(now_us);
         match self {
@@ -26,7 +26,7 @@ impl MonthChoice {
     }
 }
 
-/// Reads one.
+/// Parses a month argument.
 pub fn choice(text: &str) -> Result<MonthChoice, Failure> {
     match text.trim() {
         "this" => Ok(MonthChoice::This),
@@ -63,7 +63,7 @@ mod tests {
             ("2026-07-01 08:30 Europe/Berlin", "2026-07-01T06:30"),
             ("2026-07-01 UTC", "2026-07-01"),
             ("2026-07-01T08:30-04:00", "2026-07-01T12:30"),
-            // Shown twice, and skipped.
+            // An ambiguous and a skipped local time at the DST transitions.
             ("2026-10-25T02:30", "2026-10-25T00:30"),
             ("2026-03-29T02:30", "2026-03-29T01:00"),
         ] {

@@ -1,4 +1,4 @@
-//! Priorities as people write them: by class or by number, and classes as platform teams set them.
+//! Parsers for priorities and priority class definitions.
 
 use crate::parse;
 use cli_output::failure::Failure;
@@ -6,17 +6,17 @@ use platform_proto::http::PriorityClassView;
 
 const CLASS_ALLOWED: &str = "NAME=NUMBER, then any of :role=ROLE, :tenants=A,B and :preempts=no";
 
-/// A priority as it is given: by the name of its class, or by its number.
+/// A priority given as a class name or a number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Priority {
-    /// A class of the policy.
+    /// Name of a priority class in the policy.
     Class(String),
-    /// -100 to 100.
+    /// Numeric priority from -100 to 100.
     Number(i32),
 }
 
 impl Priority {
-    /// Its number, and its class where it was given by one; the server has that class's number.
+    /// Returns the number and the class name. For a class, the number is 0 until the server resolves it.
     pub fn split(self) -> (i32, Option<String>) {
         match self {
             Self::Class(name) => (0, Some(name)),
@@ -25,7 +25,7 @@ impl Priority {
     }
 }
 
-/// `high` or `50`. Which classes there are the server knows.
+/// Parses a priority such as `high` or `50`. The server validates class names.
 pub fn priority(text: &str) -> Result<Priority, Failure> {
     if text.starts_with(|first: char| first.is_ascii_lowercase()) {
         return Ok(Priority::Class(text.to_owned()));
@@ -40,7 +40,7 @@ pub fn priority(text: &str) -> Result<Priority, Failure> {
     }
 }
 
-/// `NAME=NUMBER`, then who may use the class and what it may, in any order.
+/// Parses a class definition: `NAME=NUMBER`, followed by `:role`, `:tenants` and `:preempts` in any order.
 pub fn class(text: &str) -> Result<(String, PriorityClassView), Failure> {
     let invalid = |message: String| {
         Failure::usage(message)

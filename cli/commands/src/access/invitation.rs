@@ -1,4 +1,4 @@
-//! `platform invite`, and the link by which newcomers log in.
+//! `platform invite` and the format of invitation links.
 
 use clap::Args;
 use cli_client::{Client, parse};
@@ -21,28 +21,27 @@ Examples:
 
 New users run `platform login LINK`. Revoke an invitation with: platform tokens revoke ID")]
 pub struct Invite {
-    /// Tenant that newcomers join [default: yours]
+    /// Tenant that new users join [default: yours]
     #[arg(long, value_name = "TENANT")]
     pub tenant: Option<String>,
-    /// How long the link may be used, by as many as you send it to [default: 7d]
+    /// Lifetime of the link, which any number of people can use [default: 7d]
     #[arg(long = "ttl", value_name = "TIME", value_parser = parse::duration_ms)]
     pub ttl_ms: Option<u64>,
 }
 
-/// What an invitation's link tells: where the platform is, how its answers are known, and the secret. Browsers keep to
-/// themselves what stands behind the `#`.
+/// An invitation link. The secret and CA fingerprint are in the URL fragment, which browsers do not send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InvitationLink {
-    /// Where the platform answers.
+    /// Server URL.
     pub url: String,
-    /// SHA-256 of the cluster's authority; absent for a platform on loopback.
+    /// SHA-256 fingerprint of the cluster's CA. `None` for a platform on loopback.
     pub ca_fingerprint: Option<String>,
-    /// What the platform gives a token for.
+    /// Invitation secret, which is exchanged for a token.
     pub secret: String,
 }
 
 impl InvitationLink {
-    /// Reads what [`Link::text`] has written.
+    /// Parses the output of [`InvitationLink::to_url`].
     pub fn parse(text: &str) -> Result<Self, Failure> {
         let invalid = || {
             Failure::usage(format!("invalid invitation link `{text}`"))
@@ -77,7 +76,7 @@ impl InvitationLink {
     }
 }
 
-/// `platform invite`.
+/// Creates an invitation and prints its link.
 pub async fn create(client: &Client, printer: &Printer, args: Invite) -> Outcome {
     let cluster: ClusterView = client.get("/v1/cluster").await?;
     let request = InvitationRequest {

@@ -1,4 +1,4 @@
-//! Who asks: `whoami`, `login`, `logout`.
+//! `platform whoami`, `platform login` and `platform logout`.
 
 use super::invitation::InvitationLink;
 use super::open::opener;
@@ -28,42 +28,41 @@ Examples:
   platform login --url https://one:7477,https://two:7477 --ca-fingerprint SHA256
   platform login --url http://127.0.0.1:7477 --token-file token.txt";
 
-/// Sent in place of a token to the routes that need none.
+/// Placeholder token for routes that need no authentication.
 const NO_TOKEN: &str = "none";
 
 /// `platform login`.
 #[derive(Debug, Args)]
 #[command(after_help = LOGIN_EXAMPLES)]
 pub struct Login {
-    /// Link of an invitation, as `platform invite` prints it
+    /// Invitation link from `platform invite`
     #[arg(value_name = "LINK", conflicts_with = "authority")]
     pub link: Option<String>,
-    /// Your name on the platform, with an invitation [default: your name on this machine]
+    /// User name to register with an invitation [default: your name on this machine]
     #[arg(long, value_name = "USER", requires = "link")]
     pub user: Option<String>,
-    /// SHA-256 of a cluster's authority, as `platform cluster status` prints it: only whom it has
-    /// certified is trusted
+    /// SHA-256 fingerprint of the cluster CA to trust, as printed by `platform cluster status`
     #[arg(
         long = "ca-fingerprint",
         alias = "authority",
         value_name = "FINGERPRINT"
     )]
     pub authority: Option<String>,
-    /// Sign on in a browser on this machine [default on a terminal, if the platform has a provider]
+    /// Use single sign-on in a local browser [default on a terminal, if the platform has a provider]
     #[arg(long, conflicts_with_all = ["link", "device"])]
     pub browser: bool,
-    /// Sign on by a code that you confirm in a browser anywhere [default where there is no screen]
+    /// Use single sign-on with a code that you confirm on any device [default without a display]
     #[arg(long, conflicts_with = "link")]
     pub device: bool,
 }
 
-/// `platform whoami`.
+/// Prints the authenticated user.
 pub async fn whoami(client: &Client, printer: &Printer) -> Outcome {
     let whoami: Whoami = client.get("/v1/whoami").await?;
     printer.finish(&whoami, |_| cli_views::whoami(&whoami, client.url()))
 }
 
-/// `platform login`.
+/// Obtains a token and saves it in `client.json`.
 pub async fn login(global: &Global, printer: &Printer, args: Login) -> Outcome {
     if let Some(link) = &args.link {
         let endpoint = accept_invitation(&InvitationLink::parse(link)?, args.user).await?;
@@ -87,7 +86,7 @@ pub async fn login(global: &Global, printer: &Printer, args: Login) -> Outcome {
     verify_and_save(printer, endpoint).await
 }
 
-/// The token to log in with: from the provider, a flag, or standard input.
+/// Gets a token from the SSO provider, a flag or standard input.
 async fn get_token(
     global: &Global,
     printer: &Printer,
@@ -98,7 +97,7 @@ async fn get_token(
         if let Some(token) = &global.token {
             return Ok(token.clone());
         }
-        // Scripts pipe a token in, whether the platform has a provider or not.
+        // Scripts pipe in a token even when SSO is configured.
         if !std::io::stdin().is_terminal() || !has_provider(client).await? {
             return terminal::read_secret(printer, "token (from `platform tokens create`)");
         }
@@ -112,13 +111,13 @@ async fn get_token(
 async fn has_provider(client: &Client) -> Result<bool, Failure> {
     match client.get::<SignOnOffer>("/v1/sign-on").await {
         Ok(offer) => Ok(offer.start_url.is_some()),
-        // A coordinator of an earlier version wants a token for every route that it does not know.
+        // Older coordinators require a token for unknown routes.
         Err(failure) if failure.body.code == "unauthenticated" => Ok(false),
         Err(failure) => Err(failure),
     }
 }
 
-/// A token of their own for a newcomer, and where to use it.
+/// Exchanges an invitation for an endpoint with a personal token.
 async fn accept_invitation(
     link: &InvitationLink,
     user: Option<String>,
@@ -149,11 +148,10 @@ async fn accept_invitation(
     })
 }
 
-/// Tries the token, then keeps it.
 async fn verify_and_save(printer: &Printer, endpoint: Endpoint) -> Outcome {
     let client = Client::new(endpoint.clone())?;
     let whoami = match client.post("/v1/login", &json!({})).await {
-        // A coordinator of an earlier version notes no logins.
+        // Older coordinators have no login route.
         Err(Failure {
             exit: exit::NOT_FOUND,
             ..
@@ -174,10 +172,10 @@ async fn verify_and_save(printer: &Printer, endpoint: Endpoint) -> Outcome {
     Ok(exit::DONE)
 }
 
-/// `platform logout`.
+/// Removes the saved credentials.
 pub async fn logout(printer: &Printer) -> Outcome {
     let saved = config::read_client_file(&config::home()?).ok().flatten();
-    // The platform would go on renewing the token of a sign-on. Other tokens may be in use elsewhere.
+    // Revoke an SSO token, which the platform would otherwise keep renewing. Other tokens may be in use elsewhere.
     if let Some(file) = saved.filter(|file| file.token.starts_with(SSO_CLI_TOKEN_PREFIX))
         && let Err(failure) = revoke_saved_token(file).await
         && failure.body.code != "unauthenticated"

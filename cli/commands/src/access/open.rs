@@ -1,4 +1,4 @@
-//! `platform open`: the console in the browser, logged in.
+//! `platform open`: opens the console in a browser with a one-time login code.
 
 use clap::Args;
 use cli_client::Client;
@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 /// `platform open`.
 #[derive(Debug, Args)]
 pub struct Open {
-    /// Page to begin with: a run, for example
+    /// Run whose page to open
     #[arg(value_name = "RUN", value_parser = cli_client::parse::run_id)]
     run: Option<String>,
     /// Only print the link
@@ -19,7 +19,7 @@ pub struct Open {
     print: bool,
 }
 
-/// Opens it.
+/// Prints a login link for the console and opens it.
 pub async fn run(client: &Client, printer: &Printer, args: Open) -> Outcome {
     let code: SessionCode = client.post("/v1/session/codes", &json!({})).await?;
     let page = args
@@ -43,7 +43,7 @@ pub async fn run(client: &Client, printer: &Printer, args: Open) -> Outcome {
     Ok(exit::DONE)
 }
 
-/// Opens a link in this machine's browser, and says whether there is one.
+/// Opens `url` in the local browser. Returns whether a browser was launched.
 pub fn open_in_browser(url: &str) -> bool {
     opener().is_some_and(|program| {
         let mut command = Command::new(program);
@@ -56,7 +56,7 @@ pub fn open_in_browser(url: &str) -> bool {
     })
 }
 
-/// What opens a link here, where there is a screen.
+/// Returns the program that opens URLs, or `None` if there is no display.
 pub fn opener() -> Option<&'static str> {
     let has = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     if cfg!(target_os = "macos") {

@@ -30,13 +30,13 @@ Examples:
 
 A run gets its secrets as files in memory, in the folder that PLATFORM_SECRETS names.")]
     Set {
-        /// What runs ask for: letters, digits, `_`, `-`, `.`
+        /// Secret name: letters, digits, `_`, `-`, `.`
         #[arg(value_name = "NAME")]
         name: String,
         /// Tenant whose runs may read it [default: yours]
         #[arg(long, value_name = "TENANT")]
         tenant: Option<String>,
-        /// File with the value, kept as it is [default: standard input]
+        /// Read the value verbatim from a file [default: standard input]
         #[arg(long, value_name = "FILE")]
         from_file: Option<PathBuf>,
     },
@@ -44,16 +44,16 @@ A run gets its secrets as files in memory, in the folder that PLATFORM_SECRETS n
     ///
     /// Runs that already have the secret continue.
     Remove {
-        /// Secret
+        /// Secret name
         #[arg(value_name = "NAME")]
         name: String,
-        /// Its tenant [default: yours]
+        /// Tenant that owns the secret [default: yours]
         #[arg(long, value_name = "TENANT")]
         tenant: Option<String>,
     },
 }
 
-/// Runs one of its subcommands.
+/// Runs a `platform secrets` subcommand.
 pub async fn run(client: &Client, printer: &Printer, command: Secrets) -> Outcome {
     match command {
         Secrets::List { tenant } => list(client, printer, tenant).await,
@@ -66,7 +66,7 @@ pub async fn run(client: &Client, printer: &Printer, command: Secrets) -> Outcom
     }
 }
 
-/// URL path of a tenant's secrets; the caller's own tenant unless one is named.
+/// Returns the API path of a tenant's secrets. Defaults to the caller's tenant.
 async fn path(client: &Client, tenant: Option<String>) -> Result<String, Failure> {
     let tenant = match tenant {
         Some(tenant) => tenant,

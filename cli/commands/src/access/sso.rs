@@ -1,4 +1,4 @@
-//! `platform sso`: the provider, the mapping of its groups, and the accounts of the people who use it.
+//! `platform sso`: manages the identity provider, group mappings and accounts.
 
 use clap::{Args, Subcommand};
 use cli_client::{Client, parse};
@@ -34,10 +34,10 @@ Examples:
         /// User name on the platform
         #[arg(value_name = "USER")]
         user: String,
-        /// The provider's id of the person, as their refused login has shown it
+        /// The user's id at the provider, as shown in their failed login
         #[arg(value_name = "SUBJECT")]
         subject: String,
-        /// Check it, change nothing
+        /// Validate the link without creating it
         #[arg(long)]
         dry_run: bool,
     },
@@ -46,19 +46,19 @@ Examples:
         /// User name
         #[arg(value_name = "USER")]
         user: String,
-        /// Show the account, change nothing
+        /// Show the account without revoking its tokens
         #[arg(long)]
         dry_run: bool,
     },
 }
 
-/// Flags of changes that can end people's access.
+/// Flags for changes that can revoke users' access.
 #[derive(Debug, Args)]
 pub struct ConfirmArgs {
-    /// Say whom it would affect, change nothing
+    /// Show the affected users without applying the change
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask before people lose access
+    /// Skip the confirmation when users would lose access
     #[arg(long, short)]
     yes: bool,
 }
@@ -81,13 +81,13 @@ pub struct Set {
     /// Address at which browsers reach the platform [default: the one that this command uses]
     #[arg(long, value_name = "URL")]
     public_url: Option<String>,
-    /// Give the members of a group a tenant and a role (member, unless named); repeat for more groups
+    /// Map a group to a tenant and a role (member by default); repeatable
     #[arg(long = "group", value_name = "GROUP=TENANT[:ROLE]", value_parser = parse_mapping)]
     groups: Vec<GroupMapping>,
     /// Remove a group from the mapping
     #[arg(long = "no-group", value_name = "GROUP")]
     no_groups: Vec<String>,
-    /// Longest time for which a person who has left keeps access [default: 1h]
+    /// Maximum time that a user removed at the provider keeps access [default: 1h]
     #[arg(long = "token-ttl", alias = "token-life", value_name = "TIME", value_parser = parse::duration_ms)]
     token_life_ms: Option<u64>,
     /// Scopes besides openid [default: those of profile,email,groups,offline_access that the provider offers]
@@ -106,7 +106,7 @@ pub struct Set {
     care: ConfirmArgs,
 }
 
-/// Reads `GROUP=TENANT[:ROLE]`. The group may contain `=`, as names from LDAP do.
+/// Parses `GROUP=TENANT[:ROLE]`. The group may contain `=`, as LDAP names do.
 fn parse_mapping(text: &str) -> Result<GroupMapping, Failure> {
     let (group, target) = text.rsplit_once('=').ok_or_else(|| {
         Failure::usage(format!("missing tenant in `{text}`"))
@@ -121,7 +121,7 @@ fn parse_mapping(text: &str) -> Result<GroupMapping, Failure> {
 }
 
 impl Set {
-    /// The settings after this change. `url` is where the command reaches the platform.
+    /// Applies the flags to the current settings. `url` is the default public URL.
     fn apply(&self, before: Option<SignOnPolicy>, url: &str) -> Result<SignOnPolicy, Failure> {
         if before.is_none() && (self.issuer.is_none() || self.client_id.is_none()) {
             return Err(Failure::usage("no identity provider is configured")
@@ -132,7 +132,7 @@ impl Set {
             client_id: String::new(),
             public_url: url.split(',').next().unwrap_or_default().to_owned(),
             scopes: Vec::new(),
-            // OpenID Connect grants `offline_access` only with it.
+            // OpenID Connect grants `offline_access` only with `prompt=consent`.
             prompt: "consent".to_owned(),
             user_claim: "preferred_username".to_owned(),
             groups_claim: "groups".to_owned(),
@@ -198,7 +198,7 @@ impl Set {
     }
 }
 
-/// Runs one of its subcommands.
+/// Runs a `platform sso` subcommand.
 pub async fn run(client: &Client, printer: &Printer, command: Sso) -> Outcome {
     let mut is_dry_run = false;
     match command {
@@ -247,7 +247,7 @@ pub async fn run(client: &Client, printer: &Printer, command: Sso) -> Outcome {
     Ok(exit::DONE)
 }
 
-/// Changes the settings, or turns sign-on off. It tries the change first, and asks if people would lose access.
+/// Updates or disables SSO. Does a dry run first, and asks for confirmation if users would lose access.
 async fn change(
     client: &Client,
     printer: &Printer,

@@ -1,6 +1,6 @@
-//! `platform login` through the platform's sign-on provider: in a browser on this machine, or by a device code.
+//! Single sign-on for `platform login`, with a local browser or a device code.
 //!
-//! The command talks only to the coordinator, which is the provider's client.
+//! The CLI talks only to the coordinator, which is the provider's OAuth client.
 
 use super::open::open_in_browser;
 use cli_client::Client;
@@ -15,9 +15,9 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-/// Request line and headers of a browser, with the cookies of other programs on 127.0.0.1.
+/// Limit on the browser's request head, which may include cookies of other programs on 127.0.0.1.
 const MAX_REQUEST_BYTES: u64 = 128 * 1024;
-/// RFC 8628, section 3.5.
+/// Increase of the polling interval after `slow_down` (RFC 8628, section 3.5).
 const SLOW_DOWN_BY: Duration = Duration::from_secs(5);
 
 async fn begin(client: &Client, port: Option<u16>) -> Result<LoginBegun, Failure> {
@@ -39,7 +39,7 @@ fn timeout_error() -> Failure {
     Failure::unauthenticated("the login was not completed in time").hint("platform login")
 }
 
-/// Logs in by a code that the person confirms in any browser. Returns the token.
+/// Logs in with a device code that the user confirms in any browser. Returns the token.
 pub async fn device_flow(client: &Client, printer: &Printer) -> Result<String, Failure> {
     let login = begin(client, None).await?;
     printer.stderr_line(&format!(
@@ -64,7 +64,7 @@ pub async fn device_flow(client: &Client, printer: &Printer) -> Result<String, F
     token.map_err(|_| timeout_error())?
 }
 
-/// Logs in by a browser on this machine, which comes back to a port on loopback. Returns the token.
+/// Logs in with a local browser, which is redirected to a loopback port. Returns the token.
 pub async fn browser_flow(client: &Client, printer: &Printer) -> Result<String, Failure> {
     let cannot_listen = |error: std::io::Error| {
         Failure::error(format!(
@@ -112,8 +112,8 @@ pub async fn browser_flow(client: &Client, printer: &Printer) -> Result<String, 
     Ok(token?.secret)
 }
 
-/// The first request that carries this login's state, with its query. Browsers also open connections that stay silent, so
-/// all are read at once.
+/// Waits for a request with this login's `state` and returns its connection and query. Connections are read
+/// concurrently, because browsers also open idle ones.
 async fn wait_for_browser(
     listener: &TcpListener,
     state: &str,
@@ -132,7 +132,7 @@ async fn wait_for_browser(
 async fn read_request(mut stream: TcpStream, state: &str) -> Option<(TcpStream, String)> {
     let mut lines = BufReader::new((&mut stream).take(MAX_REQUEST_BYTES)).lines();
     let first = lines.next_line().await.ok()??;
-    // Closing a connection with unread headers would reset it, and the browser would lose the answer.
+    // Closing with unread headers would reset the connection, and the browser would lose the response.
     while !lines.next_line().await.ok()??.is_empty() {}
     let query = first
         .strip_prefix("GET /sign-on?")
@@ -159,6 +159,6 @@ async fn respond(mut stream: TcpStream, status: &str, text: &str) {
         "HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{text}",
         text.len()
     );
-    // The login does not depend on a browser that has gone.
+    // The login succeeds even if the browser has disconnected.
     let _ = stream.write_all(response.as_bytes()).await;
 }

@@ -50,13 +50,13 @@ Examples:
   # for a colleague, as an administrator
   platform tokens create --user ada --tenant nlp")]
 pub struct Create {
-    /// User or service that it authenticates [default: you]
+    /// User or service that the token authenticates [default: you]
     #[arg(long, value_name = "USER")]
     user: Option<String>,
-    /// Tenant whose quota it uses. For a platform administrator who gives --user: [default: default]. Otherwise yours
+    /// Tenant of the token. For a platform administrator who gives --user: [default: default]. Otherwise yours
     #[arg(long, value_name = "TENANT")]
     tenant: Option<String>,
-    /// What it may do
+    /// Role of the token
     #[arg(long, value_name = "ROLE", default_value = "member", value_parser = ["viewer", "member", "tenant-admin", "platform-admin", "agent", "gateway"])]
     role: String,
     /// Lifetime [default: 90d]
@@ -64,7 +64,7 @@ pub struct Create {
     ttl_ms: Option<u64>,
 }
 
-/// Runs one of its subcommands.
+/// Runs a `platform tokens` subcommand.
 pub async fn run(client: &Client, printer: &Printer, command: Tokens) -> Outcome {
     match command {
         Tokens::List => list(client, printer).await,

@@ -29,13 +29,13 @@ Examples:
 
   platform nodes drain node-7 --deadline 2h --reason \"new driver\"")]
     Drain {
-        /// The change.
+        /// Node and common options.
         #[command(flatten)]
         change: NodeChangeArgs,
-        /// How long runs may still finish
+        /// Time that current runs get to finish
         #[arg(long = "deadline", value_name = "TIME", value_parser = parse::duration_ms, default_value = "1h")]
         deadline_ms: u64,
-        /// Do not ask
+        /// Skip the confirmation
         #[arg(long, short)]
         yes: bool,
     },
@@ -47,19 +47,19 @@ Examples:
   # show which runs would be rescheduled
   platform nodes quarantine node-7 3 --dry-run")]
     Quarantine {
-        /// The change.
+        /// Node and common options.
         #[command(flatten)]
         change: NodeChangeArgs,
         /// GPU, by its index on the node or its id
         #[arg(value_name = "GPU")]
         gpu: String,
-        /// Do not ask
+        /// Skip the confirmation
         #[arg(long, short)]
         yes: bool,
     },
     /// Return a quarantined GPU to service
     Release {
-        /// The change.
+        /// Node and common options.
         #[command(flatten)]
         change: NodeChangeArgs,
         /// GPU, by its index on the node or its id
@@ -73,25 +73,25 @@ Power off the node first, or a run that is still active there would run twice.
 Example:
   platform nodes give-up node-7 --reason \"burnt out\"")]
     GiveUp {
-        /// The change.
+        /// Node and common options.
         #[command(flatten)]
         change: NodeChangeArgs,
-        /// Do not ask
+        /// Skip the confirmation
         #[arg(long, short)]
         yes: bool,
     },
 }
 
-/// What each change of a node takes.
+/// Arguments shared by the commands that change a node.
 #[derive(Debug, Args)]
 pub struct NodeChangeArgs {
     /// Node
     #[arg(value_name = "NODE")]
     pub node: String,
-    /// Why, for the audit and whoever comes next
+    /// Reason, for the audit log and other operators
     #[arg(long, value_name = "TEXT")]
     pub reason: Option<String>,
-    /// Say what would happen, change nothing
+    /// Show the effect without applying it
     #[arg(long)]
     pub dry_run: bool,
 }
@@ -114,7 +114,7 @@ impl NodeChangeArgs {
     }
 }
 
-/// Runs one of its subcommands.
+/// Runs a `platform nodes` subcommand.
 pub async fn run(client: &Client, printer: &Printer, command: Nodes) -> Outcome {
     match command {
         Nodes::List => list(client, printer).await,

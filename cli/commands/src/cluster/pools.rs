@@ -22,7 +22,7 @@ pub enum Pools {
         /// Pool
         #[arg(value_name = "POOL")]
         pool: String,
-        /// Its settings.
+        /// Pool settings.
         #[command(flatten)]
         settings: Settings,
     },
@@ -42,27 +42,27 @@ Examples:
         /// Pool
         #[arg(value_name = "POOL")]
         pool: String,
-        /// Its settings.
+        /// Pool settings.
         #[command(flatten)]
         settings: Settings,
     },
 }
 
-/// What a pool is given.
+/// Configurable settings of a pool.
 #[derive(Debug, Args)]
 pub struct Settings {
-    /// For people
+    /// Description of the pool
     #[arg(long, value_name = "TEXT")]
     pub description: Option<String>,
-    /// Which of a tenant's waiting runs of one priority goes first [default: fifo]
+    /// Queue order among a tenant's runs of equal priority [default: fifo]
     #[arg(long, value_name = "ORDER", value_parser = ["fifo", "shortest-predicted", "least-attained"])]
     pub order: Option<String>,
-    /// How long a run may wait before it goes first whatever the order [default: 1d]
+    /// Waiting time after which a run goes first regardless of the order [default: 1d]
     #[arg(long = "age-bound", value_name = "TIME", value_parser = parse::duration_ms)]
     pub age_bound_ms: Option<u64>,
 }
 
-/// Runs one of its subcommands.
+/// Runs a `platform pools` subcommand.
 pub async fn run(client: &Client, printer: &Printer, command: Pools) -> Outcome {
     match command {
         Pools::List => list(client, printer).await,
@@ -85,7 +85,7 @@ async fn show(client: &Client, printer: &Printer, pool: &str) -> Outcome {
     })
 }
 
-/// The pool of this name, or a refusal that says which there are.
+/// Finds a pool by name. The error lists the existing pools.
 pub fn find<'a>(list: &'a PoolList, pool: &str) -> Result<&'a PoolView, Failure> {
     let found = list.pools.iter().find(|found| found.name == pool);
     found.ok_or_else(|| {
@@ -96,7 +96,7 @@ pub fn find<'a>(list: &'a PoolList, pool: &str) -> Result<&'a PoolView, Failure>
     })
 }
 
-/// Creates a pool, which must not exist yet, or changes one, which must.
+/// Updates an existing pool if `must_exist` is set, and creates a new pool otherwise.
 async fn put(
     client: &Client,
     printer: &Printer,

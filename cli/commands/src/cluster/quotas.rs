@@ -12,7 +12,7 @@ use platform_proto::http::{PoolList, QuotaList, QuotaRequest, QuotaView, TenantL
 pub enum Quotas {
     /// List quotas with their usage and queued demand
     List {
-        /// Of one pool alone
+        /// Filter by pool
         #[arg(long, value_name = "POOL")]
         pool: Option<String>,
     },
@@ -21,7 +21,7 @@ pub enum Quotas {
         /// Tenant
         #[arg(value_name = "TENANT")]
         tenant: Option<String>,
-        /// In one pool alone
+        /// Filter by pool
         #[arg(long, value_name = "POOL")]
         pool: Option<String>,
     },
@@ -47,28 +47,28 @@ Examples:
         /// Pool
         #[arg(long, value_name = "POOL", default_value = "default")]
         pool: String,
-        /// GPU model, by its full name: a line beside the one over all models [default: over all]
+        /// Set an additional quota for one GPU model, by its full name [default: all models]
         #[arg(long, value_name = "MODEL")]
         model: Option<String>,
-        /// Guaranteed GPUs, in parts where need be: 8, 2.5
+        /// Guaranteed GPUs, which may be fractional: 8, 2.5
         #[arg(long = "gpus", value_name = "N", value_parser = parse::gpus_milli, required_unless_present = "remove", conflicts_with = "remove")]
         gpu_milli: Option<u64>,
-        /// Most GPUs with what it borrows [default: whatever is idle]
+        /// Maximum GPUs, including borrowed ones [default: no limit]
         #[arg(long = "limit", value_name = "N", value_parser = parse::gpus_milli, conflicts_with = "remove")]
         limit_milli: Option<u64>,
-        /// Most of its idle GPUs that others may use [default: all of them]
+        /// Maximum idle GPUs that other tenants may borrow [default: all of them]
         #[arg(long = "lend", value_name = "N", value_parser = parse::gpus_milli, conflicts_with = "remove")]
         lend_milli: Option<u64>,
-        /// Take the line away: nothing is guaranteed and nothing limits it
+        /// Remove the quota, including its guarantee and limits
         #[arg(long)]
         remove: bool,
-        /// Say what would happen, change nothing
+        /// Show the effect without applying it
         #[arg(long)]
         dry_run: bool,
     },
 }
 
-/// Runs one of its subcommands.
+/// Runs a `platform quotas` subcommand.
 pub async fn run(client: &Client, printer: &Printer, command: Quotas) -> Outcome {
     match command {
         Quotas::List { pool } => show(client, printer, None, pool.as_deref()).await,
@@ -82,7 +82,7 @@ pub async fn run(client: &Client, printer: &Printer, command: Quotas) -> Outcome
             gpu_milli,
             limit_milli,
             lend_milli,
-            // A request without figures takes the quota away.
+            // A request without amounts removes the quota.
             remove: _,
             dry_run,
         } => {
@@ -100,7 +100,6 @@ pub async fn run(client: &Client, printer: &Printer, command: Quotas) -> Outcome
     }
 }
 
-/// Shows the quotas of one tenant or all, in one pool or all.
 async fn show(
     client: &Client,
     printer: &Printer,
@@ -113,7 +112,7 @@ async fn show(
             && pool.is_none_or(|pool| quota.pool == pool)
     });
     if list.quotas.is_empty() {
-        // A tenant without a quota and a tenant that does not exist must not look alike.
+        // Distinguish a tenant or pool without quotas from one that does not exist.
         if let Some(tenant) = tenant {
             let known: TenantList = client.get("/v1/tenants").await?;
             tenants::find(&known, tenant)?;

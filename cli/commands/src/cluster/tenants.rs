@@ -20,13 +20,13 @@ pub enum Tenants {
     },
     /// Create a tenant
     Create {
-        /// Lower-case letters, digits, `-`, `_`, `.`
+        /// Tenant name: lower-case letters, digits, `-`, `_`, `.`
         #[arg(value_name = "TENANT")]
         tenant: String,
-        /// Tenant above it: what this one holds counts for that one too
+        /// Parent tenant, whose usage includes this tenant's
         #[arg(long, value_name = "TENANT")]
         parent: Option<String>,
-        /// Its part of what nobody is guaranteed, beside its siblings [default: 1]
+        /// Share of unguaranteed capacity, relative to sibling tenants [default: 1]
         #[arg(long, value_name = "N")]
         weight: Option<u32>,
     },
@@ -40,16 +40,16 @@ Examples:
         /// Tenant
         #[arg(value_name = "TENANT")]
         tenant: String,
-        /// Tenant above it
+        /// Parent tenant
         #[arg(long, value_name = "TENANT", required_unless_present_any = ["top", "weight"])]
         parent: Option<String>,
-        /// To the top of the tree
+        /// Make it a top-level tenant
         #[arg(long, conflicts_with = "parent")]
         top: bool,
-        /// Its part of what nobody is guaranteed, beside its siblings
+        /// Share of unguaranteed capacity, relative to sibling tenants
         #[arg(long, value_name = "N")]
         weight: Option<u32>,
-        /// Say what would happen, change nothing
+        /// Show the effect without applying it
         #[arg(long)]
         dry_run: bool,
     },
@@ -68,10 +68,10 @@ Example:
         /// Tenant
         #[arg(value_name = "TENANT")]
         tenant: String,
-        /// What its containers may do
+        /// Exception to grant
         #[arg(value_name = "EXCEPTION", value_parser = Exception::ALL.map(Exception::as_str), hide_possible_values = true)]
         exception: String,
-        /// Why; it stands in the audit
+        /// Reason, for the audit log
         #[arg(long, value_name = "TEXT")]
         reason: String,
     },
@@ -80,13 +80,13 @@ Example:
         /// Tenant
         #[arg(value_name = "TENANT")]
         tenant: String,
-        /// What its containers may do no more
+        /// Exception to revoke
         #[arg(value_name = "EXCEPTION", value_parser = Exception::ALL.map(Exception::as_str))]
         exception: String,
     },
 }
 
-/// Runs one of its subcommands.
+/// Runs a `platform tenants` subcommand.
 pub async fn run(client: &Client, printer: &Printer, command: Tenants) -> Outcome {
     match command {
         Tenants::List => list(client, printer).await,
@@ -142,7 +142,7 @@ async fn show(client: &Client, printer: &Printer, tenant: &str) -> Outcome {
     printer.finish(found, |paint| cli_views::tenant(found, paint))
 }
 
-/// The tenant of that name, or the names there are.
+/// Finds a tenant by name. The error lists the existing tenants.
 pub fn find<'a>(list: &'a TenantList, tenant: &str) -> Result<&'a TenantView, Failure> {
     list.tenants
         .iter()
@@ -174,7 +174,7 @@ async fn set(client: &Client, printer: &Printer, tenant: &str, change: TenantCha
     Ok(exit::DONE)
 }
 
-/// Grants an exception for a reason, or without a reason takes it back.
+/// Grants the exception if `reason` is set, and revokes it otherwise.
 async fn set_exception(
     client: &Client,
     printer: &Printer,

@@ -6,7 +6,6 @@ use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, amounts};
 use platform_proto::http::{BudgetList, BudgetRequest, BudgetTag, BudgetView};
 
-/// A new budget warns from this percentage of its amount on: late enough to be news, early enough to act on.
 const DEFAULT_WARN_AT_PERCENT: u32 = 80;
 
 /// `platform budgets`.
@@ -35,7 +34,7 @@ Examples:
         /// Budget
         #[arg(value_name = "NAME")]
         name: String,
-        /// Say what would be removed, change nothing
+        /// Show the budget without removing it
         #[arg(long)]
         dry_run: bool,
     },
@@ -47,33 +46,33 @@ pub struct Set {
     /// Budget
     #[arg(value_name = "NAME")]
     pub name: String,
-    /// Tenant whose spending counts, with all below it
+    /// Tenant to budget, including its descendants
     #[arg(long, value_name = "TENANT", conflicts_with = "tag")]
     pub tenant: Option<String>,
-    /// Cost tag whose runs' spending counts: project=atlas
+    /// Cost tag to budget: project=atlas
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::tag)]
     pub tag: Option<(String, String)>,
-    /// What may be spent in a period, in the policy's currency
+    /// Amount per period, in the policy's currency
     #[arg(long = "amount", value_name = "MONEY", value_parser = parse::money_micro)]
     pub amount_micro: Option<u64>,
-    /// Period in the platform's time zone; once: from now on, without end [default: month]
+    /// Period in the platform's time zone; `once` starts now and never resets [default: month]
     #[arg(long, value_name = "PERIOD", value_parser = ["week", "month", "quarter", "once"])]
     pub period: Option<String>,
-    /// Warn from this much of the amount on, in percent [default: 80]
+    /// Warning threshold, in percent of the amount [default: 80]
     #[arg(long = "warn-at", value_name = "PERCENT")]
     pub warn_at_percent: Option<u32>,
-    /// Start no run once it is spent; what runs goes on
+    /// Block new runs once the budget is spent; current runs continue
     #[arg(long, overrides_with = "no_stop")]
     pub stop: bool,
-    /// Warn, and start runs all the same
+    /// Only warn when the budget is spent
     #[arg(long)]
     pub no_stop: bool,
-    /// Say what is spent and which waiting runs it would hold back, change nothing
+    /// Show the spending and the queued runs that would be blocked, without applying the change
     #[arg(long)]
     pub dry_run: bool,
 }
 
-/// Runs one of its subcommands.
+/// Runs a `platform budgets` subcommand.
 pub async fn run(client: &Client, printer: &Printer, command: Budgets) -> Outcome {
     match command {
         Budgets::List => list(client, printer).await,
@@ -154,7 +153,7 @@ fn not_found(list: &BudgetList, name: &str) -> Failure {
     })
 }
 
-/// The whole budget as it is to be: what the command line leaves out stays as it is.
+/// Merges the flags with the existing budget, if any. Omitted settings stay unchanged.
 fn build_request(existing: Option<&BudgetView>, args: Set) -> Result<BudgetRequest, Failure> {
     let name = args.name;
     let (tenant, tag) = match (args.tenant, args.tag, existing) {

@@ -24,16 +24,16 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
 pub struct Cost {
-    /// What finance asks for.
+    /// Finance subcommand, if any.
     #[command(subcommand)]
     pub finance: Option<finance::Finance>,
-    /// tenant, team, project, user, model, run, month, day, or any tag key (also as tag:KEY)
+    /// Group by tenant, team, project, user, model, run, month, day, or any tag key (also as tag:KEY)
     #[arg(long, value_name = "KEY", default_value = "team")]
     pub by: String,
-    /// From when: 7d, 12h, 2026-11, 2026-11-01, 2026-11-01T08:30 (the platform's time zone)
+    /// Start time: 7d, 12h, 2026-11, 2026-11-01, 2026-11-01T08:30 (the platform's time zone)
     #[arg(long, value_name = "WHEN", default_value = "30d", value_parser = parse::timestamp_text)]
     pub since: String,
-    /// Until when [default: now]
+    /// End time [default: now]
     #[arg(long, value_name = "WHEN", value_parser = parse::timestamp_text)]
     pub until: Option<String>,
     /// One month: 2026-11, last, this
@@ -42,12 +42,12 @@ pub struct Cost {
     /// Split the cost into useful, starting, idle, stalled and lost time
     #[arg(long)]
     pub waste: bool,
-    /// How to print it
+    /// Output format
     #[arg(long, value_name = "FORMAT", default_value = "table")]
     pub format: CostFormat,
 }
 
-/// Prints what was spent between two moments, or runs a subcommand.
+/// Prints the cost report for a period, or runs a finance subcommand.
 pub async fn report(client: &Client, printer: &Printer, args: Cost) -> Outcome {
     if let Some(command) = args.finance {
         return finance::run(client, printer, command).await;
@@ -57,11 +57,12 @@ pub async fn report(client: &Client, printer: &Printer, args: Cost) -> Outcome {
         Some(month) => zone.month(month.date(&zone, amounts::now_us())),
         None => window(client, &args.since, args.until.as_deref()).await?,
     };
-    // Without a given end, "now" is the platform's, whatever this machine's clock says.
+    // Without an explicit end, let the server use its own clock.
     let until_us = (args.month.is_some() || args.until.is_some()).then_some(until_us);
     let mut by = args.by;
     if means_tag(client, &by, since_us, until_us).await? {
-        // The first release, in which it was always the tag, did not have these options.
+        // In the first release, `month` and `day` always meant a tag. These options are newer, so they can imply
+        // dates.
         if args.month.is_some() || args.waste || args.format == CostFormat::Spreadsheet {
             printer.note(&format!(
                 "grouped by date; for the cost tag `{by}` use --by tag:{by}"
@@ -101,7 +102,7 @@ pub async fn report(client: &Client, printer: &Printer, args: Cost) -> Outcome {
     Ok(exit::DONE)
 }
 
-/// Whether the coordinator reads `month` or `day` as a cost tag. That depends on its version and on the runs of the period.
+/// Returns whether the coordinator treats `month` or `day` as a cost tag, which depends on its version and the runs.
 async fn means_tag(
     client: &Client,
     by: &str,
@@ -125,7 +126,7 @@ async fn means_tag(
     Ok(is_tagged && report("calendar").await?.by == by)
 }
 
-/// Where a cost report is asked for.
+/// Returns the API path of a cost report.
 pub fn path(by: &str, since_us: u64, until_us: Option<u64>) -> String {
     query("/v1/cost", by, since_us, until_us)
 }

@@ -9,7 +9,7 @@ use cli_output::{Printer, amounts, sheet};
 use platform_proto::http::{ChargebackReport, PriceHistory, ReportWithGaps};
 use std::path::PathBuf;
 
-/// What finance asks for.
+/// Finance subcommands of `platform cost`.
 #[derive(Debug, Subcommand)]
 pub enum Finance {
     /// Export a month's daily costs as a FOCUS 1.2 file
@@ -70,12 +70,12 @@ pub struct Chargeback {
     /// Use today's cost centres and shared cost, not those at the end of the month
     #[arg(long)]
     current_rules: bool,
-    /// How to print it
+    /// Output format
     #[arg(long, value_name = "FORMAT", default_value = "table")]
     format: CostFormat,
 }
 
-/// Runs one of them.
+/// Runs a finance subcommand.
 pub async fn run(client: &Client, printer: &Printer, command: Finance) -> Outcome {
     let zone = time_zone::platform_zone(client).await?;
     let now_us = amounts::now_us();

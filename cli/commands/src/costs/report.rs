@@ -9,31 +9,31 @@ use platform_proto::http::ReportWithGaps;
 use serde::Serialize;
 use std::io::IsTerminal as _;
 
-/// How to print costs.
+/// Output format of a cost report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum CostFormat {
-    /// For people.
+    /// Human-readable table.
     Table,
-    /// For programs.
+    /// JSON, for programs.
     Json,
     /// Plain CSV, for programs.
     Csv,
-    /// A CSV file that spreadsheets open right in any country.
+    /// CSV that spreadsheets open correctly in any locale.
     Spreadsheet,
 }
 
-/// How to print a report.
+/// Output format of a report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum ReportFormat {
-    /// For people.
+    /// Human-readable table.
     Table,
-    /// For programs.
+    /// JSON, for programs.
     Json,
-    /// For spreadsheets.
+    /// CSV, for spreadsheets.
     Csv,
 }
 
-/// From when until when a report is asked for, in microseconds.
+/// Resolves `--since` and `--until` to microseconds since the epoch.
 pub async fn window(
     client: &Client,
     since: &str,
@@ -54,7 +54,7 @@ pub async fn window(
     Ok((since_us, until_us))
 }
 
-/// As [`print`], and as a spreadsheet.
+/// Like [`print`], but also supports the spreadsheet format.
 pub(crate) fn print_costs<T: Serialize>(
     printer: &Printer,
     format: CostFormat,
@@ -77,7 +77,7 @@ pub(crate) fn print_costs<T: Serialize>(
     print(printer, format, response, text, csv)
 }
 
-/// Refuses to print what a terminal cannot show.
+/// Fails if standard output is a terminal, which cannot display binary formats.
 pub(crate) fn require_redirected_stdout(format_name: &str, example: &str) -> Result<(), Failure> {
     if std::io::stdout().is_terminal() {
         let failure = Failure::usage(format!("{format_name} cannot be shown in a terminal"));
@@ -86,7 +86,7 @@ pub(crate) fn require_redirected_stdout(format_name: &str, example: &str) -> Res
     Ok(())
 }
 
-/// Prints a report in the format asked for; `--json` goes before it.
+/// Prints a report in the given format. `--json` overrides `format`.
 pub fn print<T: Serialize>(
     printer: &Printer,
     format: ReportFormat,

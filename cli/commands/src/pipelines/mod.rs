@@ -40,7 +40,7 @@ pub enum Pipelines {
         /// Only runs of this pipeline
         #[arg(value_name = "NAME")]
         name: Option<String>,
-        /// How many
+        /// Maximum number of runs
         #[arg(long, value_name = "N", default_value_t = 20)]
         limit: u32,
     },
@@ -49,10 +49,10 @@ pub enum Pipelines {
         /// The pipeline run.
         #[command(flatten)]
         which: PipelineSelector,
-        /// List every step, also of a large `map`
+        /// List every step, even those of a large `map`
         #[arg(long)]
         all: bool,
-        /// Also draw the steps into a picture
+        /// Also write the step graph to an SVG file
         #[arg(long, value_name = "FILE")]
         svg: Option<PathBuf>,
     },
@@ -61,10 +61,10 @@ pub enum Pipelines {
         /// The pipeline run.
         #[command(flatten)]
         which: PipelineSelector,
-        /// Name of a step's function, or of its run; of several the first that has failed, else the last
+        /// Step, by function or run name; if several match, the first failed one, or else the last
         #[arg(long, value_name = "NAME")]
         step: Option<String>,
-        /// Go on until it ends; exits with its exit code
+        /// Follow the log until the run ends, and exit with its exit code
         #[arg(long, short)]
         follow: bool,
     },
@@ -76,13 +76,13 @@ pub enum Pipelines {
         /// The pipeline run.
         #[command(flatten)]
         which: PipelineSelector,
-        /// Why, for the audit
+        /// Reason, for the audit log
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
-        /// Do not ask
+        /// Skip the confirmation
         #[arg(long, short)]
         yes: bool,
-        /// Say what would be stopped, stop nothing
+        /// Show what would be stopped, without stopping it
         #[arg(long)]
         dry_run: bool,
     },
@@ -90,15 +90,15 @@ pub enum Pipelines {
     Schedule(Box<ScheduleArgs>),
 }
 
-/// One run of a pipeline.
+/// Selects a pipeline run.
 #[derive(Debug, Args)]
 pub struct PipelineSelector {
-    /// Its run (run-17), or its name for the newest run
+    /// Run id (run-17), or a pipeline name for its latest run
     #[arg(value_name = "PIPELINE")]
     pipeline: String,
 }
 
-/// Runs one of its subcommands.
+/// Runs a `platform pipelines` subcommand.
 pub async fn run(global: &Global, printer: &Printer, command: Pipelines) -> Outcome {
     match command {
         Pipelines::Run(mut args) => {

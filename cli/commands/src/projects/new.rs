@@ -1,4 +1,4 @@
-//! `platform new`: a project from a template, in a folder of its own.
+//! `platform new`: creates a project from a template.
 
 use super::templates::{self as known, TEMPLATE_TAG};
 use crate::runs::submit::project_file::FILE;
@@ -28,24 +28,24 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct New {
-    /// New folder of the project
+    /// Folder to create the project in
     #[arg(value_name = "FOLDER", requires = "template")]
     pub folder: Option<PathBuf>,
-    /// What it begins as
+    /// Template to use
     #[arg(long, short, value_name = "NAME", requires = "folder")]
     pub template: Option<String>,
-    /// Name of the project and of its models [default: that of the folder]
+    /// Name of the project and its models [default: the folder name]
     #[arg(long, value_name = "NAME", requires = "folder")]
     pub name: Option<String>,
-    /// Team that is charged for its runs [default: your tenant]
+    /// Team to charge for the project's runs [default: your tenant]
     #[arg(long, value_name = "TEAM", requires = "folder")]
     pub team: Option<String>,
-    /// Another value for a variable of the template; repeatable
+    /// Set a template variable; repeatable
     #[arg(long = "set", value_name = "VARIABLE=VALUE", value_parser = parse::key_value, requires = "folder")]
     pub variables: Vec<(String, String)>,
 }
 
-/// `platform new`.
+/// Creates a project, or lists the templates if none is given.
 pub async fn run(global: &Global, printer: &Printer, args: New) -> Outcome {
     let (Some(folder), Some(template)) = (&args.folder, &args.template) else {
         return known::list(global, printer).await;
@@ -80,7 +80,7 @@ pub async fn run(global: &Global, printer: &Printer, args: New) -> Outcome {
     Ok(exit::DONE)
 }
 
-/// As asked, else what of the folder's name a name may have.
+/// Returns `--name`, or else the sanitized folder name.
 fn name(args: &New, folder: &Path) -> Result<String, Failure> {
     let candidate = args.name.clone().unwrap_or_else(|| {
         let folder = std::path::absolute(folder).unwrap_or_default();
@@ -107,7 +107,7 @@ fn now() -> Result<String, Failure> {
     Ok(now.to_string())
 }
 
-/// Writes the project. Nothing that is there is touched.
+/// Writes the project files. Fails if the folder exists and is not empty.
 fn create(
     folder: &Path,
     template: &Template,

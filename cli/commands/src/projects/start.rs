@@ -1,5 +1,5 @@
-//! `platform start`: a newcomer's way to a first model behind a URL. Each step is a command that they could have typed, and
-//! is left out where it is done already, so whoever was interrupted goes on where they were.
+//! `platform start`: a tutorial that trains and deploys a first model. Each step runs an ordinary command. Completed
+//! steps are skipped, so an interrupted tutorial can be resumed.
 
 use clap::Args;
 use cli_client::{Client, Global, escape};
@@ -21,7 +21,7 @@ pub struct Start {
     pub folder: PathBuf,
 }
 
-/// `platform start`.
+/// Runs the remaining steps of the tutorial.
 pub async fn run(global: &Global, printer: &Printer, args: Start) -> Outcome {
     let client = global.client()?;
     let whoami: Whoami = client.get("/v1/whoami").await?;
@@ -84,12 +84,12 @@ async fn latest_version(client: &Client, model: &str) -> Option<u64> {
 struct Tutorial<'a> {
     global: &'a Global,
     printer: &'a Printer,
-    /// What goes on from here.
+    /// Command that resumes the tutorial.
     resume_command: String,
 }
 
 impl Tutorial<'_> {
-    /// Shows a command, and runs it as if it had been typed.
+    /// Prints a `platform` command and runs it as a subprocess.
     fn step(
         &self,
         number: usize,
@@ -115,7 +115,7 @@ impl Tutorial<'_> {
                 .filter(|(_, is_set)| *is_set)
                 .map(|(flag, _)| flag),
         );
-        // Flags of every command, as the environment says them.
+        // Pass `--url` and `--token` through the environment.
         let variables = [
             ("PLATFORM_URL", &self.global.url),
             ("PLATFORM_TOKEN", &self.global.token),

@@ -1,4 +1,4 @@
-//! `platform templates`: which templates there are, and whether a folder of them is in order.
+//! `platform templates`: lists and validates project templates.
 
 use clap::Subcommand;
 use cli_client::{Global, config, escape};
@@ -14,11 +14,10 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Tag of the runs of a project that a template began.
+/// Run tag that records which template the project was created from.
 pub const TEMPLATE_TAG: &str = "template";
-/// A platform that has not answered by then is left out: projects begin without one, too.
+/// Timeout for optional requests. Projects can be created without a reachable platform.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// What runs took here is told once there are so many.
 const MIN_RUNS_FOR_STATS: usize = 10;
 
 /// `platform templates`.
@@ -32,13 +31,13 @@ Examples:
   platform templates check ./templates
   platform policy set --templates /srv/templates")]
     Check {
-        /// Folder with a folder for each template: NAME/template.toml and NAME/project/
+        /// Folder with one subfolder per template: NAME/template.toml and NAME/project/
         #[arg(value_name = "FOLDER")]
         folder: PathBuf,
     },
 }
 
-/// `platform templates`.
+/// Runs a `platform templates` subcommand.
 pub async fn run(global: &Global, printer: &Printer, command: Templates) -> Outcome {
     match command {
         Templates::List => list(global, printer).await,
@@ -46,7 +45,7 @@ pub async fn run(global: &Global, printer: &Printer, command: Templates) -> Outc
     }
 }
 
-/// The platform's templates and the company's, which take the place of those with the same name.
+/// Loads the built-in and company templates. A company template overrides a built-in one with the same name.
 pub async fn all(global: &Global, printer: &Printer) -> Result<Vec<Template>, Failure> {
     let mut all = templates::built_in()?;
     let Some(location) = company_location(global).await else {
@@ -71,14 +70,14 @@ async fn company_location(global: &Global) -> Option<String> {
     policy.runs?.templates
 }
 
-/// What the platform answers, where there is one that does so at once.
+/// Sends a best-effort GET request. Returns `None` on any error or after a short timeout.
 pub async fn try_get<T: DeserializeOwned>(global: &Global, path: &str) -> Option<T> {
     let client = global.client().ok()?;
     let response = tokio::time::timeout(REQUEST_TIMEOUT, client.get(path));
     response.await.ok()?.ok()
 }
 
-/// `platform templates list`, and `platform new` alone.
+/// Lists the templates, for `platform templates list` and for `platform new` without arguments.
 pub async fn list(global: &Global, printer: &Printer) -> Outcome {
     let all = all(global, printer).await?;
     let stats = join_all(
@@ -124,7 +123,7 @@ pub async fn list(global: &Global, printer: &Printer) -> Outcome {
     Ok(exit::DONE)
 }
 
-/// What the newest runs of a template really took.
+/// Measured duration and cost of a template's recent runs.
 struct TemplateStats {
     runs: usize,
     median_ms: u64,

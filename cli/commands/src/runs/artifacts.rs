@@ -1,5 +1,5 @@
-//! `platform artifacts`: lists and downloads the files that runs kept. The kernel resolves their paths beneath the target
-//! folder, so that no file name can write outside it.
+//! `platform artifacts`: lists and downloads the artifacts of a run. The kernel resolves paths beneath the target
+//! folder, which prevents path traversal.
 
 use super::attach;
 use cap_std::ambient_authority;
@@ -42,7 +42,7 @@ Examples:
         /// File or folder [default: all]
         #[arg(value_name = "PATH")]
         path: Option<String>,
-        /// Where to put them [default: a folder named after the run]
+        /// Destination folder [default: a folder named after the run]
         #[arg(long, value_name = "DIR")]
         to: Option<PathBuf>,
         /// First fetch the outputs that exceeded the limit from their nodes
@@ -51,7 +51,7 @@ Examples:
     },
 }
 
-/// Runs one of its subcommands.
+/// Runs a `platform artifacts` subcommand.
 pub async fn run(client: &Client, printer: &Printer, command: Artifacts) -> Outcome {
     match command {
         Artifacts::List { run } => list(client, printer, &run).await,
@@ -71,7 +71,7 @@ pub async fn run(client: &Client, printer: &Printer, command: Artifacts) -> Outc
     }
 }
 
-/// Has the nodes upload the outputs that they hold, and waits for them. Returns the error about those that they cannot.
+/// Makes the nodes upload their held outputs and waits for them. Returns `Some` error if any are unavailable.
 async fn upload_held(
     client: &Client,
     printer: &Printer,
@@ -103,7 +103,7 @@ async fn upload_held(
 async fn list(client: &Client, printer: &Printer, run: &str) -> Outcome {
     let mut view = find_platform_run(client, run).await?;
     if printer.json {
-        // JSON lists files only and cannot say that more will come, so wait until all have.
+        // The JSON output cannot indicate pending uploads, so wait for them.
         view = wait_for_uploads(client, printer, view).await?;
     }
     let artifacts = fetch_artifacts(client, printer, run, view.is_some()).await?;
@@ -121,8 +121,7 @@ async fn list(client: &Client, printer: &Printer, run: &str) -> Outcome {
     }
 }
 
-/// The platform's run with this id, or the one that a nested run belongs to. `None` for runs tracked elsewhere, whose
-/// files no node has yet to send.
+/// Fetches the run, or the parent of a nested run. Returns `None` for external runs, which have no pending uploads.
 async fn find_platform_run(client: &Client, run: &str) -> Result<Option<RunView>, Failure> {
     let id = run.split('.').next().filter(|id| id.starts_with("run-"));
     let Some(id) = id else {
@@ -135,7 +134,7 @@ async fn find_platform_run(client: &Client, run: &str) -> Result<Option<RunView>
     }
 }
 
-/// The files that a run has kept. A run that recorded nothing is unknown to tracking and has none.
+/// Fetches a run's artifacts. A run that recorded nothing is unknown to tracking and has none.
 async fn fetch_artifacts(
     client: &Client,
     printer: &Printer,
@@ -164,7 +163,7 @@ fn no_artifacts_message(run: &str, view: Option<&RunView>) -> String {
     }
 }
 
-/// Waits until the nodes of an ended run have sent all that it recorded, or are lost.
+/// Waits until each node of an ended run has finished uploading or is lost.
 async fn wait_for_uploads(
     client: &Client,
     printer: &Printer,
@@ -181,7 +180,7 @@ async fn wait_for_uploads(
     }
 }
 
-/// Fails if a node still has files to send, so that a script does not take the list for complete.
+/// Fails if uploads are pending, so that scripts do not mistake a partial list for a complete one.
 fn check_complete(run: &RunView) -> Outcome {
     if run.unsent.is_empty() {
         return Ok(exit::DONE);
@@ -280,7 +279,7 @@ fn select_artifacts<'a>(
     Ok(found)
 }
 
-/// Downloads a file below a folder, and verifies it.
+/// Downloads an artifact into `root` and verifies its checksum.
 pub async fn fetch(
     client: &Client,
     root: &Dir,
@@ -299,7 +298,7 @@ pub async fn fetch(
     let name = path
         .file_name()
         .ok_or_else(|| Failure::error(format!("invalid file name `{}`", file.path)))?;
-    // Not the name itself, which may be as long as the file system allows.
+    // Hash the name, because adding a suffix could exceed the file system's name limit.
     let partial = path.with_file_name(format!(
         ".{}.partial",
         hex::encode(Sha256::digest(name.as_encoded_bytes()))

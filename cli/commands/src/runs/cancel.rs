@@ -13,18 +13,17 @@ pub struct Cancel {
     /// Runs and arrays
     #[arg(value_name = "RUN", value_parser = parse::run_or_array, required = true)]
     pub runs: Vec<String>,
-    /// Why, for the audit
+    /// Reason, for the audit log
     #[arg(long, value_name = "TEXT")]
     pub reason: Option<String>,
-    /// Do not ask
+    /// Skip the confirmation
     #[arg(long, short)]
     pub yes: bool,
-    /// Say what would be stopped, stop nothing
+    /// Show what would be stopped, without stopping it
     #[arg(long)]
     pub dry_run: bool,
 }
 
-/// What was told to stop.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum CancelResponse {
@@ -32,7 +31,7 @@ enum CancelResponse {
     Array(Box<ArrayView>),
 }
 
-/// Stops runs. Stopping a run that has ended is no error, so that the command can be repeated.
+/// Cancels runs. Cancelling an ended run succeeds, so the command is idempotent.
 pub async fn run(client: &Client, printer: &Printer, args: Cancel) -> Outcome {
     if args.dry_run {
         return preview(client, printer, &args.runs).await;
@@ -60,7 +59,7 @@ pub async fn run(client: &Client, printer: &Printer, args: Cancel) -> Outcome {
             Ok(CancelResponse::Array(view)) => {
                 printer.text(&format!("{} {}", view.id, cli_views::array_progress(&view)));
             }
-            // The others are still to be stopped.
+            // Continue with the remaining runs.
             Err(failure) => {
                 printer.failure(&failure);
                 code = code.max(failure.exit);
@@ -83,7 +82,7 @@ async fn stop(
     })
 }
 
-/// Prints which of these would be stopped.
+/// Prints the runs and arrays that would be stopped.
 async fn preview(client: &Client, printer: &Printer, runs: &[String]) -> Outcome {
     let mut list = RunList {
         runs: Vec::new(),

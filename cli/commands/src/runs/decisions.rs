@@ -14,19 +14,19 @@ pub enum Decisions {
     ///
     /// A platform administrator sees the decisions of all tenants.
     List {
-        /// How many
+        /// Maximum number of decisions
         #[arg(long, short = 'n', value_name = "N", default_value_t = 50)]
         limit: u32,
     },
     /// Replay a decision from the log and compare the result
     Replay {
-        /// Decision, as `platform runs decisions` numbers it
+        /// Decision id, from `platform runs decisions`
         #[arg(value_name = "ID")]
         id: u64,
     },
 }
 
-/// Runs one of its subcommands.
+/// Runs a `platform decisions` subcommand.
 pub async fn run(client: &Client, printer: &Printer, command: Decisions) -> Outcome {
     match command {
         Decisions::List { limit } => list(client, printer, limit).await,
@@ -34,7 +34,7 @@ pub async fn run(client: &Client, printer: &Printer, command: Decisions) -> Outc
     }
 }
 
-/// `platform runs decisions`.
+/// Lists the scheduling decisions about one run.
 pub async fn list_for_run(client: &Client, printer: &Printer, run: &str) -> Outcome {
     let path = format!("/v1/runs/{}/decisions", escape(run));
     let list: ReportWithGaps<DecisionList> = client.get(&path).await?;
@@ -53,7 +53,7 @@ async fn list(client: &Client, printer: &Printer, limit: u32) -> Outcome {
     Ok(exit::DONE)
 }
 
-/// Exits with an error when the replay decides otherwise.
+/// Replays a decision, and exits with an error if the result differs.
 async fn replay(client: &Client, printer: &Printer, id: u64) -> Outcome {
     let replay: DecisionReplay = client.get(&format!("/v1/decisions/{id}/replay")).await?;
     printer.result(&replay, |_| decisions::replay(&replay))?;

@@ -22,7 +22,7 @@ pub struct DownloadCode {
     to: Option<PathBuf>,
 }
 
-/// Unpacks the run's package as its node did.
+/// Downloads the run's code package and unpacks it as a node does.
 pub async fn run(
     client: &Client,
     printer: &Printer,

@@ -1,4 +1,4 @@
-//! `platform exec` and `platform port-forward`: into a live run, with the caller's own rights.
+//! `platform exec` and `platform port-forward`: access a running run with the caller's permissions.
 
 use bytes::Bytes;
 use clap::Args;
@@ -20,12 +20,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-/// Pieces on their way; past it whoever writes them waits.
+/// Maximum queued input chunks before the writer blocks.
 const MAX_QUEUED_CHUNKS: usize = 16;
 const CHUNK_BYTES: usize = 16 * 1024;
-/// The node's agent gives a sign of life every ten seconds.
+/// Idle timeout of a session. The agent sends a keep-alive every ten seconds.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Bash where the run's machine has it.
+/// Default command: bash if available, otherwise sh.
 const SHELL: [&str; 3] = [
     "sh",
     "-c",
@@ -51,7 +51,7 @@ pub struct Exec {
     /// Run: run-17, or 17
     #[arg(value_name = "RUN", value_parser = parse::run_id)]
     pub run: String,
-    /// Which member of the gang
+    /// Node rank in a multi-node run
     #[arg(
         long = "node-rank",
         alias = "member",
@@ -59,12 +59,12 @@ pub struct Exec {
         default_value_t = 0
     )]
     pub member: u32,
-    /// What to start [default: a shell]
+    /// Command to run [default: a shell]
     #[arg(value_name = "COMMAND", last = true)]
     pub command: Vec<String>,
 }
 
-/// `platform exec`: exits with the exit code of what was started.
+/// Executes a command in a run and returns the command's exit code.
 pub async fn exec(client: &Client, printer: &Printer, args: Exec) -> Outcome {
     let Exec {
         run,
@@ -87,7 +87,7 @@ pub async fn exec(client: &Client, printer: &Printer, args: Exec) -> Outcome {
     let (sender, mut response) = open_session(client, run, &request).await?;
     let _raw = has_terminal.then(terminal::ModeGuard::raw).transpose()?;
     let stdin_sender = sender.clone();
-    // Reading a terminal cannot be given up, so it has a thread that ends with the process.
+    // A blocking read of standard input cannot be cancelled, so use a detached thread.
     std::thread::spawn(move || read_input(&stdin_sender));
     let mut resized = signal(SignalKind::window_change()).map_err(|error| {
         Failure::error(format!("failed to watch for terminal resizes: {error}"))
@@ -150,7 +150,7 @@ pub async fn capture_output(
     Err(connection_error("no exit code was received"))
 }
 
-/// Sends what comes in here until it ends, or nobody takes it.
+/// Forwards standard input until EOF or until the session closes.
 fn read_input(sender: &mpsc::Sender<Bytes>) {
     let mut input = std::io::stdin().lock();
     let mut chunk = vec![0; CHUNK_BYTES];
@@ -184,10 +184,10 @@ pub struct PortForward {
     /// Port that the run listens on
     #[arg(value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub port: u16,
-    /// Port here [default: the same]
+    /// Local port [default: the same as PORT]
     #[arg(long, value_name = "PORT")]
     pub local: Option<u16>,
-    /// Which member of the gang
+    /// Node rank in a multi-node run
     #[arg(
         long = "node-rank",
         alias = "member",
@@ -197,7 +197,6 @@ pub struct PortForward {
     pub member: u32,
 }
 
-/// Where a port of a run is reached from here.
 #[derive(Debug, Serialize)]
 struct PortMapping<'a> {
     run: &'a str,
@@ -205,7 +204,7 @@ struct PortMapping<'a> {
     address: String,
 }
 
-/// `platform port-forward`: until Ctrl-C.
+/// Forwards a local port to a run until Ctrl-C is pressed.
 pub async fn port_forward(client: &Client, printer: &Printer, args: PortForward) -> Outcome {
     let (run, port) = (&args.run, args.port);
     let local = args.local.unwrap_or(port);
@@ -243,7 +242,7 @@ pub async fn port_forward(client: &Client, printer: &Printer, args: PortForward)
             accepted = listener.accept() => accepted,
             _ = tokio::signal::ctrl_c() => return Ok(exit::DONE),
             Some(failure) = failed.recv() => {
-                // It may not listen yet; but one that has ended never will again.
+                // The run may not be listening yet, so give up only if it is no longer running.
                 require_running(client, run).await?;
                 printer.failure(&failure);
                 continue;
@@ -262,7 +261,7 @@ pub async fn port_forward(client: &Client, printer: &Printer, args: PortForward)
     }
 }
 
-/// Carries one connection until either end closes it.
+/// Proxies one connection until either end closes it.
 async fn connect(
     client: &Client,
     run: &str,
@@ -280,7 +279,7 @@ async fn connect(
             }
         }
         let _ = sender.send(encode_input(In::End(true))).await;
-        // What is still to come is awaited, though nothing more is asked.
+        // Half-close: keep receiving after the client has finished sending.
         std::future::pending::<()>().await;
     };
     let writing = async {
@@ -307,7 +306,7 @@ async fn open_session(
     request: &VisitRequest,
 ) -> Result<(mpsc::Sender<Bytes>, ResponseStream), Failure> {
     let (sender, queue) = mpsc::channel(MAX_QUEUED_CHUNKS);
-    // An empty queue takes it.
+    // This cannot fail, because the queue is empty.
     let _ = sender.try_send(encode(request));
     let response = client
         .duplex(&format!("/v1/runs/{run}/enter"), queue)
@@ -315,7 +314,7 @@ async fn open_session(
     Ok((sender, MessageReader::new(response.into_data_stream())))
 }
 
-/// What comes next; `None` at the end.
+/// Receives the next message, or `None` at the end of the stream.
 async fn receive(response: &mut ResponseStream) -> Result<Option<Outward>, Failure> {
     match tokio::time::timeout(IDLE_TIMEOUT, response.next()).await {
         Ok(chunk) => chunk.map_err(connection_error),
@@ -327,7 +326,7 @@ fn encode_input(part: In) -> Bytes {
     encode(&Inward { part: Some(part) })
 }
 
-/// The platform knows which attempt runs.
+/// Builds a key with only the rank set. The server fills in the current attempt.
 fn rank_key(rank: u32) -> MemberKey {
     MemberKey {
         member: rank,
@@ -339,7 +338,7 @@ fn connection_error(reason: impl std::fmt::Display) -> Failure {
     Failure::unavailable(format!("lost the connection to the run: {reason}"))
 }
 
-/// The run, if it is running.
+/// Fetches the run, and fails unless it is running.
 pub async fn require_running(client: &Client, run: &str) -> Result<RunView, Failure> {
     let view: RunView = client.get(&format!("/v1/runs/{run}")).await?;
     if view.state == "running" {

@@ -12,18 +12,18 @@ pub struct Justify {
     /// Run: run-17, or 17
     #[arg(value_name = "RUN", value_parser = parse::run_id)]
     pub run: String,
-    /// Why, for its owner, the tenant and the audit
+    /// Reason, visible to the run's owner and tenant and in the audit log
     #[arg(long, value_name = "TEXT")]
     pub reason: String,
-    /// For how long from now [default: as long as the policy lets one]
+    /// Duration of the exemption [default: the policy's maximum]
     #[arg(long = "for", value_name = "TIME", value_parser = parse::duration_ms)]
     pub for_ms: Option<u64>,
-    /// Say until when it would hold, change nothing
+    /// Show when the exemption would expire, without applying it
     #[arg(long)]
     pub dry_run: bool,
 }
 
-/// Says why the GPUs of a run may idle, which keeps the run from being stopped for that.
+/// Exempts a run from being stopped for idle GPUs, and records the reason.
 pub async fn run(client: &Client, printer: &Printer, args: Justify) -> Outcome {
     let request = JustifyRequest {
         reason: args.reason,

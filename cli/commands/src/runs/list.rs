@@ -7,12 +7,11 @@ use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, amounts};
 use platform_proto::http::{ReportWithGaps, RunList, TrackedList, TrackedRun};
 
-/// Runs that are compared side by side. More of them are rows.
+/// Maximum runs compared side by side. Larger comparisons use one row per run.
 const MAX_COLUMNS: usize = 4;
-/// Largest page of the API.
 const MAX_PAGE_SIZE: u32 = 1_000;
 
-/// `platform runs list` with a filter or an order.
+/// Lists runs with `--where` or `--sort`.
 async fn list_matching(client: &Client, printer: &Printer, args: List) -> Outcome {
     let query = [
         ("where", args.filter.clone()),
@@ -36,7 +35,7 @@ async fn list_matching(client: &Client, printer: &Printer, args: List) -> Outcom
     Ok(exit::DONE)
 }
 
-/// `platform runs compare`.
+/// Prints a comparison of runs.
 pub async fn compare(client: &Client, printer: &Printer, runs: &[String]) -> Outcome {
     let (arrays, runs): (Vec<&String>, Vec<&String>) = runs.iter().partition(|run| is_array(run));
     if arrays.is_empty() && runs.len() <= MAX_COLUMNS {
@@ -66,7 +65,7 @@ pub async fn compare(client: &Client, printer: &Printer, runs: &[String]) -> Out
     })
 }
 
-/// Every tracked run of an array, newest first. An array can be larger than a page.
+/// Fetches all pages of an array's tracked runs, newest first.
 async fn fetch_array_runs(client: &Client, array: &str) -> Result<Vec<TrackedRun>, Failure> {
     let (mut runs, mut after) = (Vec::new(), None);
     loop {
@@ -86,7 +85,7 @@ async fn fetch_array_runs(client: &Client, array: &str) -> Result<Vec<TrackedRun
     }
 }
 
-/// [`known`] does not wait for a slow database, but a comparison without one run's results would mislead.
+/// Like [`fetch_run`], but waits for a slow database, because a comparison with missing results would mislead.
 async fn fetch_with_tracking(
     client: &Client,
     printer: &Printer,
@@ -122,39 +121,38 @@ Examples:
 
 Fields are metrics.NAME, params.NAME, tags.NAME, name, status, user, start_time. Strings must be quoted.")]
 pub struct List {
-    /// Only these states: queued, running, failed, …
+    /// Filter by state: queued, running, failed, …
     #[arg(long, value_name = "STATE", value_parser = RUN_STATES)]
     pub state: Option<String>,
-    /// Only this user's
+    /// Filter by user
     #[arg(long, value_name = "USER")]
     pub user: Option<String>,
-    /// Only this tenant's
+    /// Filter by tenant
     #[arg(long, value_name = "TENANT")]
     pub tenant: Option<String>,
-    /// Only with this tag, of its submission or set by its script
+    /// Filter by a tag set at submission or by the script
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::tag)]
     pub tag: Option<(String, String)>,
-    /// The runs of this array, which is one line otherwise
+    /// List the runs of this array, which is otherwise shown as one row
     #[arg(long, value_name = "ARRAY", value_parser = parse::array_id)]
     pub array: Option<String>,
-    /// How many
+    /// Maximum number of runs
     #[arg(long, short = 'n', value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub limit: u32,
-    /// Only older than this run; the page before ends by naming it
+    /// Only runs older than this one, as printed at the end of the previous page
     #[arg(long, value_name = "RUN")]
     pub before: Option<String>,
-    /// Only runs that have recorded this, with their metrics as columns
+    /// Filter by tracked values, and show metrics as columns
     #[arg(long = "where", value_name = "FILTER", conflicts_with_all = ["state", "user", "tenant", "tag", "tracked"])]
     pub filter: Option<String>,
-    /// Sort by what runs have recorded: metrics.val_loss, or "metrics.accuracy desc"
+    /// Sort by tracked values: metrics.val_loss, or "metrics.accuracy desc"
     #[arg(long, value_name = "FIELDS", conflicts_with_all = ["state", "user", "tenant", "tag", "tracked"])]
     pub sort: Option<String>,
-    /// What the SDK tracked, notebooks and laptops included
+    /// List the runs tracked by the SDK, including those from notebooks and laptops
     #[arg(long, conflicts_with_all = ["state", "user", "tenant", "tag", "array"])]
     pub tracked: bool,
 }
 
-/// States that `runs list --state` takes.
 const RUN_STATES: [&str; 9] = [
     "held",
     "queued",
@@ -167,7 +165,7 @@ const RUN_STATES: [&str; 9] = [
     "cancelled",
 ];
 
-/// `platform runs list`.
+/// Lists the runs that match the flags.
 pub async fn list(client: &Client, printer: &Printer, args: List) -> Outcome {
     if args.filter.is_some() || args.sort.is_some() {
         return list_matching(client, printer, args).await;

@@ -1,4 +1,4 @@
-//! `platform runs logs`: what a run wrote, until now or until it ends.
+//! `platform runs logs`: prints or follows the log of a run.
 
 use super::attach::{self as watch, FollowOptions, ReadUntil, log_path};
 use clap::Args;
@@ -27,13 +27,13 @@ pub struct Logs {
     /// Run: run-17, or 17
     #[arg(value_name = "RUN", value_parser = parse::run_id)]
     pub run: String,
-    /// Go on until the run ends; exits with its exit code
+    /// Follow the log until the run ends, and exit with its exit code
     #[arg(long, short)]
     pub follow: bool,
-    /// Which try [default: the last]
+    /// Attempt number [default: the last]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub attempt: Option<u32>,
-    /// Which member of the gang
+    /// Node rank in a multi-node run
     #[arg(
         long = "node-rank",
         alias = "member",
@@ -46,7 +46,7 @@ pub struct Logs {
     pub raw: bool,
 }
 
-/// Prints the log of a run until now, or with --follow until its end.
+/// Prints a run's log so far, or follows it with `--follow`.
 pub async fn run(client: &Client, printer: &Printer, args: Logs) -> Outcome {
     match args.follow {
         true => follow(client, printer, &args, false).await,
@@ -54,7 +54,7 @@ pub async fn run(client: &Client, printer: &Printer, args: Logs) -> Outcome {
     }
 }
 
-/// `platform runs attach`.
+/// Attaches to a run and follows its state, metrics and log.
 pub async fn attach(client: &Client, printer: &Printer, run: String, rank: u32) -> Outcome {
     let args = Logs {
         run,
@@ -64,7 +64,7 @@ pub async fn attach(client: &Client, printer: &Printer, run: String, rank: u32) 
     follow(client, printer, &args, true).await
 }
 
-/// Prints what the log holds now. A connection that breaks is taken up at the byte it broke at.
+/// Prints the log so far. An interrupted download resumes at its last byte offset.
 pub async fn print(client: &Client, printer: &Printer, args: &Logs) -> Outcome {
     let mut strip = EscapeFilter::new(printer.out.on);
     let (mut offset, mut retries, mut last) = (0u64, 0, b'\n');
@@ -120,7 +120,6 @@ pub async fn print(client: &Client, printer: &Printer, args: &Logs) -> Outcome {
     Ok(exit::DONE)
 }
 
-/// A log is blank while its run waits, which nobody would know.
 fn explain_empty_log(printer: &Printer, run: &RunView) {
     if let Some(reason) = empty_log_reason(run) {
         printer.note(&reason);
@@ -137,7 +136,7 @@ fn empty_log_reason(run: &RunView) -> Option<String> {
     })
 }
 
-/// Prints the log until the run ends, for who attaches with all else that befalls it; exits as the run did.
+/// Follows the log and returns the run's exit code. With `is_attach`, also shows state changes and metrics.
 async fn follow(client: &Client, printer: &Printer, args: &Logs, is_attach: bool) -> Outcome {
     let run: RunView = client.get(&format!("/v1/runs/{}", args.run)).await?;
     if !is_attach {

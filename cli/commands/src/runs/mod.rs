@@ -49,7 +49,7 @@ pub enum Runs {
         /// Run: run-17, or 17
         #[arg(value_name = "RUN", value_parser = parse::run_id)]
         run: String,
-        /// Which member's log
+        /// Node rank whose log to show
         #[arg(
             long = "node-rank",
             alias = "member",
@@ -99,13 +99,13 @@ pub enum Runs {
         /// Runs and arrays
         #[arg(value_name = "RUN", value_parser = parse::run_or_array, required = true)]
         runs: Vec<String>,
-        /// Give up after so long, with exit code 6
+        /// Maximum time to wait; exits with 6 on timeout
         #[arg(long = "timeout", value_name = "TIME", value_parser = parse::duration_ms)]
         timeout_ms: Option<u64>,
     },
 }
 
-/// Runs one of its subcommands.
+/// Runs a `platform runs` subcommand.
 pub async fn run(client: &Client, printer: &Printer, command: Runs) -> Outcome {
     match command {
         Runs::List(args) => list(client, printer, args).await,

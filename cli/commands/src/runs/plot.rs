@@ -1,4 +1,4 @@
-//! `platform runs plot`: curves of a run, or of several, in the terminal.
+//! `platform runs plot`: plots the metrics of one or more runs in the terminal.
 
 use clap::Args;
 use cli_client::{Client, parse, with_query};
@@ -10,10 +10,10 @@ use cli_views::is_user_metric;
 use platform_proto::http::{MetricSeries, TrackedRun};
 use serde::Serialize;
 
-/// Enough for every column of a terminal.
+/// Points per series, enough to fill the width of any terminal.
 const MAX_POINTS: &str = "1000";
 
-/// Runs that are one argument, so that metrics can follow.
+/// Comma-separated run ids. They form one argument so that metric names can follow.
 #[derive(Debug, Clone)]
 struct RunIds(Vec<String>);
 
@@ -38,21 +38,20 @@ Examples:
   # the same metric of two runs
   platform runs plot run-17,run-18 loss")]
 pub struct Plot {
-    /// Run, or several with commas between them
+    /// Run, or a comma-separated list of runs
     #[arg(value_name = "RUN", value_parser = RunIds::parse)]
     runs: RunIds,
-    /// Metrics [default: the run's own]
+    /// Metrics to plot [default: the first three that the run logged, by name]
     #[arg(value_name = "METRIC")]
     metrics: Vec<String>,
-    /// Draw by minutes since the start in place of steps
+    /// Use minutes since the start as the x-axis instead of steps
     #[arg(long)]
     time: bool,
-    /// Draw the logarithm of the values
+    /// Plot the base-10 logarithm of the values
     #[arg(long)]
     log: bool,
 }
 
-/// Metrics that are drawn where none is named.
 const MAX_DEFAULT_METRICS: usize = 3;
 
 #[derive(Serialize)]
@@ -62,7 +61,7 @@ struct RunSeries {
     series: MetricSeries,
 }
 
-/// Draws.
+/// Fetches and plots the selected metrics.
 pub async fn run(client: &Client, printer: &Printer, args: Plot) -> Outcome {
     let mut plotted: Vec<RunSeries> = Vec::new();
     for run in &args.runs.0 {

@@ -129,7 +129,7 @@ async fn pin_packages(
     })
 }
 
-/// The original's spec, with the flags that were given.
+/// Returns the original run's spec, overridden by the given flags.
 fn rerun_spec(original: RunView, flags: RunArgs) -> Result<RunSpec, Failure> {
     let (id, mut spec) = (original.id, original.spec);
     let module = spec
@@ -188,7 +188,7 @@ fn rerun_spec(original: RunView, flags: RunArgs) -> Result<RunSpec, Failure> {
     }
     spec.nodes = flags.nodes.unwrap_or(spec.nodes);
     spec.retries = flags.retries.unwrap_or(spec.retries);
-    // All others are found by comparison, so that a new flag of `platform run` works here too.
+    // Detect the other flags by diffing against the defaults, so that new `platform run` flags work here too.
     let spec_json = |flags: RunArgs| {
         json!(flags.spec(
             Path::new(""),
@@ -209,7 +209,7 @@ fn rerun_spec(original: RunView, flags: RunArgs) -> Result<RunSpec, Failure> {
         .map_err(|error| Failure::error(format!("cannot apply the flags to {id}: {error}")))
 }
 
-/// Sets the fields in which `given` differs from `default`. Lists, tags and variables are added to.
+/// Sets the fields in which `given` differs from `default`. Lists, tags and variables are merged.
 fn overlay(target: &mut Value, given: Value, default: &Value) {
     let Value::Object(fields) = given else { return };
     for (key, value) in fields

@@ -14,7 +14,7 @@ pub struct Selection {
     runs: Vec<String>,
 }
 
-/// Reports each run as it changes, because a later one may be rejected.
+/// Sets the visibility of runs. Reports each change immediately, because a later one may be rejected.
 pub async fn run(client: &Client, printer: &Printer, args: Selection, private: bool) -> Outcome {
     let state = if private {
         "private"

@@ -6,7 +6,7 @@ use cli_output::{Printer, amounts};
 use platform_proto::http::{ArrayView, Explanation, RunView, TrackedRun};
 use serde::Serialize;
 
-/// A run as the scheduler knows it and as tracking does; either may be missing, not both.
+/// The scheduler's and the tracking store's views of a run. At least one is present.
 #[derive(Debug, Serialize)]
 pub(crate) struct RunDetails {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -16,7 +16,7 @@ pub(crate) struct RunDetails {
 }
 
 pub(crate) async fn fetch_run(client: &Client, run: &str) -> Result<RunDetails, Failure> {
-    // A short timeout for tracking, so that runs are shown while its database is down.
+    // Use a short timeout for tracking, so that runs can be shown while its database is down.
     let short_timeout_client = client.with_retry_timeout(std::time::Duration::from_millis(300));
     let (view_path, tracked_path) = (format!("/v1/runs/{run}"), format!("/v1/tracking/{run}"));
     let (view, tracked) = futures::join!(
@@ -32,7 +32,7 @@ pub(crate) async fn fetch_run(client: &Client, run: &str) -> Result<RunDetails, 
         (Err(failure), tracked) if matches!(failure.exit, exit::NOT_FOUND | exit::USAGE) => {
             let tracked = match tracked {
                 Ok(tracked) => tracked,
-                // Tracking is the only source for it, so ask again with the usual timeout.
+                // Tracking is the only source for this run, so retry with the normal timeout.
                 Err(_) => client.get(&tracked_path).await.map_err(|_| failure)?,
             };
             Ok(RunDetails {

@@ -9,14 +9,14 @@ use platform_spec::duration_ms;
 use serde::Serialize;
 use std::time::Duration;
 
-/// Waits until every run has ended; the first exit code that is not 0, in the order given.
+/// Waits for all runs to end and returns the first non-zero exit code, in argument order.
 pub async fn wait(
     client: &Client,
     printer: &Printer,
     runs: &[String],
     timeout_ms: Option<u64>,
 ) -> Outcome {
-    // A name that does not exist is an error at once, not after the first has ended.
+    // Fail early on an unknown run, before waiting for any of them.
     for run in runs {
         client.get::<serde_json::Value>(&run_path(run)).await?;
     }
@@ -80,7 +80,6 @@ pub async fn wait(
     Ok(code)
 }
 
-/// What has ended.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum WaitResult {

@@ -1,4 +1,4 @@
-//! `platform approvals`: a second person agrees to a release, or refuses it.
+//! `platform approvals`: approves or denies releases.
 
 use super::{release, settings};
 use clap::Subcommand;
@@ -23,7 +23,7 @@ pub enum Approvals {
         /// Release: NAME/vN
         #[arg(value_name = "RELEASE", value_parser = settings::release)]
         release: (String, u64),
-        /// Why, for the audit
+        /// Reason to record in the audit log
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
     },
@@ -32,13 +32,13 @@ pub enum Approvals {
         /// Release: NAME/vN
         #[arg(value_name = "RELEASE", value_parser = settings::release)]
         release: (String, u64),
-        /// Why, for whoever asked
+        /// Reason to show to the requester
         #[arg(long, value_name = "TEXT")]
         reason: String,
     },
 }
 
-/// Runs one of its subcommands.
+/// Runs a `platform approvals` subcommand.
 pub async fn run(client: &Client, printer: &Printer, subcommand: Approvals) -> Outcome {
     match subcommand {
         Approvals::List => list(client, printer).await,

@@ -1,4 +1,4 @@
-//! `platform deploy`: asks for a release and shows how far it is, stage by stage, until it is served or not.
+//! `platform deploy`: requests a release and reports its progress until it settles.
 
 use super::release::path;
 use super::settings;
@@ -42,42 +42,42 @@ production with one replica, or without validation, requires approval: platform 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Deploy {
-    /// Registered model [default: that of the project in this folder]
+    /// Registered model [default: the current project's model]
     #[arg(value_name = "NAME")]
     pub name: Option<String>,
-    /// Its version [default: the newest]
+    /// Model version [default: the newest]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub version: Option<u64>,
-    /// Go on into production once it works in staging
+    /// Promote to production after staging succeeds
     #[arg(long)]
     pub production: bool,
-    /// Pool of its replicas
+    /// Pool to run the replicas in
     #[arg(long, value_name = "POOL")]
     pub pool: Option<String>,
-    /// Cost tag, as team=nlp; repeatable [default: those of the run that trained it]
+    /// Cost tag, such as team=nlp; repeatable [default: the training run's tags]
     #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = parse::tag)]
     pub tags: Vec<(String, String)>,
-    /// Leave a default, as memory=32G; repeatable
+    /// Override a default, such as memory=32G; repeatable
     #[arg(long = "override", value_name = "KEY=VALUE", value_parser = settings::serving_override)]
     pub overrides: Vec<settings::ServingOverride>,
-    /// Why, for everybody who reads it later
+    /// Reason to record with the release
     #[arg(long, value_name = "TEXT")]
     pub reason: Option<String>,
-    /// It keeps something between requests, so that one replica may be right
+    /// Declare that the model keeps state between requests, which may justify a single replica
     #[arg(long)]
     pub stateful: bool,
-    /// Serve it without having tried it: a second person has to agree
+    /// Skip validation; requires approval by a second person
     #[arg(long)]
     pub bypass_pipeline: bool,
-    /// Do not wait until it is served
+    /// Return without waiting for the release
     #[arg(long, short)]
     pub detach: bool,
-    /// Say what would be served and with what, change nothing
+    /// Show the planned release without deploying it
     #[arg(long)]
     pub dry_run: bool,
 }
 
-/// `platform deploy`.
+/// Runs `platform deploy`.
 pub async fn run(client: &Client, printer: &Printer, args: Deploy) -> Outcome {
     let mut tags = BTreeMap::new();
     let model = match args.name {
@@ -85,7 +85,7 @@ pub async fn run(client: &Client, printer: &Printer, args: Deploy) -> Outcome {
         None => {
             let folder = Path::new(".");
             let name = templates::project(folder)?.project_name;
-            // A model that was trained on this machine has no run whose tags would do.
+            // A locally trained model has no run to inherit tags from.
             tags.extend(project_file::apply_defaults(RunArgs::default(), folder)?.tags);
             name
         }
@@ -106,13 +106,13 @@ pub async fn run(client: &Client, printer: &Printer, args: Deploy) -> Outcome {
     deploy(client, printer, request, args.detach).await
 }
 
-/// The clock of the stage under way moves so often.
+/// Interval for refreshing the progress line and polling for records.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Longest time to wait for the last records of an ended run. A run that was killed has none.
+/// Maximum wait for the final records of an ended run. A killed run never sends them.
 const FINAL_RECORDS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Asks for a release, and unless told otherwise stays until nothing more happens to it by itself.
+/// Requests a release and, unless `detach` is set, follows it until it settles.
 pub async fn deploy(
     client: &Client,
     printer: &Printer,
@@ -136,7 +136,7 @@ pub async fn deploy(
     }
     let version = match request.version {
         Some(version) => version,
-        // The newest of those that were asked for just now.
+        // The most recently requested release is the one just created.
         None => newest_release(&deployment).map_or(0, |release| release.version),
     };
     if !printer.json
@@ -155,7 +155,7 @@ pub async fn deploy(
     finish(printer, &settled, version, validation_error)
 }
 
-/// The guardrails' warnings, which only a dry run returns. Errors are left to the real request.
+/// Fetches guardrail warnings, which only a dry run returns. The real request reports any errors.
 async fn warnings(client: &Client, request: &DeploymentRequest) -> Option<String> {
     let request = DeploymentRequest {
         dry_run: true,
@@ -166,7 +166,7 @@ async fn warnings(client: &Client, request: &DeploymentRequest) -> Option<String
     planned.releases.into_iter().next()?.detail
 }
 
-/// What the run that tried a release found wrong, in its own words.
+/// Returns the error that the validation run recorded, if the release failed during validation.
 async fn fetch_validation_error(client: &Client, release: &ReleaseView) -> Option<String> {
     let last = release.steps.iter().rev().nth(1)?;
     let run = release
@@ -176,7 +176,7 @@ async fn fetch_validation_error(client: &Client, release: &ReleaseView) -> Optio
     wait_for_records(client, run).await?.error
 }
 
-/// Everything that an ended run recorded. The node sends the last of it a moment after the run's end.
+/// Polls until an ended run's tracking data is complete. The last records arrive shortly after the run ends.
 async fn wait_for_records(client: &Client, run: &str) -> Option<TrackedRun> {
     let poll = async {
         loop {
@@ -212,13 +212,13 @@ async fn follow(
     name: &str,
     version: u64,
 ) -> Result<DeploymentView, Failure> {
-    // Few and small: a release changes some ten times.
+    // An unbounded channel is safe: a release changes only about ten times.
     let (sender, mut views) = mpsc::unbounded_channel();
     let (watcher, watch_path) = (client.clone(), format!("{}/watch", path(name)));
     let watching = async move {
         watch_until(&watcher, &watch_path, |deployment: &DeploymentView| {
             let is_last = find_release(deployment, version).is_none_or(|release| release.settled);
-            // The reader ends with this one.
+            // The receiver lives as long as this future.
             let _ = sender.send(deployment.clone());
             is_last
         })
@@ -243,15 +243,15 @@ async fn follow(
     }
 }
 
-/// Without a terminal a stage that takes long is told of so often, though nothing has changed.
+/// Interval for repeating an unchanged status line when there is no terminal.
 const STATUS_INTERVAL_US: u64 = 30_000_000;
 
-/// What was last said of the stage under way, and when.
+/// The last printed status and its time in microseconds.
 #[derive(Default)]
 struct StatusThrottle(Option<(String, u64)>);
 
 impl StatusThrottle {
-    /// Whether this is to be said now. The clock of a stage alone is no news.
+    /// Returns whether the status has changed or is due to be repeated.
     fn should_print(&mut self, status: &str, now_us: u64) -> bool {
         let is_repeat = self.0.as_ref().is_some_and(|(previous, at_us)| {
             previous == status && now_us.saturating_sub(*at_us) < STATUS_INTERVAL_US
@@ -263,7 +263,7 @@ impl StatusThrottle {
     }
 }
 
-/// What stands on the terminal, or is written where there is none.
+/// Shows release progress as a spinner on a terminal, or as plain lines otherwise.
 struct ReleaseProgress<'a> {
     printer: &'a Printer,
     bar: Option<ProgressBar>,
@@ -353,7 +353,7 @@ impl<'a> ReleaseProgress<'a> {
     }
 }
 
-/// Says where it is served, or why it is not.
+/// Reports the final state of the release.
 fn finish(
     printer: &Printer,
     deployment: &DeploymentView,

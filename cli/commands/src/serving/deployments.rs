@@ -1,4 +1,4 @@
-//! `platform deployments`: what is served, and changing it.
+//! `platform deployments`: inspects and manages deployed models.
 
 use super::release::{path, select_release};
 use super::{deploy, drift};
@@ -29,7 +29,7 @@ pub enum Deployments {
         /// Model
         #[arg(value_name = "NAME")]
         name: String,
-        /// Its version [default: the one in production, else the newest]
+        /// Model version [default: the one in production, else the newest]
         #[arg(long, value_name = "N")]
         version: Option<u64>,
     },
@@ -50,10 +50,10 @@ Examples:
         /// Model
         #[arg(value_name = "NAME")]
         name: String,
-        /// From then on: 1h, 2026-11-01, 2026-11-01T08:30 (the platform's time zone)
+        /// Start time: 1h, 2026-11-01, 2026-11-01T08:30 (the platform's time zone)
         #[arg(long, value_name = "WHEN", default_value = "1h")]
         since: String,
-        /// Just then
+        /// Show a single point in time
         #[arg(long, value_name = "WHEN", conflicts_with = "since")]
         at: Option<String>,
     },
@@ -66,19 +66,19 @@ Examples:
         /// Model
         #[arg(value_name = "NAME")]
         name: String,
-        /// Its version [default: the one in production, else the newest]
+        /// Model version [default: the one in production, else the newest]
         #[arg(long, value_name = "N")]
         version: Option<u64>,
-        /// Write it as a page of its own, too
+        /// Also write the report as a standalone HTML page
         #[arg(long, value_name = "FILE")]
         html: Option<PathBuf>,
     },
     /// Change the number of replicas of a release
     Scale {
-        /// Which release, and why.
+        /// Target release and reason.
         #[command(flatten)]
         change: ReleaseChangeArgs,
-        /// So many
+        /// Number of replicas
         #[arg(long, value_name = "N")]
         replicas: u32,
     },
@@ -97,10 +97,10 @@ Examples:
         /// Model
         #[arg(value_name = "NAME")]
         name: String,
-        /// Which version
+        /// Staged version to mirror requests to
         #[arg(long, value_name = "N")]
         version: u64,
-        /// Of so many requests in a hundred; 0: of none any more
+        /// Percentage of requests to mirror; 0 stops mirroring
         #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=100))]
         percent: u32,
     },
@@ -109,52 +109,52 @@ Examples:
         /// Model
         #[arg(value_name = "NAME")]
         name: String,
-        /// Its version [default: the newest that is staged]
+        /// Model version [default: the newest staged version]
         #[arg(long, value_name = "N")]
         version: Option<u64>,
     },
     /// Restore the previous production version, or abort a canary
     Rollback {
-        /// Which release, and why.
+        /// Target release and reason.
         #[command(flatten)]
         change: ReleaseChangeArgs,
     },
     /// Pause a rollout
     Pause {
-        /// Which release, and why.
+        /// Target release and reason.
         #[command(flatten)]
         change: ReleaseChangeArgs,
     },
     /// Resume a paused rollout
     Resume {
-        /// Which release, and why.
+        /// Target release and reason.
         #[command(flatten)]
         change: ReleaseChangeArgs,
     },
     /// Stop serving a model or one of its versions
     Stop {
-        /// Which release, and why.
+        /// Target release and reason.
         #[command(flatten)]
         change: ReleaseChangeArgs,
-        /// Do not ask
+        /// Skip the confirmation prompt
         #[arg(long, short)]
         yes: bool,
     },
 }
 
-/// One release of a model, and why something is done to it.
+/// Arguments shared by the subcommands that change a release.
 #[derive(Debug, Args)]
 pub struct ReleaseChangeArgs {
     /// Model
     #[arg(value_name = "NAME")]
     pub name: String,
-    /// Its version [default: the one that is meant]
+    /// Model version [default: inferred from the command]
     #[arg(long, value_name = "N")]
     pub version: Option<u64>,
-    /// Why, for the audit
+    /// Reason to record in the audit log
     #[arg(long, value_name = "TEXT")]
     pub reason: Option<String>,
-    /// Say what it is done to, change nothing
+    /// Show the affected release without changing it
     #[arg(long)]
     pub dry_run: bool,
 }
@@ -171,7 +171,7 @@ impl ReleaseChangeArgs {
     }
 }
 
-/// Runs one of its subcommands.
+/// Runs a `platform deployments` subcommand.
 pub async fn run(client: &Client, printer: &Printer, action: Deployments) -> Outcome {
     let (action, (name, request)) = match action {
         Deployments::List => return list(client, printer).await,
@@ -263,7 +263,7 @@ async fn traffic(
     Ok(exit::DONE)
 }
 
-/// Prints the log of each replica in turn, or while there is none that of the run that tried the model.
+/// Prints the log of each replica, or of the validation run if there are no replicas.
 async fn show_logs(
     client: &Client,
     printer: &Printer,
@@ -313,7 +313,7 @@ async fn change(
     Ok(exit::DONE)
 }
 
-/// Asks for confirmation first: people may be using the model.
+/// Stops serving after confirmation, because the model may be in use.
 async fn stop(client: &Client, printer: &Printer, args: ReleaseChangeArgs, yes: bool) -> Outcome {
     let (name, request) = args.request();
     if !request.dry_run && !yes {

@@ -1,5 +1,5 @@
-//! `platform deployments drift`: which columns of what a model is asked have moved away from its training.
-//! Each replica measures what reaches it; the largest figure of a column counts.
+//! `platform deployments drift`: reports input columns that have drifted from the training data. Each replica measures
+//! its own requests, and the highest PSI per column is shown.
 
 use super::release::{path, select_release};
 use cli_client::Client;
@@ -10,12 +10,11 @@ use platform_proto::http::{DeploymentView, MetricLatest, TrackedRun};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// From here on a column is worth a look, and from there on it has moved: N. Siddiqi, Credit Risk
-/// Scorecards (2006).
+/// PSI thresholds from N. Siddiqi, Credit Risk Scorecards (2006).
 const PSI_WATCH_THRESHOLD: f64 = 0.1;
 const PSI_DRIFT_THRESHOLD: f64 = 0.25;
 
-/// As `drift_monitor.py` of the SDK names its metrics.
+/// Must match the metric names in the SDK's `drift_monitor.py`.
 const PSI_METRIC_PREFIX: &str = "drift/psi/";
 const STATISTICAL_TESTS: [&str; 4] = [
     "kolmogorov_smirnov",
@@ -24,7 +23,7 @@ const STATISTICAL_TESTS: [&str; 4] = [
     "jensen_shannon",
 ];
 
-/// Asks the live replicas, and prints what they found, or writes it as a page.
+/// Prints the drift metrics of the live replicas, and optionally writes them as an HTML page.
 pub async fn show(
     client: &Client,
     printer: &Printer,
@@ -41,7 +40,7 @@ pub async fn show(
             .await
         {
             Ok(tracked) => replicas.push((run.clone(), tracked.metrics)),
-            // It has only just begun.
+            // The replica has just started and has no metrics yet.
             Err(failure) if failure.exit == exit::NOT_FOUND => {}
             Err(failure) => return Err(failure),
         }
@@ -61,7 +60,7 @@ pub async fn show(
     printer.finish(&drift, |paint| cli_views::drift(&drift, paint))
 }
 
-/// Of each column the largest index that a replica found, with the test of the same moment.
+/// Returns each column's highest PSI across replicas, with the test result from the same step.
 fn merge_replicas(replicas: &[(String, BTreeMap<String, MetricLatest>)]) -> Vec<ColumnDrift> {
     let mut columns: BTreeMap<&str, ColumnDrift> = BTreeMap::new();
     for (run, metrics) in replicas {
@@ -84,7 +83,7 @@ fn merge_replicas(replicas: &[(String, BTreeMap<String, MetricLatest>)]) -> Vec<
                 figure: test.map(|(_, statistic)| statistic),
                 verdict: verdict(index.value),
                 run: run.clone(),
-                // Its steps are seconds.
+                // The step of a drift metric is a Unix time in seconds.
                 at_us: u64::try_from(index.step)
                     .unwrap_or(0)
                     .saturating_mul(1_000_000),

@@ -1,4 +1,4 @@
-//! `platform predict`: asks a served model, as a program would. `platform label` tells it the true answers.
+//! `platform predict` requests predictions from a deployed model. `platform label` sends it ground-truth labels.
 
 use super::release;
 use clap::Args;
@@ -36,7 +36,7 @@ pub struct Predict {
     /// CSV column to use, for a model whose inputs have no names; repeatable [default: all]
     #[arg(long, value_name = "NAME")]
     pub input_column: Vec<String>,
-    /// Ask this version [default: whatever is in production]
+    /// Model version to query [default: the one in production]
     #[arg(long, value_name = "N")]
     pub version: Option<u64>,
 }
@@ -67,17 +67,17 @@ pub struct Label {
     /// Accept this label although the model never learned it; repeatable
     #[arg(long, value_name = "LABEL")]
     pub new_class: Vec<String>,
-    /// Measure this version [default: whatever is in production]
+    /// Model version to evaluate [default: the one in production]
     #[arg(long, value_name = "N")]
     pub version: Option<u64>,
 }
 
-/// Where the rows of a prediction come from.
+/// Source of the input rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RowSource {
-    /// As typed.
+    /// Text given on the command line.
     Inline(String),
-    /// A file.
+    /// A file, given as `@FILE`.
     File(PathBuf),
     /// Standard input.
     Stdin,
@@ -103,7 +103,7 @@ enum Body {
 type Query = Vec<(&'static str, Option<String>)>;
 
 impl Body {
-    /// The query parameters that select CSV columns.
+    /// Builds the query parameters that select CSV columns.
     fn columns(&self, inputs: Vec<String>, label: Option<String>) -> Result<Query, Failure> {
         if matches!(self, Self::Json(_)) && (!inputs.is_empty() || label.is_some()) {
             let failure = Failure::usage("--input-column and --label-column require CSV input");
@@ -114,7 +114,7 @@ impl Body {
     }
 }
 
-/// Asks for predictions of these rows and prints the answer as it came.
+/// Requests predictions for the rows and prints the response.
 pub async fn predict(global: &Global, printer: &Printer, args: Predict) -> Outcome {
     let (route, body) = match args.rows {
         Some(rows) => ("", read_rows(rows)?),
@@ -193,7 +193,7 @@ async fn send_request(
     Ok(exit::DONE)
 }
 
-/// Why there is nobody to ask, and which version can be.
+/// Builds the error for a version that is not served, suggesting one that is.
 fn not_served(name: &str, requested: Option<u64>, served: Option<u64>) -> Failure {
     let target = requested.map_or_else(
         || "in production".to_owned(),
@@ -235,8 +235,7 @@ fn read_rows(rows: RowSource) -> Result<Body, Failure> {
     }
 }
 
-/// The text as one JSON document, if it is any: rows may also come one a line. What is wrong within, the model's server
-/// says best.
+/// Returns JSON or JSON Lines input as one JSON document, or `None` for other text. The model server validates it.
 fn to_json_document(text: &str) -> Option<String> {
     let text = text.trim();
     if !text.starts_with(['[', '{']) {

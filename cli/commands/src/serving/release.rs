@@ -1,15 +1,15 @@
-//! Where a deployment is, and which of its releases is meant.
+//! Helpers for addressing a deployment and selecting a release.
 
 use cli_client::escape;
 use cli_output::failure::Failure;
 use platform_proto::http::{DeploymentView, ReleaseView};
 
-/// URL path of a deployment.
+/// Returns the URL path of a deployment.
 pub fn path(name: &str) -> String {
     format!("/v1/deployments/{}", escape(name))
 }
 
-/// The release of the version named, else the one in production, else the newest.
+/// Selects the release of `version`, defaulting to the one in production, then to the newest.
 pub fn select_release(
     deployment: &DeploymentView,
     version: Option<u64>,

@@ -1,18 +1,18 @@
-//! Values of the commands that serve models.
+//! Argument parsers for the serving commands.
 
 use cli_client::parse::{cpus_milli, duration_ms, size_mib};
 use cli_output::failure::Failure;
 use cli_project::detect::Framework;
 use platform_proto::http::{DeploymentOverrides, ServingPolicy};
 
-/// A default that a deployment leaves, as typed.
+/// A parsed `--override` argument.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ServingOverride {
     /// `replicas=3`.
     Replicas(u32),
     /// `gpus=2`.
     Gpus(u32),
-    /// `cpu=8`, in thousandths.
+    /// `cpu=8`, in millicores.
     Cpu(u64),
     /// `memory=64G`, in MiB.
     Memory(u64),
@@ -22,7 +22,7 @@ pub enum ServingOverride {
 
 const KEYS: &str = "replicas=N, gpus=N, cpu=N, memory=SIZE, metric='KEY>=NUMBER'";
 
-/// `KEY=VALUE` of a default that may be left.
+/// Parses a `KEY=VALUE` override.
 pub fn serving_override(text: &str) -> Result<ServingOverride, Failure> {
     let unknown = || Failure::usage(format!("invalid override `{text}`")).allowed(KEYS);
     let (key, value) = text.split_once('=').ok_or_else(unknown)?;
@@ -36,13 +36,13 @@ pub fn serving_override(text: &str) -> Result<ServingOverride, Failure> {
         "gpus" => count().map(ServingOverride::Gpus),
         "cpu" => cpus_milli(value).map(ServingOverride::Cpu),
         "memory" => size_mib(value).map(ServingOverride::Memory),
-        // The server reads the condition: it knows which there are.
+        // The server validates the condition.
         "metric" => Ok(ServingOverride::Metric(value.trim().to_owned())),
         _ => Err(unknown()),
     }
 }
 
-/// Overrides as the server takes them; of two for one key the last counts.
+/// Converts overrides to their API form. The last value for a key wins.
 pub fn serving_overrides(arguments: Vec<ServingOverride>) -> DeploymentOverrides {
     let mut overrides = DeploymentOverrides::default();
     for argument in arguments {
@@ -57,7 +57,7 @@ pub fn serving_overrides(arguments: Vec<ServingOverride>) -> DeploymentOverrides
     overrides
 }
 
-/// One setting of what deployments are made with, as typed.
+/// A parsed setting of the serving policy.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ServingSetting(ServingField);
 
@@ -72,11 +72,11 @@ enum ServingField {
     ApprovalTimeout(u64),
     BusyPercent(u32),
     StagingIdleTimeout(u64),
-    /// Of a framework; none: it is served in processes.
+    /// A framework and its image. With `None`, replicas run as host processes.
     Image(String, Option<String>),
 }
 
-/// `max-replicas=20`.
+/// Parses a serving setting such as `max-replicas=20`.
 pub fn serving_setting(text: &str) -> Result<ServingSetting, Failure> {
     let unknown = || {
         Failure::usage(format!("invalid serving setting `{text}`")).allowed(
@@ -87,7 +87,7 @@ pub fn serving_setting(text: &str) -> Result<ServingSetting, Failure> {
     let (key, value) = text.split_once('=').ok_or_else(unknown)?;
     let count = || value.trim().parse::<u32>().map_err(|_| unknown());
     if let Some(framework) = key.trim().strip_prefix("image.") {
-        // The server knows which there are; by another name of one its own is meant.
+        // Resolve framework aliases. The server rejects unknown names.
         let known = Framework::parse(framework).map(Framework::name);
         let image = Some(value.trim().to_owned()).filter(|image| !image.is_empty());
         return Ok(ServingSetting(ServingField::Image(
@@ -120,7 +120,7 @@ pub fn serving_setting(text: &str) -> Result<ServingSetting, Failure> {
 }
 
 impl ServingSetting {
-    /// Sets it.
+    /// Applies the setting to `policy`.
     pub fn apply(self, policy: &mut ServingPolicy) {
         match self.0 {
             ServingField::Replicas(count) => policy.replicas = count,
@@ -142,7 +142,7 @@ impl ServingSetting {
     }
 }
 
-/// `NAME/vN`, or `NAME/N`.
+/// Parses `NAME/vN` or `NAME/N`.
 pub fn release(text: &str) -> Result<(String, u64), Failure> {
     let read = || {
         let (name, version) = text.rsplit_once('/')?;

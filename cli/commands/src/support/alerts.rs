@@ -6,7 +6,7 @@ use cli_output::failure::Outcome;
 use cli_output::tables::plain;
 use platform_proto::http::AlertList;
 
-/// Alerts that other commands print below their own output.
+/// Maximum number of alerts printed below another command's output.
 const MAX_INLINE_ALERTS: usize = 3;
 
 /// Lists the alerts.
@@ -15,7 +15,7 @@ pub async fn list(client: &Client, printer: &Printer) -> Outcome {
     printer.finish(&list, |paint| cli_views::alerts(&list.alerts, paint))
 }
 
-/// Tells of alerts where people look anyway. A coordinator of an earlier release has none.
+/// Prints active alerts after another command's output. Ignores errors: older coordinators lack the endpoint.
 pub async fn print_summary(client: &Client, printer: &Printer) {
     if printer.json {
         return;

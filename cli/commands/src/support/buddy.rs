@@ -23,16 +23,16 @@ Each new user gets one of the volunteers, who is notified when that user's first
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Buddy {
-    /// Only this user
+    /// User to show or change
     #[arg(value_name = "USER")]
     user: Option<String>,
-    /// Give the user this buddy
+    /// Assign this buddy to the user
     #[arg(long, value_name = "BUDDY", requires = "user", group = "change")]
     set: Option<String>,
-    /// The user volunteers as a buddy for newcomers
+    /// Add the user to the buddy volunteers
     #[arg(long, requires = "user", group = "change")]
     volunteer: bool,
-    /// The user stops being a volunteer and a buddy; their newcomers get another
+    /// Remove the user from the volunteers and reassign their newcomers
     #[arg(long, requires = "user", group = "change")]
     withdraw: bool,
 }

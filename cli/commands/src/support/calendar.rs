@@ -1,4 +1,4 @@
-//! `platform calendar`, and the notice of its next event.
+//! `platform calendar` and the upcoming-event notice.
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
@@ -18,7 +18,7 @@ Examples:
   platform calendar add tip 'platform runs explain RUN says why a run waits'";
 
 const HOUR_MS: u64 = 3_600_000;
-/// The longest that the notice may delay the end of a command.
+/// Maximum time by which fetching the notice may delay a command's exit.
 const NOTICE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// `platform calendar`.
@@ -26,7 +26,7 @@ const NOTICE_TIMEOUT: Duration = Duration::from_millis(500);
 pub enum Calendar {
     /// List upcoming events
     List {
-        /// Past events too
+        /// Include past events
         #[arg(long)]
         all: bool,
     },
@@ -34,10 +34,10 @@ pub enum Calendar {
     Add(Add),
     /// Remove an event and all its recurrences
     Remove {
-        /// Its number in `platform calendar list`
+        /// Event ID from `platform calendar list`
         #[arg(value_name = "ID")]
         id: u64,
-        /// Say what would be removed, change nothing
+        /// Show the event without removing it
         #[arg(long)]
         dry_run: bool,
     },
@@ -50,22 +50,22 @@ pub struct Add {
     /// Kind of event
     #[arg(value_name = "KIND", value_parser = enum_parser(&CalendarKind::ALL, CalendarKind::as_str))]
     kind: CalendarKind,
-    /// Its title, or the text of a tip
+    /// Event title, or the text of a tip
     #[arg(value_name = "TITLE")]
     title: String,
     /// First start, in the platform's time zone: 2027-01-12T14:00 [default for a tip: now]
     #[arg(long, value_name = "WHEN")]
     at: Option<String>,
-    /// How long it lasts [default: 1h; a tip is shown for 7d]
+    /// Duration [default: 1h; a tip is shown for 7d]
     #[arg(long = "for", value_name = "TIME", value_parser = parse::duration_ms)]
     duration_ms: Option<u64>,
-    /// How often it repeats; monthly keeps the weekday, as in "second Tuesday"
+    /// Recurrence; monthly keeps the weekday, as in "second Tuesday"
     #[arg(long, value_name = "RULE", value_parser = enum_parser(&Repeat::ALL, Repeat::as_str))]
     repeat: Option<Repeat>,
-    /// Last day on which it repeats: 2027-06-30
+    /// Last day of the recurrence, such as 2027-06-30
     #[arg(long, value_name = "DATE", requires = "repeat")]
     until: Option<String>,
-    /// A room or a link
+    /// Location: a room or a link
     #[arg(long, value_name = "TEXT")]
     place: Option<String>,
 }
@@ -105,7 +105,7 @@ impl Add {
     }
 }
 
-/// Runs one of the subcommands.
+/// Runs a `platform calendar` subcommand.
 pub async fn run(client: &Client, printer: &Printer, subcommand: Calendar) -> Outcome {
     match subcommand {
         Calendar::List { all } => {
@@ -147,10 +147,9 @@ pub async fn run(client: &Client, printer: &Printer, subcommand: Calendar) -> Ou
     Ok(exit::DONE)
 }
 
-/// Announces the next event, if the user has seen none in a terminal this week. Errors are ignored: the command has done
-/// its work.
+/// Announces the next event, at most once a week per user. Ignores errors, since the command itself is done.
 pub async fn announce(client: &Client, printer: &Printer) {
-    // Asking would use up the week's notice without showing it.
+    // The request would consume this week's notice without showing it.
     if printer.json || printer.quiet {
         return;
     }

@@ -21,13 +21,13 @@ Examples:
 pub struct Friction {
     #[command(subcommand)]
     switch: Option<Switch>,
-    /// From when: 7d, 12h, 2026-11-01 [default: the start of the month]
+    /// Start time: 7d, 12h, 2026-11-01 [default: the start of the month]
     #[arg(long, value_name = "WHEN", value_parser = parse::timestamp_text)]
     since: Option<String>,
-    /// Until when [default: now]
+    /// End time [default: now]
     #[arg(long, value_name = "WHEN", value_parser = parse::timestamp_text, requires = "since")]
     until: Option<String>,
-    /// Name the people
+    /// Show the names of affected users
     #[arg(long)]
     names: bool,
 }
@@ -40,7 +40,7 @@ enum Switch {
     On,
 }
 
-/// Prints the report, or switches counting.
+/// Prints the friction report, or turns event collection on or off.
 pub async fn run(client: &Client, printer: &Printer, args: Friction) -> Outcome {
     if let Some(switch) = args.switch {
         let request = FrictionCounting {

@@ -21,7 +21,7 @@ pub enum Notifications {
     Add(Add),
     /// List your channels with pending and failed deliveries
     List {
-        /// Also those of other users (platform administrators)
+        /// Include other users' channels (platform administrators)
         #[arg(long)]
         all: bool,
     },
@@ -29,10 +29,10 @@ pub enum Notifications {
     Test(ChannelArgs),
     /// Remove a channel and its undelivered messages
     Remove {
-        /// Which channel.
+        /// Channel to remove.
         #[command(flatten)]
         channel: ChannelArgs,
-        /// Say what would be removed, change nothing
+        /// Show the channel without removing it
         #[arg(long)]
         dry_run: bool,
     },
@@ -54,7 +54,7 @@ pub enum Notifications {
     },
 }
 
-/// Names a channel.
+/// Arguments that identify a channel.
 #[derive(Debug, Args)]
 pub struct ChannelArgs {
     /// Name of the channel
@@ -120,7 +120,7 @@ pub struct Add {
     /// Topics to send [default: with --team all but run-ended and buddy, otherwise all but node and report]
     #[arg(long, value_name = "TOPIC,...", value_delimiter = ',')]
     topics: Vec<String>,
-    /// Replace the destination and topics of this channel; it keeps what it has not delivered
+    /// Replace the channel's destination and topics, keeping undelivered messages
     #[arg(long)]
     replace: bool,
 }
@@ -142,7 +142,7 @@ pub struct MailServer {
     /// Sender: ml@example.com, or "ML platform <ml@example.com>"
     #[arg(long, value_name = "ADDRESS", required_unless_present = "remove")]
     from: Option<String>,
-    /// How the connection is encrypted
+    /// Connection security
     #[arg(long, value_name = "KIND", default_value = "starttls", value_parser = ["starttls", "tls", "none"])]
     security: String,
     /// Port [default: 587 with starttls, 465 with tls, 25 with none]
@@ -151,12 +151,12 @@ pub struct MailServer {
     /// User to log in as; the password is read from standard input
     #[arg(long, value_name = "USER")]
     user: Option<String>,
-    /// Remove the server; e-mail waits until there is one again
+    /// Remove the server; e-mail is queued until another one is set
     #[arg(long, conflicts_with_all = ["host", "from", "security", "port", "user"])]
     remove: bool,
 }
 
-/// Runs one of its subcommands.
+/// Runs a `platform notifications` subcommand.
 pub async fn run(client: &Client, printer: &Printer, subcommand: Notifications) -> Outcome {
     let settings: NotificationSettings = match subcommand {
         Notifications::Add(args) => return add(client, printer, args).await,

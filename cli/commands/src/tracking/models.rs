@@ -50,7 +50,7 @@ Packages come from a requirements.txt in the folder, if there is one.")]
     },
 }
 
-/// Runs one of its subcommands.
+/// Runs a `platform models` subcommand.
 pub async fn run(global: &Global, printer: &Printer, subcommand: Models) -> Outcome {
     match subcommand {
         Models::List => list(&global.client()?, printer).await,

@@ -1,4 +1,4 @@
-//! `platform models diff` and `compare`: what two versions are made of, and how their training went.
+//! `platform models diff` and `compare`: compare the contents and the training runs of two versions.
 
 use crate::runs;
 use clap::Args;
@@ -16,20 +16,20 @@ pub struct VersionPair {
     /// Model
     #[arg(value_name = "NAME")]
     pub name: String,
-    /// One version
+    /// First version
     #[arg(value_name = "VERSION")]
     pub first: u64,
-    /// The other
+    /// Second version
     #[arg(value_name = "VERSION")]
     pub second: u64,
 }
 
-/// Fields of a manifest that say which registration it is, and not what was registered.
+/// Manifest fields that differ for every registration, and are excluded from the diff.
 const REGISTRATION_FIELDS: [&str; 5] = ["id", "name", "run", "created_us", "manifest_version"];
-/// The manifest is told apart by its fields.
+/// Excluded from the file diff, because manifests are compared field by field.
 const MANIFEST: &str = "manifest.json";
 
-/// Two versions of a model, as the registry has them.
+/// Fetches both versions from the registry.
 async fn fetch_versions(client: &Client, args: &VersionPair) -> Result<[ModelVersion; 2], Failure> {
     let name = &args.name;
     let model: ModelView = client.get(&format!("/v1/models/{}", escape(name))).await?;
@@ -58,7 +58,7 @@ async fn fetch_versions(client: &Client, args: &VersionPair) -> Result<[ModelVer
     Ok([version(args.first)?, version(args.second)?])
 }
 
-/// `platform models diff`.
+/// Runs `platform models diff`.
 pub async fn diff(client: &Client, printer: &Printer, args: VersionPair) -> Outcome {
     let versions = fetch_versions(client, &args).await?;
     let differences = differences(&versions);
@@ -67,7 +67,7 @@ pub async fn diff(client: &Client, printer: &Printer, args: VersionPair) -> Outc
     })
 }
 
-/// `platform models compare`.
+/// Runs `platform models compare`.
 pub async fn compare(client: &Client, printer: &Printer, args: VersionPair) -> Outcome {
     let [first, second] = fetch_versions(client, &args).await?;
     let mut run_ids = vec![first.run, second.run];
@@ -108,7 +108,7 @@ fn differences(versions: &[ModelVersion; 2]) -> ModelDiff {
             })
             .collect(),
     };
-    // The SDK writes a package's version twice: once to read, and once to install.
+    // The SDK records a package version under both `versions` and `requirements`. Show it once.
     let required: BTreeSet<String> = differences
         .fields
         .keys()
@@ -121,7 +121,7 @@ fn differences(versions: &[ModelVersion; 2]) -> ModelDiff {
     differences
 }
 
-/// What only one side has, or has otherwise.
+/// Returns the entries that differ or exist on only one side.
 fn differing<'a, T>(
     sides: &'a [BTreeMap<String, T>; 2],
     same: impl Fn(&T, &T) -> bool + 'a,
@@ -136,7 +136,7 @@ fn differing<'a, T>(
     })
 }
 
-/// Fields of fields by their whole names, columns and packages by their own.
+/// Flattens nested fields into dotted paths. Columns and packages are keyed by name.
 fn flatten(prefix: &str, value: &Value, fields: &mut BTreeMap<String, Value>) {
     let child_path = |name: &str| match prefix {
         "" => name.to_owned(),
@@ -180,7 +180,7 @@ fn flatten(prefix: &str, value: &Value, fields: &mut BTreeMap<String, Value>) {
                 }
             }
         }
-        // What one has not said and the other has left out is the same.
+        // Treat null as a missing field.
         Value::Null => {}
         value => {
             fields.insert(prefix.to_owned(), value.clone());

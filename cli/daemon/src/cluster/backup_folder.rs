@@ -23,14 +23,14 @@ pub struct Manifest {
     pub format: u32,
     pub snapshot: String,
     pub database: String,
-    /// The coordinators shared no database, and this is the leader's.
+    /// Whether the dump covers only the leader's database, because the coordinators did not share one.
     pub partial_database: bool,
     pub files: Vec<String>,
     /// Files that the cluster could not provide.
     pub unavailable: Vec<String>,
 }
 
-/// What a backup contains.
+/// Summary of a backup's contents.
 #[derive(Serialize)]
 pub struct BackupSummary {
     #[serde(flatten)]
@@ -45,7 +45,7 @@ pub struct BackupSummary {
     pub damaged: Vec<String>,
 }
 
-/// The path of a file in a backup or in a coordinator's data folder.
+/// Returns the path of a blob in a backup or in a coordinator's data folder.
 pub fn blob_path(folder: &Path, sha256: &str) -> Result<PathBuf, Failure> {
     if !is_sha256(sha256) {
         return Err(Failure::error(format!(
@@ -59,13 +59,13 @@ pub fn part_path(folder: &Path, sha256: &str) -> PathBuf {
     folder.join(PARTS).join(sha256)
 }
 
-/// The size of a file, if it can be read and has this hash.
+/// Returns the size of a file if it is readable and matches `sha256`.
 pub fn intact_size(path: &Path, sha256: &str) -> Option<u64> {
     let (actual, size_bytes) = checksum::hash(path, drop).ok()?;
     (actual == sha256).then_some(size_bytes)
 }
 
-/// Makes everything in a folder durable, with one call for any number of files.
+/// Flushes the folder's file system with a single `syncfs`, instead of one `fsync` per file.
 pub fn sync(folder: &Path) -> Result<(), Failure> {
     let synced = File::open(folder).and_then(|opened| Ok(rustix::fs::syncfs(opened)?));
     synced.map_err(on_path("write", folder))
@@ -96,7 +96,7 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Makes this the folder's backup, and deletes the previous snapshot and dump.
+    /// Atomically replaces the folder's manifest, then deletes the previous snapshot and dump.
     pub fn commit(&self, folder: &Path) -> Result<(), Failure> {
         let parts = folder.join(PARTS);
         let partial = parts.join(MANIFEST);
@@ -125,7 +125,7 @@ impl Manifest {
             .map_err(on_path("read", &path))
     }
 
-    /// Verifies the snapshot and the dump. It does not read the files.
+    /// Verifies the snapshot and the database dump, but not the blobs.
     pub fn verify_parts(&self, folder: &Path) -> Result<BackupSummary, Failure> {
         for (part, sha256) in [
             ("snapshot", &self.snapshot),
@@ -155,7 +155,7 @@ impl Manifest {
         })
     }
 
-    /// Reads every byte of the backup, and changes nothing.
+    /// Verifies the checksum of every file in the backup. Read-only.
     pub fn verify(&self, folder: &Path, printer: &Printer) -> Result<BackupSummary, Failure> {
         let mut contents = self.verify_parts(folder)?;
         let bar = printer.bar(

@@ -27,9 +27,9 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 const CONCURRENT_DOWNLOADS: usize = 4;
-/// A download breaks off when the coordinator finds its copy damaged. The next one gets another copy.
+/// The coordinator aborts a download if its copy is corrupt. A retry is served from another copy.
 const MAX_DOWNLOAD_ATTEMPTS: usize = 3;
-/// Also marks a folder as a backup, even an interrupted one.
+/// The lock file also identifies a backup folder, even after an interrupted backup.
 const LOCK_FILE: &str = "backup.lock";
 
 /// `platform cluster backup`.
@@ -63,7 +63,7 @@ pub struct Restore {
     /// Folder of the new first coordinator [default: $PLATFORM_HOME/data/coordinator]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Where the others, agents and clients will reach it
+    /// Address to advertise to other coordinators, agents and clients
     #[arg(long, value_name = "HOST:PORT", required_unless_present = "standalone")]
     address: Option<String>,
     /// Restore for `platform up`, or for a coordinator without a cluster

@@ -27,16 +27,16 @@ Examples:
   platform cluster token --role coordinator
   platform cluster token --role agent --node node-7")]
     Token {
-        /// Who joins
+        /// Role of the joining process
         #[arg(long, value_name = "ROLE", value_parser = ["coordinator", "agent"])]
         role: String,
-        /// The agent's node
+        /// Node name, for an agent token
         #[arg(long, value_name = "NODE")]
         node: Option<String>,
     },
     /// Transfer leadership to another coordinator
     TransferLeader {
-        /// Its id
+        /// Coordinator ID
         #[arg(value_name = "ID")]
         id: u64,
     },
@@ -44,7 +44,7 @@ Examples:
     ///
     /// Fails if the coordinator has, or may have, the last copy of a stored file.
     Remove {
-        /// Its id
+        /// Coordinator ID
         #[arg(value_name = "ID")]
         id: u64,
         /// Remove it even if files are lost
@@ -53,7 +53,7 @@ Examples:
         /// Only check whether it can be removed
         #[arg(long)]
         dry_run: bool,
-        /// Do not ask
+        /// Skip the confirmation prompt
         #[arg(long, short)]
         yes: bool,
     },
@@ -62,7 +62,7 @@ Examples:
         /// Node
         #[arg(value_name = "NODE")]
         node: String,
-        /// Do not ask
+        /// Skip the confirmation prompt
         #[arg(long, short)]
         yes: bool,
     },
@@ -77,13 +77,13 @@ Examples:
     /// Use this only if the other coordinators are permanently lost. Stop this coordinator first; it then continues
     /// as the only member.
     Recover {
-        /// Its folder [default: $PLATFORM_HOME/data/coordinator]
+        /// Coordinator data folder [default: $PLATFORM_HOME/data/coordinator]
         #[arg(long, value_name = "DIR")]
         data: Option<PathBuf>,
-        /// Why, for the audit
+        /// Reason to record in the audit log
         #[arg(long, value_name = "TEXT")]
         reason: String,
-        /// Do it; without this only what would be lost is said
+        /// Perform the recovery; without this flag, only show what would be lost
         #[arg(long)]
         force: bool,
     },
@@ -98,13 +98,13 @@ Examples:
 pub enum Snapshot {
     /// Save all committed state to a file, which contains secrets
     Save {
-        /// Where to
+        /// Output file
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
     /// Verify a backup and summarise its contents
     Inspect {
-        /// The backup
+        /// Snapshot file
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
@@ -113,7 +113,7 @@ pub enum Snapshot {
 /// How long to wait for each coordinator when searching for one that knows the leader.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Runs one of its subcommands. Some work on files of this machine alone and need no coordinator.
+/// Runs a `platform cluster` subcommand. Those that work on local files need no coordinator.
 pub async fn run(global: &Global, printer: &Printer, subcommand: Cluster) -> Outcome {
     match subcommand {
         Cluster::Status => status(&global.client()?, printer).await,
@@ -161,8 +161,7 @@ async fn status(client: &Client, printer: &Printer) -> Outcome {
     }
 }
 
-/// The cluster as a leader sees it, if any coordinator leads to one: the one that answered first may be cut off from the
-/// others.
+/// Queries each coordinator until one reports a leader, since the first to respond may be partitioned.
 async fn find_view_with_leader(client: &Client) -> Option<ClusterView> {
     for member in client.per_address().ok()? {
         let response = member.get::<ClusterView>("/v1/cluster");
@@ -175,7 +174,7 @@ async fn find_view_with_leader(client: &Client) -> Option<ClusterView> {
     None
 }
 
-/// The failure to report when no coordinator leads, with what to do about it.
+/// Returns an error with a recovery hint if the cluster has no leader.
 fn no_leader_error(view: &ClusterView) -> Option<Failure> {
     if view.leader != 0 || view.coordinators.is_empty() {
         return None;
@@ -201,7 +200,7 @@ fn no_leader_error(view: &ClusterView) -> Option<Failure> {
     )))
 }
 
-/// How many coordinators vote, and how many of them are heard.
+/// Returns the total and reachable numbers of voters.
 fn count_voters(view: &ClusterView) -> (usize, usize) {
     let is_voter = |state: &str| matches!(state, "leader" | "voter");
     let voters = view
@@ -213,7 +212,7 @@ fn count_voters(view: &ClusterView) -> (usize, usize) {
     })
 }
 
-/// The coordinators, and how many more may fail.
+/// Formats the coordinator table and the cluster's fault tolerance.
 fn status_text(view: &ClusterView, paint: Paint) -> String {
     if view.coordinators.is_empty() {
         let text = "standalone coordinator; create a cluster with `platform coordinator init`";
@@ -233,7 +232,7 @@ fn status_text(view: &ClusterView, paint: Paint) -> String {
             member.state.clone(),
             if member.heard { "yes" } else { "no" }.to_owned(),
             match (view.leader, member.behind_entries) {
-                // Only a leader knows what others hold.
+                // Only a leader knows the replication lag of other coordinators.
                 (0, 1..) => "?".to_owned(),
                 (_, entries) => entries.to_string(),
             },
@@ -286,7 +285,7 @@ fn status_text(view: &ClusterView, paint: Paint) -> String {
     format!("{rows}\n\n{}{warnings}", pairs(&fields))
 }
 
-/// Prints the token alone on standard output, so that a script can capture it.
+/// Prints only the token on standard output, so that a script can capture it.
 async fn token(client: &Client, printer: &Printer, request: JoinTokenRequest) -> Outcome {
     let role = request.role.clone();
     let created: JoinTokenCreated = client.post("/v1/cluster/tokens", &request).await?;
@@ -312,7 +311,7 @@ async fn transfer_leader(client: &Client, printer: &Printer, id: u64) -> Outcome
 }
 
 async fn check_removal(client: &Client, printer: &Printer, id: u64, force: bool) -> Outcome {
-    // An older coordinator would ignore `dry_run` and remove it.
+    // An older coordinator would ignore `dry_run` and perform the removal.
     if client
         .get::<ClusterView>("/v1/cluster")
         .await?
@@ -357,7 +356,7 @@ async fn revoke(client: &Client, printer: &Printer, node: &str, yes: bool) -> Ou
     })
 }
 
-/// Writes the file whole and checked, or not at all.
+/// Downloads and verifies a snapshot, then renames it into place.
 async fn save(client: &Client, printer: &Printer, file: &Path) -> Outcome {
     let partial = file.with_extension("partial");
     let bar = printer.bar(0, "saving {bytes} {bytes_per_sec}");
@@ -375,7 +374,7 @@ fn inspect(printer: &Printer, file: &Path) -> Outcome {
     printer.finish(&summary, |_| summary_text(&summary))
 }
 
-/// Says what would be lost, and does it only with --force.
+/// Shows what a recovery would lose, and performs it only with `--force`.
 fn recover(printer: &Printer, data: &Path, reason: &str, force: bool) -> Outcome {
     let _lock = lock::acquire(data)?;
     let failed = |error: backup::BackupError| Failure::error(error.to_string());
@@ -417,7 +416,7 @@ mod tests {
     use super::*;
     use platform_proto::http::CoordinatorView;
 
-    /// Three voters without a leader, asked at the first.
+    /// Builds coordinator 1's view of three voters without a leader.
     fn leaderless(reachable: [bool; 3]) -> ClusterView {
         let coordinators = (1..).zip(reachable).map(|(id, reachable)| CoordinatorView {
             id,

@@ -1,4 +1,4 @@
-//! The text about files and disks in `platform cluster status`.
+//! Formats file replication and disk space for `platform cluster status`.
 
 use cli_output::amounts::bytes;
 use platform_proto::http::{CoordinatorDisk, StorageView};
@@ -17,7 +17,7 @@ fn disks(storage: &StorageView) -> impl Iterator<Item = (u64, &CoordinatorDisk)>
         .filter_map(|store| Some((store.id, store.disk.as_ref()?)))
 }
 
-/// The missing files and the free space of one coordinator.
+/// Returns the "files missing" and "disk free" cells for one coordinator.
 pub fn cells(storage: &StorageView, id: u64) -> [String; 2] {
     let store = storage.coordinators.iter().find(|store| store.id == id);
     let missing = store.map(|store| store.missing_files.to_string());
@@ -53,7 +53,7 @@ pub fn files(storage: &StorageView) -> String {
     }
 }
 
-/// The fault tolerance of a cluster whose log would survive a failure.
+/// Describes how many coordinators can fail, given that the Raft quorum tolerates at least one failure.
 pub fn fault_tolerance(storage: &StorageView, voters: usize) -> String {
     let cause = match storage.may_fail {
         0 if storage.single_copy > 0 => "some files have a single copy",
@@ -64,7 +64,7 @@ pub fn fault_tolerance(storage: &StorageView, voters: usize) -> String {
     format!("none: {cause}")
 }
 
-/// A paragraph for each problem that needs an operator.
+/// Formats a warning for each problem that needs operator action.
 pub fn warnings(storage: &StorageView) -> String {
     let mut text = String::new();
     for (id, disk) in disks(storage) {

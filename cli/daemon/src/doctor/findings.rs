@@ -1,4 +1,4 @@
-//! Judges what was found on a node: one finding for each part, with what to do about it.
+//! Evaluates the facts collected on a node, producing a finding and a suggested fix for each check.
 
 use crate::install;
 use agent_docker::{DaemonInfo, toolkit};
@@ -8,57 +8,57 @@ use cli_output::tables::ranked_table;
 use serde::Serialize;
 
 const MIN_PYTHON_VERSION: [u32; 3] = [3, 9, 0];
-/// Below this, packages and images soon do not fit.
+/// Free space below which packages and images may soon fill the disk.
 const LOW_DISK_MIB: u64 = 20 << 10;
 
-/// What was found on the node.
+/// Facts collected on the node.
 #[derive(Debug, Clone)]
 pub struct NodeFacts {
-    /// Version of a driver that answers, and how many devices it has.
+    /// Driver version and device count, if the driver responds.
     pub driver: Option<(String, usize)>,
-    /// Why its devices cannot be used, and what to do.
+    /// Driver error that makes the devices unusable, with a suggested fix.
     pub driver_error: Option<String>,
-    /// The kernel has loaded NVIDIA's module.
+    /// Whether the NVIDIA kernel module is loaded.
     pub has_kernel_module: bool,
-    /// GPUs on the bus of which nobody can make use, and why, as far as the driver says.
+    /// Number of GPUs on the PCI bus that are unusable. `unusable` has the reasons that the driver reports.
     pub missing_devices: usize,
     pub unusable: Vec<UnusableGpu>,
-    /// GPUs without memory of their own.
+    /// Number of GPUs without dedicated memory.
     pub integrated: usize,
-    /// GPUs wait for their NVSwitches.
+    /// Whether any GPU is waiting for the NVSwitch fabric.
     pub lacks_fabric: bool,
-    /// What the engine is, or why none answers.
+    /// Docker daemon information, or the connection error.
     pub docker: Result<DaemonInfo, String>,
     pub toolkit: Option<String>,
     pub has_mps: bool,
-    /// The agent's settings ask for it.
+    /// Whether the agent's settings enable MPS.
     pub mps_enabled: bool,
-    /// It is a service of this machine.
+    /// Whether the agent is installed as a systemd service.
     pub is_installed: bool,
-    /// That service has joined a cluster.
+    /// Whether the installed service has joined a cluster.
     pub is_shared: bool,
-    /// The agent's settings have it take no others.
+    /// Whether the agent's settings allow only container runs.
     pub containers_only: bool,
     pub python: Option<String>,
-    /// What runs without an image can do, which they should not.
+    /// Description of the sandbox gap for runs without an image, if any.
     pub unconfined: Option<&'static str>,
-    /// Environments can be made for what runs require.
+    /// Whether Python virtual environments can be created.
     pub can_create_venvs: bool,
     pub has_cgroup_v2: bool,
     pub has_writable_cgroups: bool,
     pub disk_free_mib: Option<u64>,
     pub is_disk_full: bool,
-    /// Whether the system says that its clock follows others.
+    /// Whether the system reports its clock as synchronised, or `None` if unknown.
     pub is_clock_synchronised: Option<bool>,
-    /// It was off for so long that it has to join again.
+    /// Whether the node's certificate has expired, so that it must rejoin.
     pub is_certificate_expired: bool,
-    /// By what name it has joined, where its settings say another.
+    /// The name that the node joined with, if it differs from the configured name.
     pub mismatched_name: Option<String>,
-    /// Each coordinator's address, and why it was not reached.
+    /// Address and connection error of each coordinator.
     pub coordinators: Vec<(String, Option<String>)>,
-    /// `active`, `failed`, …; absent without systemd.
+    /// systemd state of the agent service, such as `active`, or `None` without systemd.
     pub service: Option<String>,
-    /// Runs live with the launcher of before an upgrade.
+    /// Whether the launcher still runs the binary from before an upgrade.
     pub has_old_watchdog: bool,
 }
 
@@ -66,19 +66,19 @@ pub struct NodeFacts {
 #[serde(rename_all = "lowercase")]
 pub enum Health {
     Good,
-    /// Runs go on, and something is lacking.
+    /// Runs work, with limitations.
     Lacking,
-    /// Runs cannot be.
+    /// Runs cannot work on this node.
     Bad,
 }
 
-/// One line for a person.
+/// Result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
     pub what: &'static str,
     pub health: Health,
     pub found: String,
-    /// Empty where nothing is to be done.
+    /// Suggested fix. Empty if the check passed.
     pub fix: String,
 }
 
@@ -107,7 +107,7 @@ fn bad(what: &'static str, found: impl Into<String>, fix: impl Into<String>) -> 
     }
 }
 
-/// The findings as a table.
+/// Formats the findings as a table.
 pub fn text(findings: &[Finding], paint: Paint) -> String {
     let rows = findings.iter().map(|finding| {
         let health = match finding.health {
@@ -126,7 +126,7 @@ pub fn text(findings: &[Finding], paint: Paint) -> String {
     )
 }
 
-/// Judges everything, in the order in which a person reads it.
+/// Runs all checks, in display order.
 pub fn evaluate(facts: &NodeFacts) -> Vec<Finding> {
     let mut findings = vec![driver(facts)];
     findings.extend(devices(facts));
@@ -250,7 +250,7 @@ fn docker(facts: &NodeFacts) -> Finding {
     }
 }
 
-/// What runs without an image can do here.
+/// Checks the isolation of runs without an image.
 fn isolation(facts: &NodeFacts) -> Vec<Finding> {
     let mut findings = Vec::new();
     if facts.is_shared && !facts.containers_only {
@@ -284,7 +284,7 @@ fn container_toolkit(facts: &NodeFacts) -> Finding {
     match version {
         _ if !facts.has_devices() => good(what, format!("{version_text}; not needed without GPUs")),
         Some(version) if version >= toolkit::MIN_SAFE_VERSION => good(what, version_text),
-        // Without a container engine the toolkit is not needed.
+        // The toolkit is not needed without Docker.
         _ if facts.docker.is_err() => degraded(what, version_text, install),
         None => bad(what, version_text, install),
         Some(_) => bad(
@@ -414,7 +414,7 @@ fn coordinators(facts: &NodeFacts) -> Vec<Finding> {
         .iter()
         .map(|(address, error)| match error {
             None => good("coordinator", address),
-            // One coordinator that answers is enough.
+            // One reachable coordinator is enough.
             Some(error) if is_any_reachable => {
                 degraded("coordinator", format!("{address}: {error}"), fix)
             }
@@ -423,7 +423,7 @@ fn coordinators(facts: &NodeFacts) -> Vec<Finding> {
     findings.collect()
 }
 
-/// The agent's service, and the one that holds its runs.
+/// Checks the agent and watchdog services.
 fn service(facts: &NodeFacts) -> Vec<Finding> {
     let mut findings = Vec::new();
     match facts.service.as_deref() {

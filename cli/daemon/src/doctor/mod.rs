@@ -1,6 +1,4 @@
-//! `platform agent doctor`: looks at everything that an agent needs of its node, and says what to fix.
-//!
-//! This file looks; [`findings`] judges what was found and words it.
+//! `platform agent doctor`: checks the agent's prerequisites. This module collects facts; [`findings`] evaluates them.
 
 mod findings;
 #[cfg(test)]
@@ -21,7 +19,7 @@ use std::time::Duration;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Looks and tells; fails with 1 where runs cannot be.
+/// Checks the node and prints the findings. Exits with 1 if a problem prevents runs.
 pub async fn run(global: &Global, printer: &Printer, args: Doctor) -> Outcome {
     let data = match args.data {
         None => install::service_data_folder()?,
@@ -115,7 +113,7 @@ async fn collect_facts(data: &Path, url: Option<&str>) -> Result<NodeFacts, Fail
     })
 }
 
-/// What a program says, if it is there and ends well.
+/// Returns a program's trimmed standard output, or `None` if it fails or prints nothing.
 fn command_output(program: &str, arguments: &[&str]) -> Option<String> {
     let output = Command::new(program).args(arguments).output().ok()?;
     let text = String::from_utf8_lossy(&output.stdout).trim().to_owned();

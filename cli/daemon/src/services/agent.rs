@@ -1,4 +1,4 @@
-//! `platform agent`: the agent of this node, for a coordinator elsewhere.
+//! `platform agent`: runs this node's agent against a separate coordinator.
 
 use crate::args::Agent;
 use crate::startup::{init_logging, init_metrics, stop_on_signal};
@@ -10,7 +10,7 @@ use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, terminal};
 use std::path::Path;
 
-/// Starts an agent and stays until asked to stop.
+/// Runs the agent until shutdown.
 pub async fn run(global: &Global, printer: &Printer, args: Agent) -> Outcome {
     init_logging(printer, &args.logging)?;
     let data = config::data_folder(args.data, "agent")?;
@@ -42,7 +42,7 @@ pub async fn run(global: &Global, printer: &Printer, args: Agent) -> Outcome {
     Ok(exit::DONE)
 }
 
-/// The join token that was given, or that of its file.
+/// Returns the join token from `--join-file` or `--join`.
 pub fn join_token(
     printer: &Printer,
     given: Option<String>,
@@ -52,7 +52,7 @@ pub fn join_token(
     Ok(read.transpose()?.or(given))
 }
 
-/// The coordinators' URLs and the agent's credentials. `client.json` is not read: its token belongs to a person.
+/// Returns the coordinator URLs and the agent's credentials. Ignores `client.json`, which holds a user's token.
 async fn resolve_credentials(
     global: &Global,
     join_token: Option<String>,
@@ -75,7 +75,7 @@ async fn resolve_credentials(
     Ok((endpoint.url, AgentAuth::Token(endpoint.token)))
 }
 
-/// The failure when neither flags nor a membership say where the coordinators are.
+/// Builds the error for an agent that has no coordinator URL or credentials.
 pub fn missing_connection_error() -> Failure {
     Failure::usage(
         "an agent needs --url and --join, or --url and --token on the coordinator's machine",
@@ -83,8 +83,7 @@ pub fn missing_connection_error() -> Failure {
     .hint("platform cluster token --role agent --node NAME")
 }
 
-/// Joins a cluster through the first of these coordinators that answers. The agent's folder then holds the node's
-/// certificate.
+/// Joins a cluster through the first coordinator that responds, and stores the node certificate in `data`.
 pub async fn join(urls: &str, token: &str, data: &Path) -> Result<(), Failure> {
     let token = token.parse().map_err(|()| {
         Failure::usage("invalid or truncated join token")
@@ -101,12 +100,12 @@ pub async fn join(urls: &str, token: &str, data: &Path) -> Result<(), Failure> {
     Err(last_error)
 }
 
-/// Whether to try the next coordinator (`Ok`, with why this one failed) or to give up (`Err`).
+/// Classifies a join error: `Ok` means try the next coordinator, `Err` means give up.
 fn classify_join_error(error: JoinError) -> Result<Failure, Failure> {
     match error {
-        // A coordinator without a leader answers `unavailable`; another one may still admit the node.
+        // A coordinator without a leader returns `unavailable`; another one may still admit the node.
         JoinError::Rejected(body) if body.code != "unavailable" => Err(Failure::from_server(*body)),
-        // The node was admitted, which used up the token: another coordinator would refuse it.
+        // The join already consumed the token, so another coordinator would reject it.
         JoinError::Storage { .. } => Err(Failure::error(error.to_string())),
         JoinError::Rejected(_) | JoinError::Failed(_) => {
             Ok(Failure::unavailable(error.to_string()))

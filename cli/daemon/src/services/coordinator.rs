@@ -1,4 +1,4 @@
-//! `platform coordinator`: the coordinator without an agent, alone on its machine or one of a cluster.
+//! `platform coordinator`: runs a coordinator without an agent, standalone or in a cluster.
 
 use crate::args::{Bootstrap, Coordinator};
 use crate::lock;
@@ -23,7 +23,7 @@ warning: this coordinator stores experiments and accounting data in a local data
 leader will not have them
   hint: start every coordinator with the same --database: see \"Three coordinators\" in docs/install.md";
 
-/// Starts a coordinator and stays until asked to stop.
+/// Runs the coordinator until shutdown.
 pub async fn run(global: &Global, printer: &Printer, args: Coordinator) -> Outcome {
     init_logging(printer, &args.logging)?;
     let home = config::home()?;
@@ -134,7 +134,7 @@ async fn wait_for_shutdown(
     Ok(exit::DONE)
 }
 
-/// A member of a cluster answers on every interface, at the port by which it is known.
+/// Returns the advertised port on all interfaces for a cluster member, and loopback otherwise.
 fn default_listen(member: Option<&Member>) -> SocketAddr {
     let port = member.and_then(|member| member.info.address.rsplit_once(':')?.1.parse().ok());
     match port {

@@ -11,10 +11,9 @@ use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
 use tokio_util::sync::CancellationToken;
 
-/// Port on which models are served unless --serve names another.
 const DEFAULT_PORT: u16 = 7480;
 
-/// Starts a gateway and stays until asked to stop.
+/// Runs the gateway until shutdown.
 pub async fn run(global: &Global, printer: &Printer, args: Gateway) -> Outcome {
     init_logging(printer, &args.logging)?;
     let endpoint = global.endpoint()?;
@@ -46,7 +45,7 @@ pub async fn run(global: &Global, printer: &Printer, args: Gateway) -> Outcome {
     Ok(exit::DONE)
 }
 
-/// The gateway of a platform in one process.
+/// Starts the in-process gateway of `platform up`.
 pub async fn start_embedded(
     coordinator_url: &str,
     token: &str,

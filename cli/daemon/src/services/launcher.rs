@@ -1,5 +1,4 @@
-//! `platform launcher`: the small process that holds workloads while an agent restarts. It starts no runtime and no
-//! other thread.
+//! `platform launcher`: supervises workloads across agent restarts. Single-threaded, with no async runtime.
 
 use crate::systemd::notify_alive;
 use clap::Args;
@@ -10,15 +9,15 @@ use std::process::ExitCode;
 /// `platform launcher`.
 #[derive(Debug, Args)]
 pub struct Launcher {
-    /// Socket to answer the agent on
+    /// Socket to listen on for the agent
     #[arg(long, value_name = "PATH")]
     pub socket: PathBuf,
-    /// Stay for ever, as a service
+    /// Run as a service and never exit when idle
     #[arg(long)]
     pub service: bool,
 }
 
-/// Holds workloads until its agent needs it no more.
+/// Supervises workloads until the agent no longer needs the launcher.
 pub fn run(args: &Launcher) -> Outcome {
     let status = agent::launcher::main(&args.socket, args.service.then_some(notify_alive));
     Ok(if status == ExitCode::SUCCESS {

@@ -1,5 +1,5 @@
-//! `platform up`: coordinator, agent and store in one process. The agent speaks to the coordinator
-//! over loopback as a remote one would: the same code on one machine and on many.
+//! `platform up`: runs the coordinator, agent and store in one process. The agent connects over loopback, so
+//! single-machine and cluster setups share the same code.
 
 use super::gateway;
 use crate::args::{self, LoggingArgs, NodeArgs};
@@ -21,10 +21,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// An agent that has not joined by then is still starting (a driver may take half a minute); the
-/// platform answers meanwhile.
+/// Maximum wait for the agent to join before reporting readiness. GPU driver start-up can take 30 s.
 const NODE_JOIN_TIMEOUT: Duration = Duration::from_secs(40);
-/// Workloads outlive the agent, so nothing is lost by not waiting longer for it.
+/// A short timeout is safe because workloads outlive the agent.
 const AGENT_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 const EXAMPLES: &str = "\
@@ -46,28 +45,28 @@ Ctrl-C stops the platform, not the runs: they continue and are adopted at the ne
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Up {
-    /// Folder for everything that is kept [default: $PLATFORM_HOME/data]
+    /// Data folder [default: $PLATFORM_HOME/data]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Address to answer on, loopback only; port 0 takes a free one
+    /// Loopback address to listen on; port 0 picks a free port
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:7477")]
     pub listen: SocketAddr,
-    /// Address to serve models on, loopback only; port 0 takes a free one [default: 127.0.0.1:7480, or a
-    /// free one where that is taken]
+    /// Loopback address to serve models on; port 0 picks a free port [default: 127.0.0.1:7480, or a free port if in
+    /// use]
     #[arg(long, value_name = "ADDR:PORT")]
     pub serve: Option<SocketAddr>,
-    /// The node.
+    /// Node options.
     #[command(flatten)]
     pub node: NodeArgs,
-    /// How long a node may be unheard before its runs are stopped there and started elsewhere: 2s to 1h
+    /// Time without a heartbeat after which a node's runs are stopped and rescheduled: 2s to 1h
     #[arg(long, value_name = "TIME", value_parser = args::lease, default_value = "30s")]
     pub lease: Duration,
-    /// How to log.
+    /// Logging options.
     #[command(flatten)]
     pub logging: LoggingArgs,
 }
 
-/// Starts everything and stays until asked to stop.
+/// Runs the coordinator, agent and gateway until shutdown.
 pub async fn run(printer: &Printer, args: Up) -> Outcome {
     init_logging(printer, &args.logging)?;
     let home = config::home()?;
@@ -145,7 +144,7 @@ pub async fn run(printer: &Printer, args: Up) -> Outcome {
         )?;
     }
     let failed = tokio::select! {
-        // Checked first: after a stop signal the agent may have ended already, which is no failure.
+        // Check shutdown first: an agent that exits after a stop signal has not failed.
         biased;
         () = shutdown.cancelled() => None,
         ended = &mut agent => Some(agent_failure(ended)),
@@ -171,7 +170,7 @@ pub async fn run(printer: &Printer, args: Up) -> Outcome {
     Ok(exit::DONE)
 }
 
-/// Starting there would show an empty platform next to the real data, as after `cluster restore --data`.
+/// Rejects a coordinator's folder, such as one from `cluster restore --data`, where `up` would start with no data.
 fn reject_coordinator_folder(data: &std::path::Path) -> Result<(), Failure> {
     if !data.join("raft").is_dir() || data.join("coordinator").exists() {
         return Ok(());
@@ -185,7 +184,7 @@ fn reject_coordinator_folder(data: &std::path::Path) -> Result<(), Failure> {
     )))
 }
 
-/// A client for whoever started the platform, and the file by which other commands find it.
+/// Creates an admin client and writes the client file that other commands read.
 fn admin_client(home: &Path, url: &str, token: &str) -> Result<(Client, PathBuf), Failure> {
     let file = ClientFile {
         url: url.to_owned(),
@@ -209,7 +208,7 @@ fn agent_failure(ended: Result<Result<(), agent::AgentError>, tokio::task::JoinE
     }
 }
 
-/// The node as the coordinator sees it, once it has joined.
+/// Polls until the node has joined. Returns `None` on timeout.
 async fn wait_for_node(client: &Client, node: &str) -> Option<NodeView> {
     let deadline = Instant::now() + NODE_JOIN_TIMEOUT;
     let path = format!("/v1/nodes/{}", escape(node));
@@ -248,7 +247,7 @@ fn print_ready(
     Ok(())
 }
 
-/// The first thing a new user reads.
+/// Formats the start-up banner.
 fn ready_text(
     (url, gateway_url): (&str, &str),
     node: Option<&NodeView>,

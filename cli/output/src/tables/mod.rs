@@ -1,4 +1,4 @@
-//! Tables for people. Columns by two spaces, no lines: they read well and cut well.
+//! Borderless text tables with two spaces between columns, easy to read and to process with shell tools.
 
 use super::layout::{self, GAP, KEY_RANK, wrap};
 use super::paint::{Paint, state_colour};
@@ -7,28 +7,28 @@ use comfy_table::{Attribute, Cell, Color, ContentArrangement, Table, presets};
 /// Ends the bold text of a heading.
 const RESET: &str = "\x1b[0m";
 
-/// A table whose columns become less important from left to right. Empty cells show `-`. A column headed `state` is
-/// coloured by its value.
+/// Renders a table whose columns decrease in priority from left to right. Empty cells show `-`, and a `state` column is
+/// coloured by value.
 pub fn table(heading: &[&str], rows: Vec<Vec<String>>, paint: Paint) -> String {
     let ranked: Vec<(&str, usize)> = heading.iter().copied().zip(KEY_RANK..).collect();
     ranked_table(&ranked, rows, paint)
 }
 
-/// A [`table`] with a rank for each column. A narrow terminal hides the highest ranks first, and never rank 0.
+/// Renders a [`table`] with ranked columns. A narrow terminal hides the highest ranks first, and never rank 0.
 pub fn ranked_table(heading: &[(&str, usize)], rows: Vec<Vec<String>>, paint: Paint) -> String {
     let titles = heading.iter().map(|(title, _)| title.to_uppercase());
     render(titles.collect(), heading, rows, paint)
 }
 
-/// A [`table`] whose columns are named by values, which keep their case.
+/// Renders a [`table`] without upper-casing the headings, for headings that are data.
 pub fn table_of_values(heading: &[&str], rows: Vec<Vec<String>>, paint: Paint) -> String {
     let titles = heading.iter().map(|title| (*title).to_owned());
     let ranked: Vec<(&str, usize)> = heading.iter().copied().zip(KEY_RANK..).collect();
     render(titles.collect(), &ranked, rows, paint)
 }
 
-/// A [`table_of_values`] with labels in its first column and one column for each compared item. A comparison is useless
-/// without one of them, so a terminal that is too narrow gets one table for each item.
+/// Renders a comparison with labels in the first column and one column per item. No item may be hidden, so a narrow
+/// terminal gets a separate table for each.
 pub fn side_by_side(heading: &[&str], rows: Vec<Vec<String>>, paint: Paint) -> String {
     let titles: Vec<String> = heading.iter().map(|title| (*title).to_owned()).collect();
     if !widths(&titles, &rows, KEY_RANK.., paint).contains(&None) {
@@ -50,7 +50,7 @@ pub fn short_name(name: &str, paint: Paint) -> String {
     }
 }
 
-/// The width at which to wrap each column, or `None` to hide it.
+/// Returns the wrap width of each column, or `None` to hide it.
 fn widths(
     titles: &[String],
     rows: &[Vec<String>],
@@ -84,7 +84,7 @@ fn render(
 
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
-    // The library's own arrangement splits words.
+    // comfy-table's own wrapping splits words.
     table.set_content_arrangement(ContentArrangement::Disabled);
     if paint.on {
         table.enforce_styling();
@@ -127,12 +127,12 @@ fn render(
     text
 }
 
-/// Width of the terminal on standard output, if it reports one.
+/// Returns the width of the terminal on standard output, if known.
 pub fn terminal_columns() -> Option<u16> {
     Table::new().width().filter(|columns| *columns > 0)
 }
 
-/// Names and values, one pair a line; pairs without a value are left out.
+/// Formats aligned name-value pairs, one per line, skipping empty values.
 pub fn pairs(rows: &[(&str, String)]) -> String {
     let width = rows
         .iter()
@@ -151,12 +151,12 @@ pub fn pairs(rows: &[(&str, String)]) -> String {
     text
 }
 
-/// Lines moved right.
+/// Indents each line by two spaces.
 pub fn indented(text: &str) -> String {
     text.lines().map(|line| format!("  {line}\n")).collect()
 }
 
-/// Removes the padding at the end of each line, also where it is inside a colour.
+/// Removes trailing padding from each line, including padding before a colour reset.
 fn trim_line_ends(text: &str) -> String {
     let line = |line: &str| match line.strip_suffix(RESET) {
         Some(line) => format!("{}{RESET}\n", line.trim_end()),
@@ -165,7 +165,7 @@ fn trim_line_ends(text: &str) -> String {
     text.lines().map(line).collect()
 }
 
-/// What a workload or another user named must not steer the terminal, nor break a row.
+/// Replaces control characters, so that untrusted text cannot inject escape sequences or break a row.
 pub fn plain(text: &str) -> String {
     text.chars()
         .map(|c| match c {
@@ -176,9 +176,9 @@ pub fn plain(text: &str) -> String {
         .collect()
 }
 
-/// A cell of a CSV, quoted by RFC 4180 where it must be.
+/// Escapes a CSV field, quoting it as RFC 4180 requires.
 pub fn csv_cell(text: &str) -> String {
-    // A leading = + - @ makes a spreadsheet compute what another user wrote.
+    // Prevent formula injection: spreadsheets evaluate cells that start with = + - or @.
     let guarded = if text.starts_with(['=', '+', '-', '@']) {
         format!("'{text}")
     } else {
@@ -191,7 +191,7 @@ pub fn csv_cell(text: &str) -> String {
     }
 }
 
-/// Text that stays text in HTML and SVG.
+/// Escapes text for HTML and SVG.
 pub fn escape_markup(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")

@@ -64,7 +64,7 @@ fn shortens_long_name_only_on_terminal() {
     assert_eq!(short_name(&name, Paint::default()), name);
 }
 
-/// Words that begin with the letter of their column, so that the output shows where each belongs.
+/// Generates words that start with their column's letter, so that each can be traced in the output.
 fn generated_cell(rng: &mut Rng, column: char, max_words: usize) -> String {
     let chars = ['x', 'y', '7', '-', '=', '/', 'é', '模'];
     let words = (0..rng.usize(1..=max_words)).map(|_| {

@@ -1,14 +1,13 @@
-//! The names of the files in a zip. Frameworks write their models as zips, and tell themselves apart by
-//! what is in them.
+//! Lists the entries of a zip file, which identify the framework that saved a model.
 //!
-//! Nothing is ever unpacked, and no more is read than the bounds say, whatever a header promises.
+//! Nothing is decompressed, and reads are bounded regardless of the sizes in the headers.
 
 use std::io::{self, Read, Seek, SeekFrom};
 
-/// Every zip begins so; an empty one does not, and is no model.
+/// Local file header signature, which starts every non-empty zip.
 pub const MAGIC: &[u8] = b"PK\x03\x04";
 
-/// A zip's directory stands at its end, before a comment of up to so many bytes.
+/// Maximum size of the end-of-central-directory record, including its comment.
 const MAX_EOCD_BYTES: u64 = 22 + 0xffff;
 const MAX_DIRECTORY_BYTES: u64 = 1 << 20;
 const EOCD_MAGIC: &[u8] = b"PK\x05\x06";
@@ -21,11 +20,11 @@ const DIRECTORY_ENTRY_MAGIC: &[u8] = b"PK\x01\x02";
 pub struct ZipEntry {
     /// Path within the zip.
     pub name: String,
-    /// Where it begins, and how long it is when it is stored as it is.
+    /// Header offset and data size, if the entry is uncompressed.
     stored_range: Option<(u64, u64)>,
 }
 
-/// What is in a zip, as far as the bounds go; empty where its directory cannot be read.
+/// Lists a zip's entries, up to the directory size limit. Returns an empty list if the directory is invalid.
 pub fn entries(file: &mut (impl Read + Seek)) -> io::Result<Vec<ZipEntry>> {
     let size = file.seek(SeekFrom::End(0))?;
     let tail = read_at(file, size.saturating_sub(MAX_EOCD_BYTES), MAX_EOCD_BYTES)?;
@@ -37,7 +36,7 @@ pub fn entries(file: &mut (impl Read + Seek)) -> io::Result<Vec<ZipEntry>> {
     };
     let mut length = read_le(&tail, end + 12, 4);
     let mut offset = read_le(&tail, end + 16, 4);
-    // More than 4 GiB: the real figures stand elsewhere.
+    // Archives over 4 GiB store the real values in the ZIP64 end record.
     if offset == Some(0xffff_ffff)
         && let Some(locator) = end.checked_sub(20)
         && tail[locator..].starts_with(ZIP64_LOCATOR_MAGIC)
@@ -83,7 +82,7 @@ pub fn entries(file: &mut (impl Read + Seek)) -> io::Result<Vec<ZipEntry>> {
     Ok(found)
 }
 
-/// The bytes of an entry that is stored as it is; none of one that is compressed.
+/// Returns a reader for an uncompressed entry, or `None` for a compressed one.
 pub fn open<'a, F: Read + Seek>(
     file: &'a mut F,
     entry: &ZipEntry,
@@ -103,10 +102,10 @@ pub fn open<'a, F: Read + Seek>(
     Ok(Some(file.take(size)))
 }
 
-/// So many bytes from a place on, or as many as there are.
+/// Reads up to `length` bytes at offset `at`.
 fn read_at(file: &mut (impl Read + Seek), at: u64, length: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    // Past the end there is nothing; past what a file can hold there is not even a place.
+    // Seeking beyond `i64::MAX` fails, so treat such an offset as end of file.
     if i64::try_from(at).is_ok() {
         file.seek(SeekFrom::Start(at))?;
         file.take(length).read_to_end(&mut bytes)?;
@@ -114,7 +113,7 @@ fn read_at(file: &mut (impl Read + Seek), at: u64, length: u64) -> io::Result<Ve
     Ok(bytes)
 }
 
-/// A number of up to eight bytes, the lowest first.
+/// Reads a little-endian integer of up to eight bytes.
 fn read_le(bytes: &[u8], at: usize, length: usize) -> Option<u64> {
     let mut number = [0; 8];
     number[..length].copy_from_slice(bytes.get(at..at.checked_add(length)?)?);

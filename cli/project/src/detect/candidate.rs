@@ -1,31 +1,31 @@
-//! What a folder of files may be: frameworks, and how a model of one is loaded.
+//! Types for model detection: frameworks, candidates and load plans.
 
 use super::content::Content;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A framework, by the name that it has in the registry.
+/// A framework supported by the model registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Framework {
-    /// Hugging Face.
+    /// Hugging Face Transformers.
     Transformers,
-    /// And Keras.
+    /// TensorFlow and Keras.
     Tensorflow,
     /// LightGBM.
     Lightgbm,
     /// XGBoost.
     Xgboost,
-    /// scikit-learn, and what is made like it.
+    /// scikit-learn and compatible estimators.
     Sklearn,
     /// ONNX.
     Onnx,
     /// PyTorch.
     Pytorch,
-    /// Any object with a method `predict`.
+    /// Any pickled object with a `predict` method.
     Pickle,
 }
 
 impl Framework {
-    /// All of them, with the names that people have for them; the first is the registry's.
+    /// All frameworks, each with its canonical name followed by aliases.
     pub const ALL: [(Framework, &'static [&'static str]); 8] = [
         (Framework::Transformers, &["transformers", "huggingface"]),
         (Framework::Tensorflow, &["tensorflow", "keras"]),
@@ -37,7 +37,7 @@ impl Framework {
         (Framework::Pickle, &["pickle", "custom"]),
     ];
 
-    /// The registry's name.
+    /// Returns the canonical name.
     pub fn name(self) -> &'static str {
         let is_self = |(framework, _): &&(Framework, _)| *framework == self;
         Self::ALL
@@ -46,12 +46,12 @@ impl Framework {
             .map_or("", |(_, names)| names[0])
     }
 
-    /// The registry's names of all of them.
+    /// Returns all canonical names, separated by commas.
     pub fn names() -> String {
         Self::ALL.map(|(_, names)| names[0]).join(", ")
     }
 
-    /// Reads any of the names.
+    /// Parses a canonical name or an alias.
     pub fn parse(text: &str) -> Option<Self> {
         let has_name = |(_, names): &&(_, &[&str])| names.contains(&text);
         Self::ALL
@@ -61,71 +61,71 @@ impl Framework {
     }
 }
 
-/// A file of the folder.
+/// A scanned file in a model folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileInfo {
-    /// Relative path, `/` between parts.
+    /// Relative path with `/` separators.
     pub path: String,
-    /// Its size.
+    /// File size.
     pub size_bytes: u64,
-    /// What it holds.
+    /// Detected format.
     pub content: Content,
 }
 
-/// What the folder may be.
+/// A possible model in the folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
-    /// Of which framework.
+    /// Framework that saved the model.
     pub framework: Framework,
-    /// How sure that is, of 100.
+    /// Confidence, from 0 to 100.
     pub score: u32,
-    /// Why: `model.pkl is a pickle of sklearn.pipeline.Pipeline`.
+    /// Evidence, such as `model.pkl is a pickle of sklearn.pipeline.Pipeline`.
     pub reason: String,
-    /// How it is loaded, or why it cannot be.
+    /// The load plan, or the reason that the model cannot be loaded.
     pub plan: Result<LoadPlan, LoadProblem>,
 }
 
-/// How a model is loaded: fields of its manifest.
+/// Manifest fields that describe how to load a model.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LoadPlan {
-    /// As `platform-server` names formats.
+    /// Format name used by `platform-server`.
     pub format: &'static str,
-    /// What is loaded, within the folder.
+    /// Path to load, relative to the model folder.
     pub path: String,
-    /// Class with its module, where the files say it.
+    /// Fully qualified class name, if known.
     pub class: Option<String>,
-    /// Loading it runs code that it brings.
+    /// Whether loading executes code from the model files.
     pub loads_code: bool,
-    /// PyTorch: the file with the whole module.
+    /// File that contains the complete PyTorch module.
     pub module: Option<String>,
-    /// Transformers: the task of its pipeline.
+    /// Task of the Transformers pipeline.
     pub pipeline: Option<&'static str>,
-    /// Python files that define classes, by their modules.
+    /// Module name and path of each Python file that defines a required class.
     pub sources: Vec<(String, String)>,
-    /// Packages that it needs.
+    /// Required packages.
     pub packages: BTreeSet<&'static str>,
-    /// Releases of packages that wrote it.
+    /// Versions of the packages that saved the model.
     pub versions: BTreeMap<&'static str, String>,
-    /// Modules that it needs, and that neither the folder nor a known package brings.
+    /// Imported modules that neither the folder nor a known package provides.
     pub unknown_modules: BTreeSet<String>,
 }
 
-/// Why a model cannot be loaded from these files, and what would help.
+/// Explanation of why a detected model cannot be loaded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoadProblem {
-    /// Why.
+    /// Description of the problem.
     pub reason: String,
-    /// What to do.
+    /// Suggested fix.
     pub hint: String,
 }
 
 impl Candidate {
-    /// The file or folder that is loaded.
+    /// Returns the path to load, or an empty string if the model is not loadable.
     pub fn path(&self) -> &str {
         self.plan.as_ref().map_or("", |plan| &plan.path)
     }
 
-    /// Whether its file is called model, as most people call the one that matters.
+    /// Returns whether the file is named `model.*`, the convention for the main file.
     pub fn is_named_model(&self) -> bool {
         let name = self.path().rsplit('/').next().unwrap_or_default();
         name.split('.').next() == Some("model")
@@ -133,7 +133,7 @@ impl Candidate {
 }
 
 impl FileInfo {
-    /// Its path, and what it holds where that is known.
+    /// Formats the path and, if known, the kind of content.
     pub fn describe(&self) -> String {
         let kind = match &self.content {
             Content::Safetensors => "weights only",

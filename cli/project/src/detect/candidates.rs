@@ -1,4 +1,4 @@
-//! What each file may be the model of, and how that would be loaded: one rule for each format.
+//! Derives model candidates and load plans from scanned files, with one rule per format.
 
 use super::candidate::{Candidate, FileInfo, Framework, LoadPlan, LoadProblem};
 use super::content::{Content, TransformersConfig};
@@ -6,7 +6,7 @@ use super::packages;
 use super::pickle::{PickleImport, PickleInfo};
 use std::collections::BTreeSet;
 
-/// Modules of Python itself that pickles name.
+/// Standard library modules that commonly appear in pickles.
 const STDLIB_MODULES: &[&str] = &[
     "__builtin__",
     "_codecs",
@@ -35,7 +35,7 @@ const STDLIB_MODULES: &[&str] = &[
     "uuid",
     "zoneinfo",
 ];
-/// Ends of the names of scikit-learn's classes that change inputs and predict nothing.
+/// Name suffixes of scikit-learn classes that transform inputs and cannot predict.
 const PREPROCESSOR_SUFFIXES: &[&str] = &[
     "Scaler",
     "Encoder",
@@ -46,10 +46,10 @@ const PREPROCESSOR_SUFFIXES: &[&str] = &[
     "Discretizer",
     "Selector",
 ];
-/// What PyTorch's weights are made of; a module is named before any of these.
+/// Modules imported by a PyTorch state dict. A pickled `nn.Module` imports its own class before any of these.
 const STATE_DICT_MODULES: &[&str] = &["collections", "torch", "torch._utils"];
 
-/// Every candidate, in the order of the files.
+/// Returns all candidates, in file order.
 pub fn candidates(files: &[FileInfo]) -> Vec<Candidate> {
     files
         .iter()
@@ -72,7 +72,6 @@ fn single_candidate(
     }]
 }
 
-/// The plan of a model that is this one file.
 fn single_file_plan(
     file: &FileInfo,
     format: &'static str,
@@ -195,12 +194,12 @@ fn xgboost_plan(
     require_extension(&file.path, &[extension])?;
     let mut plan = single_file_plan(file, format, &["xgboost"])?;
     plan.class = Some(format!("xgboost.{}", class.unwrap_or("Booster")));
-    // Its classes of scikit-learn's kind do not work without it.
+    // XGBoost's estimator classes require scikit-learn.
     plan.packages.extend(class.map(|_| "scikit-learn"));
     Ok(plan)
 }
 
-/// Which framework wrote a packed file cannot be seen: it may be either, and --framework says which.
+/// Returns two equally scored candidates for a compressed file that was not inspected. `--framework` must pick one.
 fn compressed_candidates(file: &FileInfo, codec: &str) -> Vec<Candidate> {
     let description = format!("compressed with {codec} and was not inspected");
     let frameworks = [
@@ -217,12 +216,11 @@ fn compressed_candidates(file: &FileInfo, codec: &str) -> Vec<Candidate> {
     candidates.collect()
 }
 
-/// The folder of a path, if it is in one.
 fn parent_folder(path: &str) -> Option<&str> {
     path.rsplit_once('/').map(|(folder, _)| folder)
 }
 
-/// Some libraries go by a file's name alone.
+/// Checks the file extension, which some libraries use to select the format.
 fn require_extension(path: &str, extensions: &[&str]) -> Result<(), LoadProblem> {
     if extensions.iter().any(|extension| path.ends_with(extension)) {
         return Ok(());
@@ -236,7 +234,6 @@ fn require_extension(path: &str, extensions: &[&str]) -> Result<(), LoadProblem>
     })
 }
 
-/// Names of the files beside a model.
 fn file_names_in<'a>(
     model_folder: Option<&'a str>,
     files: &'a [FileInfo],
@@ -259,7 +256,7 @@ fn has_tokenizer(model_folder: Option<&str>, files: &[FileInfo]) -> bool {
     file_names_in(model_folder, files).any(|name| tokenizer_files.contains(&name))
 }
 
-/// What a class of Transformers is for, by the end of its name.
+/// Infers the pipeline task from the suffix of a Transformers class name.
 fn pipeline_task(class: &str, tasks: &[(&str, &'static str)]) -> Option<&'static str> {
     let task = tasks.iter().find(|(suffix, _)| class.ends_with(suffix))?;
     Some(task.1)
@@ -296,7 +293,7 @@ fn transformers_plan(
         plan.versions.insert("transformers", version.clone());
     }
     if has(&["modules.json"]) {
-        // What the network answers is only where its vectors for texts begin.
+        // Sentence Transformers applies further modules, such as pooling, to the network's output.
         plan.class = Some("sentence_transformers.SentenceTransformer".to_owned());
         plan.packages.insert("sentence-transformers");
         return Ok(plan);
@@ -312,7 +309,7 @@ fn transformers_plan(
         }
     }
     if has_tokenizer(model_folder, files) {
-        // Numbers for each word of the vocabulary are no answer to a text.
+        // These heads return per-token logits, so a pipeline must decode them.
         let text_tasks = [
             ("ForCausalLM", "text-generation"),
             ("ForTokenClassification", "token-classification"),
@@ -327,7 +324,7 @@ fn transformers_plan(
     Ok(plan)
 }
 
-/// Whether `torch.save` was given a module, and not weights or a checkpoint with all kinds of things.
+/// Returns whether `torch.save` stored an `nn.Module`, rather than a state dict or a checkpoint.
 fn is_module(pickled: &PickleInfo) -> bool {
     let is_state_dict_import =
         |name: &PickleImport| STATE_DICT_MODULES.contains(&name.module.as_str());
@@ -352,7 +349,7 @@ fn torch_plan(
     }
     let name = file.path.rsplit('/').next().unwrap_or_default();
     let plan = LoadPlan {
-        // The module is read whole, wherever its weights are.
+        // With `module` set, the server loads the complete module despite this format name.
         format: "state_dict",
         path: file.path.clone(),
         module: Some(name.to_owned()),
@@ -368,7 +365,7 @@ fn pickle_candidates(
     is_compressed: bool,
     files: &[FileInfo],
 ) -> Vec<Candidate> {
-    // A class that cloudpickle took along is named nowhere.
+    // cloudpickle stores a class by value, so its name is not among the imports.
     let is_by_value = pickled
         .imports
         .first()
@@ -426,7 +423,7 @@ fn pickle_candidates(
         reason: format!("{:?} is {description}", file.path),
         plan,
     };
-    // Whatever else it is, it is one, and may be asked for as that.
+    // Add a low-scoring generic candidate, so that `--framework pickle` works for any pickle.
     let as_pickle = (framework != Framework::Pickle).then(|| Candidate {
         framework: Framework::Pickle,
         score: 10,
@@ -435,7 +432,7 @@ fn pickle_candidates(
     [candidate].into_iter().chain(as_pickle).collect()
 }
 
-/// Adds what the pickle within imports: packages by their modules, and the folder's own code.
+/// Adds the packages and local source files that the pickle imports.
 fn with_imports(
     mut plan: LoadPlan,
     pickled: &PickleInfo,
@@ -472,7 +469,6 @@ fn with_imports(
     Ok(plan)
 }
 
-/// The script that defines a class.
 fn find_script_defining<'a>(class: &str, files: &'a [FileInfo]) -> Option<&'a str> {
     let defines = |file: &&FileInfo| match &file.content {
         Content::Python(classes) => classes.iter().any(|defined| defined == class),
@@ -481,7 +477,6 @@ fn find_script_defining<'a>(class: &str, files: &'a [FileInfo]) -> Option<&'a st
     files.iter().find(defines).map(|file| file.path.as_str())
 }
 
-/// The file of a module.
 fn find_module_file<'a>(module: &str, files: &'a [FileInfo]) -> Option<&'a str> {
     let path = module.replace('.', "/");
     let (file, package) = (format!("{path}.py"), format!("{path}/__init__.py"));

@@ -1,6 +1,6 @@
-//! What a file holds, by its bytes: the same ending may stand for anything.
+//! Detects a file's format from its content, because extensions are unreliable.
 //!
-//! A few KiB are read of most files, and never more than [`super::pickle`] and [`super::archive`] allow.
+//! Most formats need only the header. [`super::pickle`] and [`super::archive`] bound any further reads.
 
 use super::archive::{self, ZipEntry};
 use super::pickle::{self, PickleInfo};
@@ -8,14 +8,14 @@ use flate2::bufread::{GzDecoder, ZlibDecoder};
 use serde::Deserialize;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 
-/// Enough for the beginning of every format.
+/// Prefix length that covers the header of every supported format.
 const HEAD_BYTES: u64 = 64 << 10;
-/// Settings of a model, and Python code that defines its class, are far smaller.
+/// Size limit for model configurations and Python sources, which are normally far smaller.
 const MAX_TEXT_BYTES: u64 = 1 << 20;
-/// Packed by two bytes, a terabyte of zeros is a gigabyte: so much is unpacked, and thrown away as it comes.
+/// Limit on streamed decompression, as a guard against decompression bombs.
 const MAX_DECOMPRESSED_BYTES: u64 = 16 << 20;
 
-/// What a file holds.
+/// Detected format of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Content {
     /// `torch.jit.save`: code with its weights.
@@ -24,64 +24,64 @@ pub enum Content {
     Torch(PickleInfo),
     /// `pickle.dump` or `joblib.dump`.
     Pickle {
-        /// What it would import.
+        /// Result of scanning the pickle.
         pickled: PickleInfo,
-        /// It is packed, which joblib alone reads by itself.
+        /// Whether the pickle is compressed, in which case only joblib can load it directly.
         is_compressed: bool,
     },
-    /// Packed by this, as joblib can do it, and not looked into.
+    /// Data compressed with the named joblib codec, and not inspected.
     Compressed(&'static str),
     /// `skops.io.dump`.
     Skops,
-    /// Keras' own archive.
+    /// A `.keras` archive.
     Keras,
-    /// HDF5: Keras before its own archive, and much else.
+    /// HDF5, used by legacy Keras among others.
     Hdf5 {
-        /// Keras has described a whole model in it.
+        /// Whether the file contains a Keras model configuration.
         has_model: bool,
     },
-    /// What TensorFlow serves, with the folder it stands in.
+    /// The `saved_model.pb` of a TensorFlow SavedModel folder.
     SavedModel,
     /// ONNX.
     Onnx,
-    /// XGBoost's own format, and the class that wrote it when that was one of scikit-learn's kind.
+    /// XGBoost's native format.
     Xgboost {
-        /// JSON, else UBJSON.
+        /// Whether the encoding is JSON rather than UBJSON.
         is_json: bool,
-        /// `XGBClassifier`.
+        /// Estimator class that saved the model, such as `XGBClassifier`.
         class: Option<&'static str>,
     },
-    /// LightGBM's own format.
+    /// LightGBM's native format.
     Lightgbm,
     /// Weights without a model.
     Safetensors,
-    /// Weights for llama.cpp and its like.
+    /// Weights for llama.cpp and similar runtimes.
     Gguf,
-    /// `config.json` of a model for transformers.
+    /// `config.json` of a Transformers model.
     Transformers(TransformersConfig),
     /// Python code, and the classes that it defines.
     Python(Vec<String>),
-    /// Nothing that is known here.
+    /// An unrecognised format.
     Other,
 }
 
-/// What matters of `config.json`.
+/// The fields of `config.json` that detection uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct TransformersConfig {
-    /// Classes that read it, the first of them the one that wrote it.
+    /// Classes that can load the model. The first one saved it.
     #[serde(default)]
     pub architectures: Vec<String>,
-    /// Kind of model.
+    /// Model family, such as `bert`.
     pub model_type: Option<String>,
-    /// Release that wrote it.
+    /// Transformers version that saved the model.
     pub transformers_version: Option<String>,
 }
 
-/// Looks at a file; `path` is consulted where bytes alone do not say what they are for.
+/// Detects the format of a file, using `path` only if the content is ambiguous.
 ///
 /// # Errors
 ///
-/// When it cannot be read.
+/// Fails if the file cannot be read.
 pub fn recognise(file: &mut (impl Read + Seek), path: &str) -> io::Result<Content> {
     let size = file.seek(SeekFrom::End(0))?;
     file.rewind()?;
@@ -142,13 +142,13 @@ pub fn recognise(file: &mut (impl Read + Seek), path: &str) -> io::Result<Conten
             scan_compressed(ZlibDecoder::new(file))?
         }
         _ if head.starts_with(TORCH_LEGACY_MAGIC) => {
-            // Its magic number, its version and the machine's sizes are pickles of their own.
+            // Skip the three leading pickles: magic number, protocol version and system information.
             for _ in 0..3 {
                 pickle::scan(&mut file)?;
             }
             return Ok(Content::Torch(pickle::scan(&mut file)?));
         }
-        // Text would be read as opcodes too: the oldest protocols are believed by their ending.
+        // Protocols 0 and 1 have no magic number and resemble text, so they require a pickle extension.
         [0x80, 2..=5, ..] => pickle::scan(&mut file)?,
         _ if ["pkl", "pickle", "joblib", "sav"].contains(&extension) => pickle::scan(&mut file)?,
         _ => return Ok(Content::Other),
@@ -163,7 +163,7 @@ pub fn recognise(file: &mut (impl Read + Seek), path: &str) -> io::Result<Conten
     })
 }
 
-/// How `torch.save` began before it wrote zips.
+/// Magic number of the `torch.save` format that predates zip archives.
 const TORCH_LEGACY_MAGIC: &[u8] = b"\x80\x02\x8a\x0a\x6c\xfc\x9c\x46\xf9\x20\x6a\xa8\x50\x19.";
 
 fn recognise_zip(file: &mut (impl Read + Seek)) -> io::Result<Content> {
@@ -175,7 +175,7 @@ fn recognise_zip(file: &mut (impl Read + Seek)) -> io::Result<Content> {
     if has("config.json") && has("model.weights.h5") {
         return Ok(Content::Keras);
     }
-    // PyTorch puts all into one folder, named after the file.
+    // PyTorch puts all entries in one top-level folder named after the file.
     let find_nested = |name: &str| -> Option<&ZipEntry> {
         let is_match = |entry: &&ZipEntry| {
             entry
@@ -197,12 +197,12 @@ fn recognise_zip(file: &mut (impl Read + Seek)) -> io::Result<Content> {
     })
 }
 
-/// A pickle in a stream that is unpacked as it is read. One that breaks off shows what came before.
+/// Scans a pickle in a decompressing stream. A truncated stream gives a partial result.
 fn scan_compressed(stream: impl Read) -> io::Result<PickleInfo> {
     use io::ErrorKind::{InvalidData, InvalidInput};
     let mut stream = BufReader::new(stream.take(MAX_DECOMPRESSED_BYTES));
     match pickle::scan(&mut stream) {
-        // Not the disk's fault, but that of what is on it.
+        // These errors indicate corrupt data rather than an I/O failure.
         Err(error) if matches!(error.kind(), InvalidInput | InvalidData) => {
             Ok(PickleInfo::default())
         }
@@ -217,7 +217,7 @@ fn read_all(file: &mut (impl Read + Seek)) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// What joblib may pack with and is not unpacked here.
+/// Detects the joblib compression codecs that this module does not decompress.
 fn compression_codec(head: &[u8]) -> Option<&'static str> {
     let known: [(&[u8], &str); 4] = [
         (b"\xfd7zXZ\x00", "xz"),
@@ -231,7 +231,7 @@ fn compression_codec(head: &[u8]) -> Option<&'static str> {
         .map(|(_, name)| name)
 }
 
-/// Whether it is XGBoost's, and then whether it is JSON: an object whose first or second key is `learner`.
+/// Detects XGBoost by its leading `learner` key. Returns `Some(true)` for JSON and `Some(false)` for UBJSON.
 fn detect_xgboost(head: &[u8]) -> Option<bool> {
     const UBJSON: &[u8] = b"{L\x00\x00\x00\x00\x00\x00\x00\x07learner{";
     if head.starts_with(UBJSON) {
@@ -246,7 +246,7 @@ fn detect_xgboost(head: &[u8]) -> Option<bool> {
     text.starts_with(b"{\"learner\":{").then_some(true)
 }
 
-/// XGBoost's classes of scikit-learn's kind leave a note of what they are.
+/// Infers the class from the `_estimator_type` attribute that XGBoost's scikit-learn wrappers save.
 fn xgboost_class(head: &[u8]) -> Option<&'static str> {
     let text = String::from_utf8_lossy(head);
     let (_, tail) = text.split_once("_estimator_type")?;
@@ -261,17 +261,17 @@ fn xgboost_class(head: &[u8]) -> Option<&'static str> {
     .map(|(_, class)| class)
 }
 
-/// A header of JSON behind its length.
+/// Checks for a length-prefixed JSON header.
 fn is_safetensors(head: &[u8], size: u64) -> bool {
     let length = head.first_chunk().map(|bytes| u64::from_le_bytes(*bytes));
     length.is_some_and(|length| (2..size).contains(&length)) && head[8..].starts_with(b"{\"")
 }
 
-/// Whether it is a protocol buffer whose fields are those of an ONNX model, up to its graph.
+/// Checks that the protobuf fields up to the graph match an ONNX `ModelProto`.
 fn is_onnx(head: &[u8], size: u64) -> bool {
-    /// The version of the format: files begin with it.
+    /// Tag of `ir_version`, the first field in the file.
     const IR_VERSION: u64 = 0x08;
-    /// Who made it, with which version, for what, and what it says of itself.
+    /// Tags of `producer_name`, `producer_version`, `domain` and `doc_string`.
     const STRING_FIELDS: [u64; 4] = [0x12, 0x1a, 0x22, 0x32];
     const MODEL_VERSION: u64 = 0x28;
     const GRAPH: u64 = 0x3a;
@@ -294,7 +294,7 @@ fn is_onnx(head: &[u8], size: u64) -> bool {
     false
 }
 
-/// A number as protocol buffers write it: seven bits a byte, the lowest first.
+/// Decodes a protobuf varint and advances `rest`.
 fn varint(rest: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for index in 0..9 {
@@ -308,7 +308,7 @@ fn varint(rest: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// Classes that Python code defines at its top.
+/// Returns the names of the top-level classes in Python source.
 fn classes(code: &[u8]) -> Vec<String> {
     let code = String::from_utf8_lossy(code);
     let class = |line: &str| {

@@ -1,10 +1,9 @@
-//! Which framework a folder's model is of, found by what its files hold, and how it is to be loaded.
+//! Detects the framework of a saved model and how to load it.
 //!
-//! Each file is looked at by [`content`]; from there on all is a function of what was seen. A candidate
-//! says why it is one and how sure that is; where two are as good, nobody guesses and `--framework` settles
-//! it. What is answered is what `platform-server` can load (`server/loading.py` in the SDK).
+//! [`content`] inspects each file; all later steps are pure. Each candidate has a reason and a score, and an unresolved
+//! tie is an error. Load plans must match what `platform-server` supports (`server/loading.py` in the SDK).
 //!
-//! Architecture invariant: nothing of a model is ever run or loaded here.
+//! Architecture invariant: detection never loads or executes a model.
 
 mod archive;
 mod candidate;
@@ -19,22 +18,21 @@ pub use candidates::candidates;
 use cli_output::failure::Failure;
 use std::collections::BTreeSet;
 
-/// Files that an error names.
+/// Maximum number of files listed in an error message.
 const MAX_LISTED_FILES: usize = 8;
 
-/// The candidate that is meant, and the others that could be. `asked` settles it.
+/// Returns the best candidate and the loadable alternatives, restricted to the `requested` framework if given.
 ///
 /// # Errors
 ///
-/// Nothing was recognised, or cannot be loaded, or several are as good: with what was found, what is
-/// allowed and what to do.
+/// Fails if no model is recognised, none is loadable, or the best candidates are tied.
 pub fn choose(
     files: &[FileInfo],
     requested: Option<Framework>,
 ) -> Result<(Candidate, Vec<Candidate>), Failure> {
     let mut found = candidates(files);
     found.retain(|candidate| requested.is_none_or(|requested| candidate.framework == requested));
-    // What can be loaded goes first, however sure the rest is.
+    // Loadable candidates come first, regardless of score.
     found.sort_by_key(|candidate| std::cmp::Reverse((candidate.plan.is_ok(), candidate.score)));
     let Some(best) = found.first().cloned() else {
         return Err(no_model_error(files, requested));

@@ -1,6 +1,6 @@
-//! Which package brings a module, where the two have different names, and what each framework needs.
+//! Maps Python modules to the packages that provide them.
 
-/// Modules that models are made of, with the package that an index knows.
+/// Top-level modules common in models, with their PyPI packages. Sorted for binary search.
 const MODULE_PACKAGES: &[(&str, &str)] = &[
     ("PIL", "pillow"),
     ("catboost", "catboost"),
@@ -32,7 +32,7 @@ const MODULE_PACKAGES: &[(&str, &str)] = &[
     ("xgboost", "xgboost"),
 ];
 
-/// The package that brings a module, where that is known.
+/// Returns the package that provides `module`, if known.
 pub fn for_module(module: &str) -> Option<&'static str> {
     let top = module.split('.').next().unwrap_or_default();
     MODULE_PACKAGES

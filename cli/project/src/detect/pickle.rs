@@ -1,66 +1,64 @@
-//! What a pickle would import if it were loaded, read off its opcodes.
+//! Scans a pickle's opcodes to find its imports.
 //!
-//! Architecture invariant: nothing here is ever loaded, called or imported, and a file costs no more time
-//! or memory than the bounds below, whoever wrote it. What is found says which framework wrote a pickle,
-//! not whether it is harmless: that is for the sandbox in which models are loaded.
+//! Architecture invariant: nothing is loaded, called or imported, and the limits below bound time and memory for any
+//! input. The scan identifies the framework and is not a security check: models are loaded in a sandbox.
 
 use super::packages;
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Read};
 
-/// Opcodes that are looked at: some tens of milliseconds. What a model is stands at its beginning.
+/// Limits a scan to tens of milliseconds. The model's class appears near the start.
 const MAX_OPCODES: usize = 2_000_000;
-/// Bytes of text and of numbers between them.
+/// Maximum bytes read, including opcode arguments.
 const MAX_BYTES: u64 = 64 << 20;
-/// Names that are kept, and texts that later opcodes may refer to.
 const MAX_IMPORTS: usize = 100;
 const MAX_MEMO_STRINGS: usize = 10_000;
-/// No module, class or version is longer.
+/// Upper bound on the length of a module name, class name or version.
 const MAX_STRING_BYTES: usize = 256;
-/// Behind an array joblib goes on; what it needs from there on is looked for in so many bytes.
+/// Number of bytes searched for further imports after the first joblib array starts.
 const TAIL_SCAN_BYTES: u64 = 4 << 20;
 
 const JOBLIB_ARRAY: &str = "joblib.numpy_pickle.NumpyArrayWrapper";
 const SKLEARN_VERSION: &str = "_sklearn_version";
 
-/// What was seen of a pickle.
+/// Result of scanning a pickle.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PickleInfo {
-    /// Classes and functions that it would import, in order, with their modules.
+    /// Imported classes and functions, in order of appearance.
     pub imports: Vec<PickleImport>,
-    /// What it holds when that is no object with methods: `a dict`.
+    /// Description of the top-level value if it is a built-in container, such as `a dict`.
     pub container: Option<&'static str>,
-    /// The release of scikit-learn that wrote it: others may not read it.
+    /// scikit-learn version that wrote the pickle. Other versions may fail to load it.
     pub sklearn_version: Option<String>,
-    /// Joblib wrote it: there are arrays between the opcodes, and pickle itself cannot read it.
+    /// Whether joblib embedded raw arrays between the opcodes, which plain pickle cannot read.
     pub has_arrays: bool,
-    /// It was read to its end.
+    /// Whether the scan reached the STOP opcode.
     pub is_complete: bool,
 }
 
-/// A class or a function.
+/// A class or function that a pickle imports.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PickleImport {
-    /// `sklearn.pipeline`.
+    /// Module path, such as `sklearn.pipeline`.
     pub module: String,
-    /// `Pipeline`.
+    /// Name within the module, such as `Pipeline`.
     pub name: String,
 }
 
 impl PickleImport {
-    /// `sklearn`.
+    /// Returns the top-level package, such as `sklearn`.
     pub fn package(&self) -> &str {
         self.module.split('.').next().unwrap_or_default()
     }
 
-    /// `sklearn.pipeline.Pipeline`.
+    /// Returns the qualified name, such as `sklearn.pipeline.Pipeline`.
     pub fn qualified_name(&self) -> String {
         format!("{}.{}", self.module, self.name)
     }
 }
 
 impl PickleInfo {
-    /// The class of what it holds: the first that is imported, but for what only puts objects together.
+    /// Returns the class of the pickled object: the first import that is not a reconstruction helper.
     pub fn class(&self) -> Option<&PickleImport> {
         let helper_modules = [
             "copyreg",
@@ -75,15 +73,15 @@ impl PickleInfo {
     }
 }
 
-/// What follows an opcode.
+/// Encoding of an opcode's argument.
 enum Argument {
-    /// So many bytes.
+    /// A fixed number of bytes.
     Fixed(u64),
-    /// A line.
+    /// One newline-terminated line.
     Line,
-    /// Two lines.
+    /// Two lines: a module and a name.
     TwoLines,
-    /// Bytes, behind their number in so many bytes.
+    /// Data preceded by a length field of the given width in bytes.
     LengthPrefixed(u64),
 }
 
@@ -128,11 +126,11 @@ fn argument(opcode: u8) -> Option<Argument> {
     })
 }
 
-/// Reads opcodes until the end, the first that is none, or a bound.
+/// Scans until STOP, an unknown opcode or a limit.
 ///
 /// # Errors
 ///
-/// When the file cannot be read. One that ends in the middle is no error.
+/// Fails if reading fails. A truncated pickle is not an error.
 pub fn scan(source: &mut impl BufRead) -> io::Result<PickleInfo> {
     let mut scan = PickleScanner {
         source: source.take(MAX_BYTES),
@@ -151,12 +149,12 @@ pub fn scan(source: &mut impl BufRead) -> io::Result<PickleInfo> {
 struct PickleScanner<R> {
     source: io::Take<R>,
     info: PickleInfo,
-    /// Texts that later opcodes may refer to, by their number.
+    /// Strings in the pickle memo, by index.
     memo: BTreeMap<u64, String>,
     memo_len: u64,
-    /// The two things pushed last, where they are texts.
+    /// The two most recently pushed values, if they are strings.
     top: [Option<String>; 2],
-    /// The first two opcodes that make something, and the last.
+    /// The first two value-producing opcodes and the latest one.
     opcodes: [u8; 3],
 }
 
@@ -172,7 +170,7 @@ impl<R: BufRead> PickleScanner<R> {
                 self.info.container = container_kind(self.opcodes);
                 return Ok(());
             }
-            // Behind the object that stands for an array are the array's own bytes.
+            // Raw array data follows the BUILD opcode of a joblib array wrapper.
             if opcode == b'b' && self.info.has_arrays {
                 self.info.container = container_kind([self.opcodes[0], self.opcodes[1], opcode]);
                 return self.scan_after_arrays();
@@ -193,7 +191,7 @@ impl<R: BufRead> PickleScanner<R> {
                         self.memoize(number);
                         return Ok(());
                     }
-                    // Version and frame push nothing.
+                    // PROTO and FRAME push nothing.
                     0x80 | 0x95 => return Ok(()),
                     _ => None,
                 }
@@ -260,7 +258,7 @@ impl<R: BufRead> PickleScanner<R> {
         }
     }
 
-    /// Keeps the newest text under its number. Whatever else is remembered takes a number too.
+    /// Stores the top of the stack in the memo if it is a string. Other values only consume the index.
     fn memoize(&mut self, number: u64) {
         self.memo_len = self.memo_len.max(number.saturating_add(1));
         if let Some(text) = &self.top[1]
@@ -270,8 +268,7 @@ impl<R: BufRead> PickleScanner<R> {
         }
     }
 
-    /// Behind the first array only what matters is looked for: what else it would import, and which release
-    /// wrote it.
+    /// Searches the bytes after the first array for further imports and the scikit-learn version.
     fn scan_after_arrays(&mut self) -> io::Result<()> {
         let mut rest = Vec::new();
         (&mut self.source)
@@ -300,14 +297,14 @@ impl<R: BufRead> PickleScanner<R> {
             .take(MAX_STRING_BYTES as u64)
             .read_until(b'\n', &mut line)?;
         if line.pop() != Some(b'\n') {
-            // Longer than any name: numbers are, and nothing is to be learned from them.
+            // The line is too long to be a name, so skip it.
             self.source.skip_until(b'\n')?;
             return Ok(String::new());
         }
         Ok(String::from_utf8_lossy(&line).into_owned())
     }
 
-    /// Passes over bytes, keeping them where they are a text that matters.
+    /// Consumes `length` bytes and returns them if they are a short string.
     fn bytes(&mut self, length: u64, is_text: bool) -> io::Result<Option<String>> {
         if is_text && length <= MAX_STRING_BYTES as u64 {
             let mut text = vec![0; length as usize];
@@ -322,7 +319,7 @@ impl<R: BufRead> PickleScanner<R> {
     }
 }
 
-/// What an object without methods is, by the first two opcodes that made something and the last.
+/// Identifies a top-level dict, list or tuple from the first two value-producing opcodes and the last one.
 fn container_kind([first, second, last]: [u8; 3]) -> Option<&'static str> {
     match (first, second, last) {
         (b'}', ..) | (b'(', b'd', _) => Some("a dict"),
@@ -332,14 +329,14 @@ fn container_kind([first, second, last]: [u8; 3]) -> Option<&'static str> {
     }
 }
 
-/// Short texts as opcodes write them, wherever they are among other bytes.
+/// Finds SHORT_BINUNICODE strings in arbitrary bytes.
 fn find_short_strings(bytes: &[u8]) -> Vec<&str> {
     let mut found = Vec::new();
     let mut rest = bytes;
     while let Some(at) = rest.iter().position(|byte| *byte == 0x8c) {
         rest = &rest[at + 1..];
         let text = rest.split_first().and_then(|(length, tail)| {
-            // What is written for the first time is remembered.
+            // The first occurrence of a string is followed by MEMOIZE.
             let (text, next) = tail.split_at_checked(usize::from(*length))?;
             let is_text = next.first() == Some(&0x94) && text.iter().all(u8::is_ascii_graphic);
             str::from_utf8(text)

@@ -1,4 +1,4 @@
-//! Models as their frameworks write them (`fixtures/make.py`), and files that were made to do harm.
+//! Tests detection on real saved models (`fixtures/make.py`) and on malicious files.
 
 use super::content::{Content, recognise};
 use super::*;
@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Cursor, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
-/// Repeats a text for ever: whoever reads it returns only if it has a bound.
+/// A reader that repeats its bytes forever, so only a bounded scan terminates.
 struct EndlessReader(std::iter::Cycle<std::slice::Iter<'static, u8>>);
 
 impl Read for EndlessReader {
@@ -19,7 +19,6 @@ impl Read for EndlessReader {
     }
 }
 
-/// Counts what is read of a file.
 struct CountingReader<R> {
     source: R,
     read_bytes: usize,
@@ -55,7 +54,7 @@ fn file_info(path: &str, bytes: &[u8]) -> FileInfo {
     }
 }
 
-/// Framework, format and class of a folder.
+/// Returns the detected framework, format and class.
 fn detect(files: &[FileInfo]) -> Result<(Framework, &'static str, Option<String>), Failure> {
     let (chosen, _) = choose(files, None)?;
     let plan = chosen.plan.expect("chosen model should be loadable");
@@ -178,7 +177,7 @@ fn extracts_packages_and_sklearn_version_from_pickle() {
         assert!(!plan.packages.contains("xgboost"), "{name}: {plan:?}");
         assert_eq!(plan.unknown_modules, BTreeSet::new(), "{name}");
     }
-    // It stands behind the arrays of the step before it.
+    // The XGBoost step comes after the arrays of the previous pipeline step.
     let both = plan("sklearn-with-xgboost.joblib");
     assert!(both.packages.contains("xgboost"), "{both:?}");
 }
@@ -214,7 +213,7 @@ fn transformers_model_outranks_other_files() {
     let class = Some("transformers.BertForSequenceClassification".to_owned());
     let found = detect(&files).expect("model should be detected");
     assert_eq!(found, (Framework::Transformers, "save_pretrained", class));
-    // Without weights that it can be loaded from, what can be loaded is taken.
+    // Without the Transformers weights, the best loadable candidate wins.
     let (chosen, others) =
         choose(&[&files[..2], &files[3..]].concat(), None).expect("fallback should be detected");
     assert_eq!(chosen.framework, Framework::Onnx);
@@ -313,7 +312,7 @@ fn huge_sparse_file_is_not_read_fully() {
         recognise(&mut file, "model.pt").expect("read file"),
         Content::Other
     );
-    // The same behind the beginning of a zip.
+    // Repeat with a zip signature.
     file.write_all(b"PK\x03\x04").expect("write signature");
     assert_eq!(
         recognise(&mut file, "model.pt").expect("read file"),
@@ -321,7 +320,7 @@ fn huge_sparse_file_is_not_read_fully() {
     );
 }
 
-/// A zip whose directory says of its entries what it likes.
+/// Builds a zip whose directory entries have the given size, offset and compression method.
 fn zip(names: &[&str], size: u32, offset: u32, method: u16) -> Vec<u8> {
     let mut bytes = b"PK\x03\x04".to_vec();
     bytes.resize(30, 0);
@@ -350,7 +349,7 @@ fn zip(names: &[&str], size: u32, offset: u32, method: u16) -> Vec<u8> {
 #[test]
 fn zip_bomb_is_not_decompressed() {
     let torch = ["model/data.pkl", "model/version"];
-    // Four gigabytes packed into nothing; an entry beyond the end; one that is its own archive.
+    // Cases: a compressed 4 GiB entry, a size beyond the end of the file, and an offset beyond it.
     for (size, offset, method) in [(u32::MAX, 0, 8), (u32::MAX - 1, 0, 0), (5, u32::MAX - 1, 0)] {
         let bomb = file_info("model.pt", &zip(&torch, size, offset, method));
         choose(&[bomb], None).expect_err("zip should be rejected");
@@ -382,7 +381,7 @@ fn pickle_scan_is_bounded_in_time_and_memory() {
             content => assert_eq!(content, Content::Other),
         }
     }
-    // A name for each of many classes.
+    // The number of distinct imports is capped.
     let mut bytes = b"\x80\x02".to_vec();
     for number in 0..1_000 {
         write!(bytes, "cmodule{number}\nClass\n").expect("write to buffer");
@@ -413,7 +412,7 @@ fn truncated_pickle_is_not_recognised() {
 #[test]
 fn decompression_stops_at_size_limit() {
     let mut compressed = flate2::write::ZlibEncoder::new(Vec::new(), flate2::Compression::fast());
-    // A text of two gigabytes, as its opcode says, of which the zeros begin.
+    // The opcode declares a 2 GB string; 256 MiB of zeros follow.
     compressed
         .write_all(b"\x80\x04X\x00\x00\x00\x7f")
         .expect("write to buffer");

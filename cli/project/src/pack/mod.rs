@@ -1,8 +1,7 @@
-//! Packs the working folder: what git's rules and .platformignore leave and what git tracks, as a tar.zst that is
-//! the same bytes for the same folder, so that an unchanged folder is stored and unpacked once.
+//! Packs the working folder into a reproducible tar.zst, so that an unchanged folder is stored and unpacked once.
+//! Honours git's ignore rules (except for tracked files) and .platformignore.
 //!
-//! Left out besides: `.git`, `__pycache__`, `.ipynb_checkpoints`, and any folder that is a Python
-//! virtual environment (it holds paths of this machine; requirements are installed on the node).
+//! Always excludes `.git`, `__pycache__`, `.ipynb_checkpoints` and virtual environments, which are not portable.
 
 mod rules;
 
@@ -17,25 +16,23 @@ use std::io::{Read, Write};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 
-/// Largest folder that is uploaded unless --max-upload says otherwise: code, not data.
+/// Default for `--max-upload`, sized for code rather than data.
 pub const DEFAULT_LIMIT_BYTES: u64 = 500 << 20;
 
-/// More entries than this is a data set or an environment, not code; unpacking them would take longer
-/// than the run.
+/// More entries suggest a data set or an environment, which could take longer to unpack than the run itself.
 const MAX_ENTRIES: usize = 100_000;
 
-/// Fast enough to pack a folder of code while a finger leaves the key, and within a few percent of the
-/// next levels in size.
+/// Packs source code with no noticeable delay, within a few percent of the size at the next levels.
 const ZSTD_LEVEL: i32 = 3;
 
-/// What of the folder is packed, by relative path.
+/// The entries to pack, keyed by relative path.
 #[derive(Debug)]
 pub struct Listing {
     root: PathBuf,
     entries: BTreeMap<PathBuf, Entry>,
-    /// Size of all files.
+    /// Total uncompressed size of the files.
     pub folder_bytes: u64,
-    /// What may be missing, in words for the user.
+    /// Warnings about files or packages that the run may lack.
     pub warnings: Vec<String>,
 }
 
@@ -49,23 +46,23 @@ enum Entry {
     Link {
         target: PathBuf,
     },
-    /// Made here, and no file of the folder.
+    /// A generated file that does not exist on disk.
     Generated(String),
 }
 
-/// A packed folder. The file has no name any more: nothing is left behind however the command ends.
+/// A packed folder. The temporary file is already unlinked, so it is cleaned up however the command exits.
 #[derive(Debug)]
 pub struct Package {
-    /// The tar.zst.
+    /// The tar.zst archive.
     pub file: File,
-    /// Its content address.
+    /// SHA-256 of the archive, in hex.
     pub sha256: String,
-    /// Its size.
+    /// Compressed size.
     pub packed_bytes: u64,
 }
 
 impl Listing {
-    /// How many files there are.
+    /// Returns the number of entries, excluding folders.
     pub fn files(&self) -> usize {
         self.entries
             .values()
@@ -73,18 +70,18 @@ impl Listing {
             .count()
     }
 
-    /// Packs a text that is no file of the folder.
+    /// Adds a generated text file.
     pub fn add(&mut self, path: &str, text: String) {
         self.entries
             .insert(PathBuf::from(path), Entry::Generated(text));
     }
 
-    /// Whether a relative path is packed.
+    /// Returns whether a relative path is included.
     pub fn contains(&self, path: &Path) -> bool {
         self.entries.contains_key(path)
     }
 
-    /// What keeps a relative path out of the package though it is here: itself, or a folder around it.
+    /// For an existing but excluded relative path, returns its topmost excluded ancestor or the path itself.
     pub fn excluded_ancestor(&self, path: &Path) -> Option<PathBuf> {
         let is_named = |part: &Component<'_>| *part != Component::CurDir;
         let path: PathBuf = path.components().filter(is_named).collect();
@@ -100,13 +97,13 @@ impl Listing {
             .map(Path::to_owned)
     }
 
-    /// Whether a path names a file of this machine that lies outside the folder.
+    /// Returns whether `path` exists and resolves to a location outside the folder.
     pub fn is_outside(&self, path: &Path) -> bool {
         let real = self.root.join(path).canonicalize();
         real.is_ok_and(|real| !real.starts_with(&self.root))
     }
 
-    /// The packed folder that Python has to search to import a module: `src` for `src/NAME/__init__.py`.
+    /// Returns the packed folder from which Python can import a module: `src` for `src/NAME/__init__.py`.
     pub fn folder_of_module(&self, name: &str) -> Option<&Path> {
         let file = format!("{name}.py");
         let folders = self.entries.keys().filter_map(|path| {
@@ -121,7 +118,7 @@ impl Listing {
     }
 }
 
-/// Lists what would be packed, and refuses what cannot be.
+/// Lists the entries to pack. Rejects special files, external symlinks and oversized folders.
 pub fn list(folder: &Path, limit_bytes: u64) -> Result<Listing, Failure> {
     let root = folder.canonicalize().map_err(on_path("open", folder))?;
     if !root.is_dir() {
@@ -208,7 +205,7 @@ pub fn list(folder: &Path, limit_bytes: u64) -> Result<Listing, Failure> {
     Ok(listing)
 }
 
-/// Whether a link points out of the folder, by its text and by where it really leads.
+/// Returns whether a symlink points outside the folder, either lexically or once resolved.
 fn link_escapes(root: &Path, path: &Path, target: &Path) -> bool {
     if target.is_absolute() {
         return true;
@@ -224,7 +221,7 @@ fn link_escapes(root: &Path, path: &Path, target: &Path) -> bool {
             return true;
         }
     }
-    // A link through another link may lead elsewhere than its text says.
+    // A target that passes through another symlink can escape despite the lexical check.
     root.join(path)
         .canonicalize()
         .is_ok_and(|real| !real.starts_with(root))
@@ -247,7 +244,7 @@ fn check_size(listing: &Listing, limit_bytes: u64) -> Result<(), Failure> {
     if listing.folder_bytes <= limit_bytes {
         return Ok(());
     }
-    // The largest folders at the top, and the largest files: one of both is what is to be ignored.
+    // Sum sizes by top-level entry to suggest what to ignore.
     let mut sizes: BTreeMap<PathBuf, u64> = BTreeMap::new();
     for (path, entry) in &listing.entries {
         if let Entry::File { size_bytes, .. } = entry {
@@ -286,7 +283,7 @@ fn check_size(listing: &Listing, limit_bytes: u64) -> Result<(), Failure> {
     )))
 }
 
-/// Packs what was listed.
+/// Writes the listed entries to a temporary archive.
 pub fn pack(listing: &Listing) -> Result<Package, Failure> {
     let mut archive = unlinked_temp_file()?;
     let write_error = |error: std::io::Error| {
@@ -327,7 +324,7 @@ fn append(
     let pack_error = |error: std::io::Error| {
         Failure::error(format!("failed to pack {}: {error}", path.display()))
     };
-    // Everything but the path, the bytes and whether it may be executed is the same on every machine.
+    // Normalise all metadata except the executable bit, so that the archive is reproducible.
     let mut header = tar::Header::new_gnu();
     header.set_mtime(0);
     header.set_uid(0);
@@ -372,8 +369,7 @@ fn append(
     }
 }
 
-/// Gives exactly the bytes the header promises; a file that shrinks under our hands is an error, not
-/// a torn archive.
+/// Reads exactly the size in the tar header. Fails if the file shrinks, which would corrupt the archive.
 struct ExactReader {
     file: std::io::Take<File>,
     remaining: u64,

@@ -1,7 +1,6 @@
-//! Which entries of a folder are packed: the rules of .platformignore and those that git has, in the folder and outside
-//! of it, and the files that git tracks although a rule of its own names them.
+//! Selects the entries to pack using .platformignore and git's ignore rules. Tracked files are exempt from git's rules.
 //!
-//! A rule that cannot be read is an error. Without it, a file that was to stay on this machine would be uploaded.
+//! An unreadable rule is an error, because skipping it could upload a private file.
 
 use crate::git::git;
 use agent_host::text;
@@ -17,15 +16,15 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 const GITIGNORE: &str = ".gitignore";
-/// Rules of the platform's own.
+/// Name of the platform's ignore file.
 pub const PLATFORMIGNORE: &str = ".platformignore";
-/// In git's own folder: rules for one clone of a repository.
+/// Per-clone ignore file, relative to the git directory.
 const EXCLUDE: &str = "info/exclude";
 
-/// Packed in no case: what belongs to git, Python and notebooks, as do virtual environments.
+/// Names that are never packed. Virtual environments are also skipped.
 const SKIPPED_NAMES: [&str; 3] = [".git", "__pycache__", ".ipynb_checkpoints"];
 
-/// The entries of a folder that are packed, each with its whole path, in no order.
+/// Iterator over the full paths of the entries to pack, in no particular order.
 #[derive(Debug)]
 pub struct PackWalker {
     stack: Vec<(Folder, ReadDir)>,
@@ -38,24 +37,23 @@ struct Folder {
     path: PathBuf,
     rules: Rc<IgnoreRules>,
     repository: Option<Rc<Repository>>,
-    /// A rule of git's names the folder or one above it: it is entered for the files that git tracks.
+    /// Whether git ignores this folder or an ancestor. It is still entered to find tracked files.
     is_ignored: bool,
 }
 
-/// The rules that one folder states, and those above it.
+/// The ignore rules of one folder, linked to those of its parent.
 #[derive(Debug)]
 struct IgnoreRules {
     git: Gitignore,
     platform: Gitignore,
-    /// Git's rules that lie in no folder of the repository, the nearest first: this clone's and the user's. Only the
-    /// topmost folder has them.
+    /// Per-clone and per-user git excludes, in order of precedence. Set only at a repository root or the top folder.
     excludes: Vec<Gitignore>,
-    /// Git's rules from above end here.
+    /// Whether this is a repository root, which does not inherit git rules from its parents.
     is_repository: bool,
     parent: Option<Rc<IgnoreRules>>,
 }
 
-/// What git tracks, asked once a rule names anything.
+/// A repository's tracked files, loaded when an ignore rule first matches.
 #[derive(Debug)]
 struct Repository {
     folder: PathBuf,
@@ -63,7 +61,7 @@ struct Repository {
 }
 
 impl PackWalker {
-    /// Those within a folder, at any depth.
+    /// Starts a recursive walk of `folder`.
     pub fn new(folder: &Path) -> Result<Self, Failure> {
         let mut walker = Self {
             stack: Vec::new(),
@@ -73,7 +71,7 @@ impl PackWalker {
         Ok(walker)
     }
 
-    /// What may be missing, once all have been seen.
+    /// Returns a warning if git failed to list tracked files. Call this after the walk.
     pub fn warning(&self) -> Option<String> {
         let reason = self.git_error.as_ref()?;
         Some(format!(
@@ -123,7 +121,7 @@ impl Iterator for PackWalker {
 }
 
 impl Folder {
-    /// The folder that is packed. The rules above it count within a git repository, up to its root.
+    /// Opens the folder to pack. Inside a git repository, it inherits rules from its ancestors up to the root.
     fn top(path: &Path) -> Result<Self, Failure> {
         let repository = path.ancestors().find(|parent| parent.join(".git").exists());
         let mut parent = None;
@@ -143,7 +141,7 @@ impl Folder {
         })
     }
 
-    /// A folder within it.
+    /// Opens a subfolder.
     fn enter(&self, path: &Path) -> Result<Self, Failure> {
         let rules = IgnoreRules::read(path, Some(Rc::clone(&self.rules)))?;
         let is_repository_root = rules.is_repository;
@@ -163,7 +161,7 @@ impl Folder {
         })
     }
 
-    /// Whether an entry is packed; a folder also for what is tracked within it.
+    /// Returns whether to pack an entry. An ignored folder is packed if it contains tracked files.
     fn should_pack(&self, path: &Path, is_folder: bool) -> bool {
         match self.rules.match_platformignore(path, is_folder) {
             Match::Ignore(()) => false,
@@ -176,7 +174,7 @@ impl Folder {
         }
     }
 
-    /// Why it is not known what git tracks, if that was asked.
+    /// Returns the error from listing tracked files, if that was attempted and failed.
     fn git_error(&self) -> Option<&str> {
         let result = self.repository.as_ref()?.tracked.get()?;
         result.as_ref().err().map(String::as_str)
@@ -217,7 +215,7 @@ impl IgnoreRules {
         })
     }
 
-    /// What .platformignore says, the nearest first.
+    /// Matches `path` against the .platformignore files. The nearest match wins.
     fn match_platformignore(&self, path: &Path, is_folder: bool) -> Match<()> {
         let here = self.platform.matched(path, is_folder).map(|_| ());
         match (&self.parent, &here) {
@@ -226,7 +224,7 @@ impl IgnoreRules {
         }
     }
 
-    /// Whether git's rules name it, the nearest first.
+    /// Returns whether git ignores `path`. The nearest match wins.
     fn is_git_ignored(&self, path: &Path, is_folder: bool) -> bool {
         let here = std::iter::once(&self.git).chain(&self.excludes);
         let mut here = here.map(|rules| rules.matched(path, is_folder));
@@ -247,7 +245,7 @@ impl Repository {
     }
 }
 
-/// The rules of a file for what lies in a folder.
+/// Parses the ignore file at `path`, with patterns relative to `folder`.
 fn read(folder: &Path, path: &Path) -> Result<Gitignore, Failure> {
     if !path.is_file() {
         return Ok(Gitignore::empty());
@@ -272,7 +270,7 @@ fn read(folder: &Path, path: &Path) -> Result<Gitignore, Failure> {
         .map_err(|error| invalid_rules(error.to_string()))
 }
 
-/// Where git has rules for a folder that lie outside of it, the nearest first.
+/// Returns the per-clone and per-user git exclude files, in order of precedence.
 fn exclude_files(folder: &Path) -> Vec<PathBuf> {
     let line = |output: Vec<u8>| {
         let output = output.strip_suffix(b"\n").unwrap_or(&output).to_vec();
@@ -281,14 +279,14 @@ fn exclude_files(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     let git_dir = folder.join(".git");
     if git_dir.exists() {
-        // Of a worktree or a submodule it lies elsewhere.
+        // Query git, because the git directory of a worktree or submodule is elsewhere.
         let output = git(folder, &["rev-parse", "--git-path", EXCLUDE]);
         files.push(output.map_or_else(
             |_| git_dir.join(EXCLUDE),
             |output| folder.join(line(output)),
         ));
     }
-    // Git fails where nothing is set, and then there is a usual place.
+    // `git config` fails if the key is unset; fall back to the default location.
     let user_excludes = git(
         folder,
         &["config", "--type=path", "--get", "core.excludesFile"],
@@ -298,7 +296,7 @@ fn exclude_files(folder: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// The files of a repository within a folder that git tracks.
+/// Lists the files under `folder` that git tracks.
 fn tracked(folder: &Path) -> Result<BTreeSet<PathBuf>, String> {
     let listed = git(folder, &["ls-files", "-z"])?;
     let names = listed.split(|byte| *byte == 0);
@@ -387,7 +385,7 @@ mod tests {
     fn gitignore_overrides_clone_and_user_excludes() {
         let outside = folder(&[("rules", "*.key\n*.env\n")]);
         let rules = outside.path().join("rules").display().to_string();
-        // Git's own folder is a file where it lies elsewhere, as in a worktree.
+        // With a separate git directory, `.git` is a file, as in a worktree.
         let separate_git_dir = format!("--separate-git-dir={}/git", outside.path().display());
         for initialise in [
             &["init", "--quiet"][..],

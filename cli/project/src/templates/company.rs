@@ -1,4 +1,4 @@
-//! A company's own templates: the policy names their folder, or a commit of a git repository.
+//! Company templates, loaded from the folder or Git commit that the policy specifies.
 
 use super::{File, Template, from_files};
 use cli_output::failure::{Failure, on_path};
@@ -9,10 +9,10 @@ use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 use tar::{Archive, EntryType};
 
-/// Sample data included. What is larger belongs on storage that runs can read.
+/// Maximum total size of the templates, including sample data.
 const MAX_TOTAL_BYTES: u64 = 50 << 20;
 
-/// The templates at a place that the policy names, or why there are none. A commit is kept in the cache for ever.
+/// Loads the templates at `location`, a folder or `URL#COMMIT`. Commits are cached indefinitely.
 pub fn read(location: &str, cache: &Path) -> Result<Vec<Template>, Failure> {
     let files = match location.rsplit_once('#') {
         Some((url, commit)) => read_commit(url, commit, cache)?,
@@ -21,7 +21,7 @@ pub fn read(location: &str, cache: &Path) -> Result<Vec<Template>, Failure> {
     from_files(files).into_iter().collect()
 }
 
-/// The files below a folder, by their path in it.
+/// Reads all files under `root`, with relative paths.
 pub fn read_folder(root: &Path) -> Result<Vec<File>, Failure> {
     let mut files = Vec::new();
     let mut remaining_bytes = MAX_TOTAL_BYTES;
@@ -55,14 +55,13 @@ fn deduct_size(remaining_bytes: u64, bytes: u64) -> Result<u64, Failure> {
     })
 }
 
-/// A link could lead to any file of whoever makes a project.
+/// Rejects a link or special file: a symlink could expose any file of the user who creates the project.
 fn not_a_regular_file(path: &Path) -> Failure {
     Failure::error(format!("{} is not a regular file", path.display()))
         .allowed("files and folders in templates")
 }
 
-/// The files of a commit, as `git archive` packs them: nothing is checked out, so neither hooks nor filters nor submodules
-/// of the repository come into play.
+/// Reads a commit with `git archive`. Without a checkout, the repository's hooks, filters and submodules are unused.
 fn read_commit(url: &str, commit: &str, cache: &Path) -> Result<Vec<File>, Failure> {
     let tarball = cache.join(format!("{commit}.tar"));
     if !tarball.is_file() {
@@ -102,7 +101,7 @@ fn fetch(url: &str, commit: &str, repository: &Path, tarball: &Path) -> Result<(
 }
 
 fn git(command: &mut Command) -> Result<(), Failure> {
-    // A question for a password would wait for ever where nobody sees it.
+    // The user would not see a password prompt, so it would hang forever.
     command.env("GIT_TERMINAL_PROMPT", "0");
     let output = command
         .output()

@@ -1,8 +1,7 @@
-//! Project templates: what there is, what each asks, and the files of a project made from one.
+//! Loads project templates and renders projects from them.
 //!
-//! A folder of templates, such as `templates/` of this repository, has one folder for each: `NAME/` has `template.toml` and the files of the project. They are copied as they are, but for those that end
-//! in `.jinja`: the values of the template's variables go there, and only into YAML and JSON, where each is written as a
-//! JSON value. So no text that somebody types becomes code.
+//! A template is a folder with `template.toml` and the project's files. Only `.jinja` files are rendered; the rest are
+//! copied. Variables are allowed only in YAML and JSON, and are JSON-encoded, so user input never becomes code.
 
 pub mod company;
 
@@ -18,81 +17,79 @@ use std::path::{Path, PathBuf};
 
 static BUILT_IN: Dir = include_dir!("$CARGO_MANIFEST_DIR/../../templates");
 
-/// What a project remembers of its beginning, in its folder.
+/// File in a project's folder that records how the project was created.
 pub const METADATA_FILE: &str = ".platform.json";
-/// Ending of the files that the variables go into.
 const TEMPLATE_EXTENSION: &str = "jinja";
 const MANIFEST_FILE: &str = "template.toml";
-/// What Python leaves in a folder of code.
 const TOOL_CACHE_FOLDERS: [&str; 3] = ["__pycache__", ".pytest_cache", ".ruff_cache"];
 
-/// `template.toml`.
+/// Contents of `template.toml`.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TemplateManifest {
-    /// One sentence.
+    /// One-sentence description.
     pub description: String,
-    /// What a run with real data costs: `$2–10 on CPU`.
+    /// Typical cost of a run with real data, such as `$2–10 on CPU`.
     pub cost: String,
-    /// How long it takes: `2–6 hours`.
+    /// Typical duration of a run, such as `2–6 hours`.
     pub time: String,
-    /// What a project is asked.
+    /// Variables that the user can set, by name.
     #[serde(default)]
     pub variables: BTreeMap<String, Variable>,
 }
 
-/// Something that differs between projects of a template.
+/// A template variable.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Variable {
-    /// What it takes.
+    /// Value type.
     #[serde(rename = "type")]
     pub kind: VariableKind,
-    /// Its value unless somebody says another.
+    /// Default value.
     pub default: Value,
-    /// For people.
+    /// Description shown to the user.
     pub description: String,
 }
 
-/// What a variable takes.
+/// Type of a template variable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum VariableKind {
-    /// Any text.
+    /// A non-empty string.
     Text,
     /// The path of a file or folder.
     Path,
-    /// A whole number.
+    /// An integer.
     Integer,
 }
 
-/// `.platform.json`.
+/// Contents of `.platform.json`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ProjectMetadata {
-    /// Its models are registered by this name.
+    /// Project name, also used for the project's registered models.
     pub project_name: String,
-    /// Template that it was made from.
+    /// Name of the source template.
     pub template: String,
-    /// When, in UTC.
+    /// Creation time in UTC.
     pub created_at: String,
-    /// The values that its template was filled with.
+    /// Values of the template variables.
     pub variables: Map<String, Value>,
 }
 
-/// A file with its path in the folder of templates, or in the project.
+/// A file's relative path and contents.
 pub type File = (PathBuf, Cow<'static, [u8]>);
 
-/// A template.
+/// A project template.
 pub struct Template {
-    /// Name.
+    /// Template name.
     pub name: String,
-    /// What it is, and what it asks.
+    /// Description and variables.
     pub manifest: TemplateManifest,
-    /// Files of the project, by their path in it.
+    /// Project files, with paths relative to the project root.
     files: Vec<File>,
 }
 
-/// The templates of this program, by name.
+/// Returns the built-in templates, sorted by name.
 pub fn built_in() -> Result<Vec<Template>, Failure> {
     let mut files = Vec::new();
     collect(&BUILT_IN, &mut files);
@@ -110,7 +107,7 @@ fn collect(folder: &'static Dir<'static>, files: &mut Vec<File>) {
     }
 }
 
-/// The template of a name.
+/// Finds a template by name.
 pub fn find_by_name(mut all: Vec<Template>, name: &str) -> Result<Template, Failure> {
     match all.iter().position(|template| template.name == name) {
         Some(at) => Ok(all.swap_remove(at)),
@@ -123,8 +120,7 @@ pub fn find_by_name(mut all: Vec<Template>, name: &str) -> Result<Template, Fail
     }
 }
 
-/// The templates in a folder, each with what is wrong with it: every folder there is one. Files
-/// beside them are for people, and hidden folders for tools.
+/// Parses each top-level folder as a template. Ignores top-level files and hidden folders.
 pub fn from_files(files: Vec<File>) -> Vec<Result<Template, Failure>> {
     let mut by_name: BTreeMap<String, Vec<File>> = BTreeMap::new();
     for (path, content) in files {
@@ -170,7 +166,7 @@ impl Template {
         })
     }
 
-    /// The value of each variable: as typed, else its default.
+    /// Returns each variable's value from `inputs`, or its default.
     pub fn values(&self, inputs: &[(String, String)]) -> Result<Map<String, Value>, Failure> {
         let known = &self.manifest.variables;
         if let Some((name, _)) = inputs.iter().find(|(name, _)| !known.contains_key(name)) {
@@ -181,7 +177,7 @@ impl Template {
             );
         }
         let value = |(name, variable): (&String, &Variable)| {
-            // Of two for one variable the last counts.
+            // If a variable is given twice, the last value wins.
             let input = inputs.iter().rfind(|(other, _)| other == name);
             let value = match input {
                 None => variable.default.clone(),
@@ -192,7 +188,7 @@ impl Template {
         known.iter().map(value).collect()
     }
 
-    /// The files of a project, by their path in it.
+    /// Renders the project's files, keyed by relative path.
     pub fn render(
         &self,
         project_name: &str,
@@ -220,7 +216,7 @@ impl Template {
                 )));
             }
             let text = String::from_utf8_lossy(content);
-            // By its name it is known to be YAML or JSON, and each value is written as JSON.
+            // The YAML or JSON extension makes MiniJinja encode each value as JSON.
             let text = environment.render_named_str(&name, &text, &values);
             let text = text.map_err(|error| invalid(error.to_string()))?;
             Ok((path, text.into_bytes()))
@@ -247,7 +243,7 @@ impl Variable {
     }
 }
 
-/// What the project in a folder remembers of its beginning.
+/// Reads the metadata of the project in `folder`.
 pub fn project(folder: &Path) -> Result<ProjectMetadata, Failure> {
     let path = folder.join(METADATA_FILE);
     if !path.exists() {
@@ -292,7 +288,7 @@ mod tests {
         let values = template.values(&inputs("path", hostile)).unwrap();
         let files = template.render("p", &values).unwrap();
         let config = String::from_utf8(files[Path::new("config.yaml")].clone()).unwrap();
-        // One line each, and JSON is YAML.
+        // Each value is one line of JSON, which is valid YAML.
         let (path, labels) = config.trim_end().split_once('\n').unwrap();
         let path: String = serde_json::from_str(path.strip_prefix("path: ").unwrap()).unwrap();
         assert_eq!((path.as_str(), labels), (hostile, "labels: 2"));

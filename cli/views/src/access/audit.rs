@@ -1,4 +1,4 @@
-//! The audit for people, for spreadsheets and for programs.
+//! Renders the audit log as text, CSV and JSON Lines.
 
 use cli_output::failure::Failure;
 use cli_output::tables::{csv_cell, pairs, plain, ranked_table};
@@ -10,38 +10,38 @@ use serde_json::Value;
 use std::borrow::Cow;
 use std::fmt;
 
-/// The first entry that does not fit, and why.
+/// An audit entry that breaks the hash chain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ChainBreak {
-    /// Number of the entry.
+    /// Sequence number of the entry.
     pub sequence: u64,
-    /// What is wrong with it.
+    /// Reason that verification failed.
     pub why: String,
 }
 
-/// What was found.
+/// Result of verifying the audit log.
 #[derive(Debug, Serialize)]
 pub struct AuditVerification {
-    /// Every entry fits the one before, and the last is the cluster's own.
+    /// Whether the hash chain is intact and ends at the cluster's latest hash.
     pub holds: bool,
-    /// Entries that were read and fit.
+    /// Number of verified entries.
     pub entries: u64,
-    /// Hash of the last of them.
+    /// Hash of the last verified entry.
     pub hash: String,
-    /// Entries that are made and on their way to the books: they are judged once they are there.
+    /// Number of entries not yet written to the database, and therefore not verified.
     pub waiting: u64,
-    /// What does not fit.
+    /// First entry that failed verification.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_misfit: Option<ChainBreak>,
-    /// Each coordinator has books of its own, which lack what came in while others led.
+    /// Whether each coordinator has its own database, which lacks the entries written under other leaders.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub in_parts: bool,
 }
 
-/// Characters of a detail that a table shows: a whole policy is one too.
+/// Tables truncate the detail column, which can contain an entire policy.
 const MAX_DETAIL_CHARS: usize = 100;
 
-/// `platform audit list`.
+/// Renders `platform audit list`.
 pub fn entries(page: &AuditPage, is_full: bool, paint: Paint) -> String {
     let mut text = match page.entries.is_empty() {
         true => "no matching audit entries\n".to_owned(),
@@ -71,7 +71,7 @@ pub fn entries(page: &AuditPage, is_full: bool, paint: Paint) -> String {
     text
 }
 
-/// Entries that cannot be shown yet.
+/// Formats the number of entries that are not yet in the database.
 pub fn waiting(count: u64) -> String {
     match count {
         1 => "1 entry is not yet in the database".to_owned(),
@@ -95,7 +95,7 @@ fn row(entry: &AuditEntry) -> Vec<String> {
     ]
 }
 
-/// A detail for people: `reason="a fan" serving.replicas=2→3`. Entries of earlier releases have such a text themselves.
+/// Formats a JSON detail as `reason="a fan" serving.replicas=2→3`. Legacy plain-text details pass through.
 fn format_detail(detail: &str) -> Cow<'_, str> {
     let Ok(DetailFields(values)) = serde_json::from_str(detail) else {
         return Cow::Borrowed(detail);
@@ -112,7 +112,7 @@ fn format_detail(detail: &str) -> Cow<'_, str> {
     Cow::Owned(fields.collect::<Vec<_>>().join(" "))
 }
 
-/// The named values of a detail, in their order.
+/// The fields of a JSON detail, in their original order.
 struct DetailFields(Vec<(String, Value)>);
 
 impl<'de> Deserialize<'de> for DetailFields {
@@ -137,10 +137,10 @@ impl<'de> Deserialize<'de> for DetailFields {
     }
 }
 
-/// The first line of exported CSV.
+/// Header row of the CSV export.
 pub const CSV_HEADER: &str = "entry,at,at_us,actor,action,subject,detail,previous,hash\r\n";
 
-/// Entries as rows of CSV.
+/// Formats entries as CSV rows.
 pub fn csv_rows(entries: &[AuditEntry]) -> String {
     let row = |entry: &AuditEntry| {
         let at = i64::try_from(entry.at_us).ok();
@@ -164,7 +164,7 @@ pub fn csv_rows(entries: &[AuditEntry]) -> String {
     entries.iter().map(row).collect()
 }
 
-/// Entries as lines of JSON.
+/// Formats entries as JSON Lines.
 pub fn json_lines(entries: &[AuditEntry]) -> Result<String, Failure> {
     let mut lines = String::new();
     for entry in entries {
@@ -176,7 +176,7 @@ pub fn json_lines(entries: &[AuditEntry]) -> Result<String, Failure> {
     Ok(lines)
 }
 
-/// `platform audit verify`.
+/// Renders `platform audit verify`.
 pub fn verdict(verdict: &AuditVerification) -> String {
     let waiting = match verdict.waiting {
         0 => String::new(),

@@ -1,4 +1,4 @@
-//! Sign-on as text: the provider, the mapping of its groups, and accounts.
+//! Renders the SSO provider, group mappings and accounts.
 
 use cli_output::Paint;
 use cli_output::amounts::ago;
@@ -6,7 +6,7 @@ use cli_output::tables::{pairs, plain, ranked_table, table};
 use platform_proto::http::{AccountView, SSO_CALLBACK_PATH, SignOnPolicy};
 use platform_spec::duration_ms;
 
-/// The line of `platform policy show`. Empty without a provider.
+/// Renders the SSO row of `platform policy show`, which is empty without a provider.
 pub(crate) fn policy_row(policy: Option<&SignOnPolicy>) -> String {
     let Some(policy) = policy else {
         return String::new();
@@ -21,7 +21,7 @@ pub(crate) fn policy_row(policy: Option<&SignOnPolicy>) -> String {
     )
 }
 
-/// `platform sso show`.
+/// Renders `platform sso show`.
 pub fn sso_settings(policy: Option<&SignOnPolicy>, paint: Paint) -> String {
     let Some(policy) = policy else {
         return "single sign-on is off; set a provider with: platform sso set\n".to_owned();
@@ -48,7 +48,7 @@ pub fn sso_settings(policy: Option<&SignOnPolicy>, paint: Paint) -> String {
     format!("{settings}\n{mapping}")
 }
 
-/// `platform sso accounts`.
+/// Renders `platform sso accounts`.
 pub fn accounts(accounts: &[AccountView], now_us: u64, paint: Paint) -> String {
     if accounts.is_empty() {
         return "no SSO accounts yet\n".to_owned();

@@ -6,7 +6,7 @@ use cli_output::amounts::{ago, utc_timestamp};
 use cli_output::tables::{pairs, plain, ranked_table};
 use platform_proto::http::*;
 
-/// `platform whoami`.
+/// Renders `platform whoami`.
 pub fn whoami(whoami: &Whoami, url: &str) -> String {
     pairs(&[
         ("user", plain(&whoami.user)),
@@ -22,7 +22,7 @@ pub fn whoami(whoami: &Whoami, url: &str) -> String {
     ])
 }
 
-/// `platform tokens list`.
+/// Renders `platform tokens list`.
 pub fn tokens(list: &TokenList, now_us: u64, paint: Paint) -> String {
     let rows = list
         .tokens

@@ -1,11 +1,11 @@
-//! What is wrong with nodes and their devices, and what the policy does about it, as text.
+//! Renders node and device faults, and the policy's responses to them.
 
 use cli_output::amounts::utc;
 use cli_output::tables::{indented, plain};
 use platform_proto::http::{FaultView, NodeView, PolicyView};
 use std::collections::BTreeMap;
 
-/// The faults of a node with what is done about each; nothing without any.
+/// Renders a node's faults with the response to each. Empty if there are none.
 pub fn node_faults(node: &NodeView) -> String {
     if node.faults.is_empty() {
         return String::new();
@@ -44,11 +44,11 @@ fn fault_line(fault: &FaultView) -> String {
     )
 }
 
-/// The core's own answers, which no table has.
+/// Built-in responses to faults that the policy does not list.
 const DEFAULT_RESPONSES: &str = "default     quarantine a GPU that needs a reset; avoid an unresponsive GPU and a node whose launches fail; notify of \
                             container-engine, driver-hangs, ecc, memory-hidden, missing-devices, reset-pending";
 
-/// What is done about which fault, each answer with its faults.
+/// Renders the policy's fault names, grouped by response.
 pub fn responses(policy: &PolicyView) -> String {
     let mut by_response: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (fault, response) in policy.fault_responses.iter().flatten() {

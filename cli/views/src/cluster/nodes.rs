@@ -1,4 +1,4 @@
-//! Nodes and their devices as text.
+//! Renders nodes and their devices.
 
 use super::faults;
 use crate::runs::spec::simulated_label;
@@ -9,7 +9,7 @@ use platform_proto::http::*;
 use platform_spec::duration_ms;
 use std::collections::BTreeMap;
 
-/// `platform nodes list`.
+/// Renders `platform nodes list`.
 pub fn nodes(list: &NodeList, paint: Paint) -> String {
     if list.nodes.is_empty() {
         return "no nodes; start one with `platform agent`\n".to_owned();
@@ -80,7 +80,7 @@ fn note(node: &NodeView) -> String {
     parts.collect::<Vec<_>>().join(", ")
 }
 
-/// How members of gangs reach each other from here, where they can be in containers.
+/// Describes the network that containerized gang ranks use on this node.
 fn gang_network(node: &NodeView) -> String {
     match &node.gang_address {
         Some(address) => {
@@ -93,7 +93,7 @@ fn gang_network(node: &NodeView) -> String {
     }
 }
 
-/// The devices of a node, each with what is granted of it and how busy it is.
+/// Renders a node's devices with their allocation and utilization.
 fn devices(node: &NodeView, paint: Paint) -> String {
     if node.devices.is_empty() {
         return String::new();
@@ -145,7 +145,7 @@ fn devices(node: &NodeView, paint: Paint) -> String {
     )
 }
 
-/// `platform nodes show`.
+/// Renders `platform nodes show`.
 pub fn node(node: &NodeView, paint: Paint) -> String {
     let mut text = pairs(&[
         ("node", plain(&node.name)),
@@ -205,7 +205,7 @@ pub fn node(node: &NodeView, paint: Paint) -> String {
     text
 }
 
-/// The platform's numbers are not those of `nvidia-smi`, which knows GPUs by these, too. No column: they are long.
+/// Lists GPU UUIDs, since the platform's indexes can differ from `nvidia-smi`'s. UUIDs are too long for a column.
 fn device_uuids(node: &NodeView) -> String {
     let real = node.devices.iter().filter(|device| !device.simulated);
     let lines: Vec<String> = real
@@ -217,7 +217,7 @@ fn device_uuids(node: &NodeView) -> String {
     format!("\nUUIDs\n{}", indented(&lines.join("\n")))
 }
 
-/// What a device shares with others of its node: those with the same words are together.
+/// Formats a device's NVLink island, PCIe switch and NUMA node.
 fn topology(device: &DeviceView) -> String {
     [
         ("NVLink", device.nvlink_island),
@@ -230,7 +230,7 @@ fn topology(device: &DeviceView) -> String {
     .join(", ")
 }
 
-/// What a change of a node did, or would do.
+/// Renders the result of a node state change, or of its dry run.
 pub fn node_change(change: &NodeChange, paint: Paint) -> String {
     let mut text = format!(
         "{} is {}\n",

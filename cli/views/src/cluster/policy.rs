@@ -8,7 +8,6 @@ use platform_proto::http::*;
 use platform_spec::{Zone, duration_ms};
 use std::collections::BTreeMap;
 
-/// Lines, or that there are none.
 fn lines_or_none(lines: &[String]) -> String {
     match lines.is_empty() {
         true => "none".to_owned(),
@@ -49,7 +48,7 @@ fn caps(policy: &PolicyView) -> String {
     lines_or_none(&caps)
 }
 
-/// Prices by model, those to come behind those of now.
+/// Renders the prices by GPU model: the current price, then scheduled ones.
 fn prices(policy: &PolicyView, zone: &Zone) -> String {
     let price =
         |model: &str, micro| format!("{}  {}", plain(model), money(micro, &policy.currency));
@@ -73,7 +72,7 @@ fn prices(policy: &PolicyView, zone: &Zone) -> String {
     prices.join("\n")
 }
 
-/// `platform policy show`.
+/// Renders `platform policy show`.
 pub fn policy(policy: &PolicyView, zone: &Zone) -> String {
     let [discounts, cost_centres, shared_cost] = crate::finance_policy(policy);
     pairs(&[
@@ -144,7 +143,7 @@ pub fn policy(policy: &PolicyView, zone: &Zone) -> String {
     ])
 }
 
-/// The priority classes, highest first, and whom each is for.
+/// Renders the priority classes and their restrictions, highest first.
 fn priorities(policy: &PolicyView) -> String {
     let mut classes: Vec<_> = policy.priority_classes.iter().flatten().collect();
     classes.sort_by_key(|(_, class)| std::cmp::Reverse(class.priority));
@@ -176,7 +175,7 @@ fn priorities(policy: &PolicyView) -> String {
     lines.join("\n")
 }
 
-/// `platform policy test`.
+/// Renders `platform policy test`.
 pub fn policy_tested(tested: &PolicyTested, paint: Paint) -> String {
     let checked = tested.judged;
     if tested.refused.is_empty() {

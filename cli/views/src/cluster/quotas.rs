@@ -7,7 +7,7 @@ use cli_output::tables::{plain, ranked_table};
 use platform_proto::http::*;
 use platform_spec::duration_ms;
 
-/// `platform pools list` and `show`.
+/// Renders `platform pools list` and `show`.
 pub fn pools(pools: &[PoolView], paint: Paint) -> String {
     let rows = pools
         .iter()
@@ -58,7 +58,7 @@ pub(crate) fn quota_amount(quota: &QuotaView) -> String {
     quota.gpu_milli.map_or_else(|| "none".to_owned(), milli)
 }
 
-/// `platform quotas list`, `show` and `set`.
+/// Renders `platform quotas list`, `show` and `set`.
 pub fn quotas(quotas: &[QuotaView], paint: Paint) -> String {
     if quotas.is_empty() {
         return "no quotas: every tenant may use every GPU; set one with `platform quotas set TENANT --gpus N`\n".to_owned();
@@ -70,7 +70,7 @@ pub fn quotas(quotas: &[QuotaView], paint: Paint) -> String {
             milli(amount)
         }
     };
-    // Most platforms have no line for a single model, and need no column for it.
+    // Show the model column only if a per-model quota exists.
     let is_by_model = quotas.iter().any(|quota| quota.model.is_some());
     let model = |quota: &QuotaView| {
         let model = quota.model.as_deref();
@@ -115,7 +115,7 @@ pub fn quotas(quotas: &[QuotaView], paint: Paint) -> String {
     ranked_table(&columns, rows, paint)
 }
 
-/// Who would be stopped, on a dry run.
+/// Lists the runs that a quota change would preempt, for a dry run.
 pub fn preempts(preempts: &[PreemptedView]) -> String {
     let lines: Vec<String> = preempts
         .iter()

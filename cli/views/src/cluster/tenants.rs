@@ -1,4 +1,4 @@
-//! Tenants as text: where they stand, what their containers may do, their secrets.
+//! Renders tenants, their container security exceptions and their secrets.
 
 use super::quotas::{quota_amount, quotas};
 use cli_output::Paint;
@@ -6,7 +6,7 @@ use cli_output::amounts::{ago, utc_timestamp};
 use cli_output::tables::{pairs, plain, ranked_table, table};
 use platform_proto::http::*;
 
-/// `platform tenants list`.
+/// Renders `platform tenants list`.
 pub fn tenants(list: &TenantList, now_us: u64, paint: Paint) -> String {
     let rows = list
         .tenants
@@ -49,7 +49,7 @@ pub fn tenants(list: &TenantList, now_us: u64, paint: Paint) -> String {
     )
 }
 
-/// `platform tenants show`.
+/// Renders `platform tenants show`.
 pub fn tenant(tenant: &TenantView, paint: Paint) -> String {
     let head = pairs(&[
         ("tenant", plain(&tenant.name)),
@@ -84,7 +84,7 @@ fn exceptions(exceptions: &[ExceptionView], paint: Paint) -> String {
     table(&head, rows.collect(), paint)
 }
 
-/// `platform secrets list`.
+/// Renders `platform secrets list`.
 pub fn secrets(list: &SecretList, now_us: u64, paint: Paint) -> String {
     if list.secrets.is_empty() {
         return "no secrets; add one with `platform secrets set NAME`\n".to_owned();

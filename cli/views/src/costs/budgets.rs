@@ -1,4 +1,4 @@
-//! Budgets as text: what is spent, what it comes to, and when it will be reached.
+//! Renders budgets with their spending and forecasts.
 
 use cli_output::Paint;
 use cli_output::amounts::{money, money_figure};
@@ -6,7 +6,7 @@ use cli_output::tables::{pairs, plain, ranked_table};
 use platform_proto::http::BudgetView;
 use platform_spec::Zone;
 
-/// Of whom it is.
+/// Returns the tenant or cost tag that the budget applies to.
 fn scope(budget: &BudgetView) -> String {
     match (&budget.tenant, &budget.tag) {
         (Some(tenant), _) => plain(tenant),
@@ -26,7 +26,7 @@ fn reached(budget: &BudgetView, zone: &Zone) -> String {
         .map_or_else(String::new, |at_us| zone.text(at_us))
 }
 
-/// `platform budgets list`.
+/// Renders `platform budgets list`.
 pub fn budgets(budgets: &[BudgetView], zone: &Zone, paint: Paint) -> String {
     let Some(first) = budgets.first() else {
         return "no budgets; create one with `platform budgets set`\n".to_owned();
@@ -73,7 +73,7 @@ pub fn budgets(budgets: &[BudgetView], zone: &Zone, paint: Paint) -> String {
     text
 }
 
-/// `platform budgets show`.
+/// Renders `platform budgets show`.
 pub fn budget(budget: &BudgetView, zone: &Zone) -> String {
     let figure = |micro| money(micro, &budget.currency);
     let blocked = budget.holds_back.len();
@@ -143,7 +143,7 @@ pub fn budget(budget: &BudgetView, zone: &Zone) -> String {
     ])
 }
 
-/// Which budgets a run draws on, in its plan.
+/// Renders the budgets that apply to a run, for its plan.
 pub fn applicable_budgets(budgets: &[BudgetView]) -> String {
     let lines: Vec<String> = budgets
         .iter()

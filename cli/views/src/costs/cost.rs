@@ -6,7 +6,7 @@ use cli_output::tables::{csv_cell, plain, ranked_table};
 use platform_proto::http::*;
 use platform_spec::Zone;
 
-/// `platform cost`.
+/// Renders `platform cost`.
 pub fn cost(report: &CostReport, zone: &Zone, paint: Paint) -> String {
     let line = |row: &CostRow, key: &str| {
         vec![
@@ -89,7 +89,7 @@ pub fn cost(report: &CostReport, zone: &Zone, paint: Paint) -> String {
     text
 }
 
-/// `platform cost --format csv`: exact figures, a header, RFC 4180 quoting. Programs compare the header: it keeps its columns.
+/// Renders `platform cost --format csv` (RFC 4180, exact amounts). Scripts depend on the header, so keep it stable.
 pub fn cost_csv(report: &CostReport) -> String {
     let mut text = format!(
         "{},runs,gpu_us,cost_micro,currency\r\n",

@@ -1,4 +1,4 @@
-//! Cost centres, shared cost and the history of prices, as text and as tables for files.
+//! Renders and exports chargeback reports and the price history.
 
 use cli_output::Paint;
 use cli_output::amounts::{gpu_hours, money, money_figure};
@@ -21,7 +21,7 @@ fn describe_rule(rule: SharedCost) -> &'static str {
     }
 }
 
-/// The lines of `platform policy show` about finance; empty where nothing is set.
+/// Returns the finance rows of `platform policy show`. Unset values are empty.
 pub(crate) fn finance_policy(policy: &PolicyView) -> [(&'static str, String); 3] {
     let finance = policy.finance.clone().unwrap_or_default();
     let discounts = finance.discounts.iter();
@@ -44,7 +44,7 @@ pub(crate) fn finance_policy(policy: &PolicyView) -> [(&'static str, String); 3]
     ]
 }
 
-/// `platform cost --format spreadsheet`.
+/// Renders `platform cost --format spreadsheet`.
 pub fn cost_sheet(report: &CostReport) -> Sheet {
     let heading = [
         &report.by,
@@ -72,7 +72,7 @@ pub fn cost_sheet(report: &CostReport) -> Sheet {
     }
 }
 
-/// The rows with their names, and the shared cost that is kept if there is any. No cost centre begins with a bracket.
+/// Returns the labelled rows, plus any unallocated shared cost. Labels in parentheses cannot clash with real names.
 fn centres(report: &ChargebackReport) -> impl Iterator<Item = (&str, &ChargebackRow)> {
     let unallocated =
         Some(("(platform)", &report.kept)).filter(|(_, unallocated)| unallocated.total_micro > 0);
@@ -96,7 +96,7 @@ fn amounts(row: &ChargebackRow) -> [u64; 5] {
     ]
 }
 
-/// `platform cost chargeback`.
+/// Renders `platform cost chargeback`.
 pub fn chargeback(report: &ChargebackReport, zone: &Zone, paint: Paint) -> String {
     let heading = [
         ("cost centre", 0),
@@ -142,7 +142,7 @@ pub fn chargeback(report: &ChargebackReport, zone: &Zone, paint: Paint) -> Strin
     )
 }
 
-/// `platform cost chargeback` as a file.
+/// Builds the spreadsheet export of `platform cost chargeback`.
 pub fn chargeback_sheet(report: &ChargebackReport) -> Sheet {
     let heading =
         "month cost_centre gpu_hours saved usage idle platform total currency total_micro";
@@ -165,11 +165,11 @@ pub fn chargeback_sheet(report: &ChargebackReport) -> Sheet {
     }
 }
 
-/// `platform cost prices`.
+/// Renders `platform cost prices`.
 pub fn price_history(history: &PriceHistory, zone: &Zone, paint: Paint) -> String {
     let until = |until_us: Option<u64>| until_us.map_or_else(|| "-".to_owned(), |us| zone.text(us));
     let prices = history.prices.iter().map(|price| {
-        // Every digit: a price of 2.125 is not one of 2.13.
+        // Do not round prices: 2.125 must not be shown as 2.13.
         let exact = exact_amount(price.price_micro);
         let figure = &exact[..exact.trim_end_matches('0').len().max(exact.len() - 4)];
         vec![

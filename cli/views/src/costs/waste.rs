@@ -1,4 +1,4 @@
-//! `platform cost --waste`.
+//! Renders `platform cost --waste`.
 
 use super::finance::US_PER_MICRO_HOUR;
 use cli_output::Paint;
@@ -20,7 +20,7 @@ fn categories(row: &WasteRow) -> [GpuCost; 6] {
     ]
 }
 
-/// One table of GPU hours and one of money.
+/// Renders the waste report as two tables: GPU hours and cost.
 pub fn waste(report: &WasteReport, paint: Paint) -> String {
     let heading = [&[report.by.as_str()][..], &CATEGORIES].concat();
     let section = |title: &str, figure: fn(GpuCost) -> String| {
@@ -62,7 +62,7 @@ pub fn waste(report: &WasteReport, paint: Paint) -> String {
     )
 }
 
-/// One row for each group and part, so that a column's sum is the bill.
+/// Builds the export with one row per group and category, so that each column sums to the billed total.
 pub fn waste_sheet(report: &WasteReport) -> Sheet {
     let rows = report.rows.iter().flat_map(|row| {
         CATEGORIES

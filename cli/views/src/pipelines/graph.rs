@@ -1,4 +1,4 @@
-//! A pipeline as a picture: a box for each step or `map`, left of the steps that take its results.
+//! Renders a pipeline as a left-to-right SVG graph, with one box per step or `map`.
 
 use crate::{group_state, group_time, step_groups};
 use cli_output::tables::escape_markup;
@@ -13,14 +13,13 @@ const COLUMN_GAP: usize = 56;
 const ROW_GAP: usize = 20;
 const MARGIN: usize = 20;
 const TITLE: usize = 36;
-/// Characters that fit into a line of a box.
 const MAX_LABEL_CHARS: usize = 26;
 
 const STYLE: &str = "text{font:13px system-ui,sans-serif;fill:#1f2328}.name{font-weight:600}.title{font-size:16px}\
 .box{fill:#fff;stroke:#9a6700;stroke-width:1.5}.succeeded{stroke:#1a7f37}.failed{stroke:#cf222e;fill:#ffebe9}\
 .cached{stroke:#8c959f;stroke-dasharray:5 3}.running{stroke:#0969da}.edge{fill:none;stroke:#8c959f}";
 
-/// A box: its steps, its place in the grid, and the boxes whose results it takes.
+/// A box in the graph: its steps, grid position and input boxes.
 struct Node<'a> {
     steps: &'a [StepView],
     column: usize,
@@ -37,7 +36,7 @@ impl Node<'_> {
     }
 }
 
-/// A step is asked for after those that it takes, so one pass places all.
+/// Assigns grid positions. Steps are in topological order, so one pass is enough.
 fn lay_out(steps: &[StepView]) -> Vec<Node<'_>> {
     let mut nodes: Vec<Node<'_>> = Vec::new();
     let mut node_of: BTreeMap<&str, usize> = BTreeMap::new();
@@ -78,7 +77,7 @@ fn truncate_label(text: &str) -> String {
     }
 }
 
-/// The picture, as SVG.
+/// Renders the pipeline graph as SVG.
 pub fn svg(pipeline: &PipelineView, now_us: u64) -> String {
     let nodes = lay_out(&pipeline.steps);
     let mut drawn = String::new();
@@ -89,7 +88,7 @@ pub fn svg(pipeline: &PipelineView, now_us: u64) -> String {
         let ((left, top), (right, end)) = (nodes[from].corner(), node.corner());
         let (left, start, end) = (left + WIDTH, top + HEIGHT / 2, end + HEIGHT / 2);
         let (out, into) = (left + COLUMN_GAP / 2, right - COLUMN_GAP / 2);
-        // An edge that passes other columns runs in the gap below its row, and not behind their boxes.
+        // Route an edge that spans several columns below its row, to avoid the boxes in between.
         let lane = top + HEIGHT + ROW_GAP / 2;
         let way = match into > out {
             true => format!("Q{out} {start} {out} {lane}H{into}Q{into} {end} {right} {end}"),

@@ -6,7 +6,7 @@ use cli_output::tables::{pairs, plain, ranked_table};
 use platform_proto::http::{AlertView, Missed, Overlap, ScheduleView, Triggers};
 use platform_spec::duration_ms;
 
-/// `2026-11-01 02:30 +01:00`, with seconds only where there are any.
+/// Formats a timestamp as `2026-11-01 02:30 +01:00`, with seconds only if they are nonzero.
 fn local_time(time: &str) -> String {
     match (time.get(..10), time.get(11..19), time.get(19..)) {
         (Some(date), Some(clock), Some(offset)) => {
@@ -46,7 +46,7 @@ fn triggers(triggers: &Triggers) -> Vec<String> {
         .collect()
 }
 
-/// `platform schedule list`.
+/// Renders `platform schedule list`.
 pub fn schedules(list: &[ScheduleView], paint: Paint) -> String {
     if list.is_empty() {
         return "no schedules; create one with: platform schedule FILE --cron '30 2 * * *'\n"
@@ -89,7 +89,7 @@ pub fn schedules(list: &[ScheduleView], paint: Paint) -> String {
     )
 }
 
-/// `platform schedule show`.
+/// Renders `platform schedule show`.
 pub fn schedule(schedule: &ScheduleView, paint: Paint) -> String {
     let when = &schedule.triggers;
     let state = match &schedule.paused {
@@ -167,7 +167,7 @@ pub fn schedule(schedule: &ScheduleView, paint: Paint) -> String {
     text
 }
 
-/// `platform alerts`.
+/// Renders `platform alerts`.
 pub fn alerts(alerts: &[AlertView], paint: Paint) -> String {
     if alerts.is_empty() {
         return "no alerts\n".to_owned();

@@ -7,12 +7,11 @@ use platform_proto::http::{Lineage, ModelDecisionView, PipelineView, RunView, St
 use platform_spec::duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Of a larger `map` only the steps are listed that have failed, and no more than these.
+/// Maximum steps listed per `map`. Larger maps list only their failed steps.
 const MAX_LISTED_STEPS: usize = 10;
-/// Characters of a hash that tell it from others.
 const SHORT_HASH_CHARS: usize = 12;
 
-/// Steps of one function that follow each other: usually one `map`.
+/// Groups consecutive, independent steps of the same function. A group is usually one `map`.
 pub fn step_groups(steps: &[StepView]) -> impl Iterator<Item = &[StepView]> {
     steps.chunk_by(|one, next| one.function == next.function && !next.needs.contains(&one.run))
 }
@@ -24,7 +23,7 @@ fn step_state(step: &StepView) -> &str {
     }
 }
 
-/// The state of steps: `succeeded`, or `2 cached, 1 running`.
+/// Summarizes the state of a step group, such as `succeeded` or `2 cached, 1 running`.
 pub fn group_state(steps: &[StepView]) -> String {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for step in steps {
@@ -38,7 +37,7 @@ pub fn group_state(steps: &[StepView]) -> String {
     labels.collect::<Vec<_>>().join(", ")
 }
 
-/// The time from the first start to the last end of the steps that did not come from the cache.
+/// Formats the time from the first start to the last end, ignoring cached steps.
 pub fn group_time(steps: &[StepView], now_us: u64) -> String {
     let executed = steps.iter().filter(|step| !step.cached);
     let began_us = executed.clone().filter_map(|step| step.started_us).min();
@@ -47,7 +46,7 @@ pub fn group_time(steps: &[StepView], now_us: u64) -> String {
     began_us.zip(ended_us).map(elapsed).unwrap_or_default()
 }
 
-/// Why steps were cached or run. Of several reasons, that of the first step that ran is shown.
+/// Explains a group's cache hit or miss. If the reasons differ, uses that of the first executed step.
 fn cache_reason(steps: &[StepView]) -> String {
     let first = steps.iter().min_by_key(|step| step.cached);
     let Some(reason) = first.and_then(|step| step.cache_reason.as_ref()) else {
@@ -86,7 +85,7 @@ fn started_by(pipeline: &PipelineView) -> String {
     }
 }
 
-/// `platform pipelines list`.
+/// Renders `platform pipelines list`.
 pub fn pipelines(list: &[PipelineView], now_us: u64, paint: Paint) -> String {
     if list.is_empty() {
         return "no pipeline has run yet; start one with: platform pipelines run FILE\n".to_owned();
@@ -122,7 +121,7 @@ pub fn pipelines(list: &[PipelineView], now_us: u64, paint: Paint) -> String {
     ranked_table(&heading, list.iter().map(row).collect(), paint)
 }
 
-/// `platform pipelines show`.
+/// Renders `platform pipelines show`.
 pub fn pipeline(pipeline: &PipelineView, lists_all: bool, now_us: u64, paint: Paint) -> String {
     let run = &pipeline.run;
     let detail = run.detail.as_deref().filter(|_| run.state != "succeeded");
@@ -263,7 +262,7 @@ fn short_hash(hash: &str) -> String {
     hash.chars().take(SHORT_HASH_CHARS).collect()
 }
 
-/// `platform models lineage`.
+/// Renders `platform models lineage`.
 pub fn lineage(lineage: &Lineage, paint: Paint) -> String {
     let stage = if lineage.in_production {
         ", in production"

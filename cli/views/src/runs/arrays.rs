@@ -1,4 +1,4 @@
-//! Arrays as text.
+//! Renders run arrays and sweeps.
 
 use super::pool;
 use super::spec::{format_priority, requested_devices, tags};
@@ -10,10 +10,10 @@ use platform_spec::duration;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Sets of parameters that a plan shows.
+/// Maximum parameter sets shown in a plan.
 const MAX_PARAMETER_SETS: usize = 3;
 
-/// `3 of 10 ended, 1 of them failed; 2 run, 1 queued, 4 held`.
+/// Formats an array's progress, such as `3 of 10 ended, 1 failed; 2 running, 1 queued, 4 held`.
 pub fn array_progress(array: &ArrayView) -> String {
     let part = |count: u32, word: &str| (count > 0).then(|| format!("{count} {word}"));
     let list = |parts: [Option<String>; 3]| parts.into_iter().flatten().collect::<Vec<_>>();
@@ -37,14 +37,14 @@ pub fn array_progress(array: &ArrayView) -> String {
     text
 }
 
-/// `100 runs, 8 at once`.
+/// Formats an array's size and concurrency limit, such as `100 runs, 8 at once`.
 pub fn elements(size: u32, max_concurrent: Option<u32>) -> String {
     let runs = if size == 1 { "run" } else { "runs" };
     let concurrency = max_concurrent.map_or_else(String::new, |max| format!(", {max} at once"));
     format!("{size} {runs}{concurrency}")
 }
 
-/// `lr=0.1 depth=2`.
+/// Formats parameters as `lr=0.1 depth=2`.
 pub fn parameters(parameters: &BTreeMap<String, Value>) -> String {
     let pairs: Vec<String> = parameters
         .iter()
@@ -59,7 +59,7 @@ pub fn parameters(parameters: &BTreeMap<String, Value>) -> String {
     pairs.join(" ")
 }
 
-/// The first sets of a sweep, one to a line.
+/// Formats the first parameter sets of a sweep, one per line.
 pub fn first_sets(sets: &[BTreeMap<String, Value>], size: u32) -> String {
     let mut lines: Vec<String> = sets
         .iter()
@@ -73,7 +73,7 @@ pub fn first_sets(sets: &[BTreeMap<String, Value>], size: u32) -> String {
     lines.join("\n")
 }
 
-/// `array-17, index 3 of 100`.
+/// Formats a run's position in its array, such as `array-17, index 3 of 100`.
 pub fn element(element: &ElementView) -> String {
     format!(
         "{}, index {} of {}",
@@ -81,7 +81,7 @@ pub fn element(element: &ElementView) -> String {
     )
 }
 
-/// `platform runs show ARRAY`, and the last words of an attached `platform run`.
+/// Renders `platform runs show ARRAY`, which is also the final summary of an attached `platform run`.
 pub fn array(array: &ArrayView, paint: Paint) -> String {
     let elapsed = array
         .ended_us
@@ -108,7 +108,7 @@ pub fn array(array: &ArrayView, paint: Paint) -> String {
     ])
 }
 
-/// A row of `platform runs list`.
+/// Returns an array's row in `platform runs list`.
 pub fn array_row(array: &ArrayView, now_us: u64) -> Vec<String> {
     vec![
         array.id.clone(),

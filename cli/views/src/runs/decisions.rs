@@ -1,9 +1,9 @@
-//! Decisions for people.
+//! Renders scheduling and admission decisions.
 
 use cli_output::{Paint, amounts, tables};
 use platform_proto::http::{DecisionList, DecisionReplay, DecisionView};
 
-/// Decisions in order of time; of one run, or of many.
+/// Renders decisions in chronological order. `run` is the run that the list was filtered by, if any.
 pub fn decisions(list: &DecisionList, run: Option<&str>, paint: Paint) -> String {
     if list.decisions.is_empty() {
         return "no decisions in the last month\n".to_owned();
@@ -66,7 +66,7 @@ fn reason(decision: &DecisionView, run: Option<&str>) -> String {
     parts.join("; ")
 }
 
-/// Whether a decision came out alike.
+/// Renders a replayed decision and whether it matches the original.
 pub fn replay(replay: &DecisionReplay) -> String {
     let decision = &replay.decision;
     let versions = if replay.version == decision.version {

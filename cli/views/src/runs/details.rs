@@ -12,8 +12,7 @@ use platform_proto::http::*;
 use platform_spec::{duration, duration_ms};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// From start to end, or until now.
-/// How long the last attempt ran, or has run: a run that was stopped and waits again grows no older.
+/// Formats the last attempt's duration. It does not increase while a preempted run is queued.
 fn run_duration(run: &RunView, now_us: u64) -> String {
     run.started_us.map_or_else(String::new, |start| {
         let stopped = run.attempts.last().and_then(|attempt| attempt.ended_us);
@@ -22,12 +21,12 @@ fn run_duration(run: &RunView, now_us: u64) -> String {
     })
 }
 
-/// `platform runs list`.
+/// Renders `platform runs list`.
 pub fn runs(list: &RunList, now_us: u64, paint: Paint) -> String {
     if list.runs.is_empty() && list.arrays.is_empty() {
         return "no runs; start one with `platform run --tag team=… train.py`\n".to_owned();
     }
-    // Newest first: an array has the number of the first of its runs.
+    // Sort newest first. An array has the same number as its first run.
     let number = |id: &str| -> u64 {
         let digits = id.rsplit('-').next().unwrap_or_default();
         digits.parse().unwrap_or(0)
@@ -74,7 +73,7 @@ pub fn runs(list: &RunList, now_us: u64, paint: Paint) -> String {
         ("cost", 7),
         ("submitted", 5),
     ];
-    // Where every run has the usual priority, or all are in one pool, there is nothing to tell.
+    // Hide the pool column if all runs share a pool, and the priority column if all have the default.
     let all_are = |index: usize, value: &str| rows.iter().all(|row| row[index] == value);
     let hidden = [
         ("pool", all_are(3, &rows[0][3])),
@@ -102,7 +101,7 @@ pub fn runs(list: &RunList, now_us: u64, paint: Paint) -> String {
     text
 }
 
-/// What is said of runs that have waited from the start, each reason once: time alone may not help them.
+/// Groups queued runs that have never started by their reason for waiting, since they may need user action.
 fn never_started(list: &RunList) -> String {
     let mut reasons: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for run in &list.runs {
@@ -123,7 +122,7 @@ fn never_started(list: &RunList) -> String {
     lines.collect()
 }
 
-/// Its name, and what sets it apart in its array.
+/// Formats a run's name, with its index and parameters if it belongs to an array.
 fn run_name(run: &RunView) -> String {
     let Some(element) = &run.element else {
         return plain(&run.spec.name);
@@ -134,7 +133,7 @@ fn run_name(run: &RunView) -> String {
         .to_owned()
 }
 
-/// `platform runs list --tracked`.
+/// Renders `platform runs list --tracked`.
 pub fn tracked_list(list: &TrackedList, now_us: u64, paint: Paint) -> String {
     if list.runs.is_empty() {
         return "no tracked runs\n".to_owned();
@@ -146,7 +145,7 @@ pub fn tracked_list(list: &TrackedList, now_us: u64, paint: Paint) -> String {
             vec![
                 run.run.clone(),
                 plain(&run.name),
-                // A run of the platform whose program never opened the SDK has only its log here.
+                // The status is unknown if the run never used the SDK.
                 Some(&run.status)
                     .filter(|status| *status != "unknown")
                     .cloned()
@@ -171,12 +170,12 @@ pub fn tracked_list(list: &TrackedList, now_us: u64, paint: Paint) -> String {
     )
 }
 
-/// Whether a metric is the user's own; the SDK's readings of the machine stand under `system/`.
+/// Returns whether the user logged a metric, as opposed to the SDK's `system/` metrics.
 pub fn is_user_metric(key: &str) -> bool {
     !key.starts_with("system/") && !key.starts_with("system.")
 }
 
-/// The newest values in one line, at most so many.
+/// Formats the latest values of up to `limit` user metrics on one line.
 pub fn metrics_line(metrics: &BTreeMap<String, MetricLatest>, limit: usize) -> String {
     let own: Vec<(&String, &MetricLatest)> = metrics
         .iter()
@@ -193,7 +192,7 @@ pub fn metrics_line(metrics: &BTreeMap<String, MetricLatest>, limit: usize) -> S
     parts.join(" ")
 }
 
-/// `platform runs show`.
+/// Renders `platform runs show`.
 pub fn run(
     run: Option<&RunView>,
     tracked: Option<&TrackedRun>,
@@ -352,7 +351,7 @@ fn attempt_text(attempt: &AttemptView, now_us: u64) -> String {
     text
 }
 
-/// A granted share, in words.
+/// Describes an allocated device or device share.
 pub fn grant(grant: &GrantView) -> String {
     let part = if grant.share_milli == 1000 {
         String::new()
@@ -416,7 +415,7 @@ fn tracked_text(tracked: &TrackedRun, shows_error: bool, paint: Paint) -> String
     if !tracked.artifacts.is_empty() {
         text.push_str(&format!("\n{}", artifacts(&tracked.artifacts, paint)));
     }
-    // With several ranks, this may be the timeout of one that did not fail first.
+    // In a distributed run, this error may be only a timeout caused by another rank's failure.
     if let Some(error) = tracked.error.as_ref().filter(|_| shows_error) {
         let lines: Vec<String> = error.lines().map(plain).collect();
         text.push_str(&format!("\nerror\n{}", indented(&lines.join("\n"))));
@@ -432,7 +431,7 @@ fn scalar(value: &serde_json::Value) -> String {
     )
 }
 
-/// Files with their sizes.
+/// Renders a table of artifacts with their sizes and hashes.
 pub fn artifacts(files: &[Artifact], paint: Paint) -> String {
     let rows = files
         .iter()
@@ -447,7 +446,7 @@ pub fn artifacts(files: &[Artifact], paint: Paint) -> String {
     table(&["file", "size", "sha256"], rows, paint)
 }
 
-/// `platform runs explain`.
+/// Renders `platform runs explain`.
 pub fn explanation(explanation: &Explanation, now_us: u64, paint: Paint) -> String {
     let mut text = format!(
         "{} {}: {}\n",
@@ -472,7 +471,7 @@ pub fn explanation(explanation: &Explanation, now_us: u64, paint: Paint) -> Stri
     text
 }
 
-/// `platform runs compare`: one column a run.
+/// Renders `platform runs compare`, with one column per run.
 pub fn comparison(
     compared: &[(Option<RunView>, Option<TrackedRun>)],
     now_us: u64,

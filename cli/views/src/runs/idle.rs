@@ -1,10 +1,10 @@
-//! Devices that idle, as people read it.
+//! Renders a run's idle-GPU status.
 
 use cli_output::amounts::{money, utc};
 use cli_output::tables::plain;
 use platform_proto::http::RunView;
 
-/// A line of `runs show`; empty when its devices are used, or nothing is known of them.
+/// Renders the idle row of `runs show`. Empty if the GPUs are busy or their utilization is unknown.
 pub fn idle(run: &RunView) -> String {
     let Some(idle) = &run.idle else {
         return String::new();
@@ -20,7 +20,7 @@ pub fn idle(run: &RunView) -> String {
     )
 }
 
-/// A line of `runs show`; empty when nobody has said why they may idle.
+/// Renders the idle exemption row of `runs show`. Empty without an exemption.
 pub fn justification(run: &RunView) -> String {
     run.justification
         .as_ref()
@@ -35,7 +35,7 @@ pub fn justification(run: &RunView) -> String {
         .unwrap_or_default()
 }
 
-/// Beside the devices in a list, once the run is warned: what their idleness has cost.
+/// Returns the idle cost as a suffix for the devices column, once the run has been warned.
 pub fn cost_suffix(run: &RunView) -> String {
     match &run.idle {
         Some(idle) if idle.warned_us.is_some() => {
@@ -45,7 +45,7 @@ pub fn cost_suffix(run: &RunView) -> String {
     }
 }
 
-/// What `runs justify` prints.
+/// Renders `platform runs justify`.
 pub fn justified(run: &RunView) -> String {
     format!("{} may idle {}\n", run.id, justification(run))
 }

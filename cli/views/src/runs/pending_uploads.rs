@@ -1,8 +1,8 @@
-//! What an ended run recorded and its nodes have not sent yet.
+//! Renders the pending uploads of a finished run.
 
 use platform_proto::http::RunView;
 
-/// In words; empty: all of it is here.
+/// Describes which nodes still have data to upload. Empty if all uploads are complete.
 pub fn unsent(run: &RunView) -> String {
     let node_names = |is_lost| {
         let nodes = run.unsent.iter().filter(|one| one.is_lost == is_lost);

@@ -1,4 +1,4 @@
-//! What a submit would do, and what a run did: the two texts with which every `platform run` begins and ends. Pure.
+//! Renders the plan that `platform run` prints before submitting, and the summary that it prints at the end.
 
 use super::spec::{self, command_line, on_disconnect, requested_devices, tags};
 use crate::{
@@ -12,27 +12,27 @@ use cli_project::{dependencies, launcher};
 use platform_proto::http::{CostReport, RunSpec, RunView, SubmitResponse, TrackedRun};
 use platform_spec::{duration, duration_ms};
 
-/// Preparing is charged too: from here on the summary says how long it took.
+/// Minimum setup time that the summary reports. Setup time is billed too.
 const MIN_REPORTED_SETUP_US: u64 = 1_000_000;
-/// A long tail of metrics hides the summary; `runs show` has them all.
+/// Maximum metrics in the summary. `runs show` lists all of them.
 const MAX_METRICS: usize = 12;
 
 type Rows = Vec<(&'static str, String)>;
 
-/// What is uploaded, for the plan.
+/// Statistics of the source package, shown in the plan.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Upload {
-    /// Files in the package.
+    /// Number of files.
     pub files: usize,
-    /// Their size.
+    /// Total size of the files before packing.
     pub folder_bytes: u64,
-    /// The package's size.
+    /// Size of the package.
     pub packed_bytes: u64,
-    /// The store has it already.
+    /// Whether the server already has the package.
     pub stored: bool,
 }
 
-/// The plan, shown before a submit.
+/// Renders the plan that is shown before a run is submitted.
 pub fn plan(plan: &SubmitResponse, upload: Option<&Upload>, paint: Paint) -> String {
     let mut rows = workload_rows(plan, upload);
     rows.extend(resource_rows(plan));
@@ -53,7 +53,7 @@ pub fn plan(plan: &SubmitResponse, upload: Option<&Upload>, paint: Paint) -> Str
     text
 }
 
-/// Marks what the server has filled in.
+/// Returns ` (default)` if the server filled in any of `fields`.
 fn default_marker(plan: &SubmitResponse, fields: &[&str]) -> &'static str {
     let is_default = |field: &String| fields.contains(&field.as_str());
     match plan.defaulted.iter().any(is_default) {
@@ -62,7 +62,6 @@ fn default_marker(plan: &SubmitResponse, fields: &[&str]) -> &'static str {
     }
 }
 
-/// What runs, and what it brings along.
 fn workload_rows(plan: &SubmitResponse, upload: Option<&Upload>) -> Rows {
     let spec = &plan.spec;
     let requirements = spec.requirements_path.as_deref();
@@ -95,7 +94,7 @@ fn folder(upload: &Upload) -> String {
     format!("{files}, {}, {sent}", bytes(upload.folder_bytes))
 }
 
-/// On which devices it runs, and who is charged.
+/// Returns the rows for devices, pool and cost attribution.
 fn resource_rows(plan: &SubmitResponse) -> Rows {
     let spec = &plan.spec;
     let is_default = default_marker(plan, &["gpus", "gpu_share_milli"]);
@@ -127,7 +126,7 @@ fn resource_rows(plan: &SubmitResponse) -> Rows {
     ]
 }
 
-/// Its cost tags, or `none` where it has none.
+/// Formats the cost tags, or returns `none` if there are no tags.
 fn charged_to(spec: &RunSpec, none: &str) -> String {
     match spec.tags.is_empty() {
         true => none.to_owned(),
@@ -135,7 +134,6 @@ fn charged_to(spec: &RunSpec, none: &str) -> String {
     }
 }
 
-/// Who goes first, and what it waits for.
 fn scheduling_rows(spec: &RunSpec) -> Rows {
     let priority = spec::format_priority(spec.priority, spec.priority_class.as_deref());
     let preemption = match spec.preemptible {
@@ -155,7 +153,6 @@ fn scheduling_rows(spec: &RunSpec) -> Rows {
     ]
 }
 
-/// The runs of an array.
 fn array_rows(plan: &SubmitResponse) -> Rows {
     let Some(count) = &plan.elements else {
         return Vec::new();
@@ -166,7 +163,7 @@ fn array_rows(plan: &SubmitResponse) -> Rows {
     ]
 }
 
-/// How long it may take, and how often it is tried.
+/// Returns the rows for time limits and retries.
 fn limit_rows(plan: &SubmitResponse) -> Rows {
     let spec = &plan.spec;
     let limit = spec.time_limit_ms;
@@ -191,7 +188,7 @@ fn limit_rows(plan: &SubmitResponse) -> Rows {
     ]
 }
 
-/// How it saves and resumes, where that is not the default.
+/// Returns the rows for non-default checkpoint and output settings.
 fn checkpoint_rows(spec: &RunSpec) -> Rows {
     let launch = &spec.launch;
     let outputs = match (launch.no_keep, launch.keep.join(", ")) {
@@ -236,7 +233,7 @@ fn queue(plan: &SubmitResponse) -> String {
     }
 }
 
-/// The plan of a dry run: with what the run would have before it.
+/// Renders the plan of a dry run, including the start estimate.
 pub fn dry_run(
     plan: &SubmitResponse,
     upload: Option<&Upload>,
@@ -257,7 +254,7 @@ pub fn dry_run(
     text
 }
 
-/// `1.10 USD an hour`; of an array that of one run, and of as many as there may be at once.
+/// Formats the hourly price. For an array, gives the price per run and at maximum concurrency.
 fn price(plan: &SubmitResponse) -> String {
     let at_most = if plan.price_at_most { "at most " } else { "" };
     let one = money(plan.price_per_hour_micro, &plan.currency);
@@ -274,7 +271,7 @@ fn price(plan: &SubmitResponse) -> String {
     )
 }
 
-/// What a run did, shown when it has ended.
+/// Renders the summary of a finished run.
 pub fn summary(
     run: &RunView,
     tracked: Option<&TrackedRun>,
@@ -324,7 +321,7 @@ fn optional_count(count: Option<usize>) -> String {
     count.map(|count| count.to_string()).unwrap_or_default()
 }
 
-/// How it ended, and why.
+/// Formats the run's final state, exit code and reason.
 fn headline(run: &RunView, tracked: Option<&TrackedRun>, paint: Paint) -> String {
     let exit = match run.exit_code {
         Some(0) | None => String::new(),
@@ -335,7 +332,7 @@ fn headline(run: &RunView, tracked: Option<&TrackedRun>, paint: Paint) -> String
         &run.detail,
         tracked.and_then(last_error_line),
     ) {
-        // The exit code is then another program's.
+        // The script failed, so the zero exit code came from another command in a shell pipeline.
         ("succeeded", _, Some(error)) => (
             format!(", but it recorded an error: {error}"),
             format!(
@@ -360,7 +357,7 @@ fn elapsed(run: &RunView) -> Option<String> {
     Some(duration(end_us.saturating_sub(start_us)) + &prepared.unwrap_or_default())
 }
 
-/// The newest value of each of its own metrics.
+/// Formats the latest value of each user metric.
 fn metrics(tracked: &TrackedRun) -> String {
     let user_metrics = tracked
         .metrics
@@ -377,7 +374,7 @@ fn metrics(tracked: &TrackedRun) -> String {
     metrics.join("\n")
 }
 
-/// The devices of its last attempt.
+/// Lists the devices of the run's last attempt.
 fn allocated_devices(run: &RunView) -> String {
     let ranks = run.attempts.last().map(|attempt| &attempt.members);
     let lines: Vec<String> = ranks
@@ -403,7 +400,7 @@ fn cost(run: &RunView) -> String {
     }
 }
 
-/// What its team has spent in all.
+/// Formats the spending of the run's team over the last 30 days.
 fn team(run: &RunView, report: Option<&CostReport>) -> Option<String> {
     let (team, report) = run.spec.tags.get("team").zip(report)?;
     let row = report.rows.iter().find(|row| row.key == *team)?;
@@ -411,13 +408,13 @@ fn team(run: &RunView, report: Option<&CostReport>) -> Option<String> {
     Some(format!("{} has spent {spent} in 30 days", plain(team)))
 }
 
-/// The error by which its script ended, without the way there.
+/// Returns the last line of the script's traceback.
 fn last_error_line(tracked: &TrackedRun) -> Option<String> {
     let mut lines = tracked.error.as_deref()?.lines().rev();
     lines.find(|line| !line.trim().is_empty()).map(plain)
 }
 
-/// How many files it has kept beside its log.
+/// Counts the run's artifacts, excluding logs.
 fn artifact_count(tracked: &TrackedRun) -> usize {
     let files = tracked.artifacts.iter();
     files

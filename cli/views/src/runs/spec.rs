@@ -1,4 +1,4 @@
-//! What a run was asked to be, in words: its command, devices, pools and tags.
+//! Formats the fields of a run spec.
 
 use cli_output::amounts::{memory, milli};
 use cli_output::tables::plain;
@@ -6,7 +6,7 @@ use platform_proto::http::RunSpec;
 use platform_spec::duration_ms;
 use std::collections::BTreeMap;
 
-/// What a spec asks of devices, in words.
+/// Describes the requested devices, such as `2 x A100-80G`.
 pub fn requested_devices(spec: &RunSpec) -> String {
     let model = spec
         .gpu_model
@@ -30,7 +30,7 @@ pub fn requested_devices(spec: &RunSpec) -> String {
     format!("{devices}{cap}{nodes}")
 }
 
-/// Tags as they are typed.
+/// Formats tags as space-separated `key=value` pairs.
 pub fn tags(tags: &BTreeMap<String, String>) -> String {
     let pairs: Vec<String> = tags
         .iter()
@@ -39,12 +39,12 @@ pub fn tags(tags: &BTreeMap<String, String>) -> String {
     pairs.join(" ")
 }
 
-/// Marks devices that are no real ones.
+/// Returns the label for simulated devices, or an empty string.
 pub fn simulated_label(simulated: bool) -> &'static str {
     if simulated { "simulated" } else { "" }
 }
 
-/// What becomes of it when its node is cut off, unless it is the usual.
+/// Describes the run's behaviour when its node disconnects. Empty for the default, `fence`.
 pub fn on_disconnect(spec: &RunSpec) -> String {
     let Some(setting) = &spec.on_disconnect else {
         return String::new();
@@ -60,7 +60,7 @@ pub fn on_disconnect(spec: &RunSpec) -> String {
     }
 }
 
-/// A command as one would type it.
+/// Formats a command with shell quoting.
 pub fn command_line(command: &[String]) -> String {
     let quoted: Vec<String> = command
         .iter()
@@ -79,7 +79,7 @@ pub fn command_line(command: &[String]) -> String {
     quoted.join(" ")
 }
 
-/// A priority as people read it: `high (50)`, or empty for the usual one.
+/// Formats a priority as `high (50)`. Empty for the default priority.
 pub fn format_priority(priority: i32, class: Option<&str>) -> String {
     match class {
         None if priority == 0 => String::new(),

@@ -1,11 +1,11 @@
-//! What a waiting run has before it, as text.
+//! Renders the start estimate of a queued run.
 
 use cli_output::amounts::{milli, utc_timestamp};
 use cli_output::tables::{indented, pairs, plain};
 use platform_proto::http::{BlockingRun, Change, PlannedPreemption, Position, StartEstimate};
 use platform_spec::duration;
 
-/// Position, holders, who gives way, when it starts and what would start it now: a line each.
+/// Renders the blocking runs, queue position, preemptions, estimated start and options for starting sooner.
 pub fn start_estimate(estimate: &StartEstimate, now_us: u64) -> String {
     let mut text = String::new();
     let mut line = |content: String| {

@@ -17,7 +17,7 @@ fn names(paths: &[String], count: u64) -> String {
     }
 }
 
-/// The retained checkpoints, one per line.
+/// Lists the retained checkpoints, one per line.
 pub fn checkpoints(tracked: &TrackedRun) -> String {
     let line = |checkpoint: &CheckpointView| {
         let step = checkpoint
@@ -34,7 +34,7 @@ pub fn checkpoints(tracked: &TrackedRun) -> String {
     tracked.checkpoints.iter().map(line).collect()
 }
 
-/// What an attempt started from, unless it is a plain first one.
+/// Describes what an attempt resumed from. Returns `None` for a fresh first attempt.
 pub fn resumed(tracked: &TrackedRun, attempt: u32) -> Option<String> {
     let resume = tracked
         .resumes
@@ -43,7 +43,7 @@ pub fn resumed(tracked: &TrackedRun, attempt: u32) -> Option<String> {
     Some(plain(&resume.describe(utc_timestamp)))
 }
 
-/// What became of the files that a run wrote. Of earlier attempts only the files that are not artifacts are named.
+/// Describes the status of a run's output files. For earlier attempts, lists only files that were not stored.
 pub fn outputs(tracked: &TrackedRun, now_us: u64) -> String {
     let last = tracked.outputs.last().map(|report| report.attempt);
     let mut lines = output_lines(tracked, now_us, |report, status| {
@@ -54,7 +54,7 @@ pub fn outputs(tracked: &TrackedRun, now_us: u64) -> String {
     lines.join("\n")
 }
 
-/// The outputs that are still on a node or under another path, for commands that would otherwise seem to show all files.
+/// Lists the outputs that remain on a node or were stored under another path, which an artifact listing would hide.
 pub fn held_outputs(tracked: &TrackedRun, now_us: u64) -> Vec<String> {
     output_lines(tracked, now_us, |_, status| {
         matches!(
@@ -80,7 +80,7 @@ fn output_lines(
         .collect()
 }
 
-/// The last attempt's outputs whose paths belong to artifacts that the script logged with other content.
+/// Lists the last attempt's outputs that changed after the script logged an artifact at the same path.
 fn displaced_outputs(tracked: &TrackedRun) -> Option<String> {
     let folder = format!("attempt-{}/", tracked.outputs.last()?.attempt);
     let all: BTreeSet<&str> = tracked
@@ -132,7 +132,7 @@ fn output_group(run: &str, report: &OutputReport, group: &OutputGroup, now_us: u
     }
 }
 
-/// The rank whose error made the run fail, and that error.
+/// Describes the rank that failed first, and its error.
 pub fn first_failure(run: &RunView, tracked: &TrackedRun) -> Option<String> {
     let failure = tracked
         .first_failure
@@ -142,7 +142,7 @@ pub fn first_failure(run: &RunView, tracked: &TrackedRun) -> Option<String> {
         .attempts
         .last()
         .filter(|attempt| attempt.number == failure.attempt)?;
-    // A rank that only noticed the platform's stop, or the loss of a node, explains nothing.
+    // Ignore secondary errors that were caused by a platform stop or a lost node.
     if failure.secondary && attempt.end_kind.as_deref() != Some("exited") {
         return None;
     }
@@ -158,7 +158,7 @@ pub fn first_failure(run: &RunView, tracked: &TrackedRun) -> Option<String> {
     ))
 }
 
-/// Commit, branch and remote.
+/// Formats the Git commit, branch and remote.
 pub fn git_revision(git: &GitRevision) -> String {
     let commit: String = git.commit.chars().take(12).collect();
     let branch = git
@@ -174,7 +174,7 @@ pub fn git_revision(git: &GitRevision) -> String {
     )
 }
 
-/// The rows of `runs show`.
+/// Returns the failure, checkpoint, output and provenance rows of `runs show`.
 pub(crate) fn details(
     run: Option<&RunView>,
     tracked: Option<&TrackedRun>,

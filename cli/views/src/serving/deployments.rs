@@ -1,4 +1,4 @@
-//! Deployments as text: what is served where, and the stages of a release on its way there.
+//! Renders deployments, release progress and approvals.
 
 use cli_output::Paint;
 use cli_output::amounts::{ago, memory, metric, milli, utc_timestamp};
@@ -10,25 +10,25 @@ use platform_proto::http::{
 use platform_spec::duration;
 use std::collections::BTreeMap;
 
-/// The widest title of a stage.
+/// Column width for stage titles.
 const TITLE_WIDTH: usize = 24;
 
 /// One stage of a release, as `platform deploy` shows it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Stage {
-    /// What is done.
+    /// Stage title.
     pub title: &'static str,
-    /// How long it took, or has taken.
+    /// Elapsed time.
     pub elapsed_us: u64,
-    /// How long it takes usually, where that is known.
+    /// Median duration in microseconds and its sample count, if known.
     pub typical: Option<(u64, u32)>,
-    /// Whether it is over.
+    /// Whether the stage has finished.
     pub is_finished: bool,
-    /// What came of it, or what is done just now.
+    /// Result or current activity.
     pub message: String,
 }
 
-/// `platform deployments list`.
+/// Renders `platform deployments list`.
 pub fn deployments(list: &DeploymentList, paint: Paint) -> String {
     if list.deployments.is_empty() {
         return "no deployments; create one with `platform deploy NAME`\n".to_owned();
@@ -66,7 +66,7 @@ pub fn deployments(list: &DeploymentList, paint: Paint) -> String {
     ranked_table(&heading, rows, paint)
 }
 
-/// `platform deployments traffic`.
+/// Renders `platform deployments traffic`.
 pub fn traffic(history: &TrafficHistory, paint: Paint) -> String {
     if history.minutes.is_empty() {
         return "no requests in this period; each minute is reported after it ends\n".to_owned();
@@ -89,7 +89,7 @@ fn replicas(release: &ReleaseView) -> String {
     format!("{}/{}", release.ready, release.replicas)
 }
 
-/// `platform deployments show`.
+/// Renders `platform deployments show`.
 pub fn deployment(deployment: &DeploymentView, now_us: u64, paint: Paint) -> String {
     let mut text = pairs(&[
         ("model", plain(&deployment.model)),
@@ -142,7 +142,6 @@ pub fn deployment(deployment: &DeploymentView, now_us: u64, paint: Paint) -> Str
     text
 }
 
-/// What each replica has.
 fn replica_resources(release: &ReleaseView) -> String {
     let mut parts = Vec::new();
     parts.extend(
@@ -156,7 +155,7 @@ fn replica_resources(release: &ReleaseView) -> String {
     parts.join(" ")
 }
 
-/// What wants more words than a column has.
+/// Renders the release details that are too long for a table column.
 fn notes(release: &ReleaseView) -> String {
     let version = release.version;
     let mut text = String::new();
@@ -197,7 +196,7 @@ fn notes(release: &ReleaseView) -> String {
     text
 }
 
-/// `platform deployments history`.
+/// Renders `platform deployments history`.
 pub fn release_history(deployment: &DeploymentView, paint: Paint) -> String {
     let mut steps: Vec<((u64, usize), Vec<String>)> = Vec::new();
     for release in &deployment.releases {
@@ -217,7 +216,7 @@ pub fn release_history(deployment: &DeploymentView, paint: Paint) -> String {
                 plain(&release.user),
                 message.map(plain).unwrap_or_default(),
             ];
-            // Several steps may come at one moment.
+            // The index orders steps that have the same timestamp.
             steps.push(((step.at_us, at), row));
         }
     }
@@ -237,7 +236,7 @@ pub fn release_history(deployment: &DeploymentView, paint: Paint) -> String {
     )
 }
 
-/// What kind of model it is, and by which versions it was saved; `None` where the registry does not say.
+/// Formats a model version's framework and package versions. Returns `None` if the version is not registered.
 pub fn model_kind(model: &ModelView, version: u64) -> Option<String> {
     let found = model.versions.iter().find(|one| one.version == version)?;
     let versions: Vec<String> = found.manifest["versions"]
@@ -260,7 +259,7 @@ pub fn model_kind(model: &ModelView, version: u64) -> Option<String> {
     ))
 }
 
-/// The stages of a release up to now, the one under way last.
+/// Returns the stages that a release has entered so far, in order.
 pub fn stages(
     release: &ReleaseView,
     measured: &BTreeMap<String, MetricLatest>,
@@ -365,7 +364,7 @@ fn typical_duration(release: &ReleaseView, state: &str) -> Option<(u64, u32)> {
     Some((typical.median_ms * 1000, typical.count))
 }
 
-/// What the run that tried a model has found.
+/// Summarizes the results of the validation run.
 fn validation_summary(release: &ReleaseView, measured: &BTreeMap<String, MetricLatest>) -> String {
     let value = |key: &str| measured.get(key).map(|latest| latest.value);
     let mut parts = Vec::new();
@@ -388,7 +387,7 @@ fn validation_summary(release: &ReleaseView, measured: &BTreeMap<String, MetricL
     parts.join(" · ")
 }
 
-/// A stage on one line.
+/// Formats a stage as one line.
 pub fn stage_line(stage: &Stage) -> String {
     let seconds = stage.elapsed_us / 1_000_000;
     let typical = match stage.typical.filter(|_| !stage.is_finished) {
@@ -415,7 +414,7 @@ pub fn stage_line(stage: &Stage) -> String {
     format!("{}\n", line.trim_end())
 }
 
-/// The last words of `platform deploy`.
+/// Renders the final message of `platform deploy`.
 pub fn deployed(deployment: &DeploymentView, release: &ReleaseView, paint: Paint) -> String {
     let name = plain(&deployment.model);
     let version = release.version;
@@ -444,7 +443,7 @@ pub fn deployed(deployment: &DeploymentView, release: &ReleaseView, paint: Paint
     text
 }
 
-/// `platform approvals list`.
+/// Renders `platform approvals list`.
 pub fn approvals(list: &ApprovalList, now_us: u64, paint: Paint) -> String {
     if list.approvals.is_empty() {
         return "no approval requests\n".to_owned();
@@ -481,7 +480,7 @@ fn expires_in(approval: &ApprovalView, now_us: u64) -> String {
     }
 }
 
-/// `platform approvals show`.
+/// Renders `platform approvals show`.
 pub fn approval(approval: &ApprovalView, release: Option<&ReleaseView>, now_us: u64) -> String {
     let field = |read: fn(&ReleaseView) -> String| release.map(read).unwrap_or_default();
     pairs(&[

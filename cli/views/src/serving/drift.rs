@@ -1,4 +1,4 @@
-//! How far the columns of a served model have moved, as a table and as a page to send to somebody.
+//! Renders a deployed model's drift as a table or an HTML report.
 
 use cli_output::Paint;
 use cli_output::amounts::metric;
@@ -6,48 +6,47 @@ use cli_output::tables::{escape_markup, plain, ranked_table};
 use serde::Serialize;
 use std::fmt::Write as _;
 
-/// How far the columns of one release have moved.
+/// Drift report for one release.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Drift {
-    /// Model.
+    /// Model name.
     pub model: String,
-    /// Its version.
+    /// Model version.
     pub version: u64,
-    /// Its columns, what has moved most first.
+    /// Drift per column, largest first.
     pub columns: Vec<ColumnDrift>,
 }
 
-/// How far one column has moved, where it has moved most.
+/// Drift of one column, on the replica where it is largest.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ColumnDrift {
-    /// Column of the inputs, or an answer.
+    /// Name of the input or prediction column.
     pub column: String,
     /// Population stability index.
     pub psi: f64,
-    /// The test that fits the number of rows.
+    /// Statistical test, chosen by sample size.
     pub test: Option<&'static str>,
-    /// What it found: how likely as much is by chance, or a distance.
+    /// Test result: a p-value or a distance.
     pub figure: Option<f64>,
-    /// `steady`, `watch` or `moved`.
+    /// Drift level: `steady`, `watch` or `moved`.
     pub verdict: &'static str,
-    /// Replica that measured it.
+    /// Run ID of the replica that measured the drift.
     pub run: String,
-    /// When.
+    /// Time of the measurement.
     pub at_us: u64,
 }
 
 const HEADING: [&str; 4] = ["column", "PSI", "test", "verdict"];
 
-/// What it takes to know more, while nothing is known.
 const NO_DATA_MESSAGE: &str =
     "no drift data yet: register the model with reference=, then send it at least 200 rows";
 
-/// The look of the page: it must stand alone, also where no network is.
+/// Inline CSS, so that the report works offline.
 const STYLE: &str = "body{font:16px/1.5 system-ui,sans-serif;margin:3rem auto;max-width:50rem;padding:0 1rem;\
 color:#222;background:#fff}table{border-collapse:collapse;width:100%}th,td{text-align:left;padding:.4rem .8rem \
 .4rem 0;border-bottom:1px solid #ddd}.moved{color:#b00020;font-weight:600}.watch{color:#8a5a00}.steady{color:#2e6b34}";
 
-/// `platform deployments drift`.
+/// Renders `platform deployments drift`.
 pub fn drift(drift: &Drift, paint: Paint) -> String {
     if drift.columns.is_empty() {
         return format!("{NO_DATA_MESSAGE}\n");
@@ -83,7 +82,7 @@ fn p_value(figure: f64) -> String {
     }
 }
 
-/// The same as a page of its own, without scripts.
+/// Renders the drift report as a standalone HTML page without scripts.
 pub fn drift_page(drift: &Drift) -> String {
     let title = format!("{} v{}", escape_markup(&drift.model), drift.version);
     let mut page = format!(

@@ -1,17 +1,17 @@
-//! How much of what the GPUs do is runs of the platform, as text.
+//! Renders the share of GPU time that is used through the platform.
 
 use cli_output::Paint;
 use cli_output::amounts::{gpu_hours, utc_timestamp};
 use cli_output::tables::{csv_cell, pairs, plain, ranked_table};
 use platform_proto::http::AdoptionReport;
 
-/// "82%"; absent: nobody used anything.
+/// Formats the on-platform share, such as `82%`. Returns `None` if no GPU was used.
 fn share(gpu_us: u64, off_platform_gpu_us: u64) -> Option<String> {
     let all = gpu_us.saturating_add(off_platform_gpu_us);
     (all > 0).then(|| format!("{:.0}%", gpu_us as f64 / all as f64 * 100.0))
 }
 
-/// `platform adoption`.
+/// Renders `platform adoption`.
 pub fn adoption(report: &AdoptionReport, paint: Paint) -> String {
     let earlier = share(report.earlier_gpu_us, report.earlier_off_platform_gpu_us);
     let on_platform = match share(report.gpu_us, report.off_platform_gpu_us) {
@@ -57,7 +57,7 @@ pub fn adoption(report: &AdoptionReport, paint: Paint) -> String {
     text
 }
 
-/// `platform adoption --format csv`: exact figures, runs first; a header, RFC 4180 quoting.
+/// Renders `platform adoption --format csv` (RFC 4180, exact amounts), with platform runs in the first row.
 pub fn adoption_csv(report: &AdoptionReport) -> String {
     let mut text = "use,user,command,gpu_us\r\n".to_owned();
     text.push_str(&format!("runs,,,{}\r\n", report.gpu_us));

@@ -1,11 +1,11 @@
-//! Channels of notifications and their settings, as text.
+//! Renders notification channels and settings.
 
 use cli_output::Paint;
 use cli_output::amounts::ago;
 use cli_output::tables::{pairs, plain, ranked_table};
 use platform_proto::http::{ChannelView, NotificationSettings};
 
-/// A table of channels. Errors are too long for a cell, and follow below it.
+/// Renders a table of channels, followed by their errors, which are too long for a cell.
 pub fn channels(channels: &[ChannelView], now_us: u64, paint: Paint) -> String {
     if channels.is_empty() {
         return "no channels; add one with: platform notifications add NAME --slack URL\n"
@@ -49,7 +49,7 @@ pub fn channels(channels: &[ChannelView], now_us: u64, paint: Paint) -> String {
     text
 }
 
-/// The mail server and the allowed networks.
+/// Renders the mail server settings and the allowed networks.
 pub fn notification_settings(settings: &NotificationSettings) -> String {
     let mut rows = Vec::new();
     match &settings.mail {

@@ -1,4 +1,4 @@
-//! Friction, requests for help, buddies and the calendar as text.
+//! Renders friction reports, help requests, onboarding buddies and the calendar.
 
 use crate::explanation;
 use cli_output::Paint;
@@ -9,12 +9,11 @@ use coordinator_reports::friction::{FrictionCluster, FrictionCount, FrictionRepo
 use platform_proto::http::{BuddyList, CalendarKind, CalendarView, HelpView};
 use platform_spec::{Zone, duration};
 
-/// Commands and next steps that a cluster names.
+/// Maximum commands and next steps listed per friction cluster.
 const MAX_NAMES: usize = 4;
-/// Characters of a question that a list shows.
 const QUESTION_PREVIEW_CHARS: usize = 60;
 
-/// `platform friction`. `period` is "this month" or the like.
+/// Renders `platform friction`. `period` is a phrase such as "this month".
 pub fn friction(
     report: &FrictionReport,
     zone: &Zone,
@@ -81,7 +80,7 @@ fn details(cluster: &FrictionCluster, names: bool) -> String {
     ])
 }
 
-/// Somebody's lines, without what could steer the terminal.
+/// Strips terminal control sequences from user-supplied text.
 fn sanitize(text: &str) -> String {
     let text = EscapeFilter::new(false).push(text.as_bytes());
     String::from_utf8_lossy(&text)
@@ -90,7 +89,7 @@ fn sanitize(text: &str) -> String {
         .collect()
 }
 
-/// `platform help show`.
+/// Renders `platform help show`.
 pub fn help_request(request: &HelpView, now_us: u64, paint: Paint) -> String {
     let closed = request.closed.as_ref();
     let state = closed.map_or("open".to_owned(), |closed| {
@@ -147,7 +146,7 @@ pub fn help_request(request: &HelpView, now_us: u64, paint: Paint) -> String {
     text
 }
 
-/// `platform help list`.
+/// Renders `platform help list`.
 pub fn help_requests(requests: &[HelpView], now_us: u64, paint: Paint) -> String {
     if requests.is_empty() {
         return "no requests\n".to_owned();
@@ -188,7 +187,7 @@ pub fn help_requests(requests: &[HelpView], now_us: u64, paint: Paint) -> String
     )
 }
 
-/// `platform people buddy`.
+/// Renders `platform people buddy`.
 pub fn buddies(list: &BuddyList, now_us: u64, paint: Paint) -> String {
     let rows = list.buddies.iter().map(|pair| {
         vec![
@@ -207,7 +206,7 @@ pub fn buddies(list: &BuddyList, now_us: u64, paint: Paint) -> String {
     ])
 }
 
-/// `platform calendar list`.
+/// Renders `platform calendar list`.
 pub fn calendar(events: &[CalendarView], paint: Paint) -> String {
     if events.is_empty() {
         return "no events\n".to_owned();
@@ -245,7 +244,7 @@ pub fn calendar(events: &[CalendarView], paint: Paint) -> String {
     )
 }
 
-/// The line at the end of `platform run`.
+/// Renders the event notice at the end of `platform run`.
 pub fn calendar_notice(event: &CalendarView, paint: Paint) -> String {
     let entry = &event.entry;
     let time = event

@@ -1,4 +1,4 @@
-//! The directory of engineers and the notes of the adoption report, as text.
+//! Renders the engineer directory and the notes of the adoption report.
 
 use cli_output::Paint;
 use cli_output::amounts::{gpu_hours, utc_timestamp};
@@ -8,7 +8,7 @@ use platform_proto::http::{
     PersonView, StayView, TokenList, TokenView,
 };
 
-/// Names that the result of an import shows of each kind; `--json` has all.
+/// Maximum names listed per category of an import result. `--json` lists all of them.
 const MAX_NAMES: usize = 30;
 
 fn optional(text: Option<&String>) -> String {
@@ -28,7 +28,7 @@ fn active_periods(person: &PersonView) -> String {
     }
 }
 
-/// `platform people list`.
+/// Renders `platform people list`.
 pub fn people(list: &PersonList, paint: Paint) -> String {
     if list.people.is_empty() {
         return "no engineers; add them with: platform people import people.csv\n".to_owned();
@@ -54,7 +54,7 @@ pub fn people(list: &PersonList, paint: Paint) -> String {
     ranked_table(&heading, rows.collect(), paint)
 }
 
-/// `platform people remove --revoke-access`.
+/// Renders `platform people remove --revoke-access`.
 pub fn access_revoked(revoked: &AccessRevoked, now_us: u64, paint: Paint) -> String {
     let table = |tokens: &[TokenView]| match tokens {
         [] => String::new(),
@@ -106,7 +106,7 @@ pub fn access_revoked(revoked: &AccessRevoked, now_us: u64, paint: Paint) -> Str
     parts.join("\n")
 }
 
-/// `platform people show`.
+/// Renders `platform people show`.
 pub fn person_record(record: &PersonRecord) -> String {
     let person = &record.person;
     let when = |at_us: Option<u64>| at_us.map_or_else(|| "none".to_owned(), utc_timestamp);
@@ -135,7 +135,7 @@ pub fn person_record(record: &PersonRecord) -> String {
     ])
 }
 
-/// `platform people import`, of a file with `rows` people.
+/// Renders `platform people import` for a file with `rows` people.
 pub fn people_imported(imported: &PeopleImported, rows: usize) -> String {
     let names = |users: &[String]| match users.len() {
         0 => String::new(),
@@ -168,7 +168,7 @@ fn kind(note: &NoteView) -> &'static str {
     }
 }
 
-/// `note 3: 2 deployments on 2026-11-20`.
+/// Formats a note as `note 3: 2 deployments on 2026-11-20`.
 pub fn adoption_note(note: &NoteView) -> String {
     let plural = if note.count == 1 { "" } else { "s" };
     format!(
@@ -180,7 +180,7 @@ pub fn adoption_note(note: &NoteView) -> String {
     )
 }
 
-/// `platform adoption note list`.
+/// Renders `platform adoption note list`.
 pub fn adoption_notes(list: &NoteList, paint: Paint) -> String {
     if list.notes.is_empty() {
         return "no notes\n".to_owned();

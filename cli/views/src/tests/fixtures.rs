@@ -1,4 +1,4 @@
-//! The fixed values that whole outputs are made of.
+//! Fixtures for the view snapshot tests.
 
 use platform_proto::http::*;
 
@@ -87,7 +87,7 @@ pub fn run() -> RunView {
     }
 }
 
-/// It may start in one of two pools.
+/// Returns a queued run with a fallback pool.
 pub fn waiting_for_pools() -> RunView {
     let waiting = waiting();
     RunView {
@@ -100,7 +100,7 @@ pub fn waiting_for_pools() -> RunView {
     }
 }
 
-/// It runs in the second of its two pools.
+/// Returns a run that was placed in its fallback pool.
 pub fn in_fallback_pool() -> RunView {
     let mut run = run();
     run.attempts[0].pool = Some("t4".to_owned());
@@ -594,7 +594,7 @@ pub fn start_estimate() -> StartEstimate {
     }
 }
 
-/// Classes of every kind, for whole outputs.
+/// Returns priority classes that cover every option.
 fn priority_classes() -> std::collections::BTreeMap<String, PriorityClassView> {
     [
         "low=-50",

@@ -352,7 +352,7 @@ fn renders_plan_and_summary() {
         "summary_succeeded",
         plan::summary(&run(), Some(&tracked()), Some(&cost()), PLAIN)
     );
-    // `python train.py | tee log`: of what is tracked, only the log of the run is a file.
+    // Simulates a crash in `python train.py | tee log`. The run's log is its only artifact.
     let behind_a_pipe = TrackedRun {
         error: Some("Traceback:\n  line 1\nValueError: x\n".to_owned()),
         artifacts: vec![Artifact {

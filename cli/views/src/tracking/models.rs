@@ -5,7 +5,7 @@ use cli_output::amounts::{ago, bytes};
 use cli_output::tables::{plain, ranked_table, table};
 use platform_proto::http::*;
 
-/// `platform models list`.
+/// Renders `platform models list`.
 pub fn models(list: &ModelList, now_us: u64, paint: Paint) -> String {
     if list.models.is_empty() {
         return "no models; register one with run.register_model(model, \"name\")\n".to_owned();
@@ -47,7 +47,7 @@ pub fn models(list: &ModelList, now_us: u64, paint: Paint) -> String {
     )
 }
 
-/// `platform models show`.
+/// Renders `platform models show`.
 pub fn model(model: &ModelView, now_us: u64, paint: Paint) -> String {
     let rows = model
         .versions

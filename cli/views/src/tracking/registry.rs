@@ -1,4 +1,4 @@
-//! What is said of imported models, and of what differs between versions.
+//! Renders model imports and differences between model versions.
 
 use cli_output::Paint;
 use cli_output::amounts::{bytes, count};
@@ -7,51 +7,51 @@ use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// What is said of an import, before or after it.
+/// Result of a model import or of its dry run.
 #[derive(Debug, Serialize)]
 pub struct ImportSummary {
-    /// Model.
+    /// Model name.
     pub model: String,
-    /// The version that it became; absent: nothing was registered.
+    /// Registered version, or `None` if nothing was registered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
-    /// Framework.
+    /// Detected framework.
     pub framework: String,
-    /// What says so.
+    /// Evidence for the detected framework.
     pub reason: String,
-    /// Class, where the files say it.
+    /// Model class, if the files specify it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub class: Option<String>,
-    /// What it needs to be loaded.
+    /// Packages required to load the model.
     pub requirements: Vec<String>,
     /// Number of files.
     pub files: usize,
-    /// Their size.
+    /// Total size of the files.
     pub size_bytes: u64,
-    /// What else it could have been.
+    /// Other model candidates that were detected.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<String>,
-    /// Modules that it imports and that nothing here is known to bring.
+    /// Imported modules that no known package or local file provides.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unknown_modules: Vec<String>,
 }
 
-/// What differs between two versions of a model.
+/// Differences between two versions of a model.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct ModelDiff {
-    /// Model.
+    /// Model name.
     pub model: String,
-    /// The two versions.
+    /// Compared versions.
     pub versions: [u64; 2],
-    /// Size of all files of each.
+    /// Total file size of each version.
     pub size_bytes: [u64; 2],
-    /// Fields of the manifest, by their names with those above them; null where one lacks it.
+    /// Manifest fields that differ, by full path. A missing value is null.
     pub fields: BTreeMap<String, [Value; 2]>,
-    /// Files with other bytes.
+    /// Files whose contents differ, with their size in each version.
     pub files: BTreeMap<String, [Option<u64>; 2]>,
 }
 
-/// `platform models import`.
+/// Renders `platform models import`.
 pub fn imported(summary: &ImportSummary) -> String {
     let files = count(summary.files as u64, "file", "files");
     let requirements: Vec<String> = summary
@@ -88,7 +88,7 @@ pub fn imported(summary: &ImportSummary) -> String {
     ])
 }
 
-/// `platform models diff`.
+/// Renders `platform models diff`.
 pub fn differences(differences: &ModelDiff, paint: Paint) -> String {
     let [first, second] = differences.versions;
     if differences.fields.is_empty() && differences.files.is_empty() {

@@ -1,4 +1,4 @@
-//! Runs with what they have recorded as columns: searches, and comparisons of many.
+//! Renders runs with their parameters and metrics as columns.
 
 use crate::is_user_metric;
 use cli_output::Paint;
@@ -7,11 +7,11 @@ use cli_output::tables::{plain, table_of_values};
 use platform_proto::http::TrackedRun;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Columns that nobody has asked for.
+/// Maximum columns shown in addition to the requested fields.
 const MAX_EXTRA_COLUMNS: usize = 6;
 
-/// `platform runs list --where`, and `runs compare` of many. `asked` are fields as `metrics.loss` or `params.lr`, which come
-/// first; then parameters that differ, and metrics.
+/// Renders `platform runs list --where` and large comparisons. The `requested` fields, such as `metrics.loss`, come
+/// first, followed by the parameters and metrics that differ between runs.
 pub fn search_results(
     runs: &[TrackedRun],
     requested: &[String],
@@ -32,7 +32,7 @@ pub fn search_results(
     let others = known
         .iter()
         .filter(|field| !requested.contains(field) && differs(runs, field));
-    // Parameters say what was tried, and metrics what came of it.
+    // Parameters get at most half of the extra columns, to leave room for metrics.
     let (params, metrics): (Vec<&String>, Vec<&String>) =
         others.partition(|field| field.starts_with("params."));
     let others = params
@@ -86,13 +86,13 @@ fn value(run: &TrackedRun, field: &str) -> String {
     }
 }
 
-/// Whether runs can be told apart by it. Of a single run everything is shown.
+/// Returns whether a field varies between runs. Always true for a single run.
 fn differs(runs: &[TrackedRun], field: &str) -> bool {
     let values: BTreeSet<String> = runs.iter().map(|run| value(run, field)).collect();
     runs.len() == 1 || values.len() > 1
 }
 
-/// The fields that a filter and an order name, in that order, without their quotes.
+/// Extracts the unquoted field names from filter and sort expressions, in order of appearance.
 pub fn fields_in(texts: &[Option<&str>]) -> Vec<String> {
     let mut fields = BTreeMap::new();
     for text in texts.iter().flatten() {

@@ -1,10 +1,7 @@
-//! The quota tree: where a grant puts a tenant, whose idle quota it may use, and who may take it back.
+//! Rules for borrowing and reclaiming quota in the tenant tree. Run ordering is left to the scheduler.
 //!
-//! A line guarantees its `quota` to a tenant and all below it. What is above is borrowed: first within
-//! the nearest line above, then wider. Every function takes the use of tenants as a function, so that
-//! a plan can ask it of what it has proposed so far.
-//!
-//! Deliberately lacks the order in which runs are looked at: that is the scheduler's.
+//! A quota is guaranteed to a tenant and its descendants. Usage above it is borrowed, first within the nearest
+//! ancestor's quota. Usage is passed as a closure, so that the scheduler can include its tentative placements.
 
 use super::dimension::QuotaDimension;
 use super::tenant::{Quota, Tenant, tenant_and_ancestors};
@@ -15,30 +12,30 @@ use std::collections::BTreeMap;
 /// Tenants by name.
 pub type Tenants = TenantTree;
 
-/// Where one more grant would put a tenant there.
+/// A tenant's quota status after an additional allocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QuotaStatus {
-    /// Within a guarantee, or nobody has one in this pool.
+    /// Within the guaranteed quota, or the pool has no quotas.
     Guaranteed,
-    /// Above its own guarantee by so many thousandths.
+    /// Above the tenant's guaranteed quota.
     Borrows {
-        /// Thousandths above.
+        /// Borrowed amount, in thousandths of a GPU.
         milli: u64,
-        /// The tenant above it whose quota still covers it; absent: it borrows from anybody.
+        /// Nearest ancestor whose quota covers the allocation. `None` means borrowing from the entire pool.
         within: Option<TenantName>,
     },
-    /// Above a ceiling.
+    /// Above a hard limit.
     OverLimit {
-        /// Whose ceiling: the tenant's own or one above it.
+        /// The tenant or ancestor whose limit is exceeded.
         tenant: TenantName,
-        /// What that tenant and those below it hold.
+        /// Current usage of that tenant and its descendants.
         used_milli: u64,
-        /// The ceiling.
+        /// The exceeded limit.
         limit_milli: u64,
     },
 }
 
-/// A tenant's line in a pool.
+/// Returns a tenant's own quota in a dimension.
 pub fn quota_of<'a, 'm>(
     tenants: &'a Tenants,
     tenant: &TenantName,
@@ -47,12 +44,12 @@ pub fn quota_of<'a, 'm>(
     tenants.get(tenant)?.quota(dimension.into())
 }
 
-/// Whether anybody has a line in this pool. Where nobody has, everything is there for everybody.
+/// Returns whether any tenant has a quota in the dimension. Without quotas, usage is unrestricted.
 pub fn has_quotas<'m>(tenants: &Tenants, dimension: impl Into<QuotaDimension<'m>>) -> bool {
     tenants.has_quotas(dimension)
 }
 
-/// The nearest line at or above a tenant, and whose it is.
+/// Returns the nearest tenant with a quota, starting at `tenant` and moving up, and that quota.
 pub fn nearest_quota<'a, 'm>(
     tenants: &'a Tenants,
     tenant: &TenantName,
@@ -62,8 +59,8 @@ pub fn nearest_quota<'a, 'm>(
     tenant_and_ancestors(tenants, tenant).find_map(|above| Some((above, above.quota(dimension)?)))
 }
 
-/// What a line guarantees to those who have no line of their own below it (its owner's own runs
-/// too), and what they hold: the rest is guaranteed to the lines below.
+/// Returns the part of `owner`'s quota that is not assigned to descendants, and the usage of that part by the owner and
+/// by descendants without a quota.
 fn unassigned_quota(
     tenants: &Tenants,
     dimension: QuotaDimension<'_>,
@@ -72,7 +69,7 @@ fn unassigned_quota(
     used_milli: &impl Fn(&TenantName) -> u64,
 ) -> (u64, u64) {
     let (mut guaranteed_below, mut used_below) = (0_u64, 0_u64);
-    // Most lines are a team's, with nobody below. The tree has no circle, for none is let in.
+    // Most owners are leaves. The loop terminates because cycles are rejected when a parent is set.
     let mut branches: Vec<&Tenant> = tenants.children(Some(owner)).collect();
     while let Some(child) = branches.pop() {
         match child.quota(dimension) {
@@ -89,7 +86,7 @@ fn unassigned_quota(
     )
 }
 
-/// Where `asked_milli` more would put a tenant.
+/// Returns the tenant's quota status after allocating another `requested_milli`.
 pub fn quota_status<'m>(
     tenants: &Tenants,
     dimension: impl Into<QuotaDimension<'m>>,
@@ -129,7 +126,7 @@ pub fn quota_status<'m>(
                 .min(requested_milli)
                 .max(over)
         });
-        // The line itself may still cover what it guarantees to others below it.
+        // The nearest quota can still cover the request with capacity that it assigned to descendants.
         let covers = over == 0 && (!own || milli > 0);
         if milli > 0 && covers && within.is_none() {
             within = Some(ancestor.name.clone());
@@ -146,8 +143,7 @@ pub fn quota_status<'m>(
     }
 }
 
-/// Idle quota that is kept from a tenant because its owners do not lend it, in thousandths. An owner
-/// above the tenant keeps nothing from it.
+/// Returns the idle quota that lending limits withhold from a tenant. Its own ancestors withhold nothing.
 pub fn withheld_milli<'m>(
     tenants: &Tenants,
     dimension: impl Into<QuotaDimension<'m>>,
@@ -164,8 +160,8 @@ pub fn withheld_milli<'m>(
     reserved_below(tenants, None, dimension, &above, &used_milli)
 }
 
-/// What the branches under `parent` keep: of a branch its own line or its branches' sum, whichever
-/// is more, for what a tenant keeps lies within what the one above it keeps.
+/// Sums the quota reserved by the subtrees under `parent`. A child's reservation is part of its parent's, so each
+/// subtree counts the larger of its own reservation and its children's total.
 fn reserved_below(
     tenants: &Tenants,
     parent: Option<&TenantName>,
@@ -188,12 +184,11 @@ fn reserved_below(
         .sum()
 }
 
-/// Whether a run that asks for `asked_milli` in the guarantee of `owner` may have devices back that
-/// `borrower` holds. The two meet at the nearest tenant above both, or that is one of them: from
-/// there down the owner's branch must be within its quotas with what it asks (by `wanted_milli`, what
-/// a branch uses and claims already), and the borrower's above every one of its (by `staying_milli`,
-/// what it uses and is not giving back). A borrower without a line of its own there is above what the
-/// line where they meet guarantees to such.
+/// Returns whether `owner` may reclaim `requested_milli` from `borrower`.
+///
+/// Below their lowest common ancestor, the owner's branch must stay within all its quotas, and the borrower's must
+/// exceed all of its own. A borrower without a quota there must exceed the ancestor's unassigned quota. `demand_milli`
+/// is usage plus pending preemption requests; `retained_milli` is usage that is not being released.
 pub fn may_reclaim<'m>(
     tenants: &Tenants,
     dimension: impl Into<QuotaDimension<'m>>,
@@ -233,20 +228,20 @@ pub fn may_reclaim<'m>(
         && (!borrowed.is_empty() || is_above_rest())
 }
 
-/// What a run that would borrow may take from another tenant, in thousandths; `None`: no run at all.
+/// Capacity that a borrowing run may preempt from another tenant, in thousandths of a GPU. `None` forbids preemption.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Surplus {
-    /// What the other borrows, by every line of its branch.
+    /// The other tenant's usage in excess of every quota on its branch.
     pub borrowed_milli: Option<u64>,
-    /// Of that, what it has above its part of what is lent.
+    /// Portion of `borrowed_milli` that exceeds the other tenant's fair share.
     pub above_share_milli: Option<u64>,
 }
 
-/// What `borrower` can spare for a run that would borrow `asked_milli`.
+/// Returns how much of `borrower`'s usage may be preempted for a run that would borrow `requested_milli`.
 ///
-/// What is lent is shared by weight. The two branches are compared where they part: by what each uses above its quota
-/// beside its weight, the taker's with what it asks must not pass the borrower's without what it gives. So nothing is ever
-/// taken back the same way. This is the rule `LessThanOrEqualToFinalShare` of Kueue's fair sharing.
+/// Borrowed capacity is shared by weight, and branches are compared where they diverge. After the preemption, the
+/// preemptor's borrowed amount per weight must not exceed the victim's, which prevents preemption cycles. This is the
+/// `LessThanOrEqualToFinalShare` rule of Kueue's fair sharing.
 pub fn surplus<'m>(
     tenants: &Tenants,
     dimension: impl Into<QuotaDimension<'m>>,
@@ -307,12 +302,12 @@ pub fn surplus<'m>(
     }
 }
 
-/// Of each tenant's branches (of none: of those at the top) the one that has most of what is lent beside
-/// its weight, and so much. It tells at once that a taker has its part, which is the rule on a busy pool.
+/// For each parent (`None` is the root), the amount and weight of the child that borrows most per weight. It quickly
+/// rules out preemptors that already have their fair share, the common case in a busy pool.
 pub struct MaxBorrowed<'a>(BTreeMap<Option<&'a TenantName>, (u64, u32)>);
 
 impl<'a> MaxBorrowed<'a> {
-    /// By what each tenant and all below it use.
+    /// Computes the maxima from each tenant's usage, including its descendants.
     pub fn new<'m>(
         tenants: &'a Tenants,
         dimension: impl Into<QuotaDimension<'m>>,
@@ -332,7 +327,7 @@ impl<'a> MaxBorrowed<'a> {
         Self(max)
     }
 
-    /// Whether anybody could have something above its part to [`spare`]; `false` is certain.
+    /// Returns whether any tenant may have a [`surplus`] above its fair share. There are no false negatives.
     pub fn may_have_surplus<'m>(
         &self,
         tenants: &Tenants,
@@ -354,12 +349,12 @@ impl<'a> MaxBorrowed<'a> {
     }
 }
 
-/// Whether an amount is less beside its weight than another beside its own.
+/// Returns whether `amount / weight < other / other_weight`.
 fn has_lower_share((amount, weight): (u64, u32), (other, other_weight): (u64, u32)) -> bool {
     u128::from(amount) * u128::from(other_weight) < u128::from(other) * u128::from(weight)
 }
 
-/// What a branch that uses so much has of what is lent.
+/// Returns a subtree's usage above its guaranteed quota.
 fn excess_milli(
     tenants: &Tenants,
     dimension: QuotaDimension<'_>,
@@ -369,7 +364,7 @@ fn excess_milli(
     used_milli.saturating_sub(guaranteed_milli(tenants, dimension, branch))
 }
 
-/// What is guaranteed to a branch: its line's quota, or those below it.
+/// Returns a subtree's guarantee: its root's quota, or else the sum of its children's guarantees.
 fn guaranteed_milli(tenants: &Tenants, dimension: QuotaDimension<'_>, branch: &Tenant) -> u64 {
     branch.quota(dimension).map_or_else(
         || {
@@ -382,9 +377,9 @@ fn guaranteed_milli(tenants: &Tenants, dimension: QuotaDimension<'_>, branch: &T
     )
 }
 
-/// Whether an owner that takes devices back by another meter is within its own on this one: its branch
-/// within its quotas up to where it meets the borrower's. One without a line has what the line where
-/// they meet leaves; where the borrower has none either they share that, and what one takes the other gives.
+/// Returns whether an owner that reclaims in another dimension also stays within its quotas in this one, below the
+/// lowest common ancestor. An owner without a quota uses the ancestor's unassigned quota. If the borrower has none
+/// either, both share that quota, so reclaiming does not change its usage.
 pub fn is_within_quota_after_reclaim<'m>(
     tenants: &Tenants,
     dimension: impl Into<QuotaDimension<'m>>,
@@ -420,7 +415,7 @@ pub fn is_within_quota_after_reclaim<'m>(
         })
 }
 
-/// The quotas of a branch, from the bottom up to where it meets the other.
+/// Returns the quotas on `branch` below its lowest common ancestor with `other`, bottom up.
 fn branch_quotas<'a>(
     tenants: &Tenants,
     dimension: QuotaDimension<'_>,
@@ -447,12 +442,12 @@ mod tests {
         PoolName::default_pool()
     }
 
-    /// (name, parent, quota, limit, lend); a quota of 0 with neither is no line.
+    /// (name, parent, quota, limit, lend). A quota of 0 without either limit creates no quota entry.
     type Row = (&'static str, &'static str, u64, Option<u64>, Option<u64>);
 
-    /// What tenants hold.
+    /// Usage per tenant, in thousandths of a GPU.
     type Usage = &'static [(&'static str, u64)];
-    /// Owner, borrower, what is held, whether the owner may take, and why.
+    /// (owner, borrower, usage, expected result, description).
     type ReclaimCase = (&'static str, &'static str, Usage, bool, &'static str);
 
     fn tree(rows: &[Row]) -> Tenants {
@@ -567,7 +562,7 @@ mod tests {
             ("vision", &[], 4_000),
             ("nlp", &[], 0),
             ("guests", &[("research", 4_000), ("nlp", 4_000)], 2_000),
-            // What is kept of the branch is at least what a tenant below keeps for itself.
+            // A subtree reserves at least as much as its descendants do.
             ("guests", &[("research", 4_000), ("vision", 4_000)], 4_000),
         ];
         for (tenant, usage, expected) in table {

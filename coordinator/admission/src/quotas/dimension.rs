@@ -1,20 +1,19 @@
-//! What a line of the quota tree is about: all devices of a pool, or those of one model in it. A granted
-//! device counts on both.
+//! Quota dimensions. An allocated device counts against both its pool's quota and its model's quota.
 
 use platform_spec::{PoolName, matches_gpu_model};
 use std::fmt;
 
-/// All devices of a pool, or those of one model in it.
+/// The scope of a quota: all devices in a pool, or those of one model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QuotaDimension<'a> {
-    /// Pool.
+    /// Pool name.
     pub pool: &'a PoolName,
-    /// Device model, as nodes report it; absent: whatever the model.
+    /// Device model as reported by nodes, or `None` for all models.
     pub model: Option<&'a str>,
 }
 
 impl<'a> QuotaDimension<'a> {
-    /// The devices of one model in a pool.
+    /// Creates the dimension for one device model in a pool.
     pub fn for_model(pool: &'a PoolName, model: &'a str) -> Self {
         Self {
             pool,
@@ -22,7 +21,7 @@ impl<'a> QuotaDimension<'a> {
         }
     }
 
-    /// As a command names it: `--pool default --model A100-80G`.
+    /// Formats the dimension as CLI flags: `--pool default --model A100-80G`.
     pub fn flags(self) -> String {
         match self.model {
             Some(model) if model.contains([' ', '(', ')']) => {
@@ -33,7 +32,7 @@ impl<'a> QuotaDimension<'a> {
         }
     }
 
-    /// Whether a run that asks for this model, or for any, may be given devices that count here.
+    /// Returns whether a run that requests this model (`None` for any) can get devices in this dimension.
     pub fn matches_model(self, requested: Option<&str>) -> bool {
         match (self.model, requested) {
             (Some(model), Some(requested)) => matches_gpu_model(model, requested),
@@ -42,7 +41,7 @@ impl<'a> QuotaDimension<'a> {
     }
 }
 
-/// `in pool default`, or `of A100-80G in pool default`.
+/// Formats as `in pool default` or `of A100-80G in pool default`.
 impl fmt::Display for QuotaDimension<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(model) = self.model {
@@ -52,7 +51,6 @@ impl fmt::Display for QuotaDimension<'_> {
     }
 }
 
-/// All devices of the pool.
 impl<'a> From<&'a PoolName> for QuotaDimension<'a> {
     fn from(pool: &'a PoolName) -> Self {
         Self { pool, model: None }

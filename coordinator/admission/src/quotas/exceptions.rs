@@ -1,14 +1,14 @@
-//! What the containers of single tenants may do that those of all others may not.
+//! Per-tenant exceptions to the container security restrictions.
 
 use serde::{Deserialize, Serialize};
 
-/// Why a tenant has an exception.
+/// The record of an exception granted to a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExceptionGrant {
-    /// In the words of who gave it.
+    /// Justification for the exception.
     pub reason: String,
-    /// Who gave it, as the actor of an entry.
+    /// Actor who granted the exception, as named in the audit log.
     pub by: String,
-    /// Since when.
+    /// Time at which the exception was granted.
     pub since_us: u64,
 }

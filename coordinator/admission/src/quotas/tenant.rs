@@ -1,4 +1,4 @@
-//! Tenants in their tree, and what each is guaranteed, may reach and lends in a pool.
+//! Tenants and their per-pool quotas.
 
 use super::dimension::QuotaDimension;
 use super::exceptions::ExceptionGrant;
@@ -6,46 +6,46 @@ use platform_spec::{Exception, PoolName, TenantName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Company, department, team and three more: deeper trees are a mistake in a script.
+/// Maximum depth of the tenant tree: company, department, team and three more levels.
 pub const MAX_TENANT_DEPTH: usize = 6;
 
-/// An owner of quota. What it holds includes what the tenants below it hold.
+/// An owner of quota. A tenant's usage includes that of its descendants.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Tenant {
-    /// Name.
+    /// Tenant name.
     pub name: TenantName,
-    /// When it was created.
+    /// Creation time.
     pub created_us: u64,
-    /// The tenant above it; absent at the top.
+    /// Parent tenant, or `None` at the top level.
     #[serde(default)]
     pub parent: Option<TenantName>,
-    /// Its part of what nobody is guaranteed, beside its siblings' weights.
+    /// Fair-share weight for borrowed capacity, relative to sibling tenants.
     #[serde(default = "Tenant::default_weight")]
     pub weight: u32,
-    /// Its line in each pool. Without one it has what the nearest line above it leaves.
+    /// Quota per pool. Without one, the tenant shares the nearest ancestor's unassigned quota.
     #[serde(rename = "quota_milli")]
     pub quotas: BTreeMap<PoolName, Quota>,
-    /// Its lines for single device models in each pool, beside the one over all models.
+    /// Quotas per pool and device model, which apply in addition to `quotas`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub model_quotas: BTreeMap<PoolName, BTreeMap<String, Quota>>,
-    /// What its own containers may do beyond the default, and why. Those of tenants below it may not.
+    /// Container security exceptions. Descendants do not inherit them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub exceptions: BTreeMap<Exception, ExceptionGrant>,
 }
 
-/// A tenant's line in one pool, in thousandths of devices.
+/// A tenant's quota in one pool, in thousandths of a device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredQuota")]
 pub struct Quota {
-    /// Guaranteed: what others borrowed of it is reclaimed when it is wanted.
+    /// Guaranteed amount, reclaimed from borrowers on demand.
     pub quota_milli: u64,
-    /// Ceiling, borrowed devices included; absent: whatever is idle.
+    /// Hard limit, including borrowed devices. `None` is unlimited.
     pub limit_milli: Option<u64>,
-    /// The most of its idle quota that others may use; absent: all of it.
+    /// Maximum idle quota that other tenants may borrow. `None` is unlimited.
     pub lend_milli: Option<u64>,
 }
 
-/// How a line was ever written down: first as its guarantee alone.
+/// Serialized forms of [`Quota`]. The legacy form stores only the guarantee.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum StoredQuota {
@@ -79,7 +79,7 @@ impl From<StoredQuota> for Quota {
 }
 
 impl Quota {
-    /// Idle quota that is kept for its owner while the owner holds `used_milli`.
+    /// Returns the idle quota that cannot be lent while the owner uses `used_milli`.
     pub fn reserved_milli(&self, used_milli: u64) -> u64 {
         self.lend_milli.map_or(0, |lend| {
             self.quota_milli
@@ -90,7 +90,7 @@ impl Quota {
 }
 
 impl Tenant {
-    /// A tenant at the top, without a line.
+    /// Creates a top-level tenant without quotas.
     pub fn new(name: TenantName, created_us: u64) -> Self {
         Self {
             name,
@@ -103,7 +103,7 @@ impl Tenant {
         }
     }
 
-    /// Its line there, if it has one.
+    /// Returns the tenant's quota in a dimension.
     pub fn quota(&self, dimension: QuotaDimension<'_>) -> Option<&Quota> {
         match dimension.model {
             None => self.quotas.get(dimension.pool),
@@ -111,7 +111,7 @@ impl Tenant {
         }
     }
 
-    /// Sets its line there, or takes it away.
+    /// Sets or removes the tenant's quota in a dimension.
     pub fn set_quota(&mut self, dimension: QuotaDimension<'_>, quota: Option<Quota>) {
         match (dimension.model, quota) {
             (None, Some(quota)) => drop(self.quotas.insert(dimension.pool.clone(), quota)),
@@ -131,7 +131,7 @@ impl Tenant {
         }
     }
 
-    /// What its lines for single models in a pool guarantee together, one of them left out.
+    /// Sums the tenant's per-model quotas in a pool, except for the `excluded` model.
     pub fn models_quota_milli(&self, pool: &PoolName, excluded: Option<&str>) -> u64 {
         self.model_quotas
             .get(pool)
@@ -147,8 +147,7 @@ impl Tenant {
     }
 }
 
-/// A tenant and those above it, nearest first. Ends where the tree does, even if a name is missing
-/// or the links were a circle.
+/// Iterates over a tenant and its ancestors, nearest first. Terminates even on a missing parent or a cycle.
 pub fn tenant_and_ancestors<'a>(
     tenants: &'a BTreeMap<TenantName, Tenant>,
     name: &TenantName,
@@ -162,7 +161,7 @@ pub fn tenant_and_ancestors<'a>(
             .and_then(|parent| tenants.get(parent));
         Some(tenant)
     })
-    // No way up is longer than this, so a circle ends too.
+    // Bound the walk in case of a cycle.
     .take(tenants.len())
 }
 

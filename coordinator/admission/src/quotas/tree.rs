@@ -1,6 +1,5 @@
-//! Every tenant by name, with what the quota tree's rules ask of all of them kept beside: who is below
-//! whom, and in which pools anybody has a line or keeps a part of one. A decision asks this several
-//! times, and there may be thousands of tenants.
+//! The tenant tree, with indexes of children and quotas. Each scheduling decision queries them several times, and there
+//! may be thousands of tenants.
 
 use super::dimension::QuotaDimension;
 use super::tenant::{Quota, Tenant};
@@ -9,20 +8,19 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
-/// Tenants by name, to be read as the map that they are. They change through [`Self::put`] alone.
+/// Tenants by name. Dereferences to a read-only map; all changes go through [`Self::put`].
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct TenantTree {
     by_name: BTreeMap<TenantName, Tenant>,
     children: BTreeMap<Option<TenantName>, BTreeSet<TenantName>>,
-    /// How many lines a pool has.
+    /// Number of quotas per pool.
     quota_count: BTreeMap<PoolName, usize>,
-    /// How many of them do not lend all that is idle.
+    /// Number of quotas with a lending limit, per pool.
     lend_limit_count: BTreeMap<PoolName, usize>,
-    /// The same of lines for single device models.
+    /// Counts of per-model quotas, by pool and model.
     models: BTreeMap<PoolName, BTreeMap<String, QuotaCounts>>,
 }
 
-/// How many lines there are for one model in one pool.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 struct QuotaCounts {
     quota_count: usize,
@@ -30,7 +28,7 @@ struct QuotaCounts {
 }
 
 impl TenantTree {
-    /// Adds a tenant, or replaces the one of its name.
+    /// Inserts a tenant, replacing any with the same name.
     pub fn put(&mut self, tenant: Tenant) {
         if let Some(before) = self.by_name.remove(&tenant.name) {
             self.update_indexes(&before, false);
@@ -39,7 +37,7 @@ impl TenantTree {
         self.by_name.insert(tenant.name.clone(), tenant);
     }
 
-    /// Changes the tenant of this name, if there is one.
+    /// Updates the named tenant, if it exists.
     pub fn update(&mut self, name: &TenantName, update: impl FnOnce(&mut Tenant)) {
         if let Some(mut tenant) = self.by_name.get(name).cloned() {
             update(&mut tenant);
@@ -47,7 +45,7 @@ impl TenantTree {
         }
     }
 
-    /// Tenants whose parent this is; those at the top, where none is named.
+    /// Returns the children of `parent`, or the top-level tenants for `None`.
     pub fn children(&self, parent: Option<&TenantName>) -> impl Iterator<Item = &Tenant> {
         self.children
             .get(&parent.cloned())
@@ -56,7 +54,7 @@ impl TenantTree {
             .filter_map(|children| self.by_name.get(children))
     }
 
-    /// Everybody below a tenant, at any depth.
+    /// Returns the names of all descendants of a tenant.
     pub fn descendants(&self, tenant: &TenantName) -> BTreeSet<TenantName> {
         let mut found = BTreeSet::new();
         let mut parents = vec![tenant.clone()];
@@ -70,7 +68,7 @@ impl TenantTree {
         found
     }
 
-    /// Whether anybody has a line there.
+    /// Returns whether any tenant has a quota in the dimension.
     pub fn has_quotas<'a>(&self, dimension: impl Into<QuotaDimension<'a>>) -> bool {
         let dimension = dimension.into();
         match dimension.model {
@@ -79,7 +77,7 @@ impl TenantTree {
         }
     }
 
-    /// Whether anybody keeps a part of its idle quota there to itself.
+    /// Returns whether any tenant has a lending limit in the dimension.
     pub fn has_lend_limits<'a>(&self, dimension: impl Into<QuotaDimension<'a>>) -> bool {
         let dimension = dimension.into();
         match dimension.model {
@@ -90,17 +88,17 @@ impl TenantTree {
         }
     }
 
-    /// Whether anybody has a line for a single model in this pool.
+    /// Returns whether the pool has any per-model quota.
     pub fn has_model_quotas(&self, pool: &PoolName) -> bool {
         self.models.contains_key(pool)
     }
 
-    /// The pools in which anybody has a line for a single model.
+    /// Returns the pools that have per-model quotas.
     pub fn pools_with_model_quotas(&self) -> impl Iterator<Item = &PoolName> {
         self.models.keys()
     }
 
-    /// The models of this pool for which anybody has a line.
+    /// Returns the device models that have a quota in the pool.
     pub fn models_with_quotas(&self, pool: &PoolName) -> impl Iterator<Item = &str> {
         self.models
             .get(pool)
@@ -198,7 +196,7 @@ impl FromIterator<Tenant> for TenantTree {
     }
 }
 
-/// Stored as the map alone.
+/// Serializes only the map. The indexes are rebuilt on load.
 impl Serialize for TenantTree {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.by_name.serialize(serializer)

@@ -1,9 +1,7 @@
-//! Guardrails of deployments. Each rule has one tier: none can pass a hard one, some want a reason, and some
-//! a second person.
+//! Deployment guardrails. Each rule is a hard limit, requires a reason, or requires a second person's approval.
 //!
-//! Like [`crate::runs::resolve`] for runs, this fills in every default first and judges what came of it, so that no
-//! client passes a rule by leaving a field out. What its runs are charged to, and whether they could ever
-//! start, is judged where every other run is admitted.
+//! As in [`crate::runs::resolve`], defaults are applied first, so a client cannot bypass a rule by omitting a field.
+//! Cost tags and capacity are checked by regular run admission.
 
 use super::request::{DeployRequest, Goal, ReleaseSpec, Threshold};
 use super::scores::{ACCURACY, is_accuracy};
@@ -12,17 +10,17 @@ use crate::error::Rejection;
 use crate::hardware::NodeDescription;
 use platform_spec::{ANY_FRAMEWORK, Override, PoolName, ServingPolicy};
 
-/// What a reason looks like that tells somebody something a year later.
+/// Example reason shown in hints. Submitting it verbatim is rejected.
 pub const EXAMPLE_REASON: &str =
     "the nightly scoring of all customers needs the feature table in memory";
-/// Shorter ones say "test" or "needed".
+/// Rules out placeholders such as "test" or "needed".
 const MIN_REASON_LETTERS: usize = 12;
 const MAX_REASON_BYTES: usize = 1_000;
-/// Fewer replicas than that and one failure is an outage.
+/// With fewer replicas, a single failure is an outage.
 const MIN_PRODUCTION_REPLICAS: u32 = 2;
-/// Frameworks that answer from a GPU where they have one; the packages of the others use the CPU alone.
+/// Frameworks that run inference on a GPU if one is available. The others use only the CPU.
 const GPU_FRAMEWORKS: [&str; 3] = ["pytorch", "tensorflow", "transformers"];
-/// As the registry of models has them.
+/// Framework names used by the model registry.
 const FRAMEWORKS: [&str; 8] = [
     "lightgbm",
     "onnx",
@@ -37,15 +35,15 @@ const FRAMEWORKS: [&str; 8] = [
 /// A deployment that has passed its guardrails.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AdmittedRelease {
-    /// With every default filled in.
+    /// Spec with all defaults applied.
     pub spec: ReleaseSpec,
-    /// Why a second person has to agree; none: nobody has to.
+    /// Reasons that approval is required. Empty if it is not.
     pub needs_approval: Vec<String>,
-    /// Guardrails that warn.
+    /// Guardrail warnings.
     pub warnings: Vec<String>,
 }
 
-/// Fills in defaults and checks every rule. `earlier_reasons` are those that this model's releases gave before.
+/// Applies defaults and checks every rule. `earlier_reasons` come from the model's previous releases.
 pub fn resolve<'a>(
     context: AdmissionContext<'_>,
     request: DeployRequest,
@@ -72,7 +70,7 @@ pub fn resolve<'a>(
             )),
         }
     }
-    // Another metric or a bypass gets a flawed model through the gate, but not unnoticed.
+    // Warn if a flawed model passes the gate through another metric or a bypass.
     if let Some(score) = &spec.request.score
         && let Some(flaw) = &score.flaw
         && (spec.request.bypass_pipeline || !is_accuracy(&score.metric))
@@ -186,7 +184,7 @@ fn with_defaults(context: AdmissionContext<'_>, request: DeployRequest) -> Relea
     }
 }
 
-/// What the metric of a model has to be unless another is named.
+/// Returns the default quality threshold: the policy's minimum accuracy.
 pub fn default_threshold(policy: &ServingPolicy) -> Threshold {
     Threshold {
         metric: ACCURACY.to_owned(),
@@ -195,8 +193,8 @@ pub fn default_threshold(policy: &ServingPolicy) -> Threshold {
     }
 }
 
-/// CPU and memory by default, as far as the pool's largest node can hold a release and the one that replaces
-/// it: on a small machine replicas share the CPU, and none may take all the memory.
+/// Returns a replica's default CPU and memory, reduced so that the largest node fits both a release and its successor.
+/// On a small node, replicas reserve no CPU and split the memory.
 fn default_resources(
     policy: &ServingPolicy,
     replicas: u32,
@@ -211,7 +209,7 @@ fn default_resources(
     let has_cpu = cpu_milli >= policy.cpu_milli.saturating_mul(peak_replicas);
     (
         has_cpu.then_some(policy.cpu_milli),
-        // One part more, for what else runs there.
+        // Leave one extra share for other workloads on the node.
         Some(
             policy
                 .memory_mib
@@ -221,7 +219,7 @@ fn default_resources(
     )
 }
 
-/// The hard rule on replicas, for a new release and for one that is scaled.
+/// Checks the hard limit on replicas, when a release is created or scaled.
 pub fn check_replicas(policy: &ServingPolicy, replicas: u32) -> Result<(), Rejection> {
     if replicas <= policy.most_replicas {
         return Ok(());
@@ -234,7 +232,7 @@ pub fn check_replicas(policy: &ServingPolicy, replicas: u32) -> Result<(), Rejec
     .hint("this limit cannot be overridden; an administrator can raise it: platform policy set --serving max-replicas=N"))
 }
 
-/// What goes beyond the defaults, in words.
+/// Describes the overrides that require a reason.
 fn overrides_requiring_reason(policy: &ServingPolicy, spec: &ReleaseSpec) -> Vec<String> {
     let requested = &spec.request.overrides;
     let mut deviations = Vec::new();
@@ -272,7 +270,7 @@ fn lacks_redundancy(spec: &ReleaseSpec) -> bool {
     spec.request.goal == Goal::Production && spec.replicas < MIN_PRODUCTION_REPLICAS
 }
 
-/// Why a second person has to agree.
+/// Returns the reasons that a release requires approval.
 fn approval_reasons(spec: &ReleaseSpec) -> Vec<String> {
     let mut reasons = Vec::new();
     if lacks_redundancy(spec) && !spec.request.is_stateful {
@@ -287,7 +285,7 @@ fn approval_reasons(spec: &ReleaseSpec) -> Vec<String> {
     reasons
 }
 
-/// Whether a reason says something, and something of this change.
+/// Checks that a reason is present, has a valid length, and repeats neither the example nor an earlier reason.
 pub fn check_reason<'a>(
     reason: Option<&str>,
     deviations: &[String],
@@ -333,7 +331,7 @@ pub fn check_reason<'a>(
     Ok(())
 }
 
-/// Whether the model was good enough when it was trained.
+/// Checks the training run's metric against the release's threshold.
 fn check_score(spec: &ReleaseSpec) -> Result<(), Rejection> {
     let (model, version) = (&spec.request.model, spec.request.version);
     let threshold = &spec.threshold;
@@ -373,7 +371,7 @@ fn check_score(spec: &ReleaseSpec) -> Result<(), Rejection> {
     )))
 }
 
-/// Whether a policy of serving could be kept.
+/// Validates a serving policy.
 pub fn check_policy(policy: &ServingPolicy) -> Result<(), Rejection> {
     let is_known = |framework: &str| framework == ANY_FRAMEWORK || FRAMEWORKS.contains(&framework);
     if let Some(unknown) = policy.images.keys().find(|name| !is_known(name)) {
@@ -401,17 +399,17 @@ pub fn check_policy(policy: &ServingPolicy) -> Result<(), Rejection> {
     )))
 }
 
-/// Busier than that, and requests wait for ever longer.
+/// Maximum autoscaling target. At higher utilization, queueing delay grows without bound.
 const MAX_BUSY_PERCENT: u32 = 95;
-/// As far as the state has to know: the grammar is looked at before this, and by who hands it to an engine.
+/// Checks only length and characters. The API and the agent validate the full image reference syntax.
 fn is_image_name(image: &str) -> bool {
     (1..=MAX_IMAGE_BYTES).contains(&image.len())
         && image.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-/// A repository, a tag and a digest at their longest.
+/// Enough for a repository, tag and digest of maximum length.
 const MAX_IMAGE_BYTES: usize = 512;
-/// Each is a run of its own.
+/// Upper bound of the `max-replicas` setting, since each replica is a separate run.
 const MAX_REPLICAS: u32 = 1_000;
 const MIN_APPROVAL_TIMEOUT_MS: u64 = 60 * 1000;
 const MAX_APPROVAL_TIMEOUT_MS: u64 = 30 * 24 * 3_600 * 1000;

@@ -4,86 +4,83 @@ use platform_spec::{ModelName, Override, PoolName, Serving, ServingRole, Workloa
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Where a served model takes its requests from its own environment.
 const SERVER_COMMAND: [&str; 3] = ["python", "-m", "engineersofai_platform.server"];
-/// What tries a model before it is served.
 const VALIDATION_COMMAND: [&str; 3] = ["python", "-m", "engineersofai_platform.server.check"];
-/// Where the files of a model lie beneath the work folder, beside those of the project that trained it.
+/// Folder of the model's files, relative to the working folder, which also holds the training project.
 pub const MODEL_FOLDER: &str = "platform-model";
-/// The requirements of a model and of what serves it, beneath the work folder.
+/// Requirements of the model and the model server, relative to the working folder.
 pub const REQUIREMENTS_FILE: &str = "platform-requirements.txt";
-/// A model that has not said within this time whether it works never will.
 const VALIDATION_TIMEOUT_MS: u64 = 30 * 60 * 1000;
 
-/// How far a release is to go.
+/// Target stage of a release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Goal {
-    /// It answers as `/NAME/vN`.
+    /// Served at `/NAME/vN`.
     Staging,
-    /// `/NAME` leads to it.
+    /// Served at `/NAME`.
     Production,
 }
 
-/// What is asked for when a model is deployed. What the server knows of the model is filled in by it.
+/// A request to deploy a model, completed by the server with data from the registry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DeployRequest {
-    /// Its model.
+    /// Model name.
     pub model: ModelName,
-    /// Which version.
+    /// Model version.
     pub version: u64,
-    /// Its framework, as the manifest says.
+    /// Framework from the model's manifest.
     pub framework: String,
-    /// List of its files, with the requirements of its environment.
+    /// Hash of the model's file list, which includes its requirements.
     pub files_sha256: String,
-    /// Package of the run that trained it, whose tests are run with it.
+    /// Hash of the training run's source package, whose tests run during validation.
     pub source_sha256: Option<String>,
-    /// What was measured when it was trained, of the metric that is asked for or else of accuracy.
+    /// The training run's value of the threshold metric (accuracy by default).
     pub score: Option<Score>,
-    /// How far it is to go.
+    /// Target stage.
     pub goal: Goal,
-    /// Pool of its runs.
+    /// Pool for the release's runs.
     pub pool: Option<PoolName>,
-    /// Cost tags of its runs.
+    /// Cost tags for the release's runs.
     pub tags: BTreeMap<String, String>,
-    /// It keeps something between requests, so that one replica may be right.
+    /// Whether the model keeps state between requests, which can justify a single replica.
     pub is_stateful: bool,
-    /// Serve it without having tried it, and without a canary.
+    /// Whether to skip validation and the canary.
     pub bypass_pipeline: bool,
-    /// Its replicas start only when it is known how much memory it was tried with.
+    /// Whether replicas wait for the memory measurement from validation before they start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_measure: bool,
-    /// Where it leaves the defaults.
+    /// Overrides of the policy's defaults.
     pub overrides: ServingOverrides,
-    /// Why.
+    /// Justification for the overrides.
     pub reason: Option<String>,
 }
 
 /// A metric of the run that trained a model.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Score {
-    /// Its key.
+    /// Metric name.
     pub metric: String,
-    /// Its last value.
+    /// Last logged value.
     pub value: f64,
     /// Why the run's accuracy is misleading, if its other metrics show that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flaw: Option<String>,
 }
 
-/// What a model's metric has to be.
+/// A bound that a model's metric must meet.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Threshold {
-    /// Its key.
+    /// Metric name.
     pub metric: String,
-    /// Whether more is better.
+    /// Whether higher values are better.
     pub at_least: bool,
-    /// The bound; a value that is equal passes.
+    /// Inclusive bound.
     pub bound: f64,
 }
 
 impl Threshold {
-    /// Whether a value passes. What is not a number does not.
+    /// Returns whether a value meets the threshold. NaN never does.
     pub fn is_met_by(&self, value: f64) -> bool {
         if self.at_least {
             value >= self.bound
@@ -100,45 +97,45 @@ impl std::fmt::Display for Threshold {
     }
 }
 
-/// What a deployment may ask for in place of a default.
+/// Per-release overrides of the serving defaults.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct ServingOverrides {
-    /// Replicas.
+    /// Number of replicas.
     pub replicas: Option<u32>,
-    /// Whole GPUs for each.
+    /// GPUs per replica.
     pub gpus: Option<u32>,
-    /// CPU for each, in thousandths.
+    /// CPU per replica, in millicores.
     pub cpu_milli: Option<u64>,
-    /// Memory for each, MiB.
+    /// Memory per replica, in MiB.
     pub memory_mib: Option<u64>,
-    /// What its metric has to be.
+    /// Quality threshold.
     pub threshold: Option<Threshold>,
 }
 
-/// What a release is served with: every default filled in.
+/// A release's settings, with all defaults applied.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReleaseSpec {
-    /// What was asked for.
+    /// Original request.
     pub request: DeployRequest,
-    /// Replicas at first.
+    /// Initial number of replicas.
     pub replicas: u32,
-    /// Whole GPUs for each; absent: what the pool gives a run by default.
+    /// GPUs per replica. `None` uses the pool's default.
     pub gpus: Option<u32>,
-    /// CPU for each, in thousandths; absent: what the node has to spare.
+    /// CPU per replica, in millicores. `None` reserves no CPU.
     pub cpu_milli: Option<u64>,
-    /// Memory for each, MiB.
+    /// Memory per replica, in MiB.
     pub memory_mib: Option<u64>,
-    /// What its metric had to be.
+    /// Quality threshold.
     pub threshold: Threshold,
-    /// The defaults that were left.
+    /// Settings that differ from the defaults.
     pub overrides: Vec<Override>,
-    /// Container image on which its environment is built; absent: it runs as a process of its node.
+    /// Base container image. `None` runs replicas as host processes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
 }
 
 impl ReleaseSpec {
-    /// The run that tries it. It needs no GPU to answer an example slowly, but a model may need one to load.
+    /// Returns the spec of the validation run. It gets a replica's GPUs, because a model may need one to load.
     pub fn validation(&self) -> WorkloadSpec {
         let version = self.request.version;
         WorkloadSpec {
@@ -154,7 +151,7 @@ impl ReleaseSpec {
         }
     }
 
-    /// One replica. It is not tried again: the deployment makes a new one.
+    /// Returns the spec of one replica. It has no retries, because the deployment replaces failed replicas.
     pub fn replica(&self) -> WorkloadSpec {
         let request = &self.request;
         let version = request.version;
@@ -178,7 +175,7 @@ impl ReleaseSpec {
             pool: request.pool.clone(),
             tags: request.tags.clone(),
             model: Some(request.model.to_string()),
-            // Whoever is served by it does not wait for a training run.
+            // Training runs must not interrupt serving.
             preemptible: false,
             files_sha256: Some(request.files_sha256.clone()),
             serving: Some(Serving {
@@ -190,8 +187,8 @@ impl ReleaseSpec {
     }
 }
 
-/// Memory for a replica of a model that was tried with so much. People ask for more than the example at once, and
-/// libraries load parts of themselves late: deep-learning ones with the first large batch.
+/// Returns a replica's memory, given the usage measured in validation. The margin covers larger batches and lazy
+/// loading, which deep-learning libraries do on the first large batch.
 pub fn replica_memory_mib(framework: &str, measured_mib: u64) -> u64 {
     let min_mib = match framework {
         "pytorch" | "tensorflow" | "transformers" => 1_024,

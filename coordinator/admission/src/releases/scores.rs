@@ -1,10 +1,9 @@
-//! By which of its metrics a model is judged: what was measured on rows that it was not trained on, whatever its
-//! framework calls that.
+//! Selects the held-out metric that gates a release, across the naming conventions of ML frameworks.
 
 use super::request::{Score, Threshold};
 use std::collections::BTreeMap;
 
-/// What frameworks call the accuracy of a classifier.
+/// Names that frameworks use for classification accuracy.
 const ACCURACIES: [&str; 6] = [
     ACCURACY,
     "acc",
@@ -44,12 +43,12 @@ const NOT_RECALLS: [&str; 12] = [
 /// Accuracy and baseline may have been computed with different precision.
 const TOLERANCE: f64 = 1e-6;
 
-/// On which rows a metric was measured, by its name. The later ones say more of how good a model is: validation rows
-/// have chosen it, test rows have not.
+/// The data split in a metric's name, from least to most reliable. Test ranks above validation, which is used for model
+/// selection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum DataSplit {
     Training,
-    /// Its name does not say.
+    /// The name does not specify a split.
     Unspecified,
     Validation,
     Test,
@@ -66,8 +65,8 @@ fn parse_split(word: &str) -> Option<DataSplit> {
     }
 }
 
-/// A metric's name in its parts: `val_accuracy`, `accuracy/val` and LightGBM's `valid_0's accuracy` are all the
-/// accuracy on validation rows.
+/// Parses a metric name into its data split and base name. `val_accuracy`, `accuracy/val` and LightGBM's `valid_0's
+/// accuracy` all mean validation accuracy.
 fn parse_name(name: &str) -> (DataSplit, String) {
     let lower = name.to_lowercase();
     let mut words: Vec<&str> = lower
@@ -82,7 +81,7 @@ fn parse_name(name: &str) -> (DataSplit, String) {
         return (DataSplit::Unspecified, words.join("_"));
     };
     let found = parse_split(words.remove(at)).unwrap_or(DataSplit::Unspecified);
-    // The number of a set of rows: `valid_0's`, `validation_1-`.
+    // Drop the index of the evaluation set: `valid_0's`, `validation_1-`.
     if words
         .get(at)
         .is_some_and(|word| word.bytes().all(|byte| byte.is_ascii_digit()))
@@ -95,14 +94,13 @@ fn parse_name(name: &str) -> (DataSplit, String) {
     (found, words.join("_"))
 }
 
-/// Whether a metric is an accuracy, on whichever rows.
+/// Returns whether a metric is an accuracy, on any split.
 pub fn is_accuracy(name: &str) -> bool {
     ACCURACIES.contains(&parse_name(name).1.as_str())
 }
 
-/// What a model is judged by: of the last values of its metrics that the threshold may mean, one on test rows, else one
-/// on validation rows, else one that does not say; of several sets of rows the worst. A threshold whose metric names its
-/// rows itself means that one alone.
+/// Selects the metric to compare with `threshold`: test, else validation, else unspecified split. Within a split, the
+/// worst value is used. If the threshold's metric names a split, only that exact metric matches.
 pub fn select_score<'a>(
     threshold: &Threshold,
     metrics: impl Iterator<Item = (&'a str, f64)>,
@@ -118,14 +116,14 @@ pub fn select_score<'a>(
         };
         is_match.then_some(found)
     };
-    // Accuracy is a part of one. Who logs 91.2 means hundredths.
+    // Accuracy is a fraction, so a value such as 91.2 is a percentage.
     let in_percent = is_accuracy && threshold.bound <= 1.0;
     let value_of = |value: f64| match value {
         _ if !value.is_finite() => f64::NAN,
         _ if in_percent && value > 1.0 => value / 100.0,
         _ => value,
     };
-    // Larger is worse, and what is no number is the worst.
+    // Higher is worse, and NaN is the worst.
     let badness = |value: f64| match value {
         _ if value.is_nan() => f64::INFINITY,
         _ if threshold.at_least => -value,
@@ -173,7 +171,7 @@ pub fn flaw<'a>(metrics: impl Iterator<Item = (&'a str, f64)> + Clone) -> Option
     (!flaws.is_empty()).then(|| flaws.join(" and "))
 }
 
-/// The matching metrics of test rows, else of validation rows, else those whose name does not say.
+/// Returns the matching metrics of the best available split: test, validation, then unspecified.
 fn held_out<'a>(
     metrics: impl Iterator<Item = (&'a str, f64)>,
     matches: impl Fn(&str) -> bool,
@@ -188,7 +186,7 @@ fn held_out<'a>(
     by_split.into_values().next_back().unwrap_or_default()
 }
 
-/// The metric by which models are judged unless another is named.
+/// Default metric of the release quality gate.
 pub const ACCURACY: &str = "accuracy";
 
 #[cfg(test)]
@@ -247,7 +245,7 @@ mod tests {
                 &keras,
                 Some(("val_loss", 4.2)),
             ),
-            // Nothing but a name without rows: people measure as they should.
+            // A metric without a split is assumed to be held out.
             (
                 &accuracy,
                 &[("accuracy", 0.9), ("loss", 0.3)],
@@ -303,7 +301,7 @@ mod tests {
                 Some(("validation_0-rmse", 5.0)),
             ),
             (&threshold("auc", true, 0.5), &keras, None),
-            // In hundredths, and what is no share of anything.
+            // Percentages are converted to fractions, unless the threshold is a percentage too.
             (
                 &accuracy,
                 &[("val_accuracy", 31.0)],

@@ -1,15 +1,15 @@
-//! What an array may be: how many elements, how many at once, and what a sweep may give them.
+//! Validates the size, concurrency and sweep parameters of arrays.
 
 use super::validation::{self, MAX_SPEC_BYTES};
 use crate::error::{Rejection, ensure};
 use platform_spec::{ArrayRequest, IndexRange, SweepParameter, WorkloadSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Elements of one array at most: one log entry makes them all, and one look shows them.
+/// Maximum elements per array. One log entry creates them all, and one query lists them.
 pub const MAX_ELEMENTS: u64 = 10_000;
-/// Bytes of a specification times elements at most, for a snapshot holds every run in full.
+/// Limit on spec size times element count, because a snapshot stores every run in full.
 const MAX_ARRAY_BYTES: u64 = 64 * 1024 * 1024;
-/// Bytes of all that a sweep gives at most: they travel in one log entry.
+/// Maximum total size of a sweep's parameters, which must fit in one log entry.
 const MAX_PARAMETER_BYTES: usize = 1024 * 1024;
 const MAX_PARAMETERS: usize = 100;
 const MAX_PARAMETER_NAME_BYTES: usize = 64;
@@ -17,7 +17,7 @@ const MAX_PARAMETER_NAME_BYTES: usize = 64;
 /// Index and parameters of each element, in order.
 pub type Elements = Vec<(u32, BTreeMap<String, SweepParameter>)>;
 
-/// The elements of an array; or why there can be no such array.
+/// Validates an array request and expands it into elements.
 pub fn elements(request: &ArrayRequest) -> Result<Elements, Rejection> {
     ensure(request.most_alive != Some(0), || {
         Rejection::invalid("invalid array concurrency: 0")
@@ -147,7 +147,7 @@ fn list<'a>(names: impl Iterator<Item = &'a String>) -> String {
     names.map(String::as_str).collect::<Vec<_>>().join(", ")
 }
 
-/// Refuses what would make every snapshot too large, and commands that become so once filled in.
+/// Rejects an array that would bloat snapshots, or whose commands are too large after parameter substitution.
 pub fn check_size(
     spec: &WorkloadSpec,
     elements: &[(u32, BTreeMap<String, SweepParameter>)],

@@ -1,33 +1,33 @@
-//! Whether a member fits a node: an empty one (can it ever run?) or as it is now (can it run here?).
+//! Checks whether a rank fits on a node, either when the node is empty or under its current load.
 
 use crate::error::Rejection;
 use crate::format::gpus;
 use crate::hardware::{DeviceDescription, NodeDescription};
 use platform_spec::{Policy, PoolName, RankDemand, WorkloadSpec};
 
-/// The first thing a node lacks.
+/// The first requirement that a node fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Shortfall {
-    /// Lost, cordoned or draining.
+    /// The node is lost, cordoned or draining.
     NotReady,
-    /// It does not offer the runtime.
+    /// The node does not support the runtime.
     Runtime,
-    /// No device of that model.
+    /// The node has no device of the requested model.
     Model,
-    /// Devices of that model, but none with so much memory.
+    /// No device of the requested model has enough memory.
     DeviceMemory,
-    /// Too few devices free, or with enough left.
+    /// Too few devices have enough free capacity.
     Devices,
-    /// It would fit if nothing of shared devices were kept for the driver.
+    /// The rank would fit without the driver's memory reserve on shared devices.
     DriverReserve,
-    /// Reserved CPU.
+    /// Not enough unreserved CPU.
     Cpu,
-    /// Reserved memory.
+    /// Not enough unreserved memory.
     Memory,
 }
 
 impl Shortfall {
-    /// In words, for counts of nodes.
+    /// Returns a short description, as in `3 of 4 nodes: GPUs exhausted`.
     pub fn description(self) -> &'static str {
         match self {
             Self::NotReady => "not ready (cordoned, draining, lost or unfit)",
@@ -85,8 +85,7 @@ pub fn fits(
     Ok(())
 }
 
-/// Refuses what no set of nodes of the pool could ever hold, with the largest that would fit. Looks at
-/// makes of nodes, each with how many there are.
+/// Rejects a run that would not fit even in an empty pool, and reports the largest request that would.
 pub fn check_ever_fits(
     policy: &Policy,
     pool: &PoolName,
@@ -112,13 +111,13 @@ pub fn check_ever_fits(
         ))
         .allowed(format!("up to --nodes {fitting}")));
     }
-    // The last shortfall in the order of checks came closest to fitting: speak of that one.
+    // Report the node that passed the most checks.
     let closest = shortfalls
         .iter()
         .max()
         .copied()
         .unwrap_or(Shortfall::Devices);
-    // Releases, and runs that name several pools, keep a refusal's words in the state: theirs stay as they are.
+    // For releases and multi-pool runs, the message is stored in the replicated state and must not change.
     let is_message_stored = spec.serving.is_some() || !spec.fallback_pools.is_empty();
     let would_fit = |runtime| {
         let demand = RankDemand {
@@ -205,7 +204,7 @@ pub fn check_ever_fits(
     })
 }
 
-/// What to do where no node of a pool offers the runtime that a run wants.
+/// Returns the hint for a pool in which no node supports the run's runtime.
 fn missing_runtime_hint(
     policy: &Policy,
     shapes: &[(&NodeDescription, u32)],
@@ -237,7 +236,7 @@ fn missing_runtime_hint(
     }
 }
 
-/// The refusal of more memory of each device than any of these gives out.
+/// Builds the rejection for a GPU memory request that no matching device can satisfy.
 fn too_much_memory<'a>(
     pool: &PoolName,
     demand: &RankDemand,

@@ -8,8 +8,8 @@ use crate::hardware::NodeDescription;
 use crate::quotas::{self, QuotaDimension, QuotaStatus};
 use platform_spec::{PoolName, RankDemand, TenantName, WorkloadSpec};
 
-/// A run that could not start even if its tenant held nothing is refused at once: above a ceiling, or
-/// above the guarantee and not to be preempted, for what is borrowed must be there to give back.
+/// Rejects a run that could not start even if its tenant were idle: it exceeds a limit, or it exceeds the guarantee and
+/// is not preemptible. Only preemptible runs may borrow.
 pub(super) fn check_quota(
     context: AdmissionContext<'_>,
     pool: &PoolName,
@@ -24,7 +24,6 @@ pub(super) fn check_quota(
     })
 }
 
-/// [`check_quota`] on one meter.
 fn check_dimension(
     context: AdmissionContext<'_>,
     dimension: QuotaDimension<'_>,
@@ -32,7 +31,7 @@ fn check_dimension(
 ) -> Result<(), Rejection> {
     let requested = spec.gpu_milli();
     let tenant = &context.tenant.name;
-    // A line is set as a whole, so the hint names all of it.
+    // `quotas set` replaces the entire quota, so the hint repeats every field.
     let raise_hint = |flag: &str, name: &TenantName| {
         let entry = quotas::quota_of(context.tenants, name, dimension);
         let part = |given: &str, value: Option<u64>| match value {

@@ -4,7 +4,7 @@ use crate::error::Rejection;
 use crate::hardware::NodeDescription;
 use platform_spec::{Policy, RankDemand, WorkloadSpec};
 
-/// The caps in sum that bind a run: that of its model and those of every `prefix*` it begins with.
+/// Returns the total-memory caps that apply to a run's model, by exact name or `prefix*` pattern.
 pub fn total_memory_caps<'a>(
     policy: &'a Policy,
     spec: &'a WorkloadSpec,
@@ -22,7 +22,7 @@ pub fn total_memory_caps<'a>(
     })
 }
 
-/// The least memory that the whole run can take of devices like these; nothing without devices.
+/// Returns the minimum total GPU memory that the run would use on these node shapes, or 0 without GPUs.
 pub fn min_memory_mib<'a>(
     shapes: impl Iterator<Item = &'a NodeDescription>,
     spec: &WorkloadSpec,
@@ -39,7 +39,7 @@ pub fn min_memory_mib<'a>(
         .saturating_mul(spec.nodes.into())
 }
 
-/// Refuses a run that alone would pass a cap in sum: it could never start.
+/// Rejects a run that exceeds a total-memory cap by itself, since it could never start.
 pub fn check<'a>(
     policy: &Policy,
     shapes: impl Iterator<Item = &'a NodeDescription>,
@@ -66,7 +66,7 @@ pub fn check<'a>(
     )))
 }
 
-/// A model's cap binds what is asked, and also what would be given when nothing is asked.
+/// Applies the model's per-GPU memory cap: rejects a larger request, and lowers a larger default.
 pub(super) fn resolve_memory_cap(
     policy: &Policy,
     shapes: &[(&NodeDescription, u32)],
@@ -80,7 +80,7 @@ pub(super) fn resolve_memory_cap(
     else {
         return Ok(());
     };
-    // What it would have without the cap.
+    // Compute the demand without the cap.
     let demand = RankDemand {
         gpu_memory_ceiling_mib: None,
         ..policy.demand(spec)
@@ -94,8 +94,7 @@ pub(super) fn resolve_memory_cap(
         ))
         .allowed(format!("up to {cap} MiB"))
         .hint(format!("add --gpu-memory {cap}M"))),
-        // The devices of another pool may have less than the cap: what is given of each is bound where
-        // the run starts.
+        // A fallback pool's devices may be smaller than the cap, so it is applied at placement instead.
         None if !spec.fallback_pools.is_empty() => Ok(()),
         Some(_) => Ok(()),
         None => {

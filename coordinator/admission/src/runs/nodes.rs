@@ -1,5 +1,4 @@
-//! What the nodes of a pool decide about a run: how many GPUs it gets where it does not say, and whether they
-//! could ever hold it.
+//! Admission rules that depend on a pool's nodes: the default GPU count, and whether a run can ever fit.
 
 use super::fit;
 use crate::context::AdmissionContext;
@@ -9,7 +8,7 @@ use crate::hardware::NodeDescription;
 use platform_spec::{PoolName, RankDemand, WorkloadSpec, matches_gpu_model};
 use std::collections::BTreeSet;
 
-/// The makes of a pool's nodes, each with how many there are.
+/// Returns the pool's node shapes with their counts.
 pub(super) fn pool_shapes<'a>(
     context: AdmissionContext<'a>,
     pool: &PoolName,
@@ -18,8 +17,8 @@ pub(super) fn pool_shapes<'a>(
     shapes.map(|(shape, count)| (&**shape, *count)).collect()
 }
 
-/// Why the nodes of a waiting run's first pool could never hold it, were they all empty. Admission refuses such a
-/// run, but nodes change while it waits, or join after it.
+/// Returns why a queued run cannot fit in its first pool even when that is empty. Admission rejects such runs, but the
+/// nodes can change afterwards.
 pub fn never_fits(context: AdmissionContext<'_>, spec: &WorkloadSpec) -> Option<Rejection> {
     let pool = spec.pool.clone().unwrap_or_else(PoolName::default_pool);
     let shapes = pool_shapes(context, &pool);
@@ -33,8 +32,8 @@ pub fn never_fits(context: AdmissionContext<'_>, spec: &WorkloadSpec) -> Option<
         .err()
 }
 
-/// Fills in how many GPUs a run gets, and refuses a kind of GPU that the pool lacks. Before there is any node, only what
-/// the run itself says can be judged: [`default_gpus`] is asked again when the first joins.
+/// Applies the default GPU count and rejects a GPU model that the pool lacks. If the cluster has no nodes yet, only the
+/// spec is checked, and [`default_gpus`] is applied when the first node joins.
 pub(super) fn resolve_devices(
     context: AdmissionContext<'_>,
     pool: &PoolName,
@@ -89,7 +88,7 @@ pub(super) fn resolve_devices(
     Ok(())
 }
 
-/// How many GPUs a run gets that does not say, in a pool with devices of these models.
+/// Returns the default GPU count: 1 if the pool has any device models, else 0.
 pub fn default_gpus<T>(models: &[T]) -> u32 {
     u32::from(!models.is_empty())
 }
@@ -109,7 +108,7 @@ fn check_gpu_constraints(spec: &WorkloadSpec) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// The models to which a run is narrowed one after another, where quota is stated by model.
+/// Returns the device models that the run accepts, if the pool has per-model quotas.
 pub(super) fn models_to_try<'a>(
     context: AdmissionContext<'_>,
     pool: &PoolName,
@@ -127,8 +126,7 @@ pub(super) fn models_to_try<'a>(
         .collect()
 }
 
-/// Passes where one of these models does, or where there is none to try; else says what is wrong with
-/// the first.
+/// Succeeds if `check` passes for any model or `models` is empty. Otherwise returns the first rejection.
 pub(super) fn check_any<'a>(
     models: BTreeSet<&'a str>,
     check: impl Fn(&'a str) -> Result<(), Rejection>,
@@ -143,7 +141,7 @@ pub(super) fn check_any<'a>(
     first_rejection.map_or(Ok(()), Err)
 }
 
-/// Whether a pool's nodes could ever hold it; where quota is stated by model, on devices of one.
+/// Checks that the run fits in the empty pool. With per-model quotas, it must fit on a single device model.
 pub(super) fn check_ever_fits(
     context: AdmissionContext<'_>,
     pool: &PoolName,

@@ -1,9 +1,7 @@
-//! The pools that a run names, and those of them that could ever hold it.
+//! Resolves a run's requested pools to those in which it can fit.
 //!
-//! A name that is not there, or is there twice, is a mistake and refused. A pool that could never hold
-//! the run is left out with a warning that says why: whoever names three pools for everything that they
-//! run wants the two that will do. Only where none will is the run refused, as if it had named the first
-//! alone.
+//! Unknown and duplicate pools are rejected. A pool that can never fit the run is skipped with a warning, so that one
+//! list of pools works for all of a user's runs. If no pool fits, the first pool's rejection is returned.
 
 use super::limits::check_quota;
 use super::memory_caps::{self, resolve_memory_cap};
@@ -14,11 +12,10 @@ use crate::format::list;
 use platform_spec::{Pool, PoolName, WorkloadSpec};
 use std::collections::BTreeMap;
 
-/// Pools that one run may name: it waits in the lines of each.
+/// Maximum pools per run. The run is queued in each of them.
 const MAX_POOLS: usize = 8;
 
-/// Admits a run in those of its pools that could hold it. What a default fills in is what the first of
-/// them says, and the same in all.
+/// Admits a run to the requested pools that can fit it. The first such pool determines the defaults for all.
 pub(super) fn resolve(
     context: AdmissionContext<'_>,
     mut spec: WorkloadSpec,
@@ -83,7 +80,7 @@ fn check_names(pools: &BTreeMap<PoolName, Pool>, spec: &WorkloadSpec) -> Result<
     Ok(())
 }
 
-/// The refusal of a pool that is not there.
+/// Builds the rejection for a pool that does not exist.
 pub fn unknown_pool(given: &str, pools: &BTreeMap<PoolName, Pool>) -> Rejection {
     Rejection::new(
         RejectionKind::NotFound,
@@ -96,16 +93,15 @@ pub fn unknown_pool(given: &str, pools: &BTreeMap<PoolName, Pool>) -> Rejection 
 /// A spec that has passed admission.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AdmittedRun {
-    /// With every default filled in.
+    /// Spec with all defaults applied.
     pub spec: WorkloadSpec,
-    /// Fields that a default filled in.
+    /// Names of the fields that were set by default.
     pub defaulted: Vec<String>,
-    /// Guardrails that warn.
+    /// Guardrail warnings.
     pub warnings: Vec<String>,
 }
 
-/// The same where it is known that the spec is well-formed and that its pool is there, without a look
-/// at those that it falls back on.
+/// Admits a validated spec to its primary pool, which must exist. Ignores fallback pools.
 fn resolve_in_pool(
     context: AdmissionContext<'_>,
     mut spec: WorkloadSpec,
@@ -114,7 +110,7 @@ fn resolve_in_pool(
     let mut warnings = Vec::new();
     let pool = spec.pool.clone().unwrap_or_else(PoolName::default_pool);
     let shapes = nodes::pool_shapes(context, &pool);
-    // Once there is a node, a run that was submitted before any is judged like every other.
+    // A run submitted to an empty cluster is exempt from the node checks only until a node joins.
     spec.precedes_nodes &= context.shapes.is_empty();
     nodes::resolve_devices(context, &pool, &shapes, &mut spec, &mut defaulted)?;
     if spec.tenant.is_none() {

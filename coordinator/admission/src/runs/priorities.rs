@@ -1,7 +1,6 @@
-//! Priorities by name and by number, and who may use which.
+//! Resolves and authorizes priorities.
 //!
-//! What a run was admitted with stays with it: its class, its number and whether it may stop others are
-//! written into the resolved spec, and no later change of the classes reaches what runs or waits.
+//! The class, number and right to preempt are stored in the spec, so later policy changes do not affect the run.
 
 use crate::context::AdmissionContext;
 use crate::error::Rejection;
@@ -11,16 +10,14 @@ use platform_spec::{
     PRIORITY_BOUND, Policy, PriorityClass, Role, TenantName, WorkloadSpec, is_name,
 };
 
-/// More names than that are a mistake in a script.
 const MAX_CLASSES: usize = 32;
 
-/// Gives the priority its class or its number, and checks that whoever asks may use it.
+/// Resolves the priority's class and number, and checks that the submitter may use it.
 pub(super) fn resolve(
     context: AdmissionContext<'_>,
     spec: &mut WorkloadSpec,
 ) -> Result<(), Rejection> {
-    // Who asks is not known of what was admitted already, and of entries of the log that were written
-    // when every priority was open: both stay as they were.
+    // Already admitted specs and log entries that predate priority classes have no role. Leave them unchanged.
     let Some(role) = context.role else {
         return Ok(());
     };
@@ -38,7 +35,6 @@ pub(super) fn resolve(
     Ok(())
 }
 
-/// Who asks for a priority, and beside what.
 #[derive(Clone, Copy)]
 struct PriorityResolver<'a> {
     context: AdmissionContext<'a>,
@@ -68,7 +64,7 @@ impl<'a> PriorityResolver<'a> {
         Ok((name, class))
     }
 
-    /// The lowest class open to whoever asks that reaches up to a number.
+    /// Returns the lowest permitted class whose priority is at least `number`.
     fn by_number(&self, number: i32) -> Result<(&'a str, &'a PriorityClass), Rejection> {
         if let Some(found) = self
             .allowed_classes()
@@ -87,7 +83,7 @@ impl<'a> PriorityResolver<'a> {
         Err(self.with_allowed_classes(Rejection::refused(message)))
     }
 
-    /// The classes open to whoever asks, lowest first.
+    /// Returns the classes that the submitter may use, lowest first.
     fn allowed_classes(&self) -> Vec<(&'a str, &'a PriorityClass)> {
         let mut allowed: Vec<(&str, &PriorityClass)> = self
             .context
@@ -124,7 +120,7 @@ impl<'a> PriorityResolver<'a> {
             ))
     }
 
-    /// For whom a class is, if not for this submitter and tenant.
+    /// Describes the restriction that bars this submitter or tenant from a class, if any.
     fn restriction(&self, class: &PriorityClass) -> Option<String> {
         if let Some(needed) = class.role
             && !self.role.includes(needed)
@@ -148,7 +144,7 @@ impl<'a> PriorityResolver<'a> {
     }
 }
 
-/// Whether a policy's classes could be kept.
+/// Validates a policy's priority classes.
 pub fn check_classes(policy: &Policy, tenants: &TenantTree) -> Result<(), Rejection> {
     let classes = &policy.priority_classes;
     if classes.len() > MAX_CLASSES {

@@ -1,8 +1,7 @@
-//! Admission: one path that every submit takes, on the server, for the resolved spec.
+//! The server-side admission path for every submitted run.
 //!
-//! [`resolve`] fills in every default and then checks every rule, so that no client can pass a rule
-//! by leaving a field out. It answers with everything at once: the resolved spec and what was
-//! defaulted, or the first refusal, which says what was given, what is allowed and what to do.
+//! [`resolve`] applies defaults before checking rules, so a client cannot bypass a rule by omitting a field. It returns
+//! the resolved spec and the defaulted fields, or the first rejection.
 
 use super::pools::{self, AdmittedRun};
 use super::validation;
@@ -17,7 +16,7 @@ pub fn resolve(
 ) -> Result<AdmittedRun, Rejection> {
     validation::check(&spec)?;
     let mut defaulted = Vec::new();
-    // What serves a model has the image of its framework, or none.
+    // Serving runs use their framework's image, never the default image.
     if spec.image.is_none()
         && spec.serving.is_none()
         && let Some(image) = &context.policy.default_image

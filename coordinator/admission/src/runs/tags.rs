@@ -1,11 +1,11 @@
-//! Required cost tags: no run starts without the keys that it will be charged by.
+//! Validates cost tags and enforces the required ones.
 
 use crate::error::Rejection;
 use platform_spec::{Policy, TagMode, WorkloadSpec, is_name};
 
 const MAX_VALUE_BYTES: usize = 128;
 
-/// Checks the form of every tag and the presence of the required ones. Answers with warnings.
+/// Checks the syntax of every tag and the presence of the required ones. Returns any warnings.
 pub fn check(policy: &Policy, spec: &WorkloadSpec) -> Result<Vec<String>, Rejection> {
     for (key, value) in &spec.tags {
         if !is_name(key) {

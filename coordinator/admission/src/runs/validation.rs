@@ -1,4 +1,4 @@
-//! Whether a specification is well-formed, whatever the policy says.
+//! Policy-independent validation of a workload spec.
 
 use crate::error::{Rejection, ensure};
 use platform_spec::{OnDisconnect, PRIORITY_BOUND, WorkloadSpec, is_name};
@@ -6,11 +6,10 @@ use std::collections::BTreeMap;
 
 const MAX_NODES: u32 = 10_000;
 const MAX_RETRIES: u32 = 100;
-/// Longest name, command or environment of a spec in bytes: it travels through the log, so it is
-/// kept far below what one log entry may be.
+/// Maximum size of a spec. Specs are replicated through the log, so this is far below the entry size limit.
 pub(super) const MAX_SPEC_BYTES: usize = 256 * 1024;
 
-/// What a specification takes in the log and in every run that is made of it, in bytes.
+/// Returns the approximate size of a spec in bytes, counting its variable-length fields.
 pub(super) fn spec_bytes(spec: &WorkloadSpec) -> usize {
     spec.command
         .iter()
@@ -38,7 +37,7 @@ pub(super) fn spec_bytes(spec: &WorkloadSpec) -> usize {
             .sum::<usize>()
 }
 
-/// The first thing that is wrong. A refusal may be kept in the state, so the order of the checks stays.
+/// Returns the first validation error. Rejections can be stored in the replicated state, so do not reorder checks.
 pub(super) fn check(spec: &WorkloadSpec) -> Result<(), Rejection> {
     check_command(spec)?;
     check_environment(&spec.environment)?;
@@ -208,7 +207,7 @@ fn check_files(spec: &WorkloadSpec) -> Result<(), Rejection> {
 const MAX_NAME_BYTES: usize = 128;
 const MAX_URL_BYTES: usize = 1024;
 
-/// Whether this may name a container image. The API knows the whole grammar.
+/// Performs basic checks on an image reference. The API validates the full syntax.
 pub fn check_image(image: &str) -> Result<(), Rejection> {
     let is_blank = |character: char| character.is_control() || character.is_whitespace();
     if image.is_empty() || image.starts_with('-') || image.chars().any(is_blank) {
@@ -218,7 +217,7 @@ pub fn check_image(image: &str) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Whether packages may be bound to an index. Everybody reads the policy, and every agent passes it on.
+/// Validates a package pattern and its index URL. Credentials are rejected, since all users can read the policy.
 pub fn check_package_index(packages: &str, url: &str) -> Result<(), Rejection> {
     let stem = packages.strip_suffix('*').unwrap_or(packages);
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';

@@ -1,5 +1,4 @@
-//! The audit log from the database, and its newest entry from the replicated state: together they show whether entries
-//! are missing.
+//! Serves the audit log from the database, with the chain head from the replicated state to detect missing entries.
 
 use crate::server::{ApiError, Call, Identity};
 use axum::Json;
@@ -28,13 +27,13 @@ pub struct AuditQuery {
     actor: Option<String>,
     /// Only this kind of change, for example `run.submit`.
     action: Option<String>,
-    /// Only changes to this, for example `run-17`.
+    /// Only changes to this resource, for example `run-17`.
     subject: Option<String>,
     /// Only changes since this time.
     since_us: Option<u64>,
     /// Only changes before this time.
     until_us: Option<u64>,
-    /// Most entries to return.
+    /// Maximum number of entries to return.
     #[schemars(range(min = 1, max = MAX_PAGE_SIZE), extend("default" = DEFAULT_PAGE_SIZE))]
     limit: Option<u32>,
 }
@@ -66,7 +65,7 @@ pub async fn page(
         since_us: query.since_us,
         until_us: query.until_us,
     };
-    // Read the state first, then the database: it then has every entry that the state says it has.
+    // Read the chain head before the entries, so that the database contains every entry up to the head.
     let stored = app.tracking.export_watermark().await?;
     let (waiting, sequence, hash) = app.driver.read(|state| {
         let waiting = state.outbox().iter().filter(|record| {
@@ -90,7 +89,7 @@ pub async fn page(
     app.with_gaps(query.since_us.unwrap_or(0), page).await
 }
 
-/// All actors that match a name. A user without a tenant matches the users of this name in every tenant.
+/// Returns all actors that match a name. A user name without a tenant matches that user in every tenant.
 fn actors(state: &Replicated, requested: &str) -> Vec<String> {
     let mut matches = BTreeSet::from([requested.to_owned()]);
     for token in state.tokens().values() {
@@ -99,7 +98,7 @@ fn actors(state: &Replicated, requested: &str) -> Vec<String> {
             matches.insert(actor);
         }
     }
-    // The tokens of a person who signs on move with them, and do not name their earlier tenants.
+    // An SSO user's tokens move with the user and do not record previous tenants, so match every tenant.
     for account in state
         .accounts()
         .filter(|one| requested.strip_prefix("user:") == Some(one.user.as_str()))
@@ -114,7 +113,7 @@ fn actors(state: &Replicated, requested: &str) -> Vec<String> {
     matches.into_iter().collect()
 }
 
-/// The caller's own actors. Asking for somebody else is refused.
+/// Returns the caller's own actor names. Rejects a request for another actor.
 fn own_actors(
     state: &Replicated,
     identity: &Identity,

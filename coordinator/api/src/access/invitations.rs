@@ -1,4 +1,4 @@
-//! Invitations: a team's administrator sends a link, and each newcomer gets an access token of their own by it.
+//! Invitations: a tenant administrator shares a link, which each new user exchanges for a personal access token.
 
 use super::tokens::{NewToken, issue, whoami};
 use crate::server::auth::identify;
@@ -11,7 +11,7 @@ use platform_spec::{INVITATIONS_LEVEL, Role, TenantName, UserName};
 
 const DEFAULT_TTL_MS: u64 = 7 * 24 * 3_600 * 1000;
 const MAX_TTL_MS: u64 = 90 * 24 * 3_600 * 1000;
-/// User of an invitation's token: nobody's, until somebody accepts it.
+/// Placeholder user name for invitation tokens.
 const INVITATION_USER: &str = "invitation";
 
 /// POST /v1/invitations.
@@ -80,7 +80,7 @@ pub async fn accept(
 
 /// POST /v1/login.
 pub async fn login(Call { app, identity }: Call) -> Result<Json<Whoami>, ApiError> {
-    // While coordinators of two versions work together, nothing is noted.
+    // During a rolling upgrade, logins are not recorded until all coordinators support the command.
     if app.supports(INVITATIONS_LEVEL) {
         let user = identity.user.clone();
         let command = Command::NoteLogin(NoteLogin { user });

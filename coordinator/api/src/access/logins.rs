@@ -1,7 +1,7 @@
-//! Logins through the provider, for the console and for `platform login`. Each ends with an ordinary access token.
+//! SSO login flows for the console and `platform login`. Each flow issues a regular access token.
 //!
-//! The provider knows one redirect URL, the coordinator's callback. For `platform login` the callback forwards the browser
-//! to a port on the browser's own machine (RFC 8252), so a login link that somebody else sends gives them no token.
+//! The only redirect URL is the coordinator's callback. For `platform login`, the callback redirects the browser to a
+//! loopback port (RFC 8252), so an attacker who sends a login link to a victim cannot obtain the token.
 
 use super::invitations::login;
 use super::sessions::{CONSOLE_PREFIX, cookie};
@@ -32,13 +32,13 @@ use serde::Deserialize;
 pub const START_PATH: &str = "/v1/sign-on/start";
 /// Cookie with the ticket of a browser's login.
 const TICKET_COOKIE: &str = "platform-login";
-/// Time for a password and a second factor.
+/// Login timeout, long enough to enter a password and a second factor.
 const LOGIN_TTL_S: u64 = 600;
-/// Ports below it belong to services, which no login may send a browser to.
+/// Lower ports belong to system services, so a login must not redirect to them.
 const MIN_PORT: u16 = 1024;
-/// A cookie holds 4 KiB, and the page is in it.
+/// Maximum length of the return path, which must fit in a 4 KiB cookie.
 const MAX_PAGE_BYTES: usize = 1024;
-/// The actor of logins in the audit log. Their detail names the user.
+/// Audit log actor for logins. The user's name is in the entry's detail.
 const ACTOR: &str = "sign-on";
 
 impl From<SsoError> for ApiError {
@@ -53,7 +53,7 @@ impl From<SsoError> for ApiError {
     }
 }
 
-/// The answer to a browser: where it goes next and the cookies to set, or a page that says why the login has failed.
+/// A response to a browser: a redirect with cookies, or a login error page.
 pub struct LoginRedirect(Result<(String, Vec<HeaderValue>), ApiError>);
 
 impl IntoResponse for LoginRedirect {
@@ -81,7 +81,7 @@ impl DescribeResponse for LoginRedirect {
     }
 }
 
-/// Query of the start.
+/// Query parameters for starting a console login.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StartQuery {
@@ -89,14 +89,14 @@ pub struct StartQuery {
     page: Option<String>,
 }
 
-/// What the provider sends back. It may add other parameters.
+/// Query parameters of the provider's callback. Unknown parameters are ignored.
 #[derive(Default, Deserialize, JsonSchema)]
 pub struct CallbackQuery {
-    /// The state of the login.
+    /// The OAuth `state` value of the login.
     state: Option<String>,
     /// The authorization code.
     code: Option<String>,
-    /// Why there is no code.
+    /// OAuth error code, if authorization failed.
     error: Option<String>,
     /// The provider's explanation of the error.
     error_description: Option<String>,
@@ -116,7 +116,7 @@ impl CallbackQuery {
         }
     }
 
-    /// Where to forward the browser if a program has begun the login: its state begins with the program's port.
+    /// Returns the loopback redirect URL for a CLI login, whose `state` starts with the CLI's port.
     fn loopback_url(&self) -> Option<String> {
         let (port, _) = self.state.as_deref()?.split_once('.')?;
         let port = port.parse::<u16>().ok().filter(|port| *port >= MIN_PORT)?;
@@ -136,7 +136,7 @@ impl CallbackQuery {
     }
 }
 
-/// The provider as it is set now.
+/// The current SSO settings and client registration.
 struct SsoContext<'a> {
     app: &'a App,
     settings: SignOnSettings,
@@ -171,7 +171,7 @@ impl<'a> SsoContext<'a> {
         )
     }
 
-    /// `SameSite=Lax`, because the browser comes back from the provider's site.
+    /// Builds the ticket cookie. It needs `SameSite=Lax` because the browser returns from the provider's site.
     fn ticket_cookie(&self, ticket: &str, ttl_s: u64) -> Result<HeaderValue, ApiError> {
         let is_tls = self.settings.public_url.starts_with("https:");
         let secure = if is_tls { "; Secure" } else { "" };
@@ -191,7 +191,7 @@ impl<'a> SsoContext<'a> {
             .await?)
     }
 
-    /// Exchanges the code that came back for the login of this ticket.
+    /// Verifies the callback against the ticket and exchanges its authorization code for a grant.
     async fn redeem(
         &self,
         ticket: &Ticket,
@@ -227,7 +227,7 @@ impl<'a> SsoContext<'a> {
         Ok(grant)
     }
 
-    /// Gives the person a token whose secret begins with `prefix`.
+    /// Issues an access token whose secret starts with `prefix`.
     async fn issue(&self, grant: Grant, prefix: &str) -> Result<TokenCreated, ApiError> {
         let (id, secret) = (token_id()?, format!("{prefix}{}", random_hex::<32>()?));
         let purpose = SsoSecretKind::RefreshToken(&grant.identity.subject);
@@ -270,7 +270,7 @@ async fn start_in_console(
     mut page: String,
 ) -> Result<(String, Vec<HeaderValue>), ApiError> {
     let sso = SsoContext::new(app)?;
-    // The page only ever follows `/#`, so it cannot lead to another site.
+    // The page is only appended to `/#`, so it cannot cause an open redirect.
     let is_plain = page
         .bytes()
         .all(|byte| byte.is_ascii_graphic() && !b"\"\\".contains(&byte));

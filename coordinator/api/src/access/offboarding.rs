@@ -1,4 +1,4 @@
-//! Ends all access of a person in one log entry, and reports what an administrator still has to review.
+//! Revokes all of a user's access in one log entry, and reports what an administrator must still review.
 
 use super::tokens::{administers, view};
 use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
@@ -14,7 +14,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 
-/// Whose access to revoke.
+/// Options for revoking a user's access.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AccessQuery {
@@ -48,7 +48,7 @@ pub async fn revoke(
     Ok(Json(report))
 }
 
-/// The one tenant, among those that the caller administers, that has this user.
+/// Finds the user's tenant among those the caller administers. Fails if several match.
 fn find_tenant(
     state: &State,
     identity: &Identity,

@@ -1,4 +1,4 @@
-//! Secrets of tenants: list, set, remove. Only runs can read their values.
+//! Lists, sets and removes tenant secrets. Only runs can read their values.
 
 use crate::server::{ApiError, Call, IdempotencyKey, Identity};
 use axum::Json;
@@ -18,7 +18,7 @@ fn view(tenant: &TenantName, name: &str, secret: &Secret) -> SecretView {
     }
 }
 
-/// The tenant, if the caller may submit runs there: whoever can do that can read its secrets with a run.
+/// Requires permission to submit runs in the tenant, since any such run can read its secrets.
 fn authorize_tenant(identity: &Identity, tenant: &str) -> Result<TenantName, ApiError> {
     let tenant = TenantName::new(tenant)?;
     identity.require(if tenant == identity.tenant {

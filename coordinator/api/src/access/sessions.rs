@@ -1,7 +1,7 @@
-//! Sessions of the console: a browser keeps the caller's token in a cookie that no page can read.
+//! Console sessions: the browser stores the caller's token in an HttpOnly cookie.
 //!
-//! A request that changes something needs a header beside the cookie, which a page of another site cannot send: the browser
-//! would ask us first, and we allow nobody.
+//! To prevent CSRF, mutating requests also need a custom header. A cross-site page cannot send it, because we reject
+//! all CORS preflight requests.
 
 use super::invitations::login;
 use crate::server::auth::{identify, request_secret};
@@ -17,10 +17,10 @@ use coordinator_services::credentials::secrets::join_secret;
 use platform_proto::http::{SESSION_COOKIE, SessionCode, SessionRequest, Whoami};
 use platform_spec::Role;
 
-/// Prefix of the tokens that the console gets by signing on. Only the browser has them, so signing out revokes them.
+/// Prefix of console tokens issued through SSO. Only the browser has them, so signing out revokes them.
 pub const CONSOLE_PREFIX: &str = "plt_web_";
 
-/// An answer that begins or ends a session.
+/// A response that sets or clears the session cookie.
 pub struct WithCookie<T>(HeaderValue, T);
 
 impl<T: IntoResponse> IntoResponse for WithCookie<T> {
@@ -35,9 +35,9 @@ impl<T: DescribeResponse> DescribeResponse for WithCookie<T> {
     }
 }
 
-/// The cookie of a session.
+/// Builds the `Set-Cookie` value for a session.
 pub fn cookie(app: &App, value: &str, attributes: &str) -> Result<HeaderValue, ApiError> {
-    // Coordinators of a cluster answer by TLS alone.
+    // Clustered coordinators only serve TLS.
     let secure = if app.member.is_some() { "; Secure" } else { "" };
     let text =
         format!("{SESSION_COOKIE}={value}; Path=/; HttpOnly; SameSite=Strict{secure}{attributes}");

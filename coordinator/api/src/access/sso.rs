@@ -1,4 +1,4 @@
-//! What administrators do about sign-on: set the provider and the mapping of groups, list, link and revoke accounts.
+//! SSO administration: configures the provider and group mapping, and lists, links and revokes accounts.
 
 use crate::server::{ApiError, Call, IdempotencyKey};
 use axum::Json;
@@ -16,7 +16,7 @@ use platform_spec::{Role, SignOnSettings, UserName};
 
 const MAX_CLIENT_SECRET_BYTES: usize = 4096;
 
-/// The settings as the policy shows them.
+/// Returns the SSO section of the policy, if SSO is configured.
 pub fn policy(state: &State) -> Option<SignOnPolicy> {
     state.sso_settings().ok().map(SignOnPolicy::from)
 }
@@ -47,7 +47,7 @@ fn account_view(account: &Account) -> AccountView {
     }
 }
 
-/// The accounts that these settings would change, as they would be.
+/// Returns the accounts that `settings` would change, with the changes applied.
 fn affected_accounts(state: &State, settings: Option<&SignOnSettings>) -> Vec<AccountView> {
     let changed = state.accounts().filter_map(|account| {
         let mut after = account.clone();
@@ -96,7 +96,7 @@ pub async fn set(
                 );
             }
         };
-        // The mapping can be changed while the provider is down.
+        // Probe only if necessary, so that the group mapping can be changed while the provider is down.
         if before.is_none() || settings.scopes.is_empty() {
             let supported_scopes = app.sso.provider.probe(&settings.issuer).await.map_err(|error| {
                 Rejection::refused(error.to_string())

@@ -1,4 +1,4 @@
-//! Access tokens: who may create, list, renew and revoke which of them.
+//! Creates, lists, renews and revokes access tokens.
 
 use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
 use axum::Json;
@@ -12,12 +12,11 @@ use platform_proto::http::{
 };
 use platform_spec::{DEPLOYMENTS_LEVEL, INTEGRITY_LEVEL, Role, TenantName, UserName};
 
-/// How long access tokens hold unless somebody says otherwise.
 const DEFAULT_TTL_MS: u64 = 90 * 24 * 3_600 * 1000;
-/// Maximum lifetime that anybody but a platform administrator may set.
+/// Maximum token lifetime. Platform administrators are exempt.
 const MAX_TTL_MS: u64 = 365 * 24 * 3_600 * 1000;
 
-/// A token as clients see it.
+/// Builds a token's HTTP view.
 pub fn view(app: &App, state: &State, token: &Token) -> TokenView {
     let now_us = coordinator_driver::now_us();
     let creator = token.created_by.as_deref();
@@ -52,20 +51,20 @@ pub fn administers(identity: &Identity, token: &Token) -> bool {
     identity.role.includes(needed) && identity.may_see(&token.tenant)
 }
 
-/// Whether the token has the caller's name, or was delegated by them.
+/// Whether the token belongs to the caller or was delegated by them.
 fn is_own(state: &State, identity: &Identity, token: &Token) -> bool {
     let mut grantors = state.token_chain(token).filter_map(Token::granted_by);
     token.role.is_user_role() && identity.owns(&token.user, &token.tenant)
         || grantors.any(|grantor| identity.owns(&grantor.user, &grantor.tenant))
 }
 
-/// The hash of the caller's token, if that is a delegated one.
+/// Returns the hash of the caller's token if it is delegated.
 fn delegated_hash(state: &State, identity: &Identity) -> Option<String> {
     let (hash, token) = state.token_entry(&identity.token).ok()?;
     token.grantor.is_some().then(|| hash.clone())
 }
 
-/// Rejects the token of a run: the run's code must not get access that outlasts it.
+/// Rejects run tokens: a run's code must not gain access that outlives the run.
 fn reject_run_token(identity: &Identity) -> Result<(), ApiError> {
     match identity.run() {
         Some(run) => Err(ApiError::forbidden(format!(
@@ -88,7 +87,7 @@ fn expiry_us(identity: &Identity, ttl_ms: Option<u64>) -> Result<u64, ApiError> 
     Ok(coordinator_driver::now_us().saturating_add(ttl_ms.saturating_mul(1000)))
 }
 
-/// The grantor of a token that the caller creates. `None`: the token does not depend on the caller's access.
+/// Returns the grantor for a new token, or `None` if the token does not depend on the caller's access.
 fn grantor(app: &App, identity: &Identity, new: &NewToken) -> Option<Box<Grantor>> {
     let is_delegated = match new.role {
         // Until all coordinators are upgraded, `created_by` stands in for the grantor.
@@ -162,20 +161,20 @@ pub async fn create_token(
     .await
 }
 
-/// What a new token is for.
+/// Parameters of a new token.
 pub struct NewToken {
-    /// Who it speaks for.
+    /// User that the token authenticates.
     pub user: UserName,
-    /// Tenant whose quota it uses.
+    /// Tenant whose quota the token uses.
     pub tenant: TenantName,
-    /// What it may do.
+    /// Role that the token grants.
     pub role: Role,
-    /// How long it holds. Absent: 90 days.
+    /// Token lifetime. Defaults to 90 days.
     pub ttl_ms: Option<u64>,
 }
 
-/// Makes a token by a command that takes its hash. Only this response has the secret. There is no idempotency key, because
-/// a repeated request could not return the secret again.
+/// Creates a token by proposing `command` with its hash. The secret appears only in this response, so a retry could not
+/// return it and there is no idempotency key.
 pub async fn issue(
     app: &App,
     identity: &Identity,
@@ -202,13 +201,13 @@ pub async fn issue(
     Ok(Json(TokenCreated { token, secret }))
 }
 
-/// The token with this id.
+/// Looks up a token by id.
 pub fn find_token(app: &App, id: &str) -> Result<TokenView, ApiError> {
     app.driver
         .read(|state| Ok(view(app, state, state.token(id)?)))
 }
 
-/// Nobody extends their own access, neither directly nor through a token that they have delegated.
+/// Users may not extend their own access, either directly or through a token they delegated.
 fn may_renew(state: &State, identity: &Identity, token: &Token) -> bool {
     let parent = delegated_hash(state, identity);
     let is_grantor = token.grantor.as_ref().is_some_and(|grantor| {
@@ -248,7 +247,7 @@ pub async fn renew_token(
     Ok(Json(find_token(&app, &id)?))
 }
 
-/// A token that was handed to a program must not be able to lock its owner out.
+/// A delegated token may only revoke itself and its descendants, so a program cannot lock out its owner.
 fn may_revoke(state: &State, identity: &Identity, token: &Token) -> bool {
     let is_holder = match delegated_hash(state, identity) {
         Some(_) => state.token_chain(token).any(|one| one.id == identity.token),
@@ -272,7 +271,7 @@ pub async fn revoke_token(
     }))
 }
 
-/// GET /v1/tokens/{token}. It is the dry run of a revocation: earlier coordinators would ignore a query on DELETE.
+/// GET /v1/tokens/{token}. Serves as the dry run of a revocation, as older coordinators ignore a query on DELETE.
 pub async fn show_token(
     Call { app, identity }: Call,
     Path(id): Path<String>,
@@ -280,7 +279,7 @@ pub async fn show_token(
     preview_revocation(&app, &identity, &id).map(Json)
 }
 
-/// A token that the caller may revoke, with the tokens that would end with it.
+/// Checks that the caller may revoke a token, and returns it with the tokens that depend on it.
 fn preview_revocation(app: &App, identity: &Identity, id: &str) -> Result<TokenView, ApiError> {
     app.driver.read(|state| {
         let token = state.token(id)?;

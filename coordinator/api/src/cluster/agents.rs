@@ -43,21 +43,21 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Pieces under way to a program that reads slowly.
+/// Maximum input chunks buffered per exec session.
 const EXEC_CHANNEL_CAPACITY: usize = 16;
 
-/// The service.
+/// The gRPC service that agents connect to.
 pub struct AgentServer {
     app: App,
 }
 
 impl AgentServer {
-    /// On the shared parts.
+    /// Creates the service.
     pub fn new(app: App) -> Self {
         Self { app }
     }
 
-    /// Which agent calls: in a cluster by its certificate, on loopback by its token, and by its own key.
+    /// Identifies the calling agent by its key and its certificate (in a cluster) or token (on loopback).
     fn authenticate<T>(&self, request: &Request<T>) -> Result<AuthenticatedAgent, Status> {
         let key_hash = agent_key_hash(request.metadata().as_ref());
         let agent = |credential, node| AuthenticatedAgent {
@@ -102,11 +102,10 @@ impl AgentServer {
     }
 }
 
-/// Who calls.
 struct AuthenticatedAgent {
-    /// What tells it from every other agent.
+    /// The agent's credential and key hash.
     identity: AgentIdentity,
-    /// The node to which its certificate is bound.
+    /// The node that the agent's certificate is bound to.
     node: Option<String>,
 }
 
@@ -154,11 +153,11 @@ impl AgentService for AgentServer {
                 "the certificate was issued for node {bound}, not {node}"
             )));
         }
-        // Before anything else: a stranger is no sign that the node lives.
+        // Verify the agent first: a connection from another machine must not count as a heartbeat of this node.
         self.check_boot_id(&description)?;
         self.bind(&node, &agent.identity).await?;
         self.advance_epoch(&node, hello.session_epoch).await?;
-        // Before the node is shown as heard, and before anybody can read of an end that is news.
+        // Record pending uploads before the node appears live and before clients can see newly finished ranks.
         let unsent = hello.unsent.unwrap_or_default().members;
         let unsent = unsent.iter().map(key_from_proto);
         self.app.agent_sessions.set_unsent(&node, unsent);
@@ -169,9 +168,9 @@ impl AgentService for AgentServer {
         }
         let (outgoing, receiver) = mpsc::channel(MESSAGES_IN_FLIGHT);
         let app = self.app.clone();
-        // What the agent holds is believed before it is told what to hold: an end that was never
-        // acknowledged must not be started again. And before a restart of the node ends what it held: the agent knows
-        // how that ended, and when.
+        // Apply the agent's reports before sending assignments, so that a rank with an unacknowledged exit is not
+        // restarted. Also apply them before registering: after a reboot that ends the node's ranks, but only the agent
+        // knows how and when they exited.
         let held = reports_from_proto(&app, &hello.held);
         let held_keys: Vec<_> = held.iter().map(|report| report.key).collect();
         let failure = held.iter().rev().find_map(launch_failure).cloned();
@@ -366,7 +365,7 @@ impl AgentService for AgentServer {
                 request.tracked_run, key.run
             )));
         }
-        // A workload's writers are its own to name; of the agents' names, a node has this member's alone.
+        // Workloads choose their own writer ids. An agent may only use the id derived from this rank.
         let agent_writer = format!("agent-{}-{}", key.attempt, key.member);
         if request.writer != agent_writer
             && !crate::tracking::permissions::is_workload_writer(&request.writer)
@@ -418,7 +417,7 @@ impl AgentService for AgentServer {
 }
 
 impl AgentServer {
-    /// Whether this agent has the session of the node where a member is.
+    /// Checks that `agent` owns the session of the node that runs the rank.
     fn check_session(
         &self,
         agent: &AuthenticatedAgent,
@@ -437,8 +436,8 @@ impl AgentServer {
         }
     }
 
-    /// Refuses an agent whose data folder is a copy of another's: both have its key, and two machines would be told to run
-    /// the same. A machine that was rebooted is silent for longer than the other one between two heartbeats.
+    /// Rejects an agent with a copied data folder: both machines have the same key and would start the same runs. A
+    /// reboot is distinguishable, because it takes longer than a heartbeat interval.
     fn check_boot_id(&self, description: &NodeDescription) -> Result<(), Status> {
         let node = &description.name;
         let is_other_boot = self.app.driver.read(|state| {
@@ -456,7 +455,7 @@ impl AgentServer {
         )))
     }
 
-    /// Makes sure that the node's name is this agent's.
+    /// Binds the node name to this agent. Fails if it is bound to another agent.
     async fn bind(&self, node: &NodeName, agent: &AgentIdentity) -> Result<(), Status> {
         if !self.app.supports(AGENT_KEYS_LEVEL) {
             return Ok(());
@@ -479,14 +478,14 @@ impl AgentServer {
         }
     }
 
-    /// Makes sure that an agent follows this coordinator: it listens to nobody whose epochs are below those it has met, so
-    /// that a cluster which was set back would give its node runs, and none would ever start.
+    /// Advances the cluster's epoch to the highest one the agent has seen. Agents ignore lower epochs, so after a
+    /// restore from backup no run would otherwise start on the node.
     async fn advance_epoch(&self, node: &NodeName, agent_epoch: u64) -> Result<(), Status> {
         let is_caught_up = || self.app.driver.read(|state| state.highest_epoch().0) >= agent_epoch;
         if is_caught_up() || !self.app.supports(AGENT_KEYS_LEVEL) {
             return Ok(());
         }
-        // A leader that was just elected may not have applied all that the one before it has told.
+        // A newly elected leader may not have applied all of its predecessor's entries yet.
         let confirmed = self.app.driver.linearize().await;
         confirmed.map_err(|error| Status::unavailable(error.to_string()))?;
         if !is_caught_up() {
@@ -513,7 +512,6 @@ impl AgentServer {
     }
 }
 
-/// Why an agent is not let in under a node's name, and what to do.
 fn bind_rejection_status(rejection: &Rejection) -> Status {
     let hint = rejection.hint.as_ref();
     let message = hint.map_or_else(
@@ -521,13 +519,13 @@ fn bind_rejection_status(rejection: &Rejection) -> Status {
         |hint| format!("{}: {hint}", rejection.message),
     );
     match rejection.kind {
-        // It passes by itself, and the agent asks again soon.
+        // Conflicts are transient, and the agent retries this status soon.
         RejectionKind::Conflict => Status::failed_precondition(message),
         _ => Status::permission_denied(message),
     }
 }
 
-/// What the clock of a node showed at a time of ours, by what it shows now; 0: it does not say.
+/// Converts coordinator time `at_us` to the node's clock, which now reads `sent_us` (0 if unknown).
 fn to_node_time(sent_us: u64, at_us: u64) -> u64 {
     match sent_us {
         0 => at_us,
@@ -568,7 +566,7 @@ fn blob_status(error: BlobError) -> Status {
     }
 }
 
-/// Writes down what is wrong with a node, where that is news.
+/// Records a node's faults in the log if they have changed.
 async fn record_faults(
     app: &App,
     node: &NodeName,
@@ -596,7 +594,7 @@ async fn record_faults(
     propose_as_agent(app, node, command).await.map(drop)
 }
 
-/// Writes down which images lie on a node, where that is news. What the log cannot have yet is kept for then.
+/// Records a node's cached images if they have changed. They stay `pending` until the feature level allows it.
 async fn record_images(
     app: &App,
     node: &NodeName,
@@ -619,7 +617,7 @@ async fn record_images(
     propose_as_agent(app, node, command).await.map(drop)
 }
 
-/// Puts into the log what an agent says. Where that fails its session ends, and the agent says all of it again.
+/// Proposes a command for an agent. On failure the session ends, and the agent resends its state.
 async fn propose_as_agent(
     app: &App,
     node: &NodeName,
@@ -630,15 +628,15 @@ async fn propose_as_agent(
     proposed.await.map_err(unavailable)
 }
 
-/// Why a member never started, where that is its node's own fault.
+/// Returns the error message if the rank failed to launch because of a node fault.
 fn launch_failure(report: &RankReport) -> Option<&String> {
     let end = report.end.as_ref()?;
     let is_node_fault = end.kind == EndKind::LaunchFailed { node_fault: true };
     is_node_fault.then_some(&end.message)
 }
 
-/// Withdraws a node on which launches fail again and again. The log's own rule knows only nodes that are ready, and
-/// after a failure this one is left alone for a while.
+/// Cordons a node after repeated launch failures. The state machine's own rule covers only ready nodes, and this node
+/// is backing off after its last failure.
 async fn cordon_if_launches_keep_failing(
     app: &App,
     node: &NodeName,
@@ -655,8 +653,7 @@ async fn cordon_if_launches_keep_failing(
     propose_as_agent(app, node, command).await.map(drop)
 }
 
-/// Takes back the cordon of a node on which launches failed: its agent has left it alone since, has tried it, and says
-/// no more that they would.
+/// Lifts a cordon caused by launch failures, once the agent's probe succeeds and it stops reporting the fault.
 async fn lift_launch_failure_cordon(app: &App, node: &NodeName) -> Result<(), Status> {
     let is_cordoned = |state: &State| state.is_cordoned_for_launches(node);
     if !app.driver.read(is_cordoned) {
@@ -666,7 +663,7 @@ async fn lift_launch_failure_cordon(app: &App, node: &NodeName) -> Result<(), St
     propose_as_agent(app, node, command).await.map(drop)
 }
 
-/// What an agent says of its members, without what a coordinator of an older release could not read in the log.
+/// Converts rank reports, dropping fields that older coordinators cannot read from the log.
 fn reports_from_proto(
     app: &App,
     reported: &[platform_proto::agent::MemberReport],
@@ -681,8 +678,8 @@ fn reports_from_proto(
         .collect()
 }
 
-/// Reads an agent's messages until its session ends or a newer one replaces it, or until all coordinators know what they
-/// did not when it said hello, where not all of that `is_whole`.
+/// Handles an agent's messages until the session ends or is replaced. Unless `is_fully_registered`, also ends the
+/// session once the feature level allows the fields dropped from Hello.
 async fn run_session(
     app: &App,
     node: &NodeName,
@@ -702,7 +699,7 @@ async fn run_session(
                 "this coordinator is no longer the leader",
             ));
         }
-        // In a cluster whoever revokes its credential ends the session.
+        // In a cluster, the handler that revokes the credential closes the session instead.
         if app.member.is_none() && token_role(app, credential) != Some(Role::Agent) {
             return Err(Status::unauthenticated("the token is expired or revoked"));
         }
@@ -747,7 +744,7 @@ async fn run_session(
     Ok(())
 }
 
-/// Has the log record what became of members, and acknowledges it.
+/// Commits a batch of rank reports and acknowledges it.
 async fn handle_reports(
     app: &App,
     node: &NodeName,
@@ -756,7 +753,7 @@ async fn handle_reports(
     let members = reports_from_proto(app, &batch.members);
     let failure = members.iter().rev().find_map(launch_failure).cloned();
     let ended = members.iter().filter(|member| member.end.is_some());
-    // Before anybody can read of the end.
+    // Mark uploads as pending before clients can see that the ranks have finished.
     app.agent_sessions
         .mark_ended(node, ended.map(|member| member.key));
     let command = Command::Report(commands::Report {
@@ -775,7 +772,7 @@ async fn handle_reports(
     Ok(())
 }
 
-/// Keeps the newest readings of a node, and has the log record what is to outlive this leader.
+/// Caches a node's latest telemetry, and commits the parts that must survive a leader change.
 async fn handle_telemetry(
     app: &App,
     node: &NodeName,
@@ -817,7 +814,7 @@ async fn handle_telemetry(
     Ok(())
 }
 
-/// A process that uses a device without the platform.
+/// Describes a process that uses a GPU outside the platform.
 fn format_foreign_process(process: &ForeignProcess) -> String {
     let memory = process.memory_mib.map(|mib| format!(": {mib} MiB"));
     format!(

@@ -1,4 +1,4 @@
-//! Members of the cluster: list, join, renew certificates, remove.
+//! Cluster membership: listing, joining, certificate renewal and removal.
 
 use super::storage;
 use crate::server::forwarding::subject;
@@ -41,7 +41,7 @@ fn addresses(app: &App) -> BTreeMap<u64, String> {
     })
 }
 
-/// GET /v1/cluster. The leader answers, or any coordinator while there is no leader.
+/// GET /v1/cluster. Served by the leader, or by any coordinator while there is no leader.
 pub async fn show(Call { app, identity }: Call) -> Result<Json<ClusterView>, ApiError> {
     let mut view = membership(&app).await?;
     if view.leader != 0 {
@@ -161,7 +161,7 @@ pub async fn authority(State(app): State<App>) -> Result<Json<AuthorityView>, Ap
     Ok(Json(AuthorityView { certificate }))
 }
 
-/// POST /v1/join. Accepts whoever has the secret of a join token.
+/// POST /v1/join. Authenticated by the secret of a join token.
 pub async fn join(
     State(app): State<App>,
     headers: HeaderMap,
@@ -170,8 +170,7 @@ pub async fn join(
     let member = member(&app)?;
     let hash = hash_secret(&request.secret);
     check_no_other_agent(&app, &hash, &headers)?;
-    // A join token admits one key. A second request with the same key gets the same answer: its client has lost the
-    // first.
+    // A join token admits one key. Retrying with the same key is idempotent, in case the response was lost.
     let key = hash_secret(&format!("{hash}{}", request.certificate_request));
     let command = Command::Join(commands::Join {
         hash,
@@ -220,8 +219,7 @@ pub async fn join(
     }))
 }
 
-/// Refuses to join a node whose agent is connected, unless the same agent joins again: two agents with one name would
-/// both start the runs of the node.
+/// Rejects a join if a different agent is connected for the node: both would start the node's runs.
 fn check_no_other_agent(app: &App, hash: &str, headers: &HeaderMap) -> Result<(), ApiError> {
     let token = |state: &CoreState| state.cluster().join_tokens.get(hash).cloned();
     let Some(Joiner::Agent { node }) = app.driver.read(token).map(|token| token.joiner) else {
@@ -258,7 +256,7 @@ fn sign_certificate(member: &Member, request: &str, subject: &Subject) -> Result
         })
 }
 
-/// The coordinator or agent that has sent a certificate which is not revoked.
+/// Authenticates a coordinator or agent by its client certificate.
 fn authenticate_certificate(
     app: &App,
     caller: Option<&ConnectInfo<Caller>>,
@@ -278,7 +276,7 @@ fn authenticate_certificate(
         .ok_or_else(unknown)
 }
 
-/// Whether a credential has not been revoked.
+/// Whether the subject's credential is registered and not revoked.
 pub fn has_valid_credential(app: &App, subject: &Subject) -> bool {
     let holder = match &subject.party {
         Party::Coordinator(id) => CredentialHolder::Coordinator { id: *id },
@@ -308,8 +306,7 @@ pub async fn renew(
     }))
 }
 
-/// POST /v1/routes/certificate. Nodes accept the gateway's requests to replicas by this certificate, while its token is
-/// valid.
+/// POST /v1/routes/certificate. Issues the gateway's client certificate, which nodes accept while its token is valid.
 pub async fn certify_gateway(
     Call { app, identity }: Call,
     Json(request): Json<RenewalRequest>,
@@ -456,7 +453,7 @@ pub async fn snapshot(Call { app, identity }: Call) -> Result<OctetStream, ApiEr
     Ok(OctetStream::new(body))
 }
 
-/// Records the first coordinator in the state, once.
+/// Records the first coordinator in the state, unless the cluster is already initialized.
 pub async fn bootstrap(app: &App, member: &Member) -> Result<(), ApiError> {
     let is_initialized = app
         .driver
@@ -476,7 +473,7 @@ pub async fn bootstrap(app: &App, member: &Member) -> Result<(), ApiError> {
     }
 }
 
-/// The hash of the key by which an agent tells itself from every other; absent from agents of earlier versions.
+/// Returns the hash of the agent's unique key. Older agents send none.
 pub fn agent_key_hash(headers: &HeaderMap) -> Option<String> {
     let key = headers.get(AGENT_KEY)?.to_str().ok()?;
     Some(hash_secret(key))

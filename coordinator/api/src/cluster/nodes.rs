@@ -1,4 +1,4 @@
-//! Nodes: list, show, cordon, uncordon, drain, give up; their devices: quarantine, release.
+//! Handlers to list, cordon, drain and give up nodes, and to quarantine and release their devices.
 
 use super::convert::{health, node};
 use crate::server::{ApiError, App, Call, IdempotencyKey};
@@ -47,7 +47,7 @@ pub async fn show(
     Ok(Json(view(&app, &NodeName::new(&node)?)?))
 }
 
-/// What a change of a node was asked with.
+/// An authorized request to change a node.
 struct NodeOperation {
     call: Call,
     key: IdempotencyKey,
@@ -56,7 +56,6 @@ struct NodeOperation {
 }
 
 impl NodeOperation {
-    /// Only platform administrators change nodes.
     fn authorize(
         call: Call,
         Path(node): Path<String>,
@@ -78,7 +77,7 @@ impl NodeOperation {
         reason.unwrap_or_else(|| "no reason given".to_owned())
     }
 
-    /// Does it, unless this is a dry run. `evicts`: the runs of the node end.
+    /// Proposes `command` unless this is a dry run. With `evicts`, the node's runs are reported as affected.
     async fn apply(self, command: Command, evicts: bool) -> Result<Json<NodeChange>, ApiError> {
         let Call { app, identity } = &self.call;
         let before = view(app, &self.name)?;
@@ -92,7 +91,6 @@ impl NodeOperation {
         }))
     }
 
-    /// The device that the request names.
     fn device(&self) -> Result<DeviceId, ApiError> {
         let text = self.request.device.as_ref().ok_or_else(|| {
             ApiError::invalid("a device is required").allowed("its index on the node, or its id")

@@ -1,4 +1,4 @@
-//! Channels of notifications, the mail server, and the inner networks that webhooks may reach.
+//! Notification channels, the mail server, and the private networks that webhooks may reach.
 
 use crate::server::{ApiError, Call, IdempotencyKey, Identity};
 use axum::Json;
@@ -18,15 +18,15 @@ use platform_spec::{Role, TenantName, UserName};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-/// Whose channel.
+/// Selects the channel's owner.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OwnerQuery {
-    /// For platform administrators: `team`, or a user with their tenant, such as `ana@nlp`. Absent: the caller.
+    /// For platform administrators: `team`, or a user and tenant such as `ana@nlp`. Defaults to the caller.
     owner: Option<String>,
 }
 
-/// Which channels.
+/// Options for listing channels.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChannelsQuery {
@@ -43,7 +43,7 @@ impl From<DeliveryError> for ApiError {
     }
 }
 
-/// The caller as an owner. A run's program is none: a channel that it added would outlive the run.
+/// Returns the caller as a channel owner. Rejects run tokens, because a channel would outlive the run.
 fn caller_as_owner(identity: &Identity) -> Result<ChannelOwner, ApiError> {
     match identity.run() {
         Some(run) => Err(

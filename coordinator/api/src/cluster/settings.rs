@@ -1,4 +1,4 @@
-//! Settings of platform engineers: tenants, quotas, pools and policy; and who the caller is.
+//! Handlers for tenants, quotas, pools and the policy.
 
 use super::convert::quota;
 use crate::access::sso;
@@ -17,7 +17,7 @@ use platform_proto::http::{
 use platform_spec::{Exception, Policy, Pool, PoolName, PoolOrder, Role, TenantName, check_loader};
 use std::collections::BTreeMap;
 
-/// Most runs that one test of a policy checks: it takes a few milliseconds, in which no change is applied.
+/// Maximum runs checked by a policy test, which blocks state changes for a few milliseconds.
 const MAX_POLICY_TEST_RUNS: usize = 10_000;
 
 fn tenant_view(state: &Replicated, identity: &Identity, name: &TenantName) -> TenantView {
@@ -40,7 +40,7 @@ fn tenant_view(state: &Replicated, identity: &Identity, name: &TenantName) -> Te
             .keys()
             .flat_map(|pool| quota::quota_views(state, name, pool))
             .collect(),
-        // Only those who may see the tenant read its exceptions and their reasons.
+        // Exceptions are only shown to callers who may see the tenant.
         exceptions: tenant
             .filter(|_| identity.may_see(name))
             .into_iter()
@@ -209,7 +209,7 @@ pub async fn set_quota(
         lend_milli: request.lend_milli,
     };
     if request.dry_run {
-        // The trial makes many plans. Use a copy of the state, so that other requests do not wait.
+        // The dry run makes many scheduling passes, so run it on a copy of the state to avoid blocking requests.
         let (view, copy) = app.driver.read(|state| {
             state.check_quota_change(&change)?;
             let view = quota::quota_view(state, &tenant, change.dimension());

@@ -1,4 +1,4 @@
-//! Stored data across the cluster: its health, the check before a coordinator is removed, and the parts of a backup.
+//! Cluster storage: health, the safety check before removing a coordinator, and backup downloads.
 
 use crate::server::streaming::OctetStream;
 use crate::server::{ApiError, App, Call};
@@ -12,7 +12,7 @@ use platform_proto::http::{BackupContents, CoordinatorDisk, FileStoreView, Stora
 use platform_spec::{INTEGRITY_LEVEL, Role};
 use std::collections::BTreeSet;
 
-/// Requests to the other coordinators would only run into a timeout.
+/// Returns the coordinators that respond to heartbeats. Requests to the others would time out.
 fn reachable(status: &GroupStatus) -> BTreeSet<u64> {
     let responding = status
         .members
@@ -42,7 +42,7 @@ fn disk_view(space: &DiskSpace) -> CoordinatorDisk {
     }
 }
 
-/// Files and disks as the leader sees them.
+/// Returns file replication and disk health as seen by the leader.
 pub async fn view(app: &App, role: Role) -> Option<StorageView> {
     let status = app.driver.status().await.ok()?;
     let members = app.replication.members()?;

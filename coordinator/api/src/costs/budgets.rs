@@ -11,8 +11,8 @@ use coordinator_core::state::State as Replicated;
 use platform_proto::http::{BudgetList, BudgetRequest, BudgetView};
 use platform_spec::{Role, TenantName, WorkloadSpec};
 
-/// Whoever is bound by a budget may read it: everybody those of cost tags, a tenant its own and those of the tenants
-/// above it. Tenant administrators also read those below, and platform administrators all.
+/// Users may read the budgets that apply to them: all cost tag budgets, and those of their tenant and its ancestors.
+/// Tenant administrators also see descendant tenants, and platform administrators see all.
 fn may_see(state: &Replicated, identity: &Identity, account: &BudgetAccount) -> bool {
     match &account.budget.scope {
         _ if identity.role.includes(Role::PlatformAdmin) => true,
@@ -30,7 +30,7 @@ fn view(state: &Replicated, account: &BudgetAccount) -> BudgetView {
     budget_view(account, &state.policy().currency, now_us, &[])
 }
 
-/// The budgets to which a run is charged, as far as the caller may see them.
+/// Returns the budgets that a run is charged to, limited to those the caller may see.
 pub fn for_run(
     state: &Replicated,
     identity: &Identity,

@@ -1,11 +1,11 @@
-//! Budgets between the core's types and the HTTP types.
+//! Converts budgets between their HTTP and stored forms.
 
 use crate::server::ApiError;
 use coordinator_core::budgets::{Budget, BudgetAccount, BudgetPeriod, BudgetScope};
 use platform_proto::http::{BudgetRequest, BudgetTag, BudgetView};
 use platform_spec::{RunId, TenantName};
 
-/// A budget that a client sent.
+/// Parses a budget request.
 pub fn budget_from_http(name: &str, request: BudgetRequest) -> Result<Budget, ApiError> {
     let scope = match (request.tenant, request.tag) {
         (Some(tenant), None) => BudgetScope::Tenant(TenantName::new(&tenant)?),
@@ -34,7 +34,7 @@ pub fn budget_from_http(name: &str, request: BudgetRequest) -> Result<Budget, Ap
     })
 }
 
-/// A budget as clients read it, as it stands now.
+/// Builds a budget's HTTP view as of `now_us`.
 pub fn budget_view(
     account: &BudgetAccount,
     currency: &str,
@@ -53,7 +53,7 @@ pub fn budget_view(
             }),
         ),
     };
-    // As runs meet it: what has been crossed since the last log entry takes effect with the next.
+    // Report the enforced state: a threshold crossed since the last log entry takes effect with the next one.
     let state = if meter.reached {
         if budget.stop { "stopped" } else { "spent" }
     } else if meter.warned {

@@ -1,4 +1,4 @@
-//! The time zone, the history of prices, and a month's cost for finance: as a FOCUS file, and by cost centre.
+//! Finance handlers: the time zone, price history, monthly FOCUS export and chargeback report.
 
 use super::report::{PendingLedgerRows, milli_to_gpu_us};
 use crate::server::streaming::OctetStream;
@@ -21,11 +21,11 @@ use platform_spec::{PEOPLE_LEVEL, parse_month};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-/// Which time zone.
+/// Selects a time zone.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TimeZoneQuery {
-    /// Name of a time zone, to see its offsets. Absent: the time zone of the policy.
+    /// Name of the time zone. Defaults to the policy's time zone.
     time_zone: Option<String>,
 }
 
@@ -93,9 +93,9 @@ fn require_price_history(state: &Replicated) -> Result<(), ApiError> {
 pub struct ExportQuery {
     /// Month in the platform's time zone, such as `2026-11`.
     month: String,
-    /// `focus` (CSV) or `focus-parquet`. Absent: `focus`.
+    /// `focus` (CSV, the default) or `focus-parquet`.
     format: Option<String>,
-    /// Use the cost centres of today. Absent: those at the end of the month.
+    /// Use the current cost centres instead of those at the end of the month.
     current_rules: Option<bool>,
     /// Export even if the database lacks records of the month.
     allow_incomplete: Option<bool>,
@@ -115,7 +115,7 @@ pub async fn export(
         }
     };
     let statement = load_statement(&app, &identity, &query.month, query.current_rules).await?;
-    // A file has no place for a warning.
+    // The file cannot carry a warning, so reject incomplete data unless the caller opts in.
     let Json(completeness) = app.with_gaps(statement.month.start_us, ()).await?;
     if let Some(missing) = completeness
         .missing
@@ -141,7 +141,7 @@ pub async fn export(
 pub struct ChargebackQuery {
     /// Month in the platform's time zone, such as `2026-11`.
     month: String,
-    /// Use the cost centres and the rule for shared cost of today. Absent: those at the end of the month.
+    /// Use the current cost centres and shared cost rule instead of those at the end of the month.
     current_rules: Option<bool>,
 }
 
@@ -155,7 +155,7 @@ pub async fn chargeback(
     app.with_gaps(report.since_us, report).await
 }
 
-/// A month of a large cluster takes too long for a thread that answers requests.
+/// Runs `work` on the blocking pool: a large cluster's monthly report is too slow for a request thread.
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
@@ -163,7 +163,7 @@ async fn run_blocking<T: Send + 'static>(
     result.map_err(|error| ApiError::internal(error.to_string()))
 }
 
-/// The month's ledger rows that the caller may see: the same as for GET /v1/cost.
+/// Loads the month's ledger rows, with the same visibility rules as GET /v1/cost.
 async fn load_statement(
     app: &App,
     identity: &Identity,
@@ -241,7 +241,7 @@ fn report(statement: &Statement) -> ChargebackReport {
     }
 }
 
-/// The sum of some costs.
+/// Sums `costs` into one report row.
 fn row(cost_centre: Option<&str>, costs: &[CentreCost]) -> ChargebackRow {
     let sum = |micro: fn(&CentreCost) -> u64| costs.iter().map(micro).fold(0, u64::saturating_add);
     let usage_micro = sum(|cost| cost.usage_micro);

@@ -1,31 +1,30 @@
-//! What of an agent's count of off-platform use is worth a place in the log.
+//! Validates and throttles agents' reports of off-platform GPU usage before they are written to the log.
 //!
-//! Pure. An agent tells its count every few seconds, each time from the beginning of the hour.
+//! Agents report every few seconds, with counters that accumulate from the start of the hour.
 
 use platform_proto::agent::{OffPlatformUse, Telemetry};
 use platform_spec::{NodeName, OffPlatformRow};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How often a count that grows goes to the books; a new one does at once.
+/// Minimum time between writes of a growing counter. New counters are written immediately.
 const RECORD_INTERVAL: Duration = Duration::from_secs(300);
-/// Counts of one node, of two hours: more than an agent tells apart.
+/// Maximum counters per report, which covers two hours. Above the agent's own limit.
 const MAX_COUNTERS: usize = 500;
-/// No node has so many devices.
+/// Sanity limit on one counter: 1,024 GPUs for a full hour.
 const MAX_GPU_US: u64 = 1_024 * HOUR_US;
-/// By so long agents count.
+/// Length of the buckets in which agents count usage.
 pub const HOUR_US: u64 = 3_600 * 1_000_000;
-/// A node's clock may be that far from this one's.
 const MAX_CLOCK_SKEW_US: u64 = 24 * HOUR_US;
-/// Of a name. The kernel's own are shorter.
+/// Maximum length of a user or command name. The kernel's own limits are lower.
 const MAX_NAME_BYTES: usize = 64;
 
-/// What of an agent's session is in the books: by hour, user and command, how much, and since when.
+/// The last recorded GPU time and write time per (hour, user, command), for one agent session.
 #[derive(Debug, Default)]
 pub struct UsageThrottle(BTreeMap<(u64, String, String), (u64, Instant)>);
 
 impl UsageThrottle {
-    /// What is to be kept of this message; it counts as booked from now on.
+    /// Returns the rows of `telemetry` that are due to be written, and marks them as recorded.
     pub fn due_rows(
         &mut self,
         node: &NodeName,

@@ -1,4 +1,4 @@
-//! Costs: of released devices from the ledger, of devices in use from the state.
+//! Cost reports, combining the ledger (released devices) with the replicated state (devices in use).
 
 use crate::server::{ApiError, App, Call};
 use axum::Json;
@@ -17,28 +17,27 @@ const DEFAULT_WINDOW_US: u64 = 7 * 24 * 3_600 * 1_000_000;
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CostQuery {
-    /// Key by which costs are grouped: `tenant`, `team`, `project`, `user`, `model`, `run`, `month`, `day`, or the key
-    /// of a cost tag, also as `tag:KEY`. A cost tag named `month` or `day` goes before the calendar, which is then
-    /// `calendar:month` or `calendar:day`. Absent: `team`.
+    /// Grouping key: `tenant`, `team` (the default), `project`, `user`, `model`, `run`, `month`, `day`, or a cost tag
+    /// key, optionally as `tag:KEY`. A cost tag named `month` or `day` takes precedence; use `calendar:month` or
+    /// `calendar:day` to group by date instead.
     pub by: Option<String>,
-    /// Start of the period. Absent: a week before its end.
+    /// Start of the period. Defaults to a week before its end.
     pub since_us: Option<u64>,
-    /// End of the period. Absent: now.
+    /// End of the period. Defaults to now.
     pub until_us: Option<u64>,
 }
 
 impl CostQuery {
-    /// Start and end of the period. A given end is exact, so that adjacent periods add up.
+    /// Returns the period's start and end. An explicit end is used unchanged, so that adjacent periods add up.
     pub(crate) fn period(&self, app: &App) -> Result<(u64, u64), ApiError> {
         let (since_us, until_us) = window(self.since_us, self.until_us)?;
-        // After the clock was set back, the time of the log is ahead of it.
+        // Log time is ahead of the wall clock after the clock steps back.
         let latest = || until_us.max(app.driver.read(State::time_us));
         Ok((since_us, self.until_us.unwrap_or_else(latest)))
     }
 }
 
-/// What `by` means. In the first release `month` and `day` could only be cost tags, and they still are if a run of the
-/// period has such a tag.
+/// Parses `by`. For backward compatibility, `month` and `day` mean cost tags if a run in the period has such a tag.
 pub(crate) async fn grouping(
     app: &App,
     by: &str,
@@ -96,7 +95,7 @@ pub async fn cost(
     app.with_gaps(since_us, report).await
 }
 
-/// Start and end of the period. Default: the last week.
+/// Validates a period, which defaults to the last week.
 pub(crate) fn window(since_us: Option<u64>, until_us: Option<u64>) -> Result<(u64, u64), ApiError> {
     let until_us = until_us.unwrap_or_else(coordinator_driver::now_us);
     let since_us = since_us.unwrap_or_else(|| until_us.saturating_sub(DEFAULT_WINDOW_US));
@@ -107,7 +106,7 @@ pub(crate) fn window(since_us: Option<u64>, until_us: Option<u64>) -> Result<(u6
     Err(ApiError::invalid(empty).allowed("a 'since' before 'until'"))
 }
 
-/// Costs of a period up to now, and the currency of the prices. Without `tenants`: of all tenants.
+/// Returns a period's costs, including devices still in use, and the currency. `None` selects all tenants.
 pub(crate) async fn load_costs(
     app: &App,
     by: CostBy,
@@ -125,7 +124,7 @@ pub(crate) async fn load_costs(
     Ok((report, currency))
 }
 
-/// What a report needs from the replicated state: its rows and the currency.
+/// Reads the pending ledger rows and the currency from the replicated state.
 pub(crate) fn read_state(app: &App) -> (PendingLedgerRows, String) {
     let now_us = coordinator_driver::now_us();
     app.driver.read(|state| {
@@ -139,9 +138,9 @@ pub(crate) fn read_state(app: &App) -> (PendingLedgerRows, String) {
 /// Ledger rows that the database may not have. Read them first, and the database only up to `through`: devices that are
 /// released in between then count once, as still in use.
 pub(crate) struct PendingLedgerRows {
-    /// The outbox's position.
+    /// Sequence number of the latest outbox record.
     pub through: u64,
-    /// Each with its place in the outbox.
+    /// Rows still in the outbox, with their sequence numbers.
     unexported: Vec<(u64, LedgerRow)>,
     open: Vec<LedgerRow>,
 }
@@ -162,7 +161,7 @@ impl PendingLedgerRows {
         }
     }
 
-    /// Those that a database lacks which has all records up to `stored`. Without `tenants`: of all tenants.
+    /// Returns the rows missing from a database that is complete up to `stored`. `None` selects all tenants.
     pub fn rows(
         &self,
         stored: u64,
@@ -187,7 +186,7 @@ pub(crate) fn row(total: &CostTotal) -> CostRow {
     }
 }
 
-/// GPU-microseconds from thousandths of them.
+/// Converts milli-GPU microseconds to GPU microseconds.
 pub fn milli_to_gpu_us(gpu_milli_us: u128) -> u64 {
     u64::try_from(gpu_milli_us / 1000).unwrap_or(u64::MAX)
 }

@@ -1,4 +1,4 @@
-//! Splits the bill into useful time and waste. It cuts the cost report's own ledger rows, so the parts add up to that report.
+//! Splits costs into useful time and waste. It uses the cost report's ledger rows, so the totals match.
 
 use super::report::{self, CostQuery};
 use crate::server::{ApiError, App, Call};
@@ -77,8 +77,8 @@ pub async fn waste(
     app.with_gaps(since_us, report).await
 }
 
-/// When interrupted attempts last saved. The replicated state knows neither a checkpoint that was saved during the stop, nor
-/// whether one was uploaded.
+/// Returns the last checkpoint time of each interrupted attempt. The replicated state is not enough: it misses
+/// checkpoints saved during shutdown, and does not track uploads.
 async fn checkpoint_times(
     app: &App,
     since_us: u64,

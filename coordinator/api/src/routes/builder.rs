@@ -1,4 +1,4 @@
-//! Operations by method and path: what answers them, who may call them, and what the API's description says of them.
+//! Declares API operations: method, path, handler, access rule and documentation.
 
 use crate::server::App;
 use crate::server::boxed_handler::on;
@@ -8,40 +8,40 @@ use axum::handler::Handler;
 use axum::routing::MethodFilter;
 use platform_spec::Role;
 
-/// Who may call an operation. Handlers enforce it, and a test asks each operation as every role.
+/// Who may call an operation. Handlers enforce the rule, and a test calls each operation with every role.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Access {
-    /// Everybody of this role or above, of whatever tenant.
+    /// At least this role, in any tenant.
     Anyone(Role),
-    /// This role or above in the tenant that the thing belongs to.
+    /// At least this role, in the resource's tenant.
     Tenant(Role),
-    /// Who made the thing, and administrators of its tenant.
+    /// The resource's creator and the administrators of its tenant.
     Owner,
-    /// Who made the thing alone.
+    /// The resource's creator and platform administrators.
     User,
-    /// The run itself, by the token that the platform gave it.
+    /// The run itself, authenticated by its run token.
     OwnRun,
-    /// Gateways alone.
+    /// Gateways only.
     Gateways,
-    /// Coordinators and agents, by their certificate.
+    /// Coordinators and agents, authenticated by client certificate.
     Certified,
-    /// Whoever can reach the port.
+    /// No authentication required.
     Open,
 }
 
-/// One operation.
+/// Metadata of one API operation.
 pub struct Operation {
-    /// Name of the operation in generated clients. Never change it: programs call it.
+    /// OpenAPI operation id. Must never change, because generated clients use it as a method name.
     pub id: &'static str,
-    /// Heading under which it is described.
+    /// OpenAPI tag, used as the section heading in the reference.
     pub subject: &'static str,
-    /// HTTP method, in capitals.
+    /// HTTP method, in upper case.
     pub method: &'static str,
     /// Path, with its parameters in braces.
     pub path: &'static str,
-    /// Who may call it.
+    /// Access rule.
     pub access: Access,
-    /// A summary in the first line, and details in the others.
+    /// Documentation: a summary line, followed by details.
     pub text: &'static [&'static str],
 }
 
@@ -61,19 +61,19 @@ impl Operation {
     }
 }
 
-/// Adds what a handler takes and returns to the types of a document.
+/// Registers a handler's request and response types in the OpenAPI document.
 pub type Describe = fn(&mut OperationSchemas<'_>);
 
-/// Operations and what serves them, without the layers that they have in common.
+/// A group of operations and their handlers, without middleware.
 #[derive(Default)]
 pub struct Routes {
     router: Router<App>,
-    /// Each operation with what its handler takes and returns.
+    /// Each operation with the function that registers its types.
     pub operations: Vec<(Operation, Describe)>,
 }
 
 impl Routes {
-    /// Adds an operation. A GET answers HEAD, too.
+    /// Adds an operation. GET routes also serve HEAD.
     pub fn on<H, T, D>(mut self, method: MethodFilter, handler: H, operation: Operation) -> Self
     where
         H: Handler<T, App> + DescribeHandler<D>,
@@ -87,13 +87,13 @@ impl Routes {
         self
     }
 
-    /// What serves them.
+    /// Returns the router that serves these operations.
     pub fn into_router(self) -> Router<App> {
         self.router
     }
 }
 
-/// [`Routes`] from a table: `ID = METHOD PATH, ACCESS => HANDLER;` below a comment that users read.
+/// Builds [`Routes`] from rows of `ID = METHOD PATH, ACCESS => HANDLER;`, each with a user-facing doc comment.
 macro_rules! routes {
     ($($subject:literal: $(
         $(#[doc = $text:literal])+

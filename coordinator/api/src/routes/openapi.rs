@@ -1,5 +1,4 @@
-//! The API's description of itself, as OpenAPI 3.1: put together from the operations, their handlers and the types that
-//! these take and return, so that it cannot say anything else than they do.
+//! Generates the OpenAPI 3.1 document from the route table and handler types, so that it matches the code.
 
 use super::builder::{Access, Describe, Operation};
 use crate::server::schema::OperationSchemas;
@@ -9,7 +8,7 @@ use platform_spec::{Exception, Role};
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
-/// What holds for all operations.
+/// Introduction that describes the conventions shared by all operations.
 pub(crate) const ABOUT: &str = "\
 Every request needs an access token in the header `Authorization: Bearer TOKEN`. `platform tokens create` makes one. \
 Every operation names the lowest role that may call it. The roles are `viewer`, `member`, `tenant-admin` and \
@@ -26,7 +25,7 @@ versions: ignore those that you do not know. A field without a value is left out
 To repeat a request safely, send the same `Idempotency-Key` within 24 hours: the change is made once, and the response \
 is the same.";
 
-/// The whole description.
+/// Builds the OpenAPI document.
 pub fn document(operations: impl IntoIterator<Item = (Operation, Describe)>) -> Value {
     let settings = SchemaSettings::draft2020_12().with(|settings| {
         settings.definitions_path = "/components/schemas".into();
@@ -146,7 +145,7 @@ fn security(access: Access) -> Value {
     }
 }
 
-/// Who may call an operation.
+/// Describes an access rule for the documentation.
 pub(crate) fn access(access: Access) -> String {
     match access {
         Access::Anyone(role) => format!("`{}`", role.as_str()),
@@ -160,7 +159,7 @@ pub(crate) fn access(access: Access) -> String {
     }
 }
 
-/// Puts descriptions on one line each: comments break theirs at the width of the code.
+/// Removes the line breaks that descriptions inherit from doc comments.
 fn join_lines(part: &mut Value) {
     match part {
         Value::Object(fields) => {
@@ -176,7 +175,7 @@ fn join_lines(part: &mut Value) {
     }
 }
 
-/// What a parameter of a path means, and its values if there are only a few.
+/// Returns a path parameter's description and, for an enumeration, its values.
 fn path_parameter(name: &str) -> (&'static str, Vec<&'static str>) {
     let description = match name {
         "run" => "Id of the run, for example `run-17`.",

@@ -1,4 +1,4 @@
-//! docs/reference/http.md: the API's description, as a page for people.
+//! Renders the OpenAPI document as docs/reference/http.md.
 
 use super::openapi::{ABOUT, access, document};
 use super::table;
@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-/// The page. Each subject has its operations, their parameters, and the types that no subject before it has.
+/// Renders the page. Each section lists its operations, their parameters, and the types not yet documented.
 pub fn reference() -> String {
     let document = document(table::all());
     let mut page = format!(
@@ -59,7 +59,7 @@ pub fn reference() -> String {
     page
 }
 
-/// A table of what an operation reads from its query. Parameters in paths explain themselves.
+/// Appends a table of an operation's query parameters. Path parameters are self-explanatory.
 fn add_parameters(page: &mut String, name: &str, operation: &Value) {
     let parameters = operation["parameters"].as_array().into_iter().flatten();
     let mut parameters = parameters.filter(|one| one["in"] == "query").peekable();
@@ -81,7 +81,7 @@ fn add_parameters(page: &mut String, name: &str, operation: &Value) {
     }
 }
 
-/// A table for each type that is not written yet, and for the types of its fields.
+/// Appends a table for each type in `used` that is not yet documented, recursing into field types.
 fn add_types(
     page: &mut String,
     schemas: &Value,
@@ -99,7 +99,7 @@ fn add_types(
             text(&schema["description"])
         );
         let required = schema["required"].as_array();
-        // Responses may have fields that are not known yet, and their defaults are those of older servers.
+        // Only requests deny unknown fields. Response defaults exist for older servers, so they are not shown.
         let is_request = schema["additionalProperties"] == false;
         let fields = schema["properties"].as_object().into_iter().flatten();
         for (field, schema) in fields.filter(|(_, schema)| schema["deprecated"] != true) {
@@ -126,7 +126,7 @@ fn add_row(page: &mut String, name: &str, schema: &Value, description: &str, is_
     let _ = writeln!(page, "| `{name}` | {kind} | {description}{limits} |");
 }
 
-/// What holds if a client leaves a field out.
+/// Formats a field's default value, if it has one.
 fn format_default(schema: &Value) -> String {
     match &schema["default"] {
         Value::Number(number) => format!(" Default: {number}."),
@@ -135,7 +135,7 @@ fn format_default(schema: &Value) -> String {
     }
 }
 
-/// The names of all types to which a part of the document refers.
+/// Collects the names of all schemas that `part` references.
 fn find_types(part: &Value, found: &mut BTreeSet<String>) {
     match part {
         Value::Object(fields) => {
@@ -156,7 +156,7 @@ fn find_types(part: &Value, found: &mut BTreeSet<String>) {
     }
 }
 
-/// The type in a body or a response.
+/// Formats the type of a request or response body.
 fn content(part: &Value) -> String {
     let mut media = part["content"].as_object().into_iter().flatten();
     media
@@ -169,7 +169,6 @@ fn content(part: &Value) -> String {
         })
 }
 
-/// The type of a value, in words.
 fn format_type(schema: &Value) -> String {
     if let Some(reference) = schema["$ref"].as_str() {
         return link(reference.rsplit('/').next().unwrap_or_default());
@@ -199,7 +198,7 @@ fn format_type(schema: &Value) -> String {
     }
 }
 
-/// A link to a heading of this page, by the rule of GitHub and GitLab.
+/// Links to a heading on this page, using GitHub's and GitLab's anchor format.
 fn link(heading: &str) -> String {
     let anchor = heading.to_lowercase().replace(' ', "-").replace(',', "");
     format!("[{heading}](#{anchor})")

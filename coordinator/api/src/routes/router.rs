@@ -12,14 +12,13 @@ use axum::{Router, middleware};
 use platform_proto::agent::agent_service_server::AgentServiceServer;
 use std::sync::Arc;
 
-/// Largest JSON body. A submit is at most a few hundred KiB, a journal call 4 MiB.
+/// Maximum JSON body size. A submission is at most a few hundred KiB, and a journal append 4 MiB.
 const MAX_BODY_BYTES: usize = 8 * 1024 * 1024;
 
-/// Largest message to an agent: everything that should run on a node full of runs, whose specs are up to
-/// 256 KiB each. Agents take as much.
+/// Maximum message to an agent, equal to the agent's limit. Must fit a full node's specs of up to 256 KiB each.
 const MAX_SESSION_MESSAGE_BYTES: usize = 64 * 1024 * 1024;
 
-/// A certificate request with its join token.
+/// Maximum body size without a bearer token: enough for a certificate request and its join token.
 const MAX_CERTIFICATE_BYTES: usize = 64 * 1024;
 
 /// Routes of another API that shares this one's port and middleware.
@@ -30,7 +29,7 @@ pub struct ExtraRoutes {
     pub public: Router<App>,
 }
 
-/// Every route. `passing_on` is absent on a standalone coordinator.
+/// Builds the complete router. `forwarder` is `None` on a standalone coordinator.
 pub fn router(app: App, forwarder: Option<Forwarder>, extra: ExtraRoutes) -> Router {
     let authenticated = authenticated_routes()
         .into_router()

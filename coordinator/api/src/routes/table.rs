@@ -1,5 +1,5 @@
-//! Every operation of the API. Users read the comments here in the API's description and in docs/reference/http.md:
-//! the first line is the summary.
+//! All API operations. Their doc comments appear in the OpenAPI document and in docs/reference/http.md, with the first
+//! line as the summary.
 
 use super::builder::Access::{Anyone, Certified, Gateways, Open, OwnRun, Owner, Tenant, User};
 use super::builder::{Describe, Operation, Routes, routes};
@@ -24,7 +24,7 @@ use platform_spec::Role::{Member, PlatformAdmin, TenantAdmin, Viewer};
 use serde_json::json;
 use std::sync::LazyLock;
 
-/// Operations of users, with a bearer token.
+/// Operations that require a bearer token.
 pub fn authenticated_routes() -> Routes {
     routes! {
         "Runs":
@@ -94,7 +94,7 @@ pub fn authenticated_routes() -> Routes {
         /// Wait for steps to finish
         /// Blocks for up to 10 seconds, until the first step finishes.
         wait_for_steps = GET "/v1/pipelines/{run}/ended", Tenant(Viewer) => pipelines::ended;
-        /// Record what became of a model that the pipeline deployed
+        /// Record the outcome of a pipeline's model deployment
         decide_model = POST "/v1/pipelines/{run}/decisions", OwnRun => pipelines::decide;
         /// Show the data and code that made a version of a model
         show_lineage = GET "/v1/models/{model}/lineage", Tenant(Viewer) => pipelines::lineage;
@@ -121,12 +121,12 @@ pub fn authenticated_routes() -> Routes {
         show_channel = GET "/v1/notifications/channels/{channel}", Anyone(Viewer) => notifications::show;
         /// Create or replace a channel
         set_channel = PUT "/v1/notifications/channels/{channel}", Anyone(Viewer) => notifications::set;
-        /// Remove a channel, with what it has not delivered
+        /// Remove a channel and its undelivered notifications
         remove_channel = DELETE "/v1/notifications/channels/{channel}", Anyone(Viewer) => notifications::remove;
         /// Send a test message
         /// The message bypasses the channel's queue and is not retried.
         test_channel = POST "/v1/notifications/channels/{channel}/test", Anyone(Viewer) => notifications::test;
-        /// Show the mail server and the allowed inner networks
+        /// Show the mail server and the allowed private networks
         show_notification_settings = GET "/v1/notifications/settings", Anyone(PlatformAdmin)
             => notifications::settings;
         /// Set the mail server
@@ -135,7 +135,7 @@ pub fn authenticated_routes() -> Routes {
         /// Remove the mail server
         remove_mail_server = DELETE "/v1/notifications/mail-server", Anyone(PlatformAdmin)
             => notifications::remove_mail_server;
-        /// Let webhooks reach an inner network, or forbid it again
+        /// Allow or deny webhook access to a private network
         allow_network = POST "/v1/notifications/networks", Anyone(PlatformAdmin) => notifications::allow_network;
 
         "Deployments":
@@ -150,7 +150,7 @@ pub fn authenticated_routes() -> Routes {
         watch_deployment = GET "/v1/deployments/{model}/watch", Tenant(Viewer) => deployments::watch;
         /// Show how many requests a model has served, minute by minute
         show_traffic = GET "/v1/deployments/{model}/traffic", Tenant(Viewer) => deployments::traffic;
-        /// Scale, pause, resume, roll back or stop a deployment, or send copies of its requests to a version
+        /// Scale, pause, resume, roll back or stop a deployment, or mirror its traffic to a version
         change_deployment = POST "/v1/deployments/{model}/{change}", Owner => deployments::change;
         /// List approvals of releases
         list_approvals = GET "/v1/approvals", Anyone(Viewer) => deployments::approvals;
@@ -181,20 +181,20 @@ pub fn authenticated_routes() -> Routes {
         report_adoption_figures = GET "/v1/adoption/report", Anyone(Viewer) => adoption_report::report;
         /// List the manual entries of the adoption report
         list_adoption_notes = GET "/v1/adoption/notes", Anyone(PlatformAdmin) => people::notes;
-        /// Note deployments, experiments or requests for help that the platform cannot see
+        /// Record deployments, experiments or help requests that happened outside the platform
         add_adoption_note = POST "/v1/adoption/notes", Anyone(PlatformAdmin) => people::add_note;
         /// Remove a manual entry of the adoption report
         remove_adoption_note = DELETE "/v1/adoption/notes/{note}", Anyone(PlatformAdmin) => people::remove_note;
-        /// List the engineers, imported or signed on
+        /// List engineers, whether imported or known through SSO
         list_people = GET "/v1/people", Anyone(PlatformAdmin) => people::list;
         /// Add engineers to the directory, or update them
         /// The first import counts for past weeks too. Later ones take effect from now on.
         import_people = POST "/v1/people", Anyone(PlatformAdmin) => people::import;
-        /// Show what the reports know about a person
+        /// Show the adoption data recorded about a person
         show_person = GET "/v1/people/{user}", Anyone(PlatformAdmin) => people::show;
         /// Stop counting a person as an engineer
         remove_person = DELETE "/v1/people/{user}", Anyone(PlatformAdmin) => people::remove;
-        /// Show what the reports know about the caller
+        /// Show the adoption data recorded about the caller
         show_own_record = GET "/v1/whoami/record", Anyone(Viewer) => people::show_own;
         /// List budgets
         list_budgets = GET "/v1/budgets", Anyone(Viewer) => budgets::list;
@@ -208,15 +208,15 @@ pub fn authenticated_routes() -> Routes {
         list_nodes = GET "/v1/nodes", Anyone(Viewer) => nodes::list;
         /// Show a node with its devices
         show_node = GET "/v1/nodes/{node}", Anyone(Viewer) => nodes::show;
-        /// Keep new runs away from a node
+        /// Stop scheduling new runs on a node
         cordon_node = POST "/v1/nodes/{node}/cordon", Anyone(PlatformAdmin) => nodes::cordon;
         /// Allow new runs on a node again
         uncordon_node = POST "/v1/nodes/{node}/uncordon", Anyone(PlatformAdmin) => nodes::uncordon;
-        /// Keep new runs away from a node, and stop the others after a deadline
+        /// Cordon a node, and stop its remaining runs after a deadline
         drain_node = POST "/v1/nodes/{node}/drain", Anyone(PlatformAdmin) => nodes::drain;
-        /// Take a device of a node out of use
+        /// Quarantine a device
         quarantine_device = POST "/v1/nodes/{node}/quarantine", Anyone(PlatformAdmin) => nodes::quarantine;
-        /// Use a quarantined device again
+        /// Return a quarantined device to service
         release_device = POST "/v1/nodes/{node}/release", Anyone(PlatformAdmin) => nodes::release;
         /// Give up a lost node, so that its runs can start elsewhere
         /// Do this only if the node is certainly off: it may still execute the runs.
@@ -229,9 +229,9 @@ pub fn authenticated_routes() -> Routes {
         create_tenant = POST "/v1/tenants", Anyone(PlatformAdmin) => settings::create_tenant;
         /// Change a tenant
         change_tenant = PUT "/v1/tenants/{tenant}", Anyone(PlatformAdmin) => settings::set_tenant;
-        /// Lift a restriction of containers for the runs of a tenant
+        /// Lift a container restriction for a tenant's runs
         allow_exception = PUT "/v1/tenants/{tenant}/exceptions/{exception}", Anyone(PlatformAdmin) => settings::allow;
-        /// Apply a restriction of containers again
+        /// Reinstate a container restriction
         remove_exception = DELETE "/v1/tenants/{tenant}/exceptions/{exception}", Anyone(PlatformAdmin)
             => settings::disallow;
         /// List the secrets of a tenant, without their values
@@ -255,15 +255,15 @@ pub fn authenticated_routes() -> Routes {
         /// Configure the SSO provider and group mapping, or disable SSO
         /// The mapping applies immediately to all existing accounts.
         set_sign_on = PUT "/v1/policy/sign-on", Anyone(PlatformAdmin) => sso::set;
-        /// Try a policy on past submissions
+        /// Test a policy against past submissions
         test_policy = POST "/v1/policy/test", Anyone(PlatformAdmin) => settings::test_policy;
 
         "Users and audit":
-        /// Show the user of the token
+        /// Show the authenticated user
         show_caller = GET "/v1/whoami", Anyone(Viewer) => tokens::whoami;
-        /// Log in: note in the audit log that the user has come, and show them
+        /// Record a login in the audit log and return the user
         log_in = POST "/v1/login", Anyone(Viewer) => invitations::login;
-        /// Create a code that begins a session of the console in a browser
+        /// Create a one-time code that starts a console session
         create_session_code = POST "/v1/session/codes", Anyone(Viewer) => sessions::create_code;
         /// Invite people to a tenant
         /// Each invitee gets an access token of their own, with the role `member`.
@@ -284,11 +284,11 @@ pub fn authenticated_routes() -> Routes {
         /// Revoke all of a user's access
         /// Revokes their tokens, sessions and invitations, pauses their schedules and removes their notification channels.
         revoke_access = DELETE "/v1/people/{user}/access", Tenant(TenantAdmin) => offboarding::revoke;
-        /// List the people who have signed on through the provider
+        /// List SSO accounts
         list_accounts = GET "/v1/accounts", Anyone(PlatformAdmin) => sso::accounts;
-        /// Assign a user name to a person of the provider
+        /// Link a user name to an SSO identity
         link_account = POST "/v1/accounts/link", Anyone(PlatformAdmin) => sso::link;
-        /// End the tokens of a person who has signed on
+        /// Revoke the tokens of an SSO account
         revoke_account = POST "/v1/accounts/revoke", Anyone(PlatformAdmin) => sso::revoke;
         /// Read the audit log
         /// Platform administrators see all entries, others their own.
@@ -311,9 +311,9 @@ pub fn authenticated_routes() -> Routes {
         list_buddies = GET "/v1/buddies", Anyone(Viewer) => buddies::list;
         /// Give a user a buddy
         set_buddy = PUT "/v1/buddies/{user}", Anyone(PlatformAdmin) => buddies::set;
-        /// Make a user a volunteer, who is given newcomers as their buddy
+        /// Add a volunteer to be assigned as a buddy to new users
         add_volunteer = PUT "/v1/volunteers/{user}", Anyone(PlatformAdmin) => buddies::volunteer;
-        /// Make a user stop being a volunteer and a buddy
+        /// Remove a volunteer and their buddy assignments
         remove_volunteer = DELETE "/v1/volunteers/{user}", Anyone(PlatformAdmin) => buddies::withdraw;
         /// List the events of the platform team's calendar
         list_calendar = GET "/v1/calendar", Anyone(Viewer) => calendar::list;
@@ -326,12 +326,12 @@ pub fn authenticated_routes() -> Routes {
         /// Get the event to announce to the caller
         /// Returns an event at most once a week for each `place`.
         take_calendar_notice = POST "/v1/calendar/notice", Anyone(Viewer) => calendar::notice;
-        /// Report what got in people's way, by cause
+        /// Report user friction by cause
         report_friction = GET "/v1/friction", Anyone(PlatformAdmin) => friction::report;
         /// Record the caller's friction events
         /// Sent by the CLI. Events are dropped while collection is disabled.
         add_friction = POST "/v1/friction", Anyone(Viewer) => friction::add;
-        /// Switch the counting of friction on or off
+        /// Enable or disable the collection of friction events
         switch_friction = PUT "/v1/friction/counting", Anyone(PlatformAdmin) => friction::set_enabled;
 
         "Scheduler":
@@ -339,7 +339,7 @@ pub fn authenticated_routes() -> Routes {
         list_decisions = GET "/v1/decisions", Anyone(Viewer) => decisions::list;
         /// List the decisions about a run
         list_decisions_of_run = GET "/v1/runs/{run}/decisions", Tenant(Viewer) => decisions::for_run;
-        /// Make a decision again from the same state, to check it
+        /// Replay a scheduling decision to verify it
         replay_decision = GET "/v1/decisions/{decision}/replay", Anyone(PlatformAdmin) => decisions::replay;
         /// List the runs of a period, for a simulation
         list_history = GET "/v1/history", Anyone(PlatformAdmin) => history::page;
@@ -377,12 +377,12 @@ pub fn authenticated_routes() -> Routes {
         show_replica_end = GET "/v1/routes/replicas/{replica}", Gateways => gateways::replica_end;
         /// Report served requests
         report_traffic = POST paths::TRAFFIC, Gateways => gateways::traffic;
-        /// Get a certificate with which nodes let the gateway reach replicas
+        /// Issue the client certificate that a gateway uses to reach replicas
         certify_gateway = POST "/v1/routes/certificate", Gateways => members::certify_gateway;
     }
 }
 
-/// Blobs are streamed, with a limit of their own.
+/// Blob operations, which stream their bodies and have a separate size limit.
 pub fn blob_routes() -> Routes {
     routes! {
         "Files":
@@ -396,7 +396,7 @@ pub fn blob_routes() -> Routes {
     }
 }
 
-/// Visitors may be silent for hours.
+/// Exec operations. They have no body timeout, because a session may be idle for hours.
 pub fn exec_routes() -> Routes {
     routes! {
         "Runs":
@@ -406,27 +406,27 @@ pub fn exec_routes() -> Routes {
     }
 }
 
-/// Operations of this very process, whoever leads.
+/// Operations that this process serves itself instead of forwarding them to the leader.
 pub fn local_routes() -> Routes {
     routes! {
         "Monitoring":
-        /// Read the metrics of the coordinator, in the format of Prometheus
+        /// Read the coordinator's metrics in Prometheus format
         read_metrics = GET "/metrics", Anyone(Viewer) => prometheus;
-        /// Read this description of the API
+        /// Read the OpenAPI document
         read_openapi = GET "/v1/openapi.json", Anyone(Viewer) => show_document;
     }
 }
 
-/// Whether the process answers at all.
+/// The unauthenticated liveness check.
 pub fn health_routes() -> Routes {
     routes! {
         "Monitoring":
-        /// Check that the coordinator answers
+        /// Check that the coordinator is alive
         check_health = GET "/healthz", Open => health;
     }
 }
 
-/// Operations of coordinators and agents, by a certificate or a join token, and of newcomers, by an invitation.
+/// Operations without a bearer token. Their handlers check a certificate, join token, invitation or login.
 pub fn tokenless_routes() -> Routes {
     routes! {
         "Users and audit":
@@ -436,22 +436,22 @@ pub fn tokenless_routes() -> Routes {
         /// The response sets a cookie that is equivalent to the token. Requests other than GET need the header
         /// `X-Platform-Console`, too.
         begin_session = POST "/v1/session", Open => sessions::begin;
-        /// End the session of the console
+        /// End the console session
         end_session = DELETE "/v1/session", Open => sessions::end;
-        /// Ask whether people can sign on through a provider
+        /// Check whether SSO is enabled
         show_sign_on = GET "/v1/sign-on", Open => logins::offer;
-        /// Send a browser to the provider, to begin a session of the console
+        /// Redirect a browser to the SSO provider to start a console session
         start_sign_on = GET logins::START_PATH, Open => logins::start;
-        /// Receive a browser that comes back from the provider
+        /// Handle the redirect from the SSO provider
         return_from_sign_on = GET SSO_CALLBACK_PATH, Open => logins::callback;
         /// Start a client login with a browser or a device code
         /// With `port`, the browser is redirected to `http://127.0.0.1:PORT/sign-on` when the person has logged in.
         begin_login = POST "/v1/sign-on/logins", Open => logins::begin;
-        /// Complete the login of a program, and get an access token
+        /// Complete a client login and get an access token
         complete_login = POST "/v1/sign-on/tokens", Open => logins::complete;
 
         "Cluster":
-        /// Read the certificate of the cluster's certificate authority
+        /// Read the cluster's CA certificate
         show_authority = GET "/v1/authority", Open => members::authority;
         /// Join the cluster with a join token
         join_cluster = POST "/v1/join", Open => members::join;
@@ -462,7 +462,7 @@ pub fn tokenless_routes() -> Routes {
     }
 }
 
-/// Every operation, with what its handler takes and returns.
+/// Returns every operation with the function that registers its types.
 pub fn all() -> impl Iterator<Item = (Operation, Describe)> {
     let groups = [
         authenticated_routes(),
@@ -475,12 +475,10 @@ pub fn all() -> impl Iterator<Item = (Operation, Describe)> {
     groups.into_iter().flat_map(|routes| routes.operations)
 }
 
-/// Answers with the description, as JSON.
 async fn show_document() -> OpenApiDocument {
     OpenApiDocument
 }
 
-/// The description as a response.
 struct OpenApiDocument;
 
 impl IntoResponse for OpenApiDocument {

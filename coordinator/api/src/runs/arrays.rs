@@ -15,13 +15,12 @@ use platform_proto::http::{ArrayView, CancelRequest};
 use platform_spec::{ArrayId, Role};
 use std::time::Duration;
 
-/// Shortest time between two lines of a watch: thousands of elements may change within a second.
+/// Minimum time between watch updates, since thousands of elements may change per second.
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(200);
-/// Lines waiting for a slow reader.
+/// Maximum updates buffered for a slow reader.
 const MAX_BUFFERED_LINES: usize = 4;
 
-/// The array, if it exists and the caller may see it. The error for another tenant's array is the same as for one that
-/// does not exist.
+/// Looks up an array. One that the caller may not see is reported as not found.
 pub fn visible_array<'a>(
     state: &'a Replicated,
     identity: &Identity,
@@ -110,7 +109,7 @@ async fn follow(
     }
 }
 
-/// Whether two views differ in more than the cost, which grows all the time.
+/// Compares two views, ignoring the continuously growing cost.
 fn differs(last: &ArrayView, current: &ArrayView) -> bool {
     (last.held, last.queued, last.alive) != (current.held, current.queued, current.alive)
         || (last.succeeded, last.failed, last.cancelled)

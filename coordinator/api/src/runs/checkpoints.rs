@@ -1,4 +1,4 @@
-//! Gives an attempt its checkpoint once the earlier attempts have uploaded theirs, and validates `resume_from`.
+//! Selects the checkpoint to restore once earlier attempts have finished uploading, and validates `resume_from`.
 
 use crate::server::{ApiError, App};
 use crate::tracking::pending_uploads;
@@ -11,19 +11,19 @@ use tonic::Status;
 /// An attempt holds its GPUs while it waits, so an upload that never ends must not block it forever.
 const MAX_UPLOAD_WAIT_US: u64 = 3_600 * 1_000_000;
 
-/// A member's request for its checkpoint.
+/// A rank's request for the checkpoint to restore.
 pub struct RestoreRequest {
-    /// The member's node.
+    /// The node that runs the rank.
     pub node: NodeName,
     key: RankKey,
     placed_us: u64,
-    /// The run to resume from, or its name if it is not one of the tenant's.
+    /// The run to resume from. `Err` holds its name if the tenant has no such run.
     source: Result<Option<String>, String>,
     uploading_node: Option<NodeName>,
 }
 
 impl RestoreRequest {
-    /// `None` if the epoch is stale.
+    /// Returns `None` if the epoch is stale.
     pub fn new(app: &App, key: RankKey, epoch: Epoch) -> Option<Self> {
         app.driver.read(|state| {
             let run = state
@@ -97,7 +97,7 @@ fn find_source_run<'a>(state: &'a State, name: &str, tenant: &TenantName) -> Opt
         .filter(|run| run.tenant == *tenant)
 }
 
-/// A node that may still upload something of an attempt that has ended. One that has not yet reported to this leader may.
+/// Finds a node that may still be uploading for a finished attempt, or has not yet reported to this leader.
 fn uploading_node(app: &App, state: &State, run: &Run) -> Option<NodeName> {
     let mut ended = run.attempts.iter().filter(|attempt| attempt.is_ended());
     ended.find_map(|attempt| {
@@ -114,7 +114,7 @@ fn uploading_node(app: &App, state: &State, run: &Run) -> Option<NodeName> {
     })
 }
 
-/// Rejects a run that would wait for GPUs only to find that there is nothing to resume from.
+/// Rejects an unusable `resume_from` at submission, before the run queues for GPUs.
 pub async fn check_resume_source(
     app: &App,
     name: &str,

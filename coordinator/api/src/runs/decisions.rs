@@ -1,4 +1,4 @@
-//! Decisions about runs: read from the database, or made again from the log.
+//! Lists scheduling decisions from the database and replays them from the log.
 
 use super::convert::decision::decision_view;
 use super::handlers::visible_run;
@@ -15,10 +15,10 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::sync::Mutex;
 
-/// Most decisions in one response. A run that is stopped and started all day has several hundred.
+/// Maximum decisions per response. A run that is preempted repeatedly for a day has several hundred.
 const MAX_PAGE_SIZE: u32 = 500;
 const DEFAULT_PAGE: u32 = 50;
-/// One replay at a time: each needs memory for a second state.
+/// Serializes replays, because each builds a second copy of the state in memory.
 static REPLAY_LOCK: Mutex<()> = Mutex::const_new(());
 
 /// GET /v1/runs/{run}/decisions.
@@ -30,7 +30,7 @@ pub async fn for_run(
     app.driver
         .read(|state| visible_run(state, &identity, id).map(|_| ()))?;
     let mut stored = app.tracking.decisions_of(id, MAX_PAGE_SIZE).await?;
-    // Decisions about the runs that it displaced are shown only to those who may see these runs.
+    // Hide decisions about the runs it preempted, unless the caller may see those runs.
     stored.retain(|stored| {
         stored.decision.run == Some(id) || identity.may_see(&stored.decision.tenant)
     });
@@ -38,11 +38,11 @@ pub async fn for_run(
     app.with_gaps(0, DecisionList { decisions }).await
 }
 
-/// Size of the response.
+/// Page size.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ListQuery {
-    /// Most decisions to return.
+    /// Maximum number of decisions to return.
     #[schemars(range(min = 1, max = MAX_PAGE_SIZE), extend("default" = DEFAULT_PAGE))]
     limit: Option<u32>,
 }

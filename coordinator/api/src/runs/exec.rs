@@ -1,5 +1,4 @@
-//! Connects a user to a live run, to execute a program there or to reach one of its ports. Request and response are
-//! streams of [`platform_proto::frames`] at the same time.
+//! Exec and port forwarding into a live run, over a bidirectional stream of [`platform_proto::frames`].
 
 use super::handlers::visible_run;
 use crate::server::auth::{HandlesTokenExpiry, token_invalidated};
@@ -22,11 +21,11 @@ use platform_spec::{RankKey, Role, RunId};
 use std::time::Duration;
 
 const MAX_BUFFERED_FRAMES: usize = 16;
-/// Longest wait for the first message, which says what to do. Clients send it with the request's head.
+/// Timeout for the initial request frame, which clients send together with the HTTP headers.
 const FIRST_FRAME_TIMEOUT: Duration = Duration::from_secs(10);
-/// For clients that still send after the end, and read the rest slowly.
+/// How long to discard input after the session ends, so that a slow client can finish reading.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// Longest command in an audit entry.
+/// Maximum command length in an audit entry.
 const MAX_PURPOSE_BYTES: usize = 500;
 
 /// POST /v1/runs/{run}/enter.
@@ -100,8 +99,7 @@ pub async fn exec(
     )))
 }
 
-/// Records in the audit log that somebody reads the output or reaches a port. Repeated requests within a few minutes
-/// are recorded once.
+/// Audits access to a run's log or port. Repeated requests within a few minutes are recorded once.
 pub(crate) async fn audit_access_once(
     app: &App,
     identity: &Identity,
@@ -132,7 +130,7 @@ async fn audit_access(
     app.propose(identity, None, command).await.map(drop)
 }
 
-/// What the user wants, for the audit log.
+/// Describes the command or port for the audit log.
 fn purpose(request: &VisitRequest) -> Result<String, ApiError> {
     if !request.command.is_empty() {
         let mut command = request.command.join(" ");
@@ -149,7 +147,7 @@ fn purpose(request: &VisitRequest) -> Result<String, ApiError> {
     }
 }
 
-/// Passes messages on until the program ends or the client disconnects.
+/// Relays messages in both directions until the program exits or the client disconnects.
 async fn relay(
     incoming: &mut MessageReader<BodyDataStream>,
     session: ExecStreams,
@@ -174,7 +172,7 @@ async fn relay(
             part: Some(Part::End(true)),
         };
         let _ = inward.send(Ok(end)).await;
-        // The client sends nothing more, but still waits for the output.
+        // The client has closed its input but is still reading the output.
         std::future::pending().await
     };
     let writing = async {
@@ -197,8 +195,7 @@ async fn relay(
     }
 }
 
-/// Reads what the client still sends after the end. Closing a connection with unread data would discard what the client
-/// has not read yet.
+/// Discards remaining input. Closing with unread data would reset the connection and lose buffered output.
 async fn drain(mut rest: BodyDataStream) {
     let drained = async { while let Some(Ok(_)) = rest.next().await {} };
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;

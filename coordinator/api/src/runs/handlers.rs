@@ -26,8 +26,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 
-/// The run, if it exists and the caller may see it. The error for another tenant's run is the same as for one that does
-/// not exist.
+/// Looks up a run. One that the caller may not see is reported as not found.
 pub fn visible_run<'a>(
     state: &'a Replicated,
     identity: &Identity,
@@ -45,7 +44,7 @@ pub fn visible_run<'a>(
 }
 
 impl App {
-    /// Reads a specification, if the caller may submit it.
+    /// Parses a spec and checks that the caller may submit it.
     pub(crate) fn authorize_spec(
         &self,
         identity: &Identity,
@@ -53,11 +52,11 @@ impl App {
     ) -> Result<WorkloadSpec, ApiError> {
         identity.require(Role::Member)?;
         let mut spec = WorkloadSpec::from_wire(spec)?;
-        // Clients add it by themselves, so it must not block submits during an upgrade.
+        // Clients add Git metadata automatically, so drop it during an upgrade instead of rejecting the run.
         spec.launch
             .git
             .take_if(|_| !self.supports(CHECKPOINTS_LEVEL));
-        // The policy's default image applies to runs that name none, so they are in a container, too.
+        // With a default image in the policy, runs without an image also run in a container.
         if self
             .driver
             .read(|state| state.policy().default_image.is_some())
@@ -74,7 +73,7 @@ impl App {
         Ok(spec)
     }
 
-    /// Refuses a specification whose package the caller has not uploaded.
+    /// Rejects a spec whose package the caller has not uploaded.
     pub(crate) async fn require_package(
         &self,
         identity: &Identity,
@@ -164,7 +163,7 @@ pub async fn submit(
     })
 }
 
-/// What a dry run answers.
+/// Builds the response to a dry run.
 async fn plan(
     app: &App,
     identity: &Identity,
@@ -189,7 +188,7 @@ async fn plan(
             }
         };
         let waiting = explain_spec(state, &admitted.spec, &tenant);
-        // Count the queue of the pool in which it would start: runs ahead of it in other pools do not delay it.
+        // Count only the queue of the pool where the run would start: other pools do not delay it.
         let pool = pool_with_room(state, &admitted.spec, &tenant);
         let pool_spec = pool.map(|pool| admitted.spec.in_pool(pool));
         let effective_spec = pool_spec.as_ref().unwrap_or(&admitted.spec);
@@ -209,8 +208,8 @@ async fn plan(
         let has_queued_runs = state.queues().pools().next().is_some();
         Ok::<_, ApiError>((plan, waiting.tier, has_queued_runs))
     })?;
-    // Only the scheduler knows whether free devices go to this run or to others that wait.
-    // The futures are on the heap, or that of every submit would be as large.
+    // Only the scheduler knows whether free devices go to this run or to another queued one. These futures are boxed
+    // to keep the submit handler's future small.
     if tier == WaitKind::NextPlan
         && has_queued_runs
         && let Some(start) = Box::pin(start_estimates::predict_start(app, submit.clone())).await?
@@ -230,7 +229,7 @@ async fn plan(
     Ok(plan)
 }
 
-/// What an answer says of an admitted specification, whether or not it was submitted.
+/// Builds the response fields shared by dry runs and real submissions.
 fn base_response(
     state: &Replicated,
     identity: &Identity,
@@ -249,7 +248,7 @@ fn base_response(
     }
 }
 
-/// Filters of the list.
+/// Filters for listing runs.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ListQuery {
@@ -266,14 +265,13 @@ pub struct ListQuery {
     /// Whether to return arrays in place of their runs.
     #[serde(default)]
     collapse: bool,
-    /// Most runs to return.
+    /// Maximum number of runs to return.
     #[schemars(range(min = 1, max = MAX_PAGE_SIZE), extend("default" = DEFAULT_PAGE))]
     limit: Option<usize>,
-    /// Only runs before this one: `next` of the page before.
+    /// Pagination cursor: `next` from the previous page.
     before: Option<String>,
 }
 
-/// Which runs a list is of.
 struct RunFilter<'a> {
     query: &'a ListQuery,
     tag: Option<(&'a str, &'a str)>,
@@ -345,7 +343,7 @@ pub async fn list(
     })
 }
 
-/// The first `limit` of these runs, or of the arrays in whose place they stand.
+/// Returns the first `limit` runs. With `collapse`, an array replaces its elements and counts once.
 fn page<'a>(
     state: &Replicated,
     identity: &Identity,
@@ -371,7 +369,7 @@ fn page<'a>(
                 let view = array::array_view(state, identity, array, now_us);
                 page.arrays.push(view);
                 shown = Some(array.id);
-                // The next page begins below its first element.
+                // The next page starts before the array's first element.
                 last = Some(array.id.first_run());
             }
             None => {
@@ -416,7 +414,7 @@ pub async fn explain(
     app.driver.read(|state| {
         let run = visible_run(state, &identity, id)?;
         let now_us = coordinator_driver::now_us();
-        // Use the clock: the state's time stands still while nothing changes.
+        // Use the wall clock: log time does not advance while the cluster is idle.
         let mut waiting = held(state, run, now_us)
             .unwrap_or_else(|| coordinator_scheduler::explain::explain(state, run));
         if let Some(estimate) = &estimate {
@@ -501,7 +499,7 @@ pub async fn justify(
     show(Call { app, identity }, Path(run)).await
 }
 
-/// What its priority does for a run that waits, in words; `None` where it has the usual one.
+/// Explains the effect of a queued run's priority. Returns `None` for the default priority.
 pub fn explain_priority(spec: &WorkloadSpec) -> Option<String> {
     let class = spec.priority_class.as_deref();
     let priority = match class {

@@ -1,5 +1,4 @@
-//! Runs of a period and the state at its start, for simulations with other quotas. They are read in pages, so that no
-//! request blocks the log for long.
+//! Exports a period's runs and initial state for quota simulations, in pages to keep the state lock short.
 
 use super::convert::history;
 use crate::server::params::run_id;
@@ -17,10 +16,10 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// Runs on a page: the state is locked for a few milliseconds.
+/// Runs per page. Reading a page locks the state for a few milliseconds.
 const PAGE_RUNS: usize = 1_000;
 
-/// Period and page.
+/// Selects the period and page of the history.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HistoryQuery {
@@ -28,7 +27,7 @@ pub struct HistoryQuery {
     since_us: u64,
     /// End of the period.
     until_us: u64,
-    /// Only runs after this one: `next` of the page before.
+    /// Pagination cursor: `next` from the previous page.
     after: Option<String>,
 }
 
@@ -72,7 +71,7 @@ pub async fn page(
     Ok(Json(page))
 }
 
-/// Period.
+/// Selects the time of the snapshot.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FrameQuery {

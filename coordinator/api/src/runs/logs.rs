@@ -1,5 +1,5 @@
-//! A run's log, as bytes from an offset: from its node while it is live, else as stored at its end. If the response
-//! breaks off, the client asks again from its current offset.
+//! Streams a run's log from a byte offset: from its node while it runs, and from the blob store afterwards. If the
+//! stream is interrupted, the client resumes from its current offset.
 
 use super::exec;
 use super::handlers::visible_run;
@@ -16,7 +16,7 @@ use serde::Deserialize;
 
 const MAX_BUFFERED_CHUNKS: usize = 16;
 
-/// Which log, and which part of it.
+/// Selects a log and the position to read from.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LogQuery {
@@ -24,16 +24,15 @@ pub struct LogQuery {
     offset: Option<u64>,
     /// Whether to continue until the run ends.
     follow: Option<bool>,
-    /// Number of the attempt. Absent: the last.
+    /// Attempt number. Defaults to the latest attempt.
     attempt: Option<u32>,
-    /// Rank of the member of a distributed run. Absent: 0.
+    /// Rank in a distributed run. Defaults to 0.
     member: Option<u32>,
-    /// Record in the audit log that the caller watches the run, also if it is their own.
+    /// Record the access in the audit log, even for the caller's own run.
     attach: Option<bool>,
 }
 
-/// GET /v1/runs/{run}/logs. The audit log records who reads the output of another user's live run, and who sets
-/// `attach`.
+/// GET /v1/runs/{run}/logs. Audited for another user's live run, or if `attach` is set.
 pub async fn logs(
     Call { app, identity }: Call,
     Path(run): Path<String>,
@@ -67,7 +66,7 @@ pub async fn logs(
             offset: query.offset.unwrap_or(0),
             chunks: &chunks,
         };
-        // Record the access before any output is sent, if there may be some.
+        // If the rank is already running, audit the access before sending any output.
         let is_audited = !is_audited || audit_attach(&app, &identity, (id, member), false).await?;
         let mut reading = std::pin::pin!(reading.send_all());
         if !is_audited && follow {
@@ -87,7 +86,7 @@ pub async fn logs(
     )))
 }
 
-/// The last bytes of a run's log as it is now, read with the caller's rights.
+/// Returns the last `max_bytes` of a run's log, read with the caller's permissions.
 pub async fn tail(call: Call, id: RunId, max_bytes: usize) -> Result<Vec<u8>, ApiError> {
     let log = logs(call, Path(id.to_string()), Query(LogQuery::default())).await?;
     let (mut chunks, mut tail) = (
@@ -102,8 +101,8 @@ pub async fn tail(call: Call, id: RunId, max_bytes: usize) -> Result<Vec<u8>, Ap
     Ok(tail)
 }
 
-/// Records in the audit log who reads the output of a live member. With `waits`, waits until it runs. Returns whether
-/// nothing is left to record.
+/// Audits access to a running rank's output, first waiting for it to start if `wait` is set. Returns `false` if the
+/// rank is not running yet and the audit is still pending.
 async fn audit_attach(
     app: &App,
     identity: &Identity,
@@ -141,15 +140,14 @@ struct LogStreamer<'a> {
     chunks: &'a BodySender,
 }
 
-/// Result of reading from a node.
 enum NodeReadOutcome {
     /// The whole log was sent.
     Complete,
-    /// The reader has left.
+    /// The client closed the response stream.
     ClientDisconnected,
     /// The node is not connected, has disconnected, or cannot read the log.
     Unavailable(String),
-    /// The node has no log of that member.
+    /// The node has no log for this rank.
     NotFound(String),
 }
 
@@ -169,7 +167,7 @@ impl LogStreamer<'_> {
                 let before = self.offset;
                 let mut absent = false;
                 match self.send_from_node(key, &node).await {
-                    // The client read too slowly, or the session has reconnected: continue from here.
+                    // The client read too slowly, or the agent reconnected: resume from the current offset.
                     NodeReadOutcome::Unavailable(_) if self.offset > before => continue,
                     NodeReadOutcome::Complete | NodeReadOutcome::ClientDisconnected => {
                         return Ok(());
@@ -180,8 +178,7 @@ impl LogStreamer<'_> {
                 if let Some(sha256) = self.stored_log_sha256(key).await? {
                     return self.send_stored(&sha256).await;
                 }
-                // A node forgets an ended member after its log is stored. An empty log is never stored, so all of it
-                // has been sent.
+                // Nodes drop a finished rank only after storing its log, unless the log is empty. So it was empty.
                 if ended && absent {
                     return Ok(());
                 }
@@ -208,7 +205,7 @@ impl LogStreamer<'_> {
         })
     }
 
-    /// The member, its node, and whether it has ended. The attempt stays the same once it is chosen.
+    /// Returns the rank's key, its node and whether it has ended. Pins the attempt on first success.
     fn locate(&mut self) -> Result<Option<(RankKey, NodeName, bool)>, ApiError> {
         let found = self.app.driver.read(|state| {
             let run = state.runs().get(&self.id)?;
@@ -280,7 +277,7 @@ impl LogStreamer<'_> {
                     NodeReadOutcome::Unavailable(chunk.error)
                 };
             }
-            // An agent must answer from the requested offset: anything else would repeat or skip bytes.
+            // A chunk at any other offset would repeat or skip bytes.
             if !chunk.content.is_empty() && chunk.offset != self.offset {
                 return NodeReadOutcome::Unavailable(format!(
                     "node {node} sent a log chunk at unexpected offset {}",

@@ -1,4 +1,4 @@
-//! Pipelines: the steps that their runs ask for, what people see of them, and the lineage of models.
+//! Handlers for pipeline runs, their steps, and model lineage.
 
 use super::convert::run;
 use super::handlers::visible_run;
@@ -22,12 +22,12 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::time::Duration;
 
-/// How long a request waits for the end of a step. The Python package waits 15 seconds for an answer.
+/// Long-poll timeout for finished steps. Must be below the Python SDK's 15-second request timeout.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The client downloads and checks the dependencies of each cache candidate.
+/// Kept small, because the client downloads and checks the dependencies of each cache candidate.
 const MAX_CANDIDATES: usize = 10;
 
-/// The run of a pipeline, if the caller is that very run.
+/// Parses a pipeline's run id and checks that the caller uses that run's token.
 fn require_run_token(identity: &Identity, run: &str) -> Result<RunId, ApiError> {
     let id = run_id(run)?;
     if identity.run() == Some(id) {
@@ -57,7 +57,7 @@ fn cost_micro(state: &State, run: &Run) -> u64 {
     rows.iter().map(LedgerRow::cost_micro).sum()
 }
 
-/// A step as one pipeline has used it.
+/// Builds a step's view relative to `pipeline`. Steps started by another pipeline are shown as cached.
 fn step_view(state: &State, pipeline: RunId, id: RunId, needs: &[RunId]) -> Option<StepView> {
     let (run, step) = (state.runs().get(&id)?, state.pipelines().steps.get(&id)?);
     let used = state
@@ -96,7 +96,7 @@ fn decision_view(decision: &ModelDecision) -> ModelDecisionView {
     }
 }
 
-/// A pipeline without its steps.
+/// Builds a pipeline's view without its steps.
 fn summary(state: &State, identity: &Identity, run: &Run, pipeline: &Pipeline) -> PipelineView {
     let is_own = |id: &&RunId| {
         state
@@ -127,13 +127,13 @@ fn summary(state: &State, identity: &Identity, run: &Run, pipeline: &Pipeline) -
     }
 }
 
-/// Filters of the list.
+/// Filters for listing pipeline runs.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ListQuery {
     /// Only runs of the pipeline with this name.
     name: Option<String>,
-    /// Most runs to return, up to 1,000. Absent: 50.
+    /// Maximum number of runs to return, up to 1,000. Defaults to 50.
     limit: Option<usize>,
 }
 
@@ -186,7 +186,7 @@ pub async fn show(
 pub struct CacheQuery {
     /// Hash of the step's code, inputs and packages.
     key: String,
-    /// Container image of the step. Absent: that of the pipeline.
+    /// Container image of the step. Defaults to the pipeline's image.
     image: Option<String>,
 }
 
@@ -200,7 +200,7 @@ pub async fn cache_candidates(
     app.driver.read(|state| {
         let run = visible_run(state, &identity, id)?;
         if !state.cluster().supports(INTEGRITY_LEVEL) {
-            // The same status as from a coordinator without this route.
+            // Return 404, like an older coordinator without this route.
             return Err(ApiError::not_found(
                 "cache lookups need the new version on all coordinators",
             ));
@@ -230,7 +230,7 @@ pub async fn submit_step(
         .files
         .iter()
         .try_for_each(|file| blobs::check_address(&file.sha256))?;
-    // The node fetches whatever is listed, so the tenant has to have each file.
+    // The node downloads every listed file, so check that the tenant may read each one.
     let hashes = request
         .files
         .iter()
@@ -279,7 +279,7 @@ pub async fn submit_step(
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EndedQuery {
-    /// Ids of their runs, with commas between them.
+    /// Comma-separated run ids of the steps.
     among: String,
 }
 
@@ -362,11 +362,11 @@ pub async fn decide(
     })
 }
 
-/// Which version.
+/// Selects a model version.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LineageQuery {
-    /// Version of the model. Absent: the one in production, else the newest.
+    /// Model version. Defaults to the version in production, or else the latest.
     version: Option<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! The queue at a glance: how many runs wait, and why the oldest do.
+//! Queue summary: the number of waiting runs, with explanations for the oldest.
 
 use super::convert::run;
 use crate::server::{ApiError, Call};
@@ -8,7 +8,7 @@ use coordinator_scheduler::explain::{self, WaitKind};
 use platform_proto::http::{QueueSummary, QueuedRun};
 use platform_spec::RunId;
 
-/// Each explanation examines every node.
+/// Bounded because each explanation examines every node.
 const MAX_EXPLAINED: usize = 50;
 
 /// GET /v1/queue.
@@ -21,7 +21,7 @@ pub async fn show(Call { app, identity }: Call) -> Result<Json<QueueSummary>, Ap
         })
     });
     let now_us = coordinator_driver::now_us();
-    // One read for each run, so that commands are applied in between.
+    // Lock the state once per run, so that commands can be applied in between.
     let explain = |id: &RunId| {
         app.driver.read(|state| {
             let run = state.runs().get(id)?;
@@ -29,7 +29,7 @@ pub async fn show(Call { app, identity }: Call) -> Result<Json<QueueSummary>, Ap
             let waiting = waiting.unwrap_or_else(|| explain::explain(state, run));
             let summary = match waiting.tier {
                 WaitKind::NotWaiting => return None,
-                // Only a trial plan could promise the start, and that is too slow for a list.
+                // Confirming the start would need a simulated scheduling pass, which is too slow for a list.
                 WaitKind::NextPlan => {
                     "capacity is free, but runs ahead of it may take it".to_owned()
                 }

@@ -16,20 +16,20 @@ use platform_spec::{LEADER, Role, RunSpec, ScheduleName, TenantName};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-/// What [`change`] can do.
+/// Actions accepted by [`change`].
 pub const ACTIONS: [&str; 4] = ["pause", "resume", "start", "take-over"];
-/// Coming times that a view shows.
+/// Number of upcoming trigger times shown for a schedule.
 const NEXT_TIMES: usize = 3;
 
-/// Whose schedule.
+/// Selects the schedule's tenant.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TenantQuery {
-    /// Tenant of the schedule. Absent: the tenant of the caller.
+    /// Tenant of the schedule. Defaults to the caller's tenant.
     tenant: Option<String>,
 }
 
-/// The error for a schedule of another tenant is the same as for one that does not exist.
+/// Builds a schedule's key. A schedule that the caller may not see is reported as not found.
 fn schedule_key(
     identity: &Identity,
     name: &str,

@@ -34,7 +34,7 @@ static ATTRIBUTES: LazyLock<Vec<(&str, &str, FieldType)>> = LazyLock::new(|| {
         .collect()
 });
 
-/// A run as both stores know it. At least one of them does.
+/// A run joined from the replicated state and the tracking database. It exists in at least one of them.
 struct JoinedRun<'a> {
     id: &'a str,
     submitted: Option<&'a Run>,
@@ -48,7 +48,7 @@ struct JoinedRun<'a> {
 
 impl<'a> JoinedRun<'a> {
     fn from_submitted(id: &'a str, run: &'a Run, now_us: u64) -> Self {
-        // The last start of a run that waits again says nothing about its duration.
+        // Ignore the previous attempt's start time if the run was requeued.
         let is_waiting = matches!(run.phase, RunPhase::Queued | RunPhase::Held);
         let attempt = run.last_attempt().filter(|_| !is_waiting);
         Self {
@@ -92,7 +92,7 @@ impl<'a> JoinedRun<'a> {
         }
     }
 
-    /// The name that lists show comes first.
+    /// Returns the run's names, starting with its display name.
     fn names(&self) -> impl Iterator<Item = &str> {
         let submitted = self.submitted.map(|run| run.spec.name.as_str());
         let tracked = self.tracked.map(|run| run.summary.name.as_str());
@@ -102,7 +102,7 @@ impl<'a> JoinedRun<'a> {
             .filter(|name| !name.is_empty())
     }
 
-    /// The state in the words of tracked runs.
+    /// Maps the run state to a tracked run status.
     fn status(&self) -> &str {
         match self.state {
             "held" | "queued" => "scheduled",
@@ -113,7 +113,7 @@ impl<'a> JoinedRun<'a> {
         }
     }
 
-    /// A field that the replicated state has.
+    /// Looks up a field in the replicated state.
     fn submitted_cell(&self, field: &Field) -> Option<FieldValue<'_>> {
         let run = self.submitted?;
         Some(match field {
@@ -189,7 +189,7 @@ struct Search {
     scope: Filter,
     array: Option<Range<RunId>>,
     filter: Filter,
-    /// In lower case.
+    /// Free-text query, in lower case.
     text: String,
     order: Order,
 }
@@ -227,7 +227,7 @@ impl Search {
         let number = permissions::platform_run(run.id);
         let has_run = |array: &Range<RunId>| number.is_some_and(|id| array.contains(&id));
         let has_text = |name: &str| name.to_lowercase().contains(&self.text);
-        // Random ids contain almost any short text, so only their beginning and end count.
+        // Random ids contain almost any short string, so match only their prefix or suffix.
         let is_id = self.text.len() >= 4
             && (run.id.starts_with(&self.text) || run.id.ends_with(&self.text));
         let matches = self.array.as_ref().is_none_or(has_run)
@@ -248,7 +248,7 @@ impl Search {
         })
     }
 
-    /// All matches that the caller may see, in order.
+    /// Returns the sorted matches that the caller may see.
     async fn hits(
         &self,
         app: &App,

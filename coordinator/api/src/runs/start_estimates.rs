@@ -1,4 +1,4 @@
-//! What a waiting run has before it, found by planning on a copy beside what serves everybody.
+//! Estimates when a queued run will start, by running the scheduler on a copy of the state.
 
 use crate::server::{ApiError, App};
 use coordinator_core::commands::{self, Command};
@@ -8,7 +8,7 @@ use coordinator_scheduler::forecast::{self, Durations, Start};
 use platform_spec::RunId;
 use platform_spec::runs::estimates::StartEstimate;
 
-/// The outlook of a run that waits; `None` when it does not.
+/// Estimates a run's start. Returns `None` if it is not queued.
 pub async fn for_run(app: &App, run: RunId) -> Result<Option<StartEstimate>, ApiError> {
     let (copy, durations) = app
         .driver
@@ -19,7 +19,7 @@ pub async fn for_run(app: &App, run: RunId) -> Result<Option<StartEstimate>, Api
     .await
 }
 
-/// The outlook that a run would have if it were queued now.
+/// Estimates the start of a run as if it were submitted now.
 pub async fn for_submission(
     app: &App,
     submit: commands::Submit,
@@ -36,7 +36,7 @@ pub async fn for_submission(
     Ok(estimate)
 }
 
-/// Whether a run would start at once if it were queued now.
+/// Predicts whether a run would start immediately if it were submitted now.
 pub async fn predict_start(app: &App, submit: commands::Submit) -> Result<Option<Start>, ApiError> {
     let copy = app.driver.read(State::live_copy);
     run_blocking(move || {
@@ -60,7 +60,7 @@ fn simulate_submit(copy: State, mut submit: commands::Submit) -> Option<(DryRun,
     Some((simulation, run))
 }
 
-/// Off the threads that serve.
+/// Runs a simulation on the blocking pool and records its duration.
 async fn run_blocking<T: Send + 'static>(
     simulate: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
@@ -70,7 +70,7 @@ async fn run_blocking<T: Send + 'static>(
         .map_err(|_| ApiError::unavailable("failed to estimate the start time"))?;
     let seconds = started.elapsed().as_secs_f64();
     metrics::histogram!("coordinator_start_estimate_seconds").record(seconds);
-    // The released name, which dashboards may use.
+    // Deprecated metric name, kept for existing dashboards.
     metrics::histogram!("coordinator_outlook_seconds").record(seconds);
     Ok(estimate)
 }

@@ -1,4 +1,4 @@
-//! Watching one run: a line whenever it or its metrics change, until it has ended.
+//! Streams an update whenever a run or its metrics change, until the run ends.
 
 use super::convert::run;
 use super::handlers::visible_run;
@@ -14,23 +14,22 @@ use serde::Deserialize;
 use std::time::Duration;
 use tokio::sync::broadcast;
 
-/// Shortest time between two lines with new metrics: a terminal shows no more.
+/// Minimum time between metric updates. A terminal gains nothing from a higher rate.
 const METRICS_INTERVAL: Duration = Duration::from_millis(200);
-/// How often to look for metrics that another coordinator has stored in a shared database, because this one gets no
-/// notice.
+/// Poll interval for metrics that another coordinator writes to a shared database, which sends no notification.
 const METRICS_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// How long to hold back the line of an ended run while its node still sends records. Clients that do not read
-/// `is_settling` take this line for the last, so it waits longer for them.
+/// How long to delay a finished run's update while its node is still uploading. Clients without `is_settling` support
+/// treat that update as final, so they get the longer delay.
 const LEGACY_SETTLING_DELAY: Duration = Duration::from_secs(5);
 const SETTLING_DELAY: Duration = Duration::from_millis(300);
-/// Lines that wait for a slow reader. Beyond that the watch pauses, and continues with the newest state.
+/// Maximum updates buffered for a slow reader. When full, the watch pauses and then skips to the latest state.
 const MAX_BUFFERED_LINES: usize = 16;
 
-/// Features of the client.
+/// Client capabilities.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WatchQuery {
-    /// Whether the client reads `is_settling`: a line of an ended run may then not be the last.
+    /// Whether the client supports `is_settling`, which marks a finished run's line as not yet final.
     #[serde(default)]
     settling: bool,
 }
@@ -110,7 +109,7 @@ async fn follow(
     }
 }
 
-/// If the tracking store is unavailable, the line has no metrics: the run and its watch continue.
+/// Adds the latest metrics. Tracking store errors are ignored, so that the watch continues.
 async fn add_metrics(app: &App, name: &str, line: &mut WatchLine) {
     if let Ok((latest, progress)) = app.tracking.latest(name).await {
         line.metrics = handlers::latest_view(latest);
@@ -118,8 +117,7 @@ async fn add_metrics(app: &App, name: &str, line: &mut WatchLine) {
     }
 }
 
-/// Sends the last lines: one after the run has ended if its records take longer than `patience` to arrive, and one when
-/// all have arrived.
+/// Sends the final update once uploads finish, preceded by a provisional one if they take longer than `timeout`.
 async fn finish(
     app: &App,
     identity: &Identity,
@@ -150,7 +148,7 @@ async fn finish(
     Ok(())
 }
 
-/// A line of a run that has ended, with the newest metrics.
+/// Builds the update for a finished run, with its latest metrics.
 async fn ended_line(
     app: &App,
     identity: &Identity,
@@ -168,7 +166,7 @@ async fn ended_line(
     Ok(line)
 }
 
-/// Whether two views differ in more than the cost, which grows all the time.
+/// Compares two updates, ignoring the continuously growing cost.
 fn differs(last: &WatchLine, line: &WatchLine) -> bool {
     last.run.state != line.run.state
         || last.run.detail != line.run.detail

@@ -25,45 +25,45 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What every handler may use.
+/// A cheaply cloneable handle to the shared application state.
 #[derive(Clone)]
 pub struct App(Arc<AppState>);
 
-/// The parts behind [`App`].
+/// The services behind [`App`].
 pub struct AppState {
-    /// Proposals and reads.
+    /// Proposes commands and reads the replicated state.
     pub driver: DriverHandle,
-    /// Experiments, metrics, registry, ledger.
+    /// Database of experiments, metrics, registered models and the ledger.
     pub tracking: Tracking,
-    /// Content-addressed bytes.
+    /// Content-addressed blob store.
     pub blobs: Blobs,
-    /// Where the copies of the blobs are.
+    /// Tracks blob replicas across coordinators.
     pub replication: Arc<Replication>,
-    /// Agents' sessions.
+    /// Sessions of connected agents.
     pub agent_sessions: AgentSessions,
-    /// Connections of users to live runs (`platform exec`).
+    /// Exec sessions into live runs.
     pub exec_sessions: ExecSessions,
     /// Encrypts and decrypts tenants' secrets.
     pub cipher: SecretCipher,
-    /// Recognises the tokens that runs use.
+    /// Verifies run tokens.
     pub run_tokens: RunTokens,
-    /// Identity of this coordinator in its cluster. Absent if it belongs to none.
+    /// This coordinator's cluster identity, or `None` if it is standalone.
     pub member: Option<Arc<Member>>,
-    /// Reports of gateways about served models.
+    /// Traffic statistics reported by gateways.
     pub traffic: Traffic,
-    /// Recently recorded refusals of submits.
+    /// Deduplicates rejections before they are recorded.
     pub recent_rejections: RecentRejections,
-    /// Codes that begin sessions of the console.
+    /// One-time codes that start console sessions.
     pub session_codes: SessionCodes,
-    /// The client of the sign-on provider.
+    /// Client for the SSO provider.
     pub sso: Arc<SsoClient>,
-    /// Limits logins through the provider.
+    /// Replay protection and concurrency limit for SSO logins.
     pub logins: LoginLimiter,
-    /// When tokens were last used.
+    /// Last-use times of tokens.
     pub token_uses: TokenUses,
-    /// Lease granted to agents.
+    /// Duration of the lease granted to agents.
     pub lease: Duration,
-    /// The process's metrics; absent when the process has no recorder.
+    /// Prometheus recorder, if the process has one.
     pub metrics: Option<PrometheusHandle>,
 }
 
@@ -75,12 +75,12 @@ impl std::ops::Deref for App {
 }
 
 impl App {
-    /// Wraps the parts.
+    /// Creates the shared handle.
     pub fn new(parts: AppState) -> Self {
         Self(Arc::new(parts))
     }
 
-    /// Proposes a command on behalf of a caller. A rejected one becomes an error.
+    /// Proposes a command on behalf of a caller, and returns a rejection as an error.
     pub(crate) async fn propose(
         &self,
         identity: &Identity,
@@ -108,7 +108,7 @@ impl App {
         self.driver.read(|state| state.cluster().supports(level))
     }
 
-    /// Keeps a submit's refusal, which the log entry at `index` met with. Nobody waits for it.
+    /// Records, in the background, that the submission at log `index` was rejected.
     fn record_rejection(&self, identity: &Identity, index: u64, rejection: &Rejection) {
         let (actor, now_us) = (identity.actor(), coordinator_driver::now_us());
         if !self

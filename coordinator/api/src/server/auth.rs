@@ -1,4 +1,4 @@
-//! Who is calling: every route but health wants a bearer token, known by its hash alone.
+//! Bearer token authentication. Only the hashes of tokens are stored.
 
 use super::app::App;
 use super::error::ApiError;
@@ -24,17 +24,17 @@ use std::io;
 use std::time::Duration;
 
 const INVALID_TOKEN: &str = "the token is unknown, expired or revoked";
-/// Between two looks whether a token still holds: many changes may come at once.
+/// Minimum time between token checks during a request, since state changes come in bursts.
 const MIN_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// One that expires changes nothing, and is asked about so often.
+/// Maximum wait for a state change before rechecking a token, since expiry causes no state change.
 const EXPIRY_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What nearly every route begins with: who calls, and what answers.
+/// Extractor for authenticated handlers: the shared state and the caller's identity.
 #[derive(Clone)]
 pub struct Call {
-    /// The shared parts.
+    /// Shared application state.
     pub app: App,
-    /// Who calls.
+    /// The authenticated caller.
     pub identity: Identity,
 }
 
@@ -50,9 +50,9 @@ impl FromRequestParts<App> for Call {
     }
 }
 
-/// Finds the identity behind a secret: known, not revoked, not expired; or that of a live run.
+/// Resolves a secret to an identity, if it is a valid access token or the token of a live run.
 pub fn identify(app: &App, secret: &str, now_us: u64) -> Option<Identity> {
-    // Coordinators of an older version compare an actor without its tenant.
+    // Older coordinators expect actor names without a tenant.
     let actor_of = |state: &Replicated, user: &UserName, tenant: &TenantName| {
         if state.cluster().supports(ACTORS_LEVEL) {
             user_actor(user, tenant)
@@ -91,12 +91,12 @@ pub fn identify(app: &App, secret: &str, now_us: u64) -> Option<Identity> {
     })
 }
 
-/// The role of the token with this id, while it holds.
+/// Returns the role of the token with this id, if it is still valid.
 pub fn token_role(app: &App, token: &str) -> Option<Role> {
     token_scope(app, token).map(|(_, role)| role)
 }
 
-/// Tenant and role of the token with this id, while it holds. Those of a sign-on change with its owner's groups.
+/// Returns a valid token's current tenant and role. For SSO tokens these follow the user's groups.
 fn token_scope(app: &App, token: &str) -> Option<(TenantName, Role)> {
     let now_us = coordinator_driver::now_us();
     app.driver.read(|state| {
@@ -118,7 +118,7 @@ pub fn bearer(header: Option<&str>) -> Option<&str> {
         .then_some(secret.trim())
 }
 
-/// The secret of a request: in its header, or in the cookie of a console's session.
+/// Extracts the token from the `Authorization` header or the console's session cookie.
 pub fn request_secret<'a>(method: &Method, headers: &'a HeaderMap) -> Option<&'a str> {
     if let Some(value) = headers.get(header::AUTHORIZATION) {
         return bearer(value.to_str().ok());
@@ -143,8 +143,8 @@ pub fn cookie_named<'a>(headers: &'a HeaderMap, wanted: &str) -> Option<&'a str>
     secret.filter(|secret| !secret.is_empty())
 }
 
-/// Middleware of all routes: whoever shows a token that holds keeps their connection, also where another coordinator is to
-/// answer.
+/// Middleware that marks a connection as authenticated once it presents a valid token, so that it is not evicted. Also
+/// applies to requests that are forwarded to the leader.
 pub async fn mark_authenticated(
     State(app): State<App>,
     caller: Option<Extension<ConnectInfo<Caller>>>,
@@ -169,8 +169,7 @@ fn unauthenticated(message: &str) -> ApiError {
         .hint("log in with: platform login --url URL")
 }
 
-/// Returns once the caller's token holds no more: it was revoked, it has expired, its run has ended, or it has lost
-/// rights that it had.
+/// Completes when the caller's token is revoked, expires or loses permissions, or when its run ends.
 pub async fn token_invalidated(app: App, identity: Identity) {
     let mut applied = app.driver.watch();
     let retains_access = |(tenant, role): (TenantName, Role)| {
@@ -182,11 +181,11 @@ pub async fn token_invalidated(app: App, identity: Identity) {
     }
 }
 
-/// In an answer that says itself, in its own words, that the caller's token has ended.
+/// Response extension for handlers that report token expiry in-band, so the middleware must not abort the body.
 #[derive(Clone, Copy)]
 pub struct HandlesTokenExpiry;
 
-/// Middleware of every route but health. An answer that goes on ends with the token that asked for it.
+/// Authentication middleware. Also aborts a streaming response when its token becomes invalid.
 pub async fn authenticate(
     State(app): State<App>,
     mut request: Request,
@@ -227,7 +226,7 @@ pub async fn authenticate(
         tokio::select! {
             biased;
             response = next.run(request) => response,
-            // It waited for news. A change is never left half-way.
+            // Cancel long polls only. Mutating requests must run to completion.
             () = &mut invalidated => return Err(unauthenticated(INVALID_TOKEN)),
         }
     } else {
@@ -240,7 +239,7 @@ pub async fn authenticate(
     Ok(response.map(|body| Body::from_stream(abort_when(body, invalidated))))
 }
 
-/// A body that breaks off when its time is over: whoever reads it asks again, and is told why.
+/// Fails `body` when `invalidated` completes. The client's retry then gets a proper 401.
 fn abort_when(
     body: Body,
     invalidated: impl Future<Output = ()> + Send + Unpin + 'static,

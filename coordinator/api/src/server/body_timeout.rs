@@ -1,4 +1,4 @@
-//! Gives up requests whose body stands still. A slow one may take as long as it needs, such as a large upload.
+//! Idle timeout for request bodies. There is no total deadline, so large uploads can take as long as they need.
 
 use axum::body::{Body, HttpBody as _};
 use axum::extract::Request;
@@ -7,10 +7,9 @@ use axum::response::Response;
 use futures::StreamExt as _;
 use std::time::Duration;
 
-/// No more than this between two pieces of a body.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Middleware of all routes whose callers have nothing to wait for while they send.
+/// Middleware that applies the idle timeout. Not suitable for interactive streams.
 pub async fn enforce(request: Request, next: Next) -> Response {
     if request.body().is_end_stream() {
         return next.run(request).await;
@@ -19,7 +18,7 @@ pub async fn enforce(request: Request, next: Next) -> Response {
         .await
 }
 
-/// The same body, which breaks off when nothing of it comes for so long.
+/// Wraps `body` so that it fails if no chunk arrives within `timeout`.
 fn with_idle_timeout(body: Body, timeout: Duration) -> Body {
     let chunks = tokio_stream::StreamExt::timeout(body.into_data_stream(), timeout);
     Body::from_stream(chunks.map(|chunk| match chunk {

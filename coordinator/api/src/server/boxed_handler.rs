@@ -1,7 +1,7 @@
-//! Handlers by HTTP method, as in `axum::routing`, but behind one type.
+//! Type-erased versions of the `axum::routing` method routers.
 //!
-//! axum wraps each handler in services that are generic over it, and for each of their functions the compiler proves anew
-//! that the handler's future is `Send`. With over two hundred handlers that was more than half of this crate's compile time.
+//! axum wraps each handler in generic services, and the compiler proves that the handler's future is `Send` again for
+//! each of their functions. With over 200 handlers, that took more than half of this crate's compile time.
 
 use super::app::App;
 use axum::extract::{Request, State};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 type BoxedHandler = Arc<dyn Fn(Request, App) -> BoxFuture<'static, Response> + Send + Sync>;
 
-/// Answers requests of this method. A GET answers HEAD, too.
+/// Routes requests with `method` to `handler`. GET routes also serve HEAD.
 pub fn on<T>(method: MethodFilter, handler: impl Handler<T, App>) -> MethodRouter<App> {
     let call = move |request, app| -> BoxFuture<'static, Response> {
         Box::pin(handler.clone().call(request, app))

@@ -1,4 +1,4 @@
-//! The console's pages, from the program itself: no other host is asked for anything.
+//! Serves the web console from assets embedded in the binary, with no requests to third-party hosts.
 
 use super::error::ApiError;
 use super::media_types::media_type;
@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 
 static FILES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../console");
-/// By the path of each file, the hash of its content: browsers keep it until that changes.
+/// Content hash of each asset, by path.
 static ETAGS: LazyLock<HashMap<String, HeaderValue>> = LazyLock::new(|| {
     let mut tags = HashMap::new();
     collect_etags(&FILES, &mut tags);
@@ -31,8 +31,7 @@ fn collect_etags(folder: &Dir<'_>, tags: &mut HashMap<String, HeaderValue>) {
     }
 }
 
-/// Changes with any of the files. It is a part of the addresses that the first page names, so that browsers need not ask whether
-/// what they have is still good.
+/// Hash of all assets. It is part of the asset URLs, so that browsers can cache them without revalidating.
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     let mut tags: Vec<_> = ETAGS.iter().collect();
     tags.sort_unstable();
@@ -49,11 +48,11 @@ static INDEX_HTML: LazyLock<String> = LazyLock::new(|| {
         .replace("/console/", &format!("/console/{}/", *VERSION))
 });
 
-/// Only the platform's own scripts run, and only the platform is asked. No page of others can show the console in a frame.
+/// Allows only same-origin scripts and requests, and forbids framing.
 const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data: blob:; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// Routes of the pages. Everybody may read them: what they show is asked for with a token.
+/// Routes for the console's assets. They are public, since the data is fetched separately with a token.
 pub fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {
     Router::new()
         .route(
@@ -69,7 +68,7 @@ pub fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {
         )
 }
 
-/// The page for a browser whose login through the provider has failed.
+/// Renders the error page for a failed SSO login.
 pub fn failed_login(error: &ApiError) -> Response {
     let text = |text: &str| text.replace('&', "&amp;").replace('<', "&lt;");
     let page = format!(
@@ -108,7 +107,7 @@ fn file(path: &str, request_headers: &HeaderMap) -> Response {
     let is_version = |part: &str| part.len() == VERSION.len() && !part.contains('.');
     let (path, caching) = match path.split_once('/') {
         Some((version, path)) if version == *VERSION => (path, "max-age=31536000, immutable"),
-        // A page that was opened before an upgrade finds the new files.
+        // Serve the current assets to pages that were opened before an upgrade.
         Some((version, path)) if is_version(version) => (path, "no-cache"),
         _ => (path, "no-cache"),
     };

@@ -1,4 +1,4 @@
-//! One error of the API: a status, and a body that says what was given, what is allowed, what to do.
+//! API errors: an HTTP status and a JSON body with a message, the allowed values and a hint.
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -11,17 +11,17 @@ use coordinator_tracking::{BlobError, TrackingError};
 use platform_proto::http::ErrorBody;
 use platform_spec::{InvalidName, InvalidValue};
 
-/// What a route answers when it does not answer what was asked.
+/// An error response.
 #[derive(Debug)]
 pub struct ApiError {
     /// HTTP status.
     pub status: StatusCode,
-    /// Body.
+    /// JSON response body.
     pub body: ErrorBody,
 }
 
 impl ApiError {
-    /// An error without `allowed` and `hint`.
+    /// Creates an error without `allowed` or `hint`.
     pub fn new(status: StatusCode, code: &str, message: impl Into<String>) -> Self {
         Self {
             status,
@@ -33,39 +33,39 @@ impl ApiError {
         }
     }
 
-    /// Adds what is allowed.
+    /// Sets the description of the allowed values.
     pub fn allowed(mut self, allowed: impl Into<String>) -> Self {
         self.body.allowed = Some(allowed.into());
         self
     }
 
-    /// Adds what to do next.
+    /// Sets the suggested next step.
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.body.hint = Some(hint.into());
         self
     }
 
-    /// The value itself is wrong.
+    /// Creates a 400 Bad Request error.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "invalid", message)
     }
 
-    /// Nothing of that name.
+    /// Creates a 404 Not Found error.
     pub fn not_found(message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "not-found", message)
     }
 
-    /// The caller may not.
+    /// Creates a 403 Forbidden error.
     pub fn forbidden(message: impl Into<String>) -> Self {
         Self::new(StatusCode::FORBIDDEN, "forbidden", message)
     }
 
-    /// Not now; a mutation may or may not have been done.
+    /// Creates a 503 Service Unavailable error. A mutation may or may not have been applied.
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message)
     }
 
-    /// Our fault.
+    /// Creates a 500 Internal Server Error.
     pub fn internal(message: impl Into<String>) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", message)
     }
@@ -73,17 +73,16 @@ impl ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        // For the middleware that counts refusals.
+        // Read by the friction middleware, which counts rejected requests.
         let cause = FrictionCause::from_error(&self.body.code, &self.body.message);
         (self.status, Extension(cause), Json(self.body)).into_response()
     }
 }
 
-/// The longest text of the framework's own that is passed on.
+/// Maximum size of an axum rejection message that is passed to the client.
 const MAX_REJECTION_BYTES: usize = 16 * 1024;
 
-/// Gives the framework's own rejections (a body, a query or a path that does not parse, a method that a
-/// route does not have) the shape of every other error.
+/// Converts axum's plain-text rejections (malformed body, query or path, or wrong method) to JSON errors.
 pub async fn normalize_rejection(response: Response) -> Response {
     let status = response.status();
     let plain = response
@@ -93,7 +92,7 @@ pub async fn normalize_rejection(response: Response) -> Response {
     if !(status.is_client_error() && plain) {
         return response;
     }
-    // An answer to HEAD, or a method that is not there: no words, but still the right code.
+    // HEAD and 405 responses have no body, so fall back to the status text.
     let text = axum::body::to_bytes(response.into_body(), MAX_REJECTION_BYTES)
         .await
         .map_or_else(

@@ -1,8 +1,8 @@
-//! Any coordinator may be asked: one that does not lead passes the call on to the one that does, and
-//! never redirects, for a redirected client drops its token. During an election new calls wait.
+//! Forwards requests from followers to the leader. Redirects would not work, because clients drop their token when
+//! redirected. During an election, new requests wait.
 //!
-//! What the leader answers it has confirmed with a majority after it was asked, so that a leader that
-//! was replaced without knowing it cannot serve an old truth.
+//! Reads are linearizable: the leader first confirms its leadership with a majority, so a deposed leader cannot serve
+//! stale data.
 
 use super::error::ApiError;
 use super::paths::CLUSTER;
@@ -20,34 +20,33 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// For so long a call waits for a leader. Elections take one second; whoever hears of none by then may be
-/// cut off from the others, and clients know them too.
+/// How long a request waits for a leader. Elections take a second, so after this the coordinator may be partitioned and
+/// the client should try another one.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
-/// A leader that can be reached at all takes a connection within this.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A leader that does not answer a ping within this is connected to anew.
+/// The connection to the leader is reopened if a ping gets no response within this time.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
 const NO_LEADER: &str = "the cluster has no leader";
-/// Between two questions to a leader that was elected just now.
+/// Delay between retries while leadership is changing.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 
-/// The way to the other coordinators.
+/// Proxies requests to the leader.
 pub struct Forwarder {
     driver: DriverHandle,
     client: HttpClient<Body>,
 }
 
 impl Forwarder {
-    /// By connections on which this coordinator proves itself.
+    /// Creates a forwarder. `connector` must present this coordinator's client certificate.
     pub fn new(driver: DriverHandle, connector: Connector) -> Self {
         let connector = connector.with_timeout(CONNECT_TIMEOUT);
-        // A leader whose machine is gone says nothing, and agents' sessions lead through here.
+        // Keep-alive pings detect a dead leader, which would otherwise hang proxied agent sessions.
         let client = HttpClient::with_keep_alive(connector, KEEP_ALIVE);
         Self { driver, client }
     }
 
-    /// An agent's session lasts, and so does a visit, whose reader may be slow; a connection carries two hundred
-    /// streams at most: each gets one of its own. Everything else shares one.
+    /// Gives each agent or exec session its own connection: they are long-lived, may have slow readers, and a
+    /// connection allows only 200 streams. All other requests share one connection.
     fn client_for(&self, request: &Request) -> HttpClient<Body> {
         if is_agent_session(request) || is_exec_session(request) {
             self.client.with_new_pool()
@@ -57,19 +56,18 @@ impl Forwarder {
     }
 }
 
-/// Whether an agent opens its session.
 fn is_agent_session(request: &Request) -> bool {
     is_grpc(request.headers()) && request.uri().path().ends_with("/Session")
 }
 
-/// Whether somebody goes into a run, or an agent leads them in.
+/// Whether this is the client's or the agent's side of an exec session.
 fn is_exec_session(request: &Request) -> bool {
     let path = request.uri().path();
     path.starts_with("/v1/runs/") && (path.ends_with("/exec") || path.ends_with("/enter"))
         || is_grpc(request.headers()) && path.ends_with("/Visit")
 }
 
-/// Middleware of every route that needs the leader.
+/// Middleware that serves a request locally on the leader, and forwards it on a follower.
 pub async fn route_to_leader(
     State(forwarder): State<Option<Arc<Forwarder>>>,
     mut request: Request,
@@ -79,7 +77,7 @@ pub async fn route_to_leader(
         return next.run(request).await;
     };
     let is_read = is_read(&request);
-    // Without a leader any coordinator says whom it hears.
+    // Without a leader, any coordinator serves its own view of the cluster status.
     let is_status = is_read && request.uri().path() == CLUSTER;
     let is_forwarded = request.headers().contains_key(FORWARDED_HEADER);
     let deadline = Instant::now() + LEADER_TIMEOUT;
@@ -87,7 +85,7 @@ pub async fn route_to_leader(
     loop {
         let current = *role.borrow_and_update();
         let delay = match current {
-            // What is answered from the state is confirmed first; changes prove the lead themselves.
+            // Reads must confirm leadership first. Writes confirm it by committing.
             Role::Leader if !is_read || forwarder.driver.linearize().await.is_ok() => {
                 return next.run(request).await;
             }
@@ -95,11 +93,11 @@ pub async fn route_to_leader(
             Role::Follower {
                 leader: Some(leader),
             } if !is_forwarded => {
-                // What is stored by its content needs no leader.
+                // Blob transfers are content-addressed, so they can continue after a leader change.
                 let needs_leader = !is_blob(&request);
                 let forwarded = tokio::select! {
                     forwarded = forward(forwarder, leader, &mut request) => forwarded,
-                    // It may never answer: whoever asks again, by the same key, is led to its heir.
+                    // The old leader may never respond. Fail, so that the client's retry reaches the new one.
                     () = leader_changed(&mut role, leader), if needs_leader => {
                         Err(format!("coordinator {leader} is no longer the leader"))
                     }
@@ -107,7 +105,7 @@ pub async fn route_to_leader(
                 match forwarded {
                     Ok(response) => return response,
                     Err(reason) if !is_status => return unavailable(&request, &reason),
-                    // Soon this one knows that nobody leads.
+                    // Retry until this coordinator notices that the leader is gone.
                     Err(_) => RETRY_DELAY,
                 }
             }
@@ -127,7 +125,7 @@ pub async fn route_to_leader(
     }
 }
 
-/// Whether a call is answered from the state, without a change that would prove who leads.
+/// Whether the request commits nothing, and therefore needs an explicit leadership check.
 fn is_read(request: &Request) -> bool {
     matches!(*request.method(), Method::GET | Method::HEAD)
         || request.uri().path().starts_with("/v1/search/")
@@ -139,13 +137,13 @@ fn is_blob(request: &Request) -> bool {
     path.starts_with("/v1/blobs/") || path.ends_with("Blob")
 }
 
-/// Waits until somebody else leads. That nobody does, for a moment, says nothing of a call under way.
+/// Waits until a different leader is elected. A brief leaderless period does not fail in-flight requests.
 async fn leader_changed(role: &mut watch::Receiver<Role>, leader: u64) {
     let has_new_leader = |role: &Role| match role {
         Role::Leader => true,
         Role::Follower { leader: current } => current.is_some_and(|current| current != leader),
     };
-    // A driver that has stopped has nothing to say of it.
+    // A stopped driver does not mean that the leader changed.
     if role.wait_for(has_new_leader).await.is_err() {
         std::future::pending().await
     }
@@ -198,7 +196,7 @@ async fn forward(
     Ok(response.map(Body::new))
 }
 
-/// Whose certificate a call comes with: shown here, or to the coordinator that passed it on.
+/// Returns the caller's certificate subject, whether presented directly or to a forwarding coordinator.
 pub fn subject(caller: Option<&ConnectInfo<Caller>>, headers: &HeaderMap) -> Option<Subject> {
     let ConnectInfo(caller) = caller?;
     let peer = caller.subject.as_deref()?;

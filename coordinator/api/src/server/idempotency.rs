@@ -1,4 +1,4 @@
-//! The key with which a client can repeat a change without making it twice.
+//! The `Idempotency-Key` header, which lets clients retry a mutation safely.
 
 use super::error::ApiError;
 use axum::extract::FromRequestParts;
@@ -7,11 +7,10 @@ use axum::http::request::Parts;
 use platform_proto::http::IDEMPOTENCY_KEY;
 use std::convert::Infallible;
 
-/// Longest key that is accepted.
+/// Maximum length of an idempotency key.
 pub const MAX_KEY_BYTES: usize = 200;
 
-/// The header as the client sent it. Handlers check it when they use it: a caller without the right to make the change
-/// gets that error first.
+/// The raw header value. Validation is deferred to the handler, so that authorization errors take precedence.
 pub struct IdempotencyKey(Option<HeaderValue>);
 
 impl<S: Sync> FromRequestParts<S> for IdempotencyKey {
@@ -23,14 +22,14 @@ impl<S: Sync> FromRequestParts<S> for IdempotencyKey {
 }
 
 impl IdempotencyKey {
-    /// The error for a key whose first answer is that of another operation.
+    /// Returns the error for a key that was already used for a different operation.
     pub fn reused() -> ApiError {
         let message = "this idempotency key was used for another call";
         ApiError::new(axum::http::StatusCode::CONFLICT, "conflict", message)
             .hint("use a fresh key for each call")
     }
 
-    /// The key, if the client sent a valid one or none.
+    /// Validates and returns the key, if the client sent one.
     pub fn validate(&self) -> Result<Option<String>, ApiError> {
         let Some(value) = &self.0 else {
             return Ok(None);

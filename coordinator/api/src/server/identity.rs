@@ -7,18 +7,18 @@ use coordinator_core::state::State as Replicated;
 use platform_spec::{Epoch, Role, RunId, TenantName, UserName};
 use std::collections::BTreeSet;
 
-/// Administrators that a refusal names.
+/// Maximum administrators listed in the hint of a permission error.
 const MAX_LISTED_ADMINS: usize = 3;
 
-/// Something that a user has submitted.
+/// The owner and tenant of a resource, for permission checks.
 pub struct Ownership<'a> {
-    /// `run-17`.
+    /// Display name, such as `run-17`.
     pub name: String,
-    /// Who submitted it.
+    /// The user who submitted the resource.
     pub user: &'a UserName,
-    /// Their tenant.
+    /// The owner's home tenant.
     pub users_tenant: &'a TenantName,
-    /// The tenant that it belongs to.
+    /// The tenant that the resource belongs to.
     pub tenant: &'a TenantName,
 }
 
@@ -44,42 +44,40 @@ impl<'a> From<&'a Array> for Ownership<'a> {
     }
 }
 
-/// The caller, as the token says.
+/// An authenticated caller.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    /// User.
+    /// User name.
     pub user: UserName,
-    /// Tenant.
+    /// The token's tenant.
     pub tenant: TenantName,
-    /// Role.
+    /// The token's role.
     pub role: Role,
     /// Id of the token.
     pub token: String,
-    /// The actor of this caller's log entries.
     pub(super) actor: String,
-    /// All tenants below its own, of who administers that.
+    /// Descendants of the caller's tenant. Empty unless the caller is a tenant administrator.
     pub descendants: BTreeSet<TenantName>,
 }
 
 impl Identity {
-    /// Whether no user of another tenant has or had the caller's name: what older versions recorded of a user without
-    /// the tenant is then theirs.
+    /// Whether the caller's name is unique across tenants, so that old records without a tenant must be theirs.
     pub fn has_unique_name(&self, state: &Replicated) -> bool {
         let mut tokens = state.tokens().values();
         tokens.all(|token| token.user != self.user || token.tenant == self.tenant)
     }
 
-    /// The run whose program calls, by the token that the platform gave it.
+    /// Returns the run's id if the caller uses a run token.
     pub fn run(&self) -> Option<RunId> {
         parse_run_token_id(&self.token).map(|(run, _)| run)
     }
 
-    /// The actor of this caller's log entries.
+    /// Returns the actor name recorded in this caller's log entries.
     pub fn actor(&self) -> String {
         self.actor.clone()
     }
 
-    /// Refuses a caller whose role does not include `needed`.
+    /// Rejects a caller whose role does not include `needed`.
     pub fn require(&self, needed: Role) -> Result<(), ApiError> {
         if self.role.includes(needed) {
             Ok(())
@@ -94,12 +92,12 @@ impl Identity {
         }
     }
 
-    /// Whether what this user of this tenant has submitted is the caller's own.
+    /// Whether the caller is `user` of `tenant`.
     pub fn owns(&self, user: &UserName, tenant: &TenantName) -> bool {
         self.user == *user && self.tenant == *tenant
     }
 
-    /// Refuses a caller who neither submitted something nor administers the tenant that it belongs to.
+    /// Rejects a caller who neither owns the resource nor administers its tenant.
     pub fn require_owner(
         &self,
         state: &Replicated,
@@ -139,31 +137,30 @@ impl Identity {
         .hint(format!("ask {user}, or {others}")))
     }
 
-    /// Whether this caller may see what belongs to `tenant`.
+    /// Whether the caller may see the resources of `tenant`.
     pub fn may_see(&self, tenant: &TenantName) -> bool {
         self.may_see_named(tenant.as_str())
     }
 
-    /// [`may_see`](Self::may_see), by the name that the database has.
+    /// Like [`may_see`](Self::may_see), for a tenant name read from the database.
     pub fn may_see_named(&self, tenant: &str) -> bool {
         self.role.includes(Role::PlatformAdmin)
             || self.tenant.as_str() == tenant
             || self.descendants.contains(tenant)
     }
 
-    /// The tenants whose reports this caller may read; `None`: every one's.
+    /// Returns the tenants whose reports the caller may read, or `None` for all tenants.
     pub fn visible_tenants(&self) -> Option<BTreeSet<TenantName>> {
         let own = self.descendants.iter().chain([&self.tenant]);
         (!self.role.includes(Role::PlatformAdmin)).then(|| own.cloned().collect())
     }
 }
 
-/// What stands for the id of a run's token.
+/// Builds the synthetic id of a run token.
 pub(crate) fn run_token_id(run: RunId, epoch: Epoch) -> String {
     format!("{run}/{}", epoch.0)
 }
 
-/// The run and epoch of such a name.
 pub(crate) fn parse_run_token_id(name: &str) -> Option<(RunId, Epoch)> {
     let (run, epoch) = name.split_once('/')?;
     Some((run.parse().ok()?, Epoch(epoch.parse().ok()?)))

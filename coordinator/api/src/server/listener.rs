@@ -1,7 +1,7 @@
-//! The one port: clear text on loopback, TLS for a member of a cluster, and who is at the other end.
+//! Accepts connections: plaintext on loopback, or TLS with optional client certificates in a cluster.
 //!
-//! Whoever has not shown who they are is a [`Stranger`] and may be told to leave, in a handshake, in the midst of a request's
-//! head or after it.
+//! A connection that has not authenticated can be evicted at any point, including during the TLS handshake or while it
+//! sends request headers.
 
 use axum::extract::ConnectInfo;
 use axum::serve::Listener;
@@ -24,18 +24,18 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower_layer::Layer as _;
 
-/// Connections that are through and wait to be served.
+/// Maximum established connections waiting to be served.
 const ACCEPT_QUEUE_CAPACITY: usize = 64;
-/// Holds one chunk of an upload. `axum::serve` cannot change the default of 16 KiB.
+/// HTTP/2 frame size that fits one upload chunk. `axum::serve` cannot change the 16 KiB default.
 const MAX_FRAME_BYTES: u32 = 2 << 20;
-/// Holds several chunks of an upload, so that its sender need not wait for each.
+/// HTTP/2 flow-control window that fits several upload chunks, so that senders can pipeline them.
 const WINDOW_BYTES: u32 = 4 << 20;
 
-/// A connection, which ends when its caller has to leave.
+/// A connection whose reads fail once it is evicted.
 struct Connection {
     stream: Stream,
     auth_state: Arc<PreAuthGuard>,
-    /// Absent once the caller is known.
+    /// Completes on eviction. `None` once the caller has authenticated.
     eviction: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
@@ -48,7 +48,7 @@ impl Connection {
         }
     }
 
-    /// Whether it has to end now; else whoever polls is woken when it has to.
+    /// Returns whether the connection was evicted, and otherwise registers the waker.
     fn poll_evicted(&mut self, context: &mut Context<'_>) -> bool {
         if self.auth_state.is_authenticated() {
             self.eviction = None;
@@ -58,15 +58,14 @@ impl Connection {
     }
 }
 
-/// In clear text or by TLS.
 enum Stream {
-    /// On loopback.
+    /// Plaintext, used only on loopback.
     Plain(TcpStream),
-    /// Anywhere.
+    /// TLS, used in a cluster.
     Tls(Box<TlsStream<TcpStream>>),
 }
 
-/// Serves HTTP/1.1 and HTTP/2, by TLS if there is an acceptor. After `shutdown` it finishes the requests in flight.
+/// Serves HTTP/1.1 and HTTP/2, over TLS if `tls` is set. In-flight requests finish after `shutdown`.
 pub async fn serve(
     socket: TcpListener,
     tls: Option<TlsAcceptor>,
@@ -75,7 +74,7 @@ pub async fn serve(
 ) {
     let (accepted, mut connections) = mpsc::channel(ACCEPT_QUEUE_CAPACITY);
     tokio::spawn(accept(socket, tls, accepted));
-    // Builds the routes once, and not for each request.
+    // Build the routes once instead of per request.
     let router: Router = router.with_state(());
     let tasks = TaskTracker::new();
     while let Some((connection, caller)) = shutdown
@@ -121,7 +120,7 @@ async fn serve_connection(
     }
 }
 
-/// Ends when the receiver is dropped.
+/// Accepts connections until the receiver is dropped.
 async fn accept(
     mut socket: TcpListener,
     tls: Option<TlsAcceptor>,
@@ -133,7 +132,7 @@ async fn accept(
             accepted = Listener::accept(&mut socket) => accepted,
             () = established.closed() => return,
         };
-        // Small answers must not wait for more to send.
+        // Disable Nagle's algorithm, which would delay small responses.
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, "failed to set TCP_NODELAY");
         }
@@ -160,7 +159,7 @@ async fn accept(
                     let certificates = stream.get_ref().1.peer_certificates();
                     let certificate = certificates.and_then(<[_]>::first);
                     let subject = certificate.and_then(|der| Subject::from_certificate(der));
-                    // A machine of this cluster. Whether it still is one, whoever answers it finds out.
+                    // The cluster's CA signed this certificate. Handlers check for revocation.
                     if subject.is_some() {
                         auth_state.mark_authenticated();
                     }

@@ -1,8 +1,8 @@
-//! Logins that are under way.
+//! State of SSO logins in progress.
 //!
-//! The coordinator stores none: whoever begins one holds its ticket, sealed, in a cookie or in the memory of
-//! `platform login`. So anonymous callers cannot fill a table, a login survives a change of leader, and a `state` or `code`
-//! seen in an address is useless without the ticket.
+//! The client holds the state as an encrypted ticket, in a cookie or in the memory of `platform login`. So anonymous
+//! callers cannot fill a server-side table, logins survive a leader change, and a `state` or `code` leaked through a
+//! URL is useless on its own.
 
 use super::error::ApiError;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
@@ -14,38 +14,38 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Requests to the provider that anonymous callers can cause at a time.
+/// Maximum concurrent provider requests on behalf of anonymous callers.
 const MAX_CONCURRENT_REQUESTS: usize = 32;
 
-/// How a login is completed.
+/// The OAuth flow of a login.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Flow {
-    /// In the console, which then shows this page.
+    /// Authorization code flow in the console, which then opens `page`.
     Console { secrets: CodeSecrets, page: String },
-    /// By a program that waits for the browser at a port of its machine.
+    /// Authorization code flow with a redirect to a loopback port.
     Program { secrets: CodeSecrets },
-    /// By a program that polls.
+    /// Device code flow, in which the client polls.
     Device { device_code: String },
 }
 
-/// One login.
+/// The state of one login in progress.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Ticket {
-    /// Random. The provider sends it back with the code.
+    /// Random OAuth `state` value, which the provider returns with the code.
     pub state: String,
-    /// When the login expires.
+    /// Expiry time of the login.
     pub until_us: u64,
-    /// How it is completed.
+    /// The OAuth flow and its secrets.
     pub flow: Flow,
 }
 
-/// The refusal of a login that cannot be completed.
+/// Returns the error for a login that must be restarted.
 pub fn login_failed(message: impl Into<String>) -> ApiError {
     ApiError::invalid(message).hint("begin the login again")
 }
 
 impl Ticket {
-    /// The ticket as its holder gets it.
+    /// Encrypts and encodes the ticket for the client.
     pub fn encrypt(
         &self,
         client: &SsoClient,
@@ -61,7 +61,7 @@ impl Ticket {
         )
     }
 
-    /// Reads a ticket that this cluster has sealed and that has not expired.
+    /// Decrypts a ticket. Fails if this cluster did not issue it or it has expired.
     pub fn decrypt(
         client: &SsoClient,
         settings: &SignOnSettings,
@@ -77,10 +77,10 @@ impl Ticket {
     }
 }
 
-/// Limits what tickets can cause: each is used once, and few at a time.
+/// Prevents ticket replay and limits concurrent requests to the provider.
 pub struct LoginLimiter {
-    /// States of logins that are being completed or have been, with their expiry. A new leader starts without them, and
-    /// relies on the provider to accept a code only once.
+    /// Expiry times of in-progress and completed logins, by OAuth `state`. Not replicated: after a leader change we
+    /// rely on the provider to accept each code only once.
     used: Mutex<HashMap<String, u64>>,
     requests: Semaphore,
 }
@@ -94,14 +94,14 @@ impl Default for LoginLimiter {
     }
 }
 
-/// The sole right to complete a login. Unless it is spent, dropping it lets the ticket be tried again.
+/// An exclusive claim on a ticket. Dropping it without calling `spend` allows a retry.
 pub(crate) struct TicketClaim<'a> {
     logins: &'a LoginLimiter,
     state: Option<&'a str>,
 }
 
 impl TicketClaim<'_> {
-    /// The provider has accepted the login.
+    /// Marks the ticket as used, after the provider has accepted the login.
     pub fn spend(mut self) {
         self.state = None;
     }
@@ -120,7 +120,7 @@ impl LoginLimiter {
         self.used.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Permission to ask the provider.
+    /// Acquires a permit for a provider request. Fails immediately at the limit.
     pub fn permit(&self) -> Result<SemaphorePermit<'_>, ApiError> {
         self.requests.try_acquire().map_err(|_| {
             ApiError::unavailable(format!(
@@ -130,7 +130,7 @@ impl LoginLimiter {
         })
     }
 
-    /// Refuses a ticket that is in use or spent. The provider must not see a code twice: it would revoke the first login.
+    /// Claims an unused ticket. The provider must not see a code twice, or it would revoke the first login.
     pub(crate) fn claim<'a>(
         &'a self,
         ticket: &'a Ticket,

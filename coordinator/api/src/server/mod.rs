@@ -1,4 +1,4 @@
-//! What the handlers of every feature build on: the listener, shared state, middleware, extractors and errors.
+//! Infrastructure shared by all handlers: the listener, application state, middleware, extractors and errors.
 
 mod app;
 pub(crate) mod auth;

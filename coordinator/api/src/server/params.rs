@@ -7,12 +7,12 @@ pub(crate) const DEFAULT_PAGE: usize = 50;
 
 pub(crate) const MAX_PAGE_SIZE: usize = 1_000;
 
-/// Reads `run-17`.
+/// Parses a run id such as `run-17`.
 pub fn run_id(text: &str) -> Result<RunId, ApiError> {
     text.parse::<RunId>().map_err(ApiError::from)
 }
 
-/// Checks the size of a page.
+/// Validates a requested page size, or returns the default.
 pub fn page_size(requested: Option<usize>) -> Result<usize, ApiError> {
     let limit = requested.unwrap_or(DEFAULT_PAGE);
     if limit == 0 || limit > MAX_PAGE_SIZE {
@@ -22,7 +22,7 @@ pub fn page_size(requested: Option<usize>) -> Result<usize, ApiError> {
     Ok(limit)
 }
 
-/// Reads `array-17`.
+/// Parses an array id such as `array-17`.
 pub fn array_id(text: &str) -> Result<ArrayId, ApiError> {
     text.parse::<ArrayId>().map_err(ApiError::from)
 }

@@ -1,20 +1,19 @@
-//! Refused submits on their way to the books: each person's refusal once, and again after a while, so
-//! that a script in a loop fills nothing.
+//! Deduplicates rejections before they are recorded, so that a script in a retry loop cannot flood the database.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-/// The same refusal of the same person is kept once within it.
+/// Identical rejections of the same actor are recorded once per window.
 const DEDUP_WINDOW_US: u64 = 60 * 1_000_000;
-/// Refusals remembered; beyond them the oldest are forgotten, and may be kept once more.
+/// Capacity of the cache. Beyond it, the oldest entry is evicted and may be recorded again.
 const MAX_ENTRIES: usize = 1_024;
 
-/// When who was last refused what.
+/// The time at which each (actor, message) pair was last recorded.
 #[derive(Default)]
 pub struct RecentRejections(Mutex<BTreeMap<(String, String), u64>>);
 
 impl RecentRejections {
-    /// Whether this one is news.
+    /// Returns `true`, and remembers the rejection, unless it was already recorded within the window.
     pub(crate) fn should_record(&self, actor: &str, message: &str, now_us: u64) -> bool {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         last.retain(|_, at_us| at_us.saturating_add(DEDUP_WINDOW_US) > now_us);

@@ -1,4 +1,4 @@
-//! What a handler takes and returns, read from its signature.
+//! Derives OpenAPI request and response schemas from handler signatures.
 
 use super::idempotency::MAX_KEY_BYTES;
 use super::streaming::{JsonLines, NDJSON, OctetStream};
@@ -11,21 +11,21 @@ use platform_proto::http::IDEMPOTENCY_KEY;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
-/// A handler, by the types of its arguments.
+/// A handler whose extractors and return type can be described in OpenAPI.
 pub trait DescribeHandler<Arguments> {
-    /// Adds what it takes and returns.
+    /// Registers the handler's request and response types.
     fn describe(types: &mut OperationSchemas<'_>);
 }
 
-/// An argument of a handler.
+/// An extractor that can be described in OpenAPI.
 pub trait Argument {
-    /// Adds what it reads from a request. Most read nothing that a client sends on purpose.
+    /// Registers the parameters or body that the extractor reads. The default registers nothing.
     fn describe(_: &mut OperationSchemas<'_>) {}
 }
 
-/// What a handler returns.
+/// A handler return type that can be described in OpenAPI.
 pub trait DescribeResponse {
-    /// Adds the response.
+    /// Registers the possible responses.
     fn describe(types: &mut OperationSchemas<'_>);
 }
 
@@ -85,7 +85,7 @@ impl<T: JsonSchema> Argument for Query<T> {
         let fields = schema["properties"].as_object().into_iter().flatten();
         types.parameters.extend(fields.map(|(name, field)| {
             let mut field = field.clone();
-            // A query has no null.
+            // Query parameters cannot be null.
             if let Value::Array(kinds) = &field["type"] {
                 field["type"] = kinds[0].clone();
             }
@@ -167,7 +167,7 @@ impl DescribeResponse for () {
     }
 }
 
-/// Of an upload, the only one to return its status.
+/// Only the blob upload handler returns a bare status code.
 impl DescribeResponse for StatusCode {
     fn describe(types: &mut OperationSchemas<'_>) {
         types.respond("201", "Stored.", Value::Null);
@@ -175,10 +175,10 @@ impl DescribeResponse for StatusCode {
     }
 }
 
-/// What the handler of one operation takes and returns.
+/// Collects the request and response schemas of one operation.
 pub struct OperationSchemas<'a> {
     pub schemas: &'a mut SchemaGenerator,
-    /// Of the parameters in the path, in their order.
+    /// Schemas of the path parameters, in order.
     pub path: Vec<Value>,
     pub parameters: Vec<Value>,
     pub body: Option<Value>,
@@ -190,7 +190,7 @@ impl OperationSchemas<'_> {
         self.schemas.subschema_for::<T>().to_value()
     }
 
-    /// Adds the response that sends a browser on.
+    /// Registers a 303 redirect response.
     pub(crate) fn redirect(&mut self) {
         self.respond("303", "Redirect to the URL in `Location`.", Value::Null);
     }

@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 /// Long enough for a browser to open.
 pub(crate) const CODE_TTL: Duration = Duration::from_secs(60);
 
-/// Codes that begin sessions, with the tokens for which they stand. The leader alone knows them: one that it forgets is
-/// asked for again.
+/// Maps each code to its token and expiry. Not replicated: after a leader change, the user requests a new code.
 #[derive(Default)]
 pub struct SessionCodes(Mutex<HashMap<String, (String, Instant)>>);
 

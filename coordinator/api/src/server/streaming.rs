@@ -1,4 +1,4 @@
-//! Responses that last: a task writes as long as there is something to send, and the reader takes it as fast as it can.
+//! Streaming responses, written by a background task with backpressure.
 
 use super::error::ApiError;
 use axum::body::{Body, Bytes};
@@ -10,15 +10,15 @@ use std::marker::PhantomData;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// The writing side of a response that lasts, with the type of its lines if they are JSON.
+/// The sending half of a streaming response. `T` is the item type of a JSON stream.
 pub struct BodySender<T = Bytes>(mpsc::Sender<Result<Bytes, io::Error>>, PhantomData<fn(T)>);
 
 /// Media type of [`JsonLines`].
 pub const NDJSON: &str = "application/x-ndjson";
 
 impl<T> BodySender<T> {
-    /// A body of what `write` sends until it returns. At most `in_flight` pieces wait for a slow reader;
-    /// past it the writer waits. If it fails, the reader sees a broken body, and asks again.
+    /// Spawns `write` and returns a body of its output, buffering up to `capacity` chunks. If `write` fails, the body
+    /// is aborted, so that the client retries.
     pub fn body<Write, Writing>(capacity: usize, write: Write) -> Body
     where
         Write: FnOnce(Self) -> Writing,
@@ -29,26 +29,26 @@ impl<T> BodySender<T> {
         tokio::spawn(async move {
             if let Err(error) = writing.await {
                 let aborted = io::Error::other(error.body.message);
-                // A reader that left needs no reason.
+                // Sending fails only if the client has disconnected.
                 let _ = sender.send(Err(aborted)).await;
             }
         });
         Body::from_stream(ReceiverStream::new(receiver))
     }
 
-    /// Sends a piece as it is. False: the reader has left.
+    /// Sends a raw chunk. Returns `false` if the client has disconnected.
     pub async fn send(&self, bytes: Bytes) -> bool {
         self.0.send(Ok(bytes)).await.is_ok()
     }
 
-    /// Returns once the reader has left.
+    /// Completes when the client disconnects.
     pub async fn closed(&self) {
         self.0.closed().await;
     }
 }
 
 impl<T: Serialize> BodySender<T> {
-    /// Sends an object as a line of JSON. False: the reader has left.
+    /// Sends one line of JSON. Returns `false` if the client has disconnected.
     pub async fn send_json(&self, line: &T) -> Result<bool, ApiError> {
         let mut bytes =
             serde_json::to_vec(line).map_err(|error| ApiError::internal(error.to_string()))?;
@@ -57,11 +57,11 @@ impl<T: Serialize> BodySender<T> {
     }
 }
 
-/// A response that lasts: JSON objects of one type, each on a line of its own.
+/// A streaming response of newline-delimited JSON.
 pub struct JsonLines<T>(Body, PhantomData<fn() -> T>);
 
 impl<T> JsonLines<T> {
-    /// The lines that `write` sends, as [`Lines::body`].
+    /// Streams the lines that `write` sends. See [`BodySender::body`].
     pub fn new<Write, Writing>(capacity: usize, write: Write) -> Self
     where
         Write: FnOnce(BodySender<T>) -> Writing,
@@ -77,11 +77,11 @@ impl<T> IntoResponse for JsonLines<T> {
     }
 }
 
-/// A response of bytes that only their receiver understands.
+/// An `application/octet-stream` response.
 pub struct OctetStream(Response);
 
 impl OctetStream {
-    /// The bytes, with further headers where there are some.
+    /// Wraps a body, optionally with additional headers.
     pub fn new(response: impl IntoResponse) -> Self {
         Self(response.into_response())
     }

@@ -1,4 +1,4 @@
-//! Deployments between the core's types and the HTTP types.
+//! Converts deployments between their HTTP and stored forms.
 
 use crate::server::ApiError;
 use coordinator_admission::releases::{Goal, ReleaseSpec, ServingOverrides, Threshold};
@@ -14,10 +14,10 @@ use platform_proto::http::{
 use platform_spec::ModelName;
 use std::collections::BTreeMap;
 
-/// Releases that say how long a phase usually takes.
+/// Number of recent releases used to estimate phase durations.
 const DURATION_SAMPLE_SIZE: usize = 12;
 
-/// Overrides that a client asks for.
+/// Parses the overrides of a deployment request.
 pub fn overrides_from_http(requested: DeploymentOverrides) -> Result<ServingOverrides, ApiError> {
     Ok(ServingOverrides {
         replicas: requested.replicas,
@@ -53,7 +53,7 @@ fn parse_threshold(text: &str) -> Result<Threshold, ApiError> {
     }
 }
 
-/// A deployment as clients read it; `gateway` is where people reach served models.
+/// Builds a deployment's HTTP view. `gateway` is the public base URL of served models.
 pub fn deployment_view(
     state: &State,
     deployment: &Deployment,
@@ -84,7 +84,7 @@ pub fn deployment_view(
     }
 }
 
-/// A release as it would be, for a dry run.
+/// Builds the view of a release for a dry run.
 pub fn planned_view(spec: &ReleaseSpec, user: &str) -> ReleaseView {
     let request = &spec.request;
     ReleaseView {
@@ -167,7 +167,7 @@ fn goal(goal: Goal) -> &'static str {
     }
 }
 
-/// Whether nothing more happens by itself.
+/// Whether the release stays in its phase until a user acts.
 fn is_settled(release: &Release) -> bool {
     match release.phase {
         ReleasePhase::Staged => release.goal == Goal::Staging || release.is_paused,
@@ -180,7 +180,7 @@ fn is_settled(release: &Release) -> bool {
     }
 }
 
-/// What a release does or waits for: in the words of the first of its runs that is not there yet.
+/// Describes a release's progress, using the status of its first run that is not ready.
 fn detail(state: &State, release: &Release) -> Option<String> {
     if release.failure.is_some() {
         return release.failure.clone();
@@ -217,7 +217,7 @@ fn detail(state: &State, release: &Release) -> Option<String> {
     }
 }
 
-/// An approval as clients read it.
+/// Builds an approval's HTTP view.
 pub fn approval_view(
     state: &State,
     model: &ModelName,
@@ -247,7 +247,7 @@ pub fn approval_view(
     }
 }
 
-/// How long the last releases of a framework took for each phase that ends by itself.
+/// Returns the median validation and start-up times of a framework's recent releases.
 fn typical_durations(state: &State, framework: &str) -> Vec<UsualStepView> {
     let mut durations: BTreeMap<ReleasePhase, Vec<(u64, u64)>> = BTreeMap::new();
     let releases = state
@@ -289,12 +289,12 @@ fn typical_durations(state: &State, framework: &str) -> Vec<UsualStepView> {
     usual
 }
 
-/// Whether it has no replica just because nobody asks.
+/// Whether the release is scaled to zero for lack of traffic.
 fn is_asleep(release: &Release) -> bool {
     release.can_scale_to_zero() && release.replicas == 0
 }
 
-/// Where requests go, as the state says it now.
+/// Builds the gateways' routing table from the current state.
 pub fn route_table(state: &State) -> RouteTable {
     let models = state.deployments().values().filter_map(|deployment| {
         let versions: Vec<VersionRoute> = deployment
@@ -307,7 +307,7 @@ pub fn route_table(state: &State) -> RouteTable {
                     .filter(|run| state.is_replica_ready(**run))
                     .filter_map(|run| replica(state, *run))
                     .collect();
-                // Also while none of its replicas is there: requests then wait for the first.
+                // Keep the route even without a ready replica, so that requests wait for one.
                 let is_served = matches!(
                     release.phase,
                     ReleasePhase::Staged | ReleasePhase::Promoting | ReleasePhase::Serving

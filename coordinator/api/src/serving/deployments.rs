@@ -1,5 +1,5 @@
-//! Deployments of registered models. Files, packages, metric and cost tags of a release come from what the server knows
-//! of the model, never from the client.
+//! Deployment handlers. A release's files, packages, metric and inherited cost tags come from the server's records of
+//! the model, not from the client.
 
 use super::convert::{approval_view, deployment_view, overrides_from_http, planned_view};
 use crate::server::streaming::JsonLines;
@@ -39,11 +39,11 @@ const SERVING_REQUIREMENTS: [&str; 4] = [
     "uvicorn>=0.22,<1",
 ];
 const HOUR_US: u64 = 3_600 * 1_000_000;
-/// A day of minutes for one version.
+/// Maximum rows in a traffic report: one day of per-minute rows for one version.
 const MAX_TRAFFIC_ROWS: u32 = 1_440;
-/// What [`change`] can do.
+/// Actions accepted by [`change`].
 pub const CHANGES: [&str; 6] = ["scale", "shadow", "pause", "resume", "rollback", "stop"];
-/// Views waiting for a slow reader.
+/// Maximum updates buffered for a slow reader.
 const MAX_BUFFERED_LINES: usize = 16;
 
 fn visible_deployment<'a>(
@@ -58,7 +58,7 @@ fn visible_deployment<'a>(
         .ok_or_else(|| unknown_deployment(name).into())
 }
 
-/// Refuses a caller who has not requested each of these releases and does not administer the tenant that serves them.
+/// Requires the caller to own all of these releases, or to administer the deployment's tenant.
 fn require_release_owner(
     state: &Replicated,
     identity: &Identity,
@@ -81,7 +81,7 @@ fn require_release_owner(
             users_tenant: home.as_ref().unwrap_or(&deployment.tenant),
             tenant: &deployment.tenant,
         };
-        // A schedule that was taken over goes on replacing what it deployed for its former owner.
+        // After a takeover, a schedule may still replace the releases it deployed for its previous owner.
         match identity.run() {
             Some(run) if state.is_former_schedule_owner(run, owned.user, owned.users_tenant) => {
                 Ok(())
@@ -91,8 +91,7 @@ fn require_release_owner(
     })
 }
 
-/// The releases that change when a version goes into production: those in production or on their way there, and the
-/// staged release of the same version.
+/// Returns the versions affected by promoting `version`: its staged release, and all that target production.
 fn replaced_versions(deployment: &Deployment, version: u64) -> Vec<u64> {
     let releases = deployment.releases.iter();
     let changed = releases.filter(|(one, release)| {
@@ -101,8 +100,7 @@ fn replaced_versions(deployment: &Deployment, version: u64) -> Vec<u64> {
     changed.map(|(version, _)| *version).collect()
 }
 
-/// The release that a rollback ends: the canary, else the one in production. Without either: the previous one, which it
-/// restores.
+/// Returns the version a rollback affects: the canary, else production, else the previous version to restore.
 fn rollback_target(deployment: &Deployment) -> Option<u64> {
     let mut releases = deployment.releases.iter();
     let canary = releases.find(|(_, release)| release.is_rolling_out());
@@ -146,9 +144,9 @@ pub async fn show(
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TrafficQuery {
-    /// Start of the period. Absent: an hour before its end.
+    /// Start of the period. Defaults to an hour before its end.
     since_us: Option<u64>,
-    /// End of the period. Absent: now.
+    /// End of the period. Defaults to now.
     until_us: Option<u64>,
 }
 
@@ -270,7 +268,7 @@ pub async fn deploy(
     view(&app, &identity, model.as_str()).map(Json)
 }
 
-/// A registered model and one of its versions: the newest, unless one is named.
+/// Looks up a registered model and one of its versions, by default the latest.
 pub async fn find_model_version(
     app: &App,
     name: &str,
@@ -303,7 +301,7 @@ pub async fn find_model_version(
     Ok((registered, version))
 }
 
-/// The tenant that serves a model: the one that has registered it.
+/// Returns the tenant that registered a model. Fails if the caller may not see it.
 pub fn owning_tenant(
     app: &App,
     identity: &Identity,
@@ -333,7 +331,7 @@ pub fn owning_tenant(
     )
 }
 
-/// Completes a client's request with what the server knows of the model.
+/// Combines a client's request with the model's registry and tracking data.
 fn build_deploy_request(
     app: &App,
     request: DeploymentRequest,
@@ -356,7 +354,7 @@ fn build_deploy_request(
         let charged = |run: &Run| (run.spec.source_sha256.clone(), run.spec.tags.clone());
         let mut known = run.map(charged).unwrap_or_default();
         if run.is_some_and(|run| state.pipelines().steps.contains_key(&run.id)) {
-            // Serving is no part of what a pipeline or its step costs.
+            // Serving costs are not attributed to the pipeline or step that trained the model.
             known
                 .1
                 .retain(|key, _| key != PIPELINE_TAG && key != STEP_TAG);
@@ -441,12 +439,12 @@ impl ReplicaFiles {
     }
 }
 
-/// The requirements file: packages that the manifest of the model names, and those of the model server.
+/// Builds the requirements file from the model's manifest and the model server's dependencies.
 fn requirements(manifest: &serde_json::Value) -> String {
     let declared = manifest["requirements"].as_array().into_iter().flatten();
     let mut lines: Vec<&str> = declared.filter_map(serde_json::Value::as_str).collect();
     let known: Vec<String> = lines.iter().map(|line| package_name(line)).collect();
-    // For packages that the model names, keep the version with which it was trained.
+    // The manifest takes precedence, so that the model keeps the package versions it was trained with.
     lines.extend(
         SERVING_REQUIREMENTS
             .iter()
@@ -456,7 +454,7 @@ fn requirements(manifest: &serde_json::Value) -> String {
     lines.iter().map(|line| format!("{line}\n")).collect()
 }
 
-/// Name of the package in a line of a requirements file, normalised as PEP 503 says.
+/// Extracts the package name from a requirement, normalised according to PEP 503.
 fn package_name(line: &str) -> String {
     let is_name = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
     let name = line.trim().split(|letter| !is_name(letter)).next();

@@ -1,4 +1,4 @@
-//! Operations of gateways: they read where requests to models go, and report what they have served.
+//! Handlers for gateways, which read the routing table and report traffic.
 
 use super::convert::route_table;
 use crate::server::{ApiError, Call};
@@ -12,11 +12,11 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::time::Duration;
 
-/// The table that a gateway has.
+/// Long-poll position in the routing table.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RoutesQuery {
-    /// `index` of the table that the gateway has.
+    /// `index` of the gateway's current table.
     after: Option<u64>,
 }
 
@@ -31,7 +31,7 @@ pub async fn routes(
         loop {
             applied.borrow_and_update();
             let index = app.driver.read(|state| state.routes_index());
-            // Any other index is news, also a lower one: the cluster may have been restored from a backup.
+            // A lower index also counts as a change: the cluster may have been restored from a backup.
             if query.after != Some(index) || applied.changed().await.is_err() {
                 return;
             }

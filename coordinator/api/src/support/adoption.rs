@@ -15,9 +15,9 @@ use serde::Deserialize;
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AdoptionQuery {
-    /// Start of the period. Absent: a week before its end.
+    /// Start of the period. Defaults to a week before its end.
     since_us: Option<u64>,
-    /// End of the period. Absent: now.
+    /// End of the period. Defaults to now.
     until_us: Option<u64>,
 }
 
@@ -55,7 +55,7 @@ fn floor_to_hour(us: u64) -> u64 {
     us - us % HOUR_US
 }
 
-/// GPU time of runs and of other processes.
+/// Returns the GPU time used by runs and by off-platform processes.
 async fn gpu_usage(
     app: &App,
     since_us: u64,

@@ -1,4 +1,4 @@
-//! The adoption report of a week or a quarter: on request, and to the platform team each Monday.
+//! Serves the weekly or quarterly adoption report, and posts it to the platform team every Monday.
 
 use crate::server::{ApiError, App, Call};
 use axum::Json;
@@ -17,7 +17,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::time::Duration;
 
-/// The report is posted this long after the week's end: on Monday morning, when the last hours of use have arrived.
+/// Delay between the end of a week and its report, so that the last usage records have arrived.
 const POST_DELAY_US: u64 = 8 * HOUR_US;
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -25,13 +25,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReportQuery {
-    /// The week: `2026-W51`, a date within it, `this` or `last`. Absent: `last`.
+    /// The week: `2026-W51`, a date within it, `this` or `last` (the default).
     week: Option<String>,
     /// A quarter instead of a week: `2026-Q4`, a date within it, `this` or `last`.
     quarter: Option<String>,
     /// `false` leaves out the names of people. They are only ever shown to platform administrators.
     names: Option<bool>,
-    /// For a quarter: what one deployment by hand costs more, in millionths of the currency.
+    /// For a quarter: the extra cost of one manual deployment, in millionths of the currency.
     deployment_cost_micro: Option<u64>,
 }
 
@@ -56,7 +56,7 @@ pub async fn report(
             );
         }
         (None, Some(quarter)) => {
-            // It has amounts of all tenants.
+            // The quarterly report includes the costs of all tenants.
             identity.require(Role::PlatformAdmin)?;
             Period::quarter(quarter, now_us, &zone)?
         }
@@ -81,7 +81,7 @@ pub async fn report(
     Ok(Json(report))
 }
 
-/// The time of the log is ahead of a clock that was set back.
+/// Returns the later of wall-clock time and log time, which is ahead after the clock steps back.
 pub(crate) fn current_time_us(state: &State) -> u64 {
     coordinator_driver::now_us().max(state.time_us())
 }
@@ -160,7 +160,7 @@ fn due_week(state: &State, now_us: u64) -> Option<Period> {
     (was_installed && is_exported && state.cluster().supports(PEOPLE_LEVEL)).then_some(week)
 }
 
-/// The key makes a second post of the same week, by a new leader, change nothing.
+/// Posts a week's report. The notification key prevents duplicates after a leader change.
 async fn post(app: &App, week: &Period, now_us: u64) -> Result<(), ApiError> {
     let report = compute(app, week, now_us, true).await?;
     let command = Command::Notify(Notify {

@@ -1,4 +1,4 @@
-//! Buddies and volunteers.
+//! Assigns onboarding buddies to new users, and manages the volunteers for that role.
 
 use crate::server::{ApiError, Call, IdempotencyKey};
 use axum::Json;
@@ -36,7 +36,7 @@ pub async fn list(Call { app, identity }: Call) -> Json<BuddyList> {
     }))
 }
 
-/// A user who has access. A misspelt buddy would never be told anything.
+/// Checks that the user has access, since a misspelt buddy would never be notified.
 fn existing_user(call: &Call, name: &str) -> Result<UserName, ApiError> {
     let user = UserName::new(name)?;
     match call

@@ -1,4 +1,4 @@
-//! The platform team's calendar, and the notice of its next event.
+//! The platform team's calendar, and announcements of its next event.
 
 use super::changes::validate_text;
 use crate::server::{ApiError, Call, IdempotencyKey};
@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 
 const MAX_TEXT_CHARS: usize = 200;
 const DURATIONS_MS: std::ops::RangeInclusive<u64> = 60_000..=31 * 86_400_000;
-/// Kind of the documents that hold [`Shown`].
+/// Document kind under which [`LastNotice`] is stored.
 const NOTICE_KIND: &str = "calendar-notice";
 
-/// The last notice that a user got in one place.
+/// The last announcement shown to a user, stored per display location.
 #[derive(Serialize, Deserialize)]
 struct LastNotice {
     event: u64,
@@ -57,7 +57,7 @@ pub async fn list(call: Call) -> Json<CalendarList> {
     })
 }
 
-/// The entry with its texts trimmed and its dates in one spelling.
+/// Validates an entry, trims its text and normalizes its dates.
 fn validate_entry(mut entry: CalendarEntry, zone: &TimeZone) -> Result<CalendarEntry, ApiError> {
     entry.title = validate_text("title", &entry.title, MAX_TEXT_CHARS, false)?;
     entry.place = entry
@@ -151,7 +151,7 @@ pub async fn notice(
     let user = user_actor(&call.identity.user, &call.identity.tenant);
     let key = format!("{user}/{:?}", request.place);
     let (id, now_us) = (key.clone(), coordinator_driver::now_us());
-    // In one transaction, so that of two runs that end together only one shows it.
+    // Use one transaction, so that concurrent requests show the announcement only once.
     let chosen =
         call.app
             .tracking

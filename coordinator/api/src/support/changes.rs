@@ -5,7 +5,7 @@ use coordinator_core::commands::{ChangeSupport, Command};
 use coordinator_core::state::Event;
 
 impl Call {
-    /// Proposes a change. Returns the number of its request or calendar entry, if it has one.
+    /// Proposes a change. Returns the number of the help request or calendar entry, or 0 if there is none.
     pub(super) async fn change_support(
         &self,
         idempotency_key: &IdempotencyKey,
@@ -27,7 +27,7 @@ impl Call {
     }
 }
 
-/// A user's text without the blanks around it. Only a text of several `lines` may hold line breaks and tabs.
+/// Trims and validates user text. Line breaks and tabs are only allowed if `multiline` is set.
 pub(crate) fn validate_text(
     field: &str,
     text: &str,

@@ -1,4 +1,4 @@
-//! Friction: taking events from the command line, counting refusals of other clients, and the report.
+//! Collects and reports friction events: errors that users hit in the CLI and other clients.
 
 use crate::costs::report;
 use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
@@ -21,7 +21,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Audit entries that are read to find one that the user made, and not a pipeline of theirs.
+/// Audit entries to scan for an action by the user rather than by their pipelines.
 const MAX_SCANNED_ENTRIES: u32 = 20;
 
 /// POST /v1/friction.
@@ -39,7 +39,7 @@ pub async fn add(
         return Err(ApiError::invalid("an event has an invalid command name")
             .allowed("a name without arguments, such as: platform runs list"));
     }
-    // The client's clock is ahead. All events move alike, so that they stay apart and in order.
+    // If the client's clock is ahead, shift all events equally to preserve their order and spacing.
     let newest_us = events.iter().map(|event| event.at_us).max().unwrap_or(0);
     let ahead_us = newest_us.saturating_sub(coordinator_driver::now_us());
     for event in &mut events {
@@ -52,7 +52,7 @@ pub async fn add(
 }
 
 impl App {
-    /// Counts an event of a caller. Nobody waits for it, and it is lost if the tracking store is down.
+    /// Records a friction event in the background. The event is lost if the tracking store is down.
     pub(crate) fn count_friction(
         &self,
         identity: &Identity,
@@ -71,8 +71,8 @@ impl App {
     }
 }
 
-/// Middleware that counts the refusals of people's other clients: the console, the SDK and scripts. The command line
-/// reports its own, because only it knows the command, and which errors it has handled itself.
+/// Middleware that counts rejected requests from the console, the SDK and scripts. The CLI reports its own, because
+/// only it knows the command and which errors it handled.
 pub async fn count_rejections(State(app): State<App>, request: Request, next: Next) -> Response {
     let agent = request.headers().get(header::USER_AGENT);
     let is_command_line = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"platform/"));
@@ -88,7 +88,7 @@ pub async fn count_rejections(State(app): State<App>, request: Request, next: Ne
     };
     let method = request.method().clone();
     let response = next.run(request).await;
-    // Clients ask for things to find out whether they exist, and for a journal's position by a conflict.
+    // These errors are expected: clients use 404 to test for existence, and 409 to find a journal's position.
     let is_probe = match response.status() {
         StatusCode::NOT_FOUND => matches!(method, Method::GET | Method::HEAD),
         StatusCode::CONFLICT => route.as_str().ends_with("/journal"),
@@ -114,9 +114,9 @@ pub async fn count_rejections(State(app): State<App>, request: Request, next: Ne
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FrictionQuery {
-    /// Start of the period. Absent: the start of the month in which it ends, in the platform's time zone.
+    /// Start of the period. Defaults to the start of the month in which it ends, in the platform's time zone.
     since_us: Option<u64>,
-    /// End of the period. Absent: now.
+    /// End of the period. Defaults to now.
     until_us: Option<u64>,
 }
 
@@ -157,7 +157,7 @@ pub async fn report(
     app.with_gaps(since_us, report).await
 }
 
-/// The names of each user in the audit log.
+/// Maps each user to their actor names in the audit log.
 fn actors(app: &App) -> BTreeMap<String, BTreeSet<String>> {
     app.driver.read(|state| {
         let tokens = state

@@ -1,4 +1,4 @@
-//! Requests for help: a question to the platform team, with a copy of what the user could see of their run.
+//! Help requests: a question to the platform team, with a snapshot of the user's run.
 
 use super::changes::validate_text;
 use crate::runs::{handlers, logs};
@@ -20,7 +20,7 @@ const MAX_TEXT_CHARS: usize = 2_000;
 const MAX_OPEN_REQUESTS: usize = 10;
 const LOG_BYTES: usize = 8 * 1024;
 const LOG_LINES: usize = 50;
-/// A request is opened without its log if that takes longer: its node may be what is wrong.
+/// After this timeout the request is opened without the log, since the node itself may be the problem.
 const LOG_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn is_own(identity: &Identity, request: &HelpView) -> bool {
@@ -39,7 +39,7 @@ impl Call {
         }
     }
 
-    /// The caller's newest run. Replicas start by themselves, so they do not count.
+    /// Returns the caller's latest run, ignoring serving replicas, which start automatically.
     fn last_run(&self) -> Option<RunId> {
         self.app.driver.read(|state| {
             let mut runs = state.runs().values().rev();
@@ -56,7 +56,7 @@ impl Call {
         })
     }
 
-    /// Reads a run through the ordinary handlers, and so with the caller's own rights.
+    /// Snapshots a run through the regular handlers, so that the caller's permissions apply.
     async fn snapshot_run(&self, id: RunId) -> Result<HelpRun, ApiError> {
         let name = self.app.driver.read(|state| {
             handlers::visible_run(state, &self.identity, id).map(|run| run.spec.name.clone())
@@ -81,7 +81,7 @@ impl Call {
         })
     }
 
-    /// The platform sends it: it is not a second change by the caller.
+    /// Sends a notification as the leader, so that it is not attributed to the caller as a second change.
     async fn notify_of_help(
         &self,
         key: String,
@@ -172,7 +172,7 @@ pub async fn ask(
     if body.dry_run {
         return Ok(Json(request));
     }
-    // Each step changes nothing the second time, so a repeated call completes one that was interrupted.
+    // Each step is idempotent, so a retry completes an interrupted request.
     request.id = call
         .change_support(&idempotency_key, ChangeSupport::OpenRequest(id))
         .await?;
@@ -192,7 +192,7 @@ pub async fn ask(
             FrictionCause::AskedTeam,
         );
     }
-    // The log stays out of the message: it may hold secrets, and a chat channel has more readers.
+    // Omit the log: it may contain secrets, and a chat channel has a wider audience.
     let run_summary = request.run.as_ref().map(|run| {
         format!(
             "{} {}: {}\n",
@@ -216,7 +216,7 @@ pub async fn ask(
     Ok(Json(request))
 }
 
-/// Which requests.
+/// Filter for listing help requests.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HelpQuery {

@@ -1,4 +1,4 @@
-//! The directory of engineers, what is kept of one person, and the manual entries of the adoption report.
+//! Handlers for the engineer directory, per-person records, and manual entries in the adoption report.
 
 use super::adoption_report::current_time_us;
 use crate::server::{ApiError, App, Call, IdempotencyKey};
@@ -44,7 +44,7 @@ fn parse_person(row: PersonRow, zone: &TimeZone) -> Result<ListedPerson, ApiErro
         },
         stay: Tenure {
             since_us: joined.map_or(0, |day| start_us(day, zone)),
-            // Personnel systems write 9999-12-31 for no end, and that day has no next one.
+            // HR systems use 9999-12-31 for "no end date", which has no following day.
             until_us: left
                 .and_then(|day| day.tomorrow().ok())
                 .map(|day| start_us(day, zone)),
@@ -137,7 +137,7 @@ pub async fn import(
     }))
 }
 
-/// How a person is removed.
+/// Options for removing a person.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RemoveQuery {
@@ -197,7 +197,7 @@ pub async fn show(
 /// GET /v1/whoami/record.
 pub async fn show_own(Call { app, identity }: Call) -> Result<Json<PersonRecord>, ApiError> {
     let user = &identity.user;
-    // The reports know people by name alone, and users of two tenants may have one name. An account's name is unique.
+    // Reports identify people only by name, which two tenants may share. SSO account names are unique.
     let is_unique = app
         .driver
         .read(|state| state.account(user).is_ok() || identity.has_unique_name(state));

@@ -1,8 +1,8 @@
-//! Content-addressed bytes: packed folders, artifacts, weights.
+//! Handlers for content-addressed blobs: packed folders, artifacts and weights.
 //!
-//! Knowing the hash of a blob gives no right to read it. A tenant can read the blobs that it has uploaded, and those to
-//! which its visible runs and models refer. A tenant must therefore upload the whole content of every blob to which it
-//! refers, even if the store has it: else a reference alone would give access to the blobs of others.
+//! Knowing a blob's hash does not grant access. A tenant can read blobs that it uploaded or that its visible runs and
+//! models reference. It must therefore upload every blob it references, even if the store already has it; otherwise a
+//! reference would expose other tenants' blobs.
 
 use super::permissions::may_see_unshared_run;
 use crate::server::streaming::OctetStream;
@@ -18,7 +18,7 @@ use platform_spec::{MAX_BLOB_BYTES, Role, TenantName, is_sha256};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 
-/// Largest list of files, and largest requirements file, that the server writes for a run.
+/// Maximum size of a server-generated file list or requirements file.
 const MAX_GENERATED_BYTES: u64 = 16 * 1024 * 1024;
 
 pub(crate) fn check_address(sha256: &str) -> Result<(), ApiError> {
@@ -32,21 +32,20 @@ pub(crate) fn check_address(sha256: &str) -> Result<(), ApiError> {
     }
 }
 
-/// The SHA-256 of bytes, as an address.
+/// Returns the content address of `bytes`: their SHA-256 in hex.
 pub fn address(bytes: &[u8]) -> String {
     let digest = Sha256::digest(bytes);
     digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A list of files, as nodes read it.
+/// Serializes a file list in the format that agents read.
 pub fn encode_file_list(files: Vec<Artifact>) -> Bytes {
     serde_json::to_vec(&FileList { files })
         .map(Bytes::from)
         .unwrap_or_default()
 }
 
-/// GET and HEAD /v1/blobs/{sha256}. The error for a blob that the caller may not read is the same as for one that does
-/// not exist.
+/// GET and HEAD /v1/blobs/{sha256}. A blob that the caller may not read is reported as not found.
 pub async fn get(
     Call { app, identity }: Call,
     Path(sha256): Path<String>,
@@ -54,8 +53,8 @@ pub async fn get(
 ) -> Result<OctetStream, ApiError> {
     check_address(&sha256)?;
     let is_readable = if method == Method::HEAD {
-        // Clients ask this before an upload. If the database is unavailable, the answer is no and they upload again, so
-        // that runs can still be submitted.
+        // Clients send HEAD before uploading. If the database is down, report the blob as missing: they upload it
+        // again and can still submit runs.
         app.may_read_blob(&identity, &sha256).await.unwrap_or(false)
             && app.blobs.exists(&sha256).await?
     } else {
@@ -101,7 +100,7 @@ pub async fn put(
 }
 
 impl App {
-    /// Stores what the server has written for a run, and returns its address.
+    /// Stores a server-generated file and returns its address.
     pub(crate) async fn store_small(&self, bytes: &Bytes) -> Result<String, BlobError> {
         let sha256 = address(bytes);
         if !self.blobs.exists(&sha256).await? {
@@ -111,8 +110,7 @@ impl App {
         Ok(sha256)
     }
 
-    /// Records that a tenant has uploaded a blob. The record is a blob itself, with content that only coordinators can
-    /// create, so that it is replicated and backed up like the others.
+    /// Records a tenant's upload as an unforgeable receipt. The receipt is a blob, so it is replicated and backed up.
     async fn record_upload(&self, tenant: &TenantName, sha256: &str) -> Result<(), BlobError> {
         let receipt = self.cipher.receipt(tenant, sha256);
         let bytes =
@@ -149,8 +147,7 @@ impl App {
         })
     }
 
-    /// Whether the caller may read a blob, if it exists. Does not cover packages, for which all runs have to be
-    /// searched.
+    /// Whether the caller may read a blob. Excludes source packages, which require a scan of all runs.
     async fn may_read_blob(&self, identity: &Identity, sha256: &str) -> Result<bool, ApiError> {
         // Not `has_uploaded`, which copies to a majority: reads must work while other disks are full.
         let receipt = address(&self.cipher.receipt(&identity.tenant, sha256));
@@ -183,7 +180,7 @@ impl App {
         }))
     }
 
-    /// Returns the blobs to which the caller may not refer.
+    /// Returns the blobs among `hashes` that the caller may not reference.
     pub(crate) async fn inaccessible_blobs(
         &self,
         identity: &Identity,

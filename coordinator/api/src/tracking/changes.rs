@@ -16,7 +16,7 @@ const MAX_AUDITED_CHARS: usize = 1_024;
 /// Names and values for an audit entry. Values of tags and descriptions are left out, because they may hold secrets.
 pub type Details<'a> = &'a [(&'a str, &'a str)];
 
-/// Something in the tracking database that has an owner.
+/// An owned object in the tracking database, such as a run, experiment or model.
 #[derive(Debug, Clone)]
 pub struct Resource {
     /// Name in errors and in the audit log.
@@ -25,12 +25,12 @@ pub struct Resource {
     pub user: String,
     /// The owner's tenant.
     pub users_tenant: String,
-    /// The tenant that it belongs to.
+    /// The tenant that the resource belongs to.
     pub tenant: String,
 }
 
 impl Resource {
-    /// Something that a user has created in their own tenant.
+    /// Creates a resource that belongs to its owner's tenant.
     pub fn new(name: impl Into<String>, user: &str, tenant: &str) -> Self {
         Self {
             name: name.into(),
@@ -42,7 +42,7 @@ impl Resource {
 }
 
 impl Call {
-    /// The owner of a tracked run: whoever submitted it, or else whoever first logged to it.
+    /// Returns a tracked run's ownership. The owner is its submitter, or else the first user who logged to it.
     pub fn run_resource(&self, run: &RunSummary) -> Resource {
         self.submitted_resource(&run.run).unwrap_or_else(|| {
             // The first release recorded no tenant.
@@ -61,12 +61,12 @@ impl Call {
         })
     }
 
-    /// The owner of a submitted run, which the database may not know yet.
+    /// Returns the ownership of a submitted run, which may not be in the database yet.
     pub fn submitted_resource(&self, tracked: &str) -> Option<Resource> {
         let id = platform_run(tracked)?;
         self.app.driver.read(|state| {
             let run = state.runs().get(&id)?;
-            // A run's own token has the run's tenant, also if an administrator of another one submitted it.
+            // A run token has the run's tenant, even if an administrator from another tenant submitted the run.
             let users_tenant = match self.identity.run() == Some(id) {
                 true => &run.tenant,
                 false => run.submitter_tenant(),
@@ -153,7 +153,7 @@ impl Call {
         result
     }
 
-    /// Audits that a stored file gets other content.
+    /// Audits the replacement of an artifact, unless its content is unchanged.
     pub async fn audit_replacement(
         &self,
         subject: &str,

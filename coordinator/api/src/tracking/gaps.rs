@@ -1,11 +1,11 @@
-//! Whether the books are whole, for every report that reads them.
+//! Detects records missing from the database, so that reports can be flagged as incomplete.
 
 use crate::server::{ApiError, App};
 use axum::Json;
 use platform_proto::http::{MissingRecords, ReportWithGaps};
 
 impl App {
-    /// A report about the time since `since_us`, with what the books lack of it.
+    /// Wraps a report with a description of any records missing since `since_us`.
     pub(crate) async fn with_gaps<T>(
         &self,
         since_us: u64,
@@ -15,7 +15,7 @@ impl App {
         Ok(Json(ReportWithGaps { report, missing }))
     }
 
-    /// An error that says that something is not in the database, with the reason it may not be there.
+    /// Adds a hint to a not-found error if the database is incomplete.
     pub(crate) async fn with_gap_hint(&self, error: ApiError) -> ApiError {
         match self.missing_records(0).await {
             Ok(Some(missing)) if missing.other_coordinators => error.hint(
@@ -27,7 +27,7 @@ impl App {
     }
 
     async fn missing_records(&self, since_us: u64) -> Result<Option<MissingRecords>, ApiError> {
-        // The state first: what it has forgotten by then, the books have had.
+        // Read the state first: every record that has left the outbox by then was already exported.
         let acknowledged = self.driver.read(|state| {
             let waiting = state.outbox().len() as u64;
             state.outbox_sequence().saturating_sub(waiting)

@@ -26,7 +26,7 @@ const MAX_PAGE_SIZE: u32 = 1_000;
 const DEFAULT_POINTS: usize = 1_000;
 const MAX_POINTS: usize = store::MAX_SERIES_POINTS;
 
-/// POST /v1/tracking/{run}/journal. The SDK uses it outside the platform, and `platform sync`.
+/// POST /v1/tracking/{run}/journal. Used by `platform sync`, and by the SDK outside the platform.
 pub async fn append(
     call: Call,
     Path(tracked): Path<String>,
@@ -107,11 +107,11 @@ pub async fn append(
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AppendQuery {
-    /// Id of the process that has written the records: `w-` and 16 hexadecimal digits, made up at its start.
+    /// Id of the writing process: `w-` and 16 hexadecimal digits, generated when it starts.
     writer: String,
 }
 
-/// A search, and the page of it.
+/// Filter, sort order and page of a tracked run search.
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ListQuery {
@@ -120,19 +120,19 @@ pub struct ListQuery {
     /// milliseconds). Comparisons are `=`, `!=`, `<`, `<=`, `>`, `>=`, `like`, `ilike`, `in` and `is null`.
     #[serde(rename = "where")]
     filter: Option<String>,
-    /// Fields to sort by, with commas between them: `metrics.val_loss`, or `metrics.accuracy desc`. Absent: newest first.
+    /// Comma-separated sort fields, such as `metrics.val_loss` or `metrics.accuracy desc`. Defaults to newest first.
     sort: Option<String>,
     /// Only runs of this array.
     array: Option<String>,
     /// Whether to return parameters and metrics, too.
     #[serde(default)]
     details: bool,
-    /// Most runs to return.
+    /// Maximum number of runs to return.
     #[schemars(range(min = 1, max = MAX_PAGE_SIZE), extend("default" = DEFAULT_PAGE))]
     limit: Option<u32>,
-    /// `next` of the page before, with the same filter and order.
+    /// Pagination cursor: `next` from the previous page, with the same filter and order.
     after: Option<String>,
-    /// Only runs before this one: the last of the page before.
+    /// Only runs before this one, usually the last run of the previous page.
     before: Option<String>,
 }
 
@@ -164,7 +164,7 @@ impl ListQuery {
     }
 }
 
-/// Where the page behind this one begins: how many runs to pass over, and the newest that counts.
+/// Encodes the next page's cursor: the number of runs to skip, and the newest run included in the search.
 pub fn next_cursor(
     search: &store::search::RunSearch,
     found: &store::search::SearchPage,
@@ -173,7 +173,7 @@ pub fn next_cursor(
     found.has_more.then(|| format!("{skip}.{}", found.newest))
 }
 
-/// Reads what [`next_cursor`] has written.
+/// Parses a cursor from [`next_cursor`].
 pub fn parse_cursor(text: &str) -> Result<(usize, i64), ApiError> {
     let cursor = text
         .split_once('.')
@@ -254,8 +254,8 @@ pub async fn show(
     Ok(Json(run))
 }
 
-/// When and how the run of the platform has ended, if its script has not closed the tracked run: it was killed. Known once
-/// the run is not tried again and its node has sent all records, for the script may have closed it with a better reason.
+/// Returns when and how a run ended, if its script was killed before closing the tracked run. Returns `None` while
+/// retries or uploads are pending, since the script may have recorded a more specific reason.
 pub fn inferred_end<'a>(
     app: &App,
     state: &'a Replicated,
@@ -270,7 +270,7 @@ pub fn inferred_end<'a>(
     Some((attempt.ended_us?, attempt.end.as_ref()?))
 }
 
-/// Closes the tracked run of a killed script with the end of its run.
+/// Marks the tracked run of a killed script as ended, using the outcome of its platform run.
 pub(crate) fn with_inferred_end(app: &App, state: &Replicated, tracked: TrackedRun) -> TrackedRun {
     match inferred_end(app, state, &tracked.run, &tracked.status) {
         Some((ended_us, end)) => closed_by(tracked, ended_us, end),
@@ -294,7 +294,7 @@ fn closed_by(tracked: TrackedRun, ended_us: u64, end: &RankEnd) -> TrackedRun {
 pub struct SeriesQuery {
     /// Name of the metric.
     key: String,
-    /// Most values to return. A longer series is thinned out.
+    /// Maximum number of points to return. Longer series are downsampled.
     #[schemars(range(min = 2, max = MAX_POINTS), extend("default" = DEFAULT_POINTS))]
     max_points: Option<usize>,
 }
@@ -356,7 +356,7 @@ pub async fn model(
     model_view(&app, &identity, model).await.map(Json)
 }
 
-/// Newest point of each series.
+/// Converts the latest point of each metric to its HTTP form.
 pub fn latest_view(latest: BTreeMap<String, store::LatestPoint>) -> BTreeMap<String, MetricLatest> {
     latest
         .into_iter()

@@ -1,5 +1,5 @@
-//! What ended runs have recorded and their nodes still have to send: files, metrics, models and logs. A run ends, and
-//! gives its GPUs back, without waiting for that; whoever reads what it recorded is told, or waits here.
+//! Tracks files, metrics, models and logs that nodes have yet to upload for finished runs. A run releases its GPUs
+//! without waiting for these uploads, so readers must either report them as pending or wait.
 
 use crate::server::{ApiError, App};
 use coordinator_core::nodes::Node;
@@ -9,13 +9,13 @@ use platform_proto::http::UnsentView;
 use platform_spec::{NodeName, RankKey, RunId};
 use std::time::Duration;
 
-/// Most runs have sent everything within seconds.
+/// How long after a run ends to assume pending uploads if its node has not reported. Most take seconds.
 const RECENT_WINDOW_US: u64 = 600 * 1_000_000;
-/// Nobody tells that the tracking store has gone.
+/// Poll interval for tracking store outages, which send no notification.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The nodes that have something of the last attempt of an ended run. A coordinator that has just begun to lead has not
-/// heard from all of them: until it has, they may have something of runs that ended lately. Of lost ones the log tells.
+/// Returns the nodes with pending uploads for a finished run's last attempt. For recent runs, this includes nodes that
+/// have not yet reported to a new leader. For lost nodes, the replicated state is used.
 fn uploading_nodes<'a>(
     app: &'a App,
     state: &'a State,
@@ -51,7 +51,7 @@ pub fn is_lost(state: &State, node: &NodeName) -> bool {
     state.nodes().get(node).is_none_or(Node::is_lost)
 }
 
-/// The same as clients read it.
+/// Lists a run's pending uploads by node.
 pub fn view(app: &App, state: &State, id: RunId) -> Vec<UnsentView> {
     let run = state.runs().get(&id).into_iter();
     run.flat_map(|run| uploading_nodes(app, state, run))
@@ -62,13 +62,12 @@ pub fn view(app: &App, state: &State, id: RunId) -> Vec<UnsentView> {
         .collect()
 }
 
-/// Whether a node is still to send something that an ended run recorded. Lost nodes do not count.
+/// Whether a finished run has pending uploads on a node that is not lost.
 pub fn is_uploading(app: &App, state: &State, run: &Run) -> bool {
     uploading_nodes(app, state, run).any(|node| !is_lost(state, node))
 }
 
-/// Waits until the nodes have sent all that these runs recorded. Neither a node that is lost is waited for, nor a tracking
-/// store that is away.
+/// Waits for these runs' uploads. Ignores lost nodes, and returns early if the tracking store is down.
 pub async fn wait_for_uploads(
     app: &App,
     runs: impl Fn(&State) -> Vec<RunId>,

@@ -5,12 +5,12 @@ use coordinator_core::state::State as Replicated;
 use coordinator_tracking as store;
 use platform_spec::{Role, RunId};
 
-/// The run of the platform to which a tracked run belongs.
+/// Returns the submitted run that a tracked run belongs to, if any.
 pub fn platform_run(tracked: &str) -> Option<RunId> {
     tracked.split('.').next()?.parse().ok()
 }
 
-/// Refuses a text that cannot be the id of a tracked run.
+/// Validates a tracked run id.
 pub fn check_tracked_name(tracked: &str) -> Result<(), ApiError> {
     if store::is_tracked_run(tracked) {
         Ok(())
@@ -38,7 +38,7 @@ pub fn may_see_run(state: &Replicated, identity: &Identity, run: &store::RunSumm
     is_shared || may_see_unshared_run(state, identity, &run.run, &run.user, &run.tenant)
 }
 
-/// [`sees`] for a run that is not shared, by id of the run, its user and the user's tenant.
+/// Like [`may_see_run`], but ignores sharing and takes the run's id, user and tenant.
 pub fn may_see_unshared_run(
     state: &Replicated,
     identity: &Identity,
@@ -60,7 +60,7 @@ pub fn may_see_unshared_run(
     }
 }
 
-/// Refuses a caller who may not see this tracked run.
+/// Loads a tracked run if it exists. Fails if the caller may not see it.
 pub async fn check_access(
     app: &App,
     identity: &Identity,

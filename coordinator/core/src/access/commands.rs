@@ -80,7 +80,7 @@ pub struct RevokeAccess {
 }
 
 impl RevokeAccess {
-    /// Whether this user is the person. The name of an SSO account means one person in every tenant.
+    /// Whether `user` of `tenant` is the user being removed. SSO account names match in every tenant.
     pub fn applies_to(&self, state: &State, user: &UserName, tenant: &TenantName) -> bool {
         *user == self.user && (*tenant == self.tenant || state.account(user).is_ok())
     }
@@ -154,7 +154,7 @@ impl CommandHandler for RevokeAccess {
 pub struct CreateToken {
     /// BLAKE3 of the secret, hex.
     pub hash: String,
-    /// What it is for.
+    /// The token's user, tenant, role and expiry.
     pub token: Token,
 }
 
@@ -189,7 +189,7 @@ impl CommandHandler for CreateToken {
 /// Revoke a token.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RevokeToken {
-    /// Its id.
+    /// Id of the token.
     pub id: String,
 }
 
@@ -203,7 +203,7 @@ impl CommandHandler for RevokeToken {
     }
 }
 
-/// A newcomer takes a token of their own.
+/// Accept an invitation and create a token for the new user.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AcceptInvitation {
     /// Id of the invitation's token.
@@ -235,10 +235,10 @@ impl CommandHandler for AcceptInvitation {
     }
 }
 
-/// Somebody has logged in on a machine. It changes nothing: the audit keeps when people came.
+/// Record a login in the audit log. Changes no other state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteLogin {
-    /// Who.
+    /// The user who logged in.
     pub user: UserName,
 }
 

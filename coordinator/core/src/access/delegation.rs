@@ -1,7 +1,7 @@
-//! Delegated tokens: invitations, and tokens created by anybody but a platform administrator.
+//! Delegated tokens: invitations, and tokens not created by a platform administrator.
 //!
-//! A delegated token is valid only while its grantor has the rights that it needs. Expiry is not a log entry, so every
-//! use checks this. A revocation also marks the dependent tokens, so that they stay invalid if the grantor returns.
+//! A delegated token is valid only while its grantor has the required rights. Expiry is not a log entry, so this is
+//! checked on every use. Revocation also marks dependent tokens, so they stay invalid if the grantor returns.
 
 use super::types::{Grantor, Token};
 use crate::state::State;
@@ -17,7 +17,7 @@ const MAX_DELEGATED: usize = 1_000;
 type RevokedFilter<'a> = &'a dyn Fn(&Token) -> bool;
 
 impl Token {
-    /// The grantor. Invitations of earlier releases name theirs only in `created_by`.
+    /// Returns the grantor. Invitations from earlier releases record it only in `created_by`.
     pub fn granted_by(&self) -> Option<Grantor> {
         if self.grantor.is_some() || self.role != Role::Invitation {
             return self.grantor.as_deref().cloned();
@@ -56,7 +56,7 @@ impl State {
         })
     }
 
-    /// Whether a token gives access at this time.
+    /// Whether the token grants access at `now_us`.
     pub fn is_valid(&self, token: &Token, now_us: u64) -> bool {
         token.is_active(now_us) && self.is_backed(token, now_us, &|_| false)
     }
@@ -112,7 +112,7 @@ impl State {
             .collect()
     }
 
-    /// Ids of the `revoked` tokens, and of those that `user` has delegated and cannot back without them.
+    /// Returns the ids of the `revoked` tokens, and of the tokens delegated by `user` that depend on them.
     pub fn tokens_revoked_with(
         &self,
         user: &UserName,
@@ -134,7 +134,7 @@ impl State {
         }
     }
 
-    /// Revokes the tokens that this user has delegated and no longer backs.
+    /// Revokes the tokens delegated by `user` for which the user no longer has the rights.
     pub(crate) fn revoke_orphans(&mut self, user: &UserName) {
         if self.rules() >= INTEGRITY_LEVEL {
             let orphans = self.tokens_revoked_with(user, self.time_us, &|_| false);
@@ -176,7 +176,7 @@ impl State {
         })
     }
 
-    /// Rejects a token by which one person could act as another.
+    /// Rejects a token that would let one user impersonate another.
     fn check_user_name(&self, token: &Token) -> Result<(), Rejection> {
         let (name, grantor) = (&token.user, token.grantor.as_deref());
         if grantor.is_some_and(|one| one.user == *name && one.tenant == token.tenant) {
@@ -203,7 +203,7 @@ impl State {
         };
         let mut same_name = self.tokens_of(name);
         let is_free = if grantor.role == Role::TenantAdmin {
-            // Runs and schedules get rights by their user's name.
+            // Runs and schedules derive their rights from the user name.
             same_name.all(|one| one.role != Role::PlatformAdmin)
         } else {
             let is_service = |one: &Token| {

@@ -25,7 +25,7 @@ impl State {
         Ok(vec![Event::SettingsChanged])
     }
 
-    /// The newcomer chooses the name, which must be new: nobody takes over what another user has.
+    /// Creates a token for an invitee. The chosen user name must be unused, to prevent account takeover.
     pub(super) fn accept_invitation(
         &mut self,
         invitation: &str,

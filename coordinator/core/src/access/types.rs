@@ -3,24 +3,24 @@
 use platform_spec::{Role, TenantName, UserName};
 use serde::{Deserialize, Serialize};
 
-/// A bearer token, hashed.
+/// A bearer token. Only the hash of its secret is stored.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Token {
-    /// Shown in lists.
+    /// Public id, shown in listings.
     pub id: String,
-    /// Who it speaks for.
+    /// User that the token authenticates.
     pub user: UserName,
-    /// Tenant whose quota it uses.
+    /// Tenant whose quota is used.
     pub tenant: TenantName,
-    /// What it may do.
+    /// Granted role.
     pub role: Role,
-    /// When it was created.
+    /// Creation time.
     pub created_us: u64,
-    /// When it ends.
+    /// Expiry time, if any.
     pub expires_us: Option<u64>,
-    /// Withdrawn.
+    /// Whether the token was revoked.
     pub revoked: bool,
-    /// Who made it, as the actor of an entry: nobody agrees to a request of their own through it.
+    /// Actor who created the token. Used to prevent self-approval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created_by: Option<String>,
     /// Set for a delegated token, which is valid only while its grantor has access.
@@ -42,7 +42,7 @@ pub struct Grantor {
 }
 
 impl Token {
-    /// Whether it is neither revoked nor expired. `State::is_valid` also checks its grantor.
+    /// Whether the token is neither revoked nor expired. `State::is_valid` also checks the grantor.
     pub fn is_active(&self, now_us: u64) -> bool {
         !self.revoked && self.expires_us.is_none_or(|end| end > now_us)
     }

@@ -1,4 +1,4 @@
-//! What is asked of arrays of runs.
+//! Commands that submit and cancel arrays.
 
 use crate::audit::{Record, spec_record};
 use crate::state::{ApplyResult, CommandHandler, Event, State};
@@ -8,15 +8,15 @@ use serde::{Deserialize, Serialize};
 /// Queue an array of runs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SubmitArray {
-    /// What every element is, as submitted; resolved in `apply`.
+    /// Spec shared by all elements, as submitted. Resolved in `apply`.
     pub spec: Box<WorkloadSpec>,
-    /// Which elements.
+    /// Element indexes, parameters and concurrency limit.
     pub request: Box<ArrayRequest>,
     /// Tenant of the submitter.
     pub tenant: TenantName,
     /// Submitter.
     pub user: UserName,
-    /// Role of the submitter's token; absent in entries written before priorities had classes.
+    /// Role of the submitter's token. `None` in entries that predate priority classes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<Role>,
 }
@@ -59,9 +59,9 @@ impl CommandHandler for SubmitArray {
 /// Stop every run of an array that has not ended.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CancelArray {
-    /// Array.
+    /// Array to cancel.
     pub array: ArrayId,
-    /// Why.
+    /// Cancellation reason.
     pub reason: Option<String>,
 }
 

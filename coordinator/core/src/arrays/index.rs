@@ -4,52 +4,52 @@ use crate::runs::RunOutcome;
 use platform_spec::RunId;
 use std::collections::BTreeSet;
 
-/// How far an array is.
+/// Element counts and accumulated cost of an array.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ArrayProgress {
-    /// Elements that wait for others of it, or for what the array follows; first to last.
+    /// Elements waiting for a concurrency slot or for the array's dependencies.
     pub(super) held: BTreeSet<RunId>,
-    /// Elements that are queued or alive.
+    /// Number of queued or active elements.
     pub(super) released: u32,
-    /// Elements that have ended, by how.
+    /// Number of ended elements, by outcome.
     succeeded: u32,
     failed: u32,
     pub(super) cancelled: u32,
-    /// When the last of them ended.
+    /// Latest end time of any element.
     last_end_us: u64,
-    /// What its released members have cost, in millionths of the currency.
+    /// Cost of released ranks, in millionths of the currency.
     pub(super) cost_micro: u64,
-    /// What they have held, in thousandths of devices times microseconds.
+    /// GPU time of released ranks, in milli-GPU microseconds.
     pub(super) gpu_milli_us: u128,
 }
 
 impl ArrayProgress {
-    /// Elements that are held.
+    /// Elements waiting for a concurrency slot or a dependency.
     pub fn held(&self) -> &BTreeSet<RunId> {
         &self.held
     }
 
-    /// Elements that are queued or alive.
+    /// Number of queued or active elements.
     pub fn released(&self) -> u32 {
         self.released
     }
 
-    /// Elements that have succeeded.
+    /// Number of succeeded elements.
     pub fn succeeded(&self) -> u32 {
         self.succeeded
     }
 
-    /// Elements that have failed.
+    /// Number of failed elements.
     pub fn failed(&self) -> u32 {
         self.failed
     }
 
-    /// Elements that were cancelled.
+    /// Number of cancelled elements.
     pub fn cancelled(&self) -> u32 {
         self.cancelled
     }
 
-    /// When the last of those that have ended did.
+    /// End time of the most recently ended element.
     pub fn last_end_us(&self) -> u64 {
         self.last_end_us
     }
@@ -59,17 +59,17 @@ impl ArrayProgress {
         self.held.is_empty() && self.released == 0
     }
 
-    /// Whether it can never be a success any more.
+    /// Whether any element failed or was cancelled.
     pub fn has_failures(&self) -> bool {
         self.failed + self.cancelled > 0
     }
 
-    /// Cost of what has been given back, in millionths of the currency.
+    /// Cost of released ranks, in millionths of the currency.
     pub fn cost_micro(&self) -> u64 {
         self.cost_micro
     }
 
-    /// What has been given back, in thousandths of devices times microseconds.
+    /// GPU time of released ranks, in milli-GPU microseconds.
     pub fn gpu_milli_us(&self) -> u128 {
         self.gpu_milli_us
     }

@@ -1,9 +1,7 @@
-//! Arrays: how many of their elements may be queued or alive, and how far each array is.
+//! Concurrency limits and progress of arrays.
 //!
-//! Elements beyond what an array may have at once are held in its own line, where no plan looks at
-//! them; one moves to the queue whenever another has ended. So the cap holds whatever a planner
-//! proposes: only what is queued can be placed. The lines are derived from the runs:
-//! [`State::reindex`] makes them anew.
+//! Elements over the limit are held outside the queue, and one is queued each time another ends. Only queued runs can
+//! be placed, so no plan can exceed the limit. [`State::reindex`] rebuilds the progress from the runs.
 
 use super::index::ArrayProgress;
 use super::types::Array;
@@ -26,17 +24,17 @@ impl State {
         &self.arrays
     }
 
-    /// How far an array is.
+    /// Returns the progress of an array.
     pub fn array_progress(&self, array: ArrayId) -> Option<&ArrayProgress> {
         self.derived.array_progress.get(&array)
     }
 
-    /// The elements of an array, first to last.
+    /// Returns the elements of an array, in order.
     pub fn elements(&self, array: &Array) -> impl Iterator<Item = &Run> {
         self.runs.range(array.runs()).map(|(_, run)| run)
     }
 
-    /// The elements of an array that hold devices, first to last.
+    /// Returns the elements of an array that hold devices, in order.
     pub fn active_elements(&self, array: &Array) -> impl Iterator<Item = &Run> {
         self.derived
             .active
@@ -44,7 +42,7 @@ impl State {
             .filter_map(|id| self.runs.get(id))
     }
 
-    /// What an array that is charged to this tenant would be admitted as, or why it is refused.
+    /// Runs admission for an array charged to `tenant`, without changing the state.
     pub fn admit_array(
         &self,
         tenant: &TenantName,
@@ -105,7 +103,7 @@ impl State {
         }])
     }
 
-    /// Queues held elements as far as the array may have them, when it waits for nothing else.
+    /// Queues held elements up to the concurrency limit, once the array's dependencies are met.
     pub(crate) fn release_elements(&mut self, id: ArrayId) -> Vec<RunId> {
         let mut released = Vec::new();
         let Some(array) = self.arrays.get(&id) else {
@@ -130,8 +128,7 @@ impl State {
         released
     }
 
-    /// Whether an array waits for what it follows. Asked of its first held element, for they all
-    /// follow the same.
+    /// Whether the array has unmet dependencies. All elements share them, so only the first held one is checked.
     pub fn array_awaits_dependencies(&self, array: &Array) -> bool {
         self.derived
             .array_progress
@@ -141,8 +138,8 @@ impl State {
             .is_some_and(|run| self.unmet_dependencies(&run.spec).next().is_some())
     }
 
-    /// An element has ended, and was counted among those released until now: the next takes its place.
-    /// Says what of the array has ended or can never be a success any more.
+    /// Counts an ended element and queues the next one. Also returns the array's id if the array has just finished or
+    /// had its first failure.
     pub(crate) fn on_element_ended(&mut self, id: RunId) -> (Vec<Event>, Option<ArrayId>) {
         let Some((array, outcome, at_us)) = self.runs.get(&id).and_then(|run| match &run.phase {
             RunPhase::Ended { outcome, at_us } => {
@@ -156,7 +153,7 @@ impl State {
             return (Vec::new(), None);
         };
         let had_failures = progress.has_failures();
-        // One that was held has not been released.
+        // Held elements are not counted in `released`.
         let none_is_held = if progress.held.remove(&id) {
             progress.held.is_empty()
         } else {
@@ -219,7 +216,7 @@ impl State {
         Ok(events)
     }
 
-    /// Ends every element that is held or queued, and says which.
+    /// Cancels and returns all held and queued elements.
     pub(crate) fn end_waiting_elements(
         &mut self,
         array: &Array,
@@ -255,7 +252,7 @@ impl State {
         waiting.into_iter().map(Submission::Run).collect()
     }
 
-    /// What a member of an element held has been given back.
+    /// Adds the ledger rows of a released rank to its array's totals.
     pub(crate) fn count_element_cost(&mut self, id: RunId, rows: &[LedgerRow]) {
         let progress = self
             .runs
@@ -268,8 +265,7 @@ impl State {
         }
     }
 
-    /// Makes the lines anew from the runs, and lets elements share their specification again: it is
-    /// stored with each of them.
+    /// Rebuilds array progress from the runs, and deduplicates the spec, which a snapshot stores per element.
     pub(crate) fn reindex_arrays(&mut self) {
         self.derived.array_progress.clear();
         for array in self.arrays.values() {
@@ -310,8 +306,8 @@ impl State {
         }
     }
 
-    /// I6: no array has more at once than it may, holds any for nothing, or counts wrongly.
-    /// `fresh` is this state with what is derived made anew.
+    /// Checks I6: arrays respect their concurrency limits, hold no element needlessly, and have correct counts. `fresh`
+    /// is a reindexed copy of this state.
     pub(crate) fn check_array_invariants(&self, fresh: &Self) -> Vec<String> {
         let mut violations = self.array_violations();
         if fresh.derived.array_progress != self.derived.array_progress {

@@ -4,31 +4,31 @@ use crate::runs::Run;
 use platform_spec::{ArrayId, RunId, TenantName, UserName};
 use serde::{Deserialize, Serialize};
 
-/// An array that was admitted. What its elements share they hold themselves.
+/// An admitted array. The shared spec is stored in its elements.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Array {
     /// Id.
     pub id: ArrayId,
     /// Tenant that is charged.
     pub tenant: TenantName,
-    /// Who submitted it.
+    /// Submitter.
     pub user: UserName,
     /// Number of elements.
     pub size: u32,
-    /// Elements that may be queued or alive at once; absent: all.
+    /// Maximum number of queued or active elements. `None` means unlimited.
     pub most_alive: Option<u32>,
-    /// Tenant of who submitted it, where that is not the one charged.
+    /// Submitter's tenant, if different from the charged tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home: Option<TenantName>,
 }
 
 impl Array {
-    /// The tenant of who submitted it.
+    /// Returns the submitter's tenant.
     pub fn submitter_tenant(&self) -> &TenantName {
         self.home.as_ref().unwrap_or(&self.tenant)
     }
 
-    /// The runs of its elements, first to last.
+    /// Returns the range of the elements' run ids.
     pub fn runs(&self) -> std::ops::Range<RunId> {
         let first = self.id.first_run();
         first..RunId(first.0.saturating_add(u64::from(self.size)))

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 /// Adds an entry to the audit log, and changes nothing else.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AuditChange {
-    /// For example `model.delete`.
+    /// Audit action, such as `model.delete`.
     pub action: String,
-    /// What is changed.
+    /// The changed object.
     pub subject: String,
     /// Names and values for the entry.
     pub details: Vec<(String, String)>,

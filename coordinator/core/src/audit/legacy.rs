@@ -1,6 +1,6 @@
-//! The details of audit entries as releases before [`AUDIT_RECORDS_LEVEL`](platform_spec::AUDIT_RECORDS_LEVEL) wrote
-//! them: text, in part by `Debug`. Their logs are replayed, and their coordinators may stand beside this one, so every
-//! byte stays. Commands and settings of later releases have no text here.
+//! The text format of audit details before [`AUDIT_RECORDS_LEVEL`](platform_spec::AUDIT_RECORDS_LEVEL). Old logs are
+//! replayed and old coordinators may be in the cluster, so the output must stay byte-identical. Newer commands and
+//! settings are omitted.
 
 use crate::commands::{
     Autoscale, Cancel, CancelArray, Command, Consent, Cordon, CreateJoinToken, CreateTenant,
@@ -15,7 +15,7 @@ use platform_spec::{
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-/// Longest detail: a batch of reports names its members until here.
+/// Longer details, such as large report batches, are truncated.
 const MAX_DETAIL_BYTES: usize = 2_000;
 
 fn submit_detail(
@@ -41,7 +41,7 @@ fn submit_detail(
                 .try_for_each(|dependency| write!(text, " after={dependency}"))
         })
         .and_then(|()| match (&spec.priority_class, role) {
-            // Entries from before there were classes keep the words that they were chained with.
+            // Entries that predate priority classes must keep the text they were hashed with.
             (None, None) => Ok(()),
             (class, role) => write!(
                 text,
@@ -59,15 +59,15 @@ fn submit_detail(
         })
 }
 
-/// The whole policy by `Debug`, without the settings of later releases, and without the last ones where nobody has
-/// changed them. A test holds every byte, so a setting that is renamed needs its former name here.
+/// Formats the policy with `Debug`, omitting newer settings and trailing ones that have their defaults. A snapshot test
+/// pins the output, so a renamed setting needs its former name here.
 fn policy_text(policy: &Policy) -> String {
     if let Some(image) = &policy.default_image {
         let others = Policy {
             default_image: None,
             ..policy.clone()
         };
-        // In front, for what is long is cut.
+        // Goes first, because long details are truncated.
         return format!("default_image={image:?} {}", policy_text(&others));
     }
     let known = Policy {
@@ -75,7 +75,7 @@ fn policy_text(policy: &Policy) -> String {
         ..policy.clone()
     };
     let text = format!("{known:?}");
-    // These packages are the first setting of the later releases.
+    // Newer settings start at this field.
     let later = text.find(", default_image: None, package_indexes: {}");
     let text = &text[..later.unwrap_or(text.len())];
     let health = format!(", health: {:?}", HealthPolicy::default());
@@ -92,7 +92,7 @@ fn policy_text(policy: &Policy) -> String {
     }
 }
 
-/// Defaults and limits of deployments by `Debug`, as they were when these texts were written.
+/// Formats the serving policy as `Debug` did in the earlier releases.
 fn serving_text(policy: &ServingPolicy) -> String {
     #[derive(Debug)]
     #[expect(dead_code, reason = "they are written by Debug")]
@@ -123,7 +123,7 @@ fn serving_text(policy: &ServingPolicy) -> String {
     format!("{legacy:?}")
 }
 
-/// The detail of an entry about this command.
+/// Formats the audit detail of a command.
 pub(crate) fn detail(command: &Command) -> String {
     let mut text = String::new();
     let written = match command {

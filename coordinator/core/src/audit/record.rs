@@ -1,17 +1,17 @@
-//! What an audit entry keeps of a command beside its actor, action and subject.
+//! The JSON detail of an audit entry.
 //!
-//! It is JSON with the names and values that the command has, hashed as it is written. So it must come out the same on
-//! every coordinator: values are written in the order in which they are given, and no map without an order is used.
+//! The text is hashed as written, so it must be identical on every coordinator: values keep their insertion order, and
+//! unordered maps are never used.
 
 use platform_spec::{ModelName, Role, TenantName, UserName, WorkloadSpec};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Items of a list that an entry names; a plan may place thousands of runs.
+/// Lists are truncated to this length, because a plan may place thousands of runs.
 const MAX_LIST_ITEMS: usize = 50;
 
-/// Named values.
+/// Builder for the JSON detail of an audit entry.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Record(String);
 
@@ -23,7 +23,7 @@ impl Record {
         self.with_json(name, &value)
     }
 
-    /// Adds the first items of a list, and how many more there are.
+    /// Adds a truncated list, and the number of omitted items.
     #[must_use]
     pub fn with_list<T: Serialize>(self, name: &str, items: impl IntoIterator<Item = T>) -> Self {
         let mut items = items.into_iter();
@@ -43,7 +43,7 @@ impl Record {
         self
     }
 
-    /// As it is stored; empty where nothing was to be said.
+    /// Returns the JSON text, or an empty string if there are no values.
     pub fn into_text(mut self) -> String {
         if !self.0.is_empty() {
             self.0.push('}');
@@ -52,14 +52,13 @@ impl Record {
     }
 }
 
-/// A setting that was changed.
 #[derive(Serialize)]
 struct Change {
     from: Value,
     to: Value,
 }
 
-/// The settings that differ, each by its path: `serving.replicas`.
+/// Records the changed settings, keyed by path, such as `serving.replicas`.
 pub(crate) fn changes<T: Serialize>(before: &T, after: &T) -> Record {
     let [mut before, after] = [before, after].map(|settings| {
         let mut leaves = BTreeMap::new();
@@ -97,7 +96,7 @@ fn collect_leaves(path: String, value: Value, leaves: &mut BTreeMap<String, Valu
                 collect_leaves(path, value, leaves);
             }
         }
-        // An object is never stored as such: the order of its fields depends on how serde_json was built.
+        // Objects are flattened, because their field order depends on serde_json's features.
         Value::Array(items) if items.iter().any(Value::is_object) => {
             for (number, item) in items.into_iter().enumerate() {
                 collect_leaves(format!("{path}.{number}"), item, leaves);
@@ -109,12 +108,11 @@ fn collect_leaves(path: String, value: Value, leaves: &mut BTreeMap<String, Valu
     }
 }
 
-/// A release as the audit names it.
 pub(crate) fn release_subject(model: &ModelName, version: u64) -> String {
     format!("{model}/v{version}")
 }
 
-/// What the audit says of a submitted run. Its command may hold secrets, and is left out.
+/// Builds the audit record of a submitted run. Omits the command line, which may contain secrets.
 pub(crate) fn spec_record(
     spec: &WorkloadSpec,
     tenant: &TenantName,

@@ -5,10 +5,10 @@ use crate::audit::Record;
 use crate::state::{ApplyResult, CommandHandler, Event, State};
 use serde::{Deserialize, Serialize};
 
-/// Create a budget, or replace the one of its name; the state sets `created_us`.
+/// Create or replace a budget. `apply` sets `created_us`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SetBudget {
-    /// As it is to be.
+    /// New budget definition.
     pub budget: Box<Budget>,
 }
 
@@ -34,7 +34,7 @@ impl CommandHandler for SetBudget {
 /// Remove a budget.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RemoveBudget {
-    /// Its name.
+    /// Budget name.
     pub name: String,
 }
 

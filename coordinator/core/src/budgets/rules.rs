@@ -1,9 +1,8 @@
-//! Budgets in the replicated state: what each has spent, kept in step with every grant and release.
+//! Tracks budget spending on every grant and release.
 //!
-//! Each budget keeps one sum that grows in proportion to time, so that neither admission nor a plan
-//! looks at runs. It is counted anew, over every run that the state knows, only when the budget is
-//! set, a tenant moves or the time zone changes. What happens at a moment (a warning, the amount, the end of a period) is
-//! found by its moment and goes to the audit once.
+//! Each budget stores a total and a rate, so admission and scheduling never scan runs. A full recount happens only when
+//! the budget is set, a tenant moves or the time zone changes. Timed events (warning, exhaustion, end of period) are
+//! indexed by due time and processed once.
 
 use super::types::{Budget, BudgetAccount, BudgetEvent, BudgetMeter, BudgetScope, charge_micro};
 use super::validation;
@@ -14,9 +13,9 @@ use coordinator_admission::quotas::tenant_and_ancestors;
 use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{RankKey, RunId, TenantName, WorkloadSpec};
 
-/// Budgets in all: every team of a large company, for itself and for its projects.
+/// Enough for every team and project of a large company.
 const MAX_BUDGETS: usize = 1_000;
-/// Who stands in the audit for what happens by itself.
+/// Audit actor for timed budget events.
 const ACTOR: &str = "budgets";
 
 impl State {
@@ -25,7 +24,7 @@ impl State {
         self.budgets.accounts.values()
     }
 
-    /// The budget of this name.
+    /// Looks up a budget by name.
     pub fn budget(&self, name: &str) -> Result<&BudgetAccount, Rejection> {
         self.budgets
             .accounts
@@ -33,8 +32,7 @@ impl State {
             .ok_or_else(|| self.unknown_budget(name))
     }
 
-    /// The budgets that a run of this tenant draws on: its tenant's and those above it, and those of
-    /// its cost tags. A run without devices costs nothing and draws on none.
+    /// Returns the budgets of the tenant, its ancestors and the run's cost tags. CPU-only runs are free and have none.
     pub fn budgets_of<'a>(
         &'a self,
         tenant: &'a TenantName,
@@ -57,7 +55,7 @@ impl State {
             .filter_map(|name| self.budgets.accounts.get(name))
     }
 
-    /// Whether a spent budget keeps every run with devices of this tenant from starting.
+    /// Whether an exhausted budget blocks all new GPU runs of this tenant.
     pub fn is_tenant_budget_blocked(&self, tenant: &TenantName) -> bool {
         !self.budgets.accounts.is_empty()
             && tenant_and_ancestors(&self.tenants, tenant)
@@ -67,13 +65,13 @@ impl State {
                 .any(BudgetAccount::blocks_runs)
     }
 
-    /// Whether a spent budget keeps a run from starting (I13).
+    /// Whether an exhausted budget blocks the run from starting (I13).
     pub fn is_budget_blocked(&self, tenant: &TenantName, spec: &WorkloadSpec) -> bool {
         self.budgets_of(tenant, spec)
             .any(BudgetAccount::blocks_runs)
     }
 
-    /// What a spent budget answers a run that it keeps from starting.
+    /// Returns the rejection for a run that an exhausted budget blocks.
     pub fn budget_rejection(&self, tenant: &TenantName, spec: &WorkloadSpec) -> Option<Rejection> {
         let account = self
             .budgets_of(tenant, spec)
@@ -86,7 +84,7 @@ impl State {
         ))
     }
 
-    /// What the budgets that a run draws on warn of when it is submitted.
+    /// Returns the budget warnings to show when a run is submitted.
     pub fn budget_warnings(&self, tenant: &TenantName, spec: &WorkloadSpec) -> Vec<String> {
         self.budgets_of(tenant, spec)
             .filter(|account| account.meter.warned)
@@ -96,7 +94,7 @@ impl State {
             .collect()
     }
 
-    /// From now on that much less, and more, is charged each microsecond for a run.
+    /// Adjusts the per-microsecond charge rate of a run's budgets, starting at `at_us`.
     pub(crate) fn update_charge_rate(
         &mut self,
         tenant: &TenantName,
@@ -120,8 +118,7 @@ impl State {
         }
     }
 
-    /// Takes back what budgets have counted for a member of a last attempt between two moments, in which it held nothing:
-    /// that became known only now.
+    /// Refunds an interval during which a rank of the last attempt turned out not to hold its devices.
     pub(crate) fn refund_budgets(&mut self, key: RankKey, from_us: u64, until_us: u64) {
         let Some(run) = self.runs.get(&key.run) else {
             return;
@@ -149,7 +146,7 @@ impl State {
         }
     }
 
-    /// Lets happen what was due by a moment, each in its own order, and tells the audit.
+    /// Processes the budget events due by `until_us` in time order, and audits warnings and exhaustion.
     pub(crate) fn settle_budgets(&mut self, until_us: u64) {
         let audits_records = self.uses_json_audit();
         while let Some((due_us, name)) = self.budgets.due.first().cloned()
@@ -215,12 +212,12 @@ impl State {
         Ok(vec![Event::SettingsChanged])
     }
 
-    /// A tenant has moved: what it has spent counts where it is now.
+    /// Recounts tenant budgets after a tenant moves, so that its spending counts for its new ancestors.
     pub(crate) fn recount_tenant_budgets(&mut self) {
         self.recount_budgets(|budget| matches!(budget.scope, BudgetScope::Tenant(_)));
     }
 
-    /// Counts some budgets again, each in the period that the calendar gives it now.
+    /// Recounts the affected budgets for their current periods.
     pub(crate) fn recount_budgets(&mut self, is_affected: fn(&Budget) -> bool) {
         let affected: Vec<Budget> = self
             .budgets()
@@ -234,8 +231,7 @@ impl State {
         self.settle_budgets(self.time_us);
     }
 
-    /// The account that a budget would have if it were set now, with what was spent in its period
-    /// already; the same check answers a dry run.
+    /// Validates a budget and returns its account, including spending so far in the period. Also used for dry runs.
     pub fn preview_budget(&self, requested: &Budget) -> Result<BudgetAccount, Rejection> {
         validation::check(requested, &self.tenants)?;
         let known = self.budgets.accounts.get(&requested.name);
@@ -246,7 +242,7 @@ impl State {
             .allowed(format!("up to {MAX_BUDGETS}"))
             .hint("remove one with: platform budgets remove NAME"));
         }
-        // What is counted once goes on counting from its first day when only the amount changes.
+        // A one-off budget keeps its start time if its scope and period are unchanged.
         let created_us = known
             .map(|account| &account.budget)
             .filter(|known| (&known.scope, known.period) == (&requested.scope, requested.period))
@@ -257,7 +253,7 @@ impl State {
         }))
     }
 
-    /// The runs that wait and that an account would keep waiting, first submitted first.
+    /// Returns the queued runs that `account` would block, in submission order.
     pub fn runs_blocked_by(&self, account: &BudgetAccount) -> Vec<RunId> {
         if !account.budget.stop
             || account.meter.spent(self.time_us) < account.budget.amount_charge()
@@ -283,7 +279,7 @@ impl State {
             }
     }
 
-    /// Counts a budget over every run that the state knows.
+    /// Computes a budget's spending by scanning all runs.
     fn build_budget_account(&self, budget: Budget) -> BudgetAccount {
         let zone = &self.policy.time_zone;
         let mut meter = BudgetMeter::new(&budget, zone, self.time_us, 0, 0);
@@ -292,7 +288,7 @@ impl State {
         if let Some(known) = self.budgets.accounts.get(&budget.name)
             && known.meter.period_start_us == meter.period_start_us
         {
-            // What was told is not told again, unless it was no longer so in between.
+            // Do not notify again unless spending has dropped below the threshold.
             meter.warned = known.meter.warned && spent >= budget.warning_charge();
             meter.reached = known.meter.reached && spent >= budget.amount_charge();
         }
@@ -303,8 +299,7 @@ impl State {
         }
     }
 
-    /// What was charged to a scope since a moment, and what is charged for each microsecond now, by
-    /// the runs themselves, in charge units.
+    /// Scans the runs for a scope's spending since `since_us` and its current rate per microsecond, in charge units.
     pub(crate) fn charged_to(&self, scope: &BudgetScope, since_us: u64) -> (u128, u128) {
         let (mut spent, mut rate) = (0_u128, 0_u128);
         for run in self

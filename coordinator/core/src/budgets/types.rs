@@ -1,39 +1,39 @@
-//! Budgets, and the exact arithmetic of what each has spent.
+//! Budgets and exact spending arithmetic.
 
 use platform_spec::{DAY_US, Date, HOUR_US, TenantName, WHOLE_DEVICE_MILLI, Zone};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Charge units in a millionth of the currency. A charge unit is a thousandth of a device held for a
-/// microsecond at a price of a millionth for each GPU-hour: small enough that no sum is ever rounded.
+/// Charge units per millionth of the currency. One unit is one milli-GPU for one microsecond at a price of one
+/// millionth per GPU-hour, so sums never need rounding.
 pub const CHARGE_PER_MICRO: u128 = WHOLE_DEVICE_MILLI as u128 * HOUR_US as u128;
 
-/// A budget as it was set.
+/// A budget definition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Budget {
     /// Name.
     pub name: String,
-    /// Whose spending counts.
+    /// Tenant or cost tag that the budget covers.
     pub scope: BudgetScope,
-    /// What may be spent in a period, in millionths of the currency.
+    /// Limit per period, in millionths of the currency.
     pub amount_micro: u64,
-    /// How long, before counting begins anew.
+    /// Period after which spending resets.
     pub period: BudgetPeriod,
-    /// From this much of the amount on it warns, in percent.
+    /// Warning threshold, as a percentage of the amount.
     pub warn_at_percent: u32,
-    /// Whether no run starts once it is spent. What runs goes on.
+    /// Whether to block new runs once exhausted. Active runs continue.
     pub stop: bool,
-    /// When it was first set: what is counted once begins here.
+    /// Creation time, which is the start of a one-off budget's period.
     pub created_us: u64,
 }
 
-/// Whose spending counts.
+/// The runs that a budget covers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BudgetScope {
-    /// A tenant's, with all below it.
+    /// Runs of a tenant and its descendants.
     Tenant(TenantName),
-    /// Every run's that carries this cost tag.
+    /// Runs with this cost tag.
     Tag {
         /// Key.
         key: String,
@@ -51,22 +51,22 @@ impl std::fmt::Display for BudgetScope {
     }
 }
 
-/// A period of the calendar, in the platform's time zone.
+/// A calendar period in the platform's time zone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BudgetPeriod {
-    /// From Monday, as ISO 8601 has it.
+    /// Starts on Monday (ISO 8601).
     Week,
-    /// From its first day.
+    /// Starts on the first day of the month.
     Month,
-    /// From the first of January, April, July or October.
+    /// Starts on the first of January, April, July or October.
     Quarter,
-    /// From when the budget was set, without end.
+    /// Starts when the budget is created and never resets.
     Once,
 }
 
 impl BudgetPeriod {
-    /// As written in the API.
+    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Week => "week",
@@ -76,15 +76,15 @@ impl BudgetPeriod {
         }
     }
 
-    /// Reads [`Self::as_str`].
+    /// Parses the output of [`Self::as_str`].
     pub fn parse(text: &str) -> Option<Self> {
         [Self::Week, Self::Month, Self::Quarter, Self::Once]
             .into_iter()
             .find(|period| period.as_str() == text)
     }
 
-    /// When the period in which a moment lies begins and ends, in microseconds since 1970. Without an
-    /// end where the calendar has none: at once, and in the last of the year 9999.
+    /// Returns the start and end of the period containing `at_us`, in Unix microseconds. The end is `None` for `Once`
+    /// and for the last period of the year 9999.
     fn window(self, zone: &Zone, at_us: u64, created_us: u64) -> (u64, Option<u64>) {
         let date = zone.date(at_us);
         let (start_us, end_us) = match self {
@@ -113,52 +113,51 @@ impl BudgetPeriod {
     }
 }
 
-/// What has been spent of a budget in its period. Between changes it grows in proportion to time, so
-/// that nothing is counted run by run.
+/// Spending in a budget's current period, stored as a total and a rate to avoid scanning runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BudgetMeter {
-    /// Begin of the period, in microseconds since 1970.
+    /// Start of the period, in Unix microseconds.
     pub period_start_us: u64,
-    /// Its end.
+    /// End of the period, if any.
     pub period_end_us: Option<u64>,
     /// Spent in the period until `counted_us`, in charge units.
     spent: u128,
-    /// Until when `spent` is counted.
+    /// Time of the last update of `spent`.
     counted_us: u64,
-    /// Charge units for each microsecond from then on.
+    /// Charge units per microsecond since `counted_us`.
     rate: u128,
-    /// Its warning has been given in this period.
+    /// Whether the warning was issued in this period.
     pub warned: bool,
-    /// It has been found spent in this period.
+    /// Whether the budget was exhausted in this period.
     pub reached: bool,
 }
 
-/// Where a budget stands, and where it comes to at the present rate.
+/// A budget's spending, and its projection at the current rate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BudgetForecast {
     /// Spent in the period, in millionths of the currency.
     pub spent_micro: u64,
-    /// Spent by what is held now, for each hour.
+    /// Current spending per hour.
     pub rate_micro_per_hour: u64,
-    /// Spent at the end of the period if nothing starts or ends; absent without an end.
+    /// Projected spending at the end of the period. `None` if the period has no end.
     pub projected_micro: Option<u64>,
-    /// When the amount will be spent, if that is in the period and still to come.
+    /// Projected exhaustion time, if in the future and within the period.
     pub reached_us: Option<u64>,
 }
 
-/// Something that happens to a budget by itself.
+/// A timed budget event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BudgetEvent {
-    /// The warning is due.
+    /// Spending reaches the warning threshold.
     Warning,
-    /// The amount is spent.
+    /// Spending reaches the limit.
     Reached,
     /// The period is over.
     PeriodEnd,
 }
 
 impl BudgetMeter {
-    /// A meter for the period in which `at_us` lies, with what was spent in it so far.
+    /// Creates a meter for the period containing `at_us`.
     pub fn new(budget: &Budget, zone: &Zone, at_us: u64, spent: u128, rate: u128) -> Self {
         let (period_start_us, period_end_us) = budget.period.window(zone, at_us, budget.created_us);
         Self {
@@ -172,7 +171,7 @@ impl BudgetMeter {
         }
     }
 
-    /// Spent in the period by a moment within it, in charge units.
+    /// Returns the period's spending up to `at_us`, in charge units.
     pub fn spent(&self, at_us: u64) -> u128 {
         let at_us = at_us.min(self.period_end_us.unwrap_or(u64::MAX));
         let since_us = u128::from(at_us.saturating_sub(self.counted_us));
@@ -180,12 +179,12 @@ impl BudgetMeter {
             .saturating_add(self.rate.saturating_mul(since_us))
     }
 
-    /// Charge units for each microsecond.
+    /// Returns the rate, in charge units per microsecond.
     pub fn rate(&self) -> u128 {
         self.rate
     }
 
-    /// From a moment on that much more, or less, is charged for each microsecond.
+    /// Adjusts the rate, starting at `at_us`.
     pub fn change_rate(&mut self, at_us: u64, removed_rate: u128, added_rate: u128) {
         self.spent = self.spent(at_us);
         self.counted_us = at_us;
@@ -195,7 +194,7 @@ impl BudgetMeter {
             .saturating_sub(removed_rate);
     }
 
-    /// Less was spent than counted. What was told of it is told again when it comes true.
+    /// Subtracts `charge`, and re-arms the thresholds that are no longer reached.
     pub fn refund(&mut self, budget: &Budget, now_us: u64, charge: u128) {
         self.spent = self.spent(now_us).saturating_sub(charge);
         self.counted_us = now_us;
@@ -203,7 +202,7 @@ impl BudgetMeter {
         self.reached &= self.spent >= budget.amount_charge();
     }
 
-    /// What happens to it next, and when, if nothing changes until then.
+    /// Returns the next event and its time, assuming a constant rate.
     pub fn next_event(&self, budget: &Budget) -> Option<(u64, BudgetEvent)> {
         let end = self
             .period_end_us
@@ -216,14 +215,14 @@ impl BudgetMeter {
             .then(|| self.reached_at_us(budget.amount_charge()))
             .flatten()
             .map(|at_us| (at_us, BudgetEvent::Reached));
-        // What is crossed in the very moment in which the period ends belongs to the period.
+        // A threshold crossed exactly at the end of the period counts for that period.
         [warns, reached, end]
             .into_iter()
             .flatten()
             .min_by_key(|(at_us, _)| *at_us)
     }
 
-    /// The first moment by which so many charge units are spent, at this rate; in this period or not.
+    /// Returns when spending reaches `charge` at the current rate, ignoring the end of the period.
     pub fn reached_at_us(&self, charge: u128) -> Option<u64> {
         let missing = charge.saturating_sub(self.spent);
         if missing == 0 {
@@ -235,7 +234,7 @@ impl BudgetMeter {
         self.counted_us.checked_add(u64::try_from(wait_us).ok()?)
     }
 
-    /// Where it stands at a moment, and where it comes to if nothing starts or ends.
+    /// Returns the spending at `now_us` and its projection at the current rate.
     pub fn forecast(&self, budget: &Budget, now_us: u64) -> BudgetForecast {
         let spent = self.spent(now_us);
         let reached_us = self
@@ -252,7 +251,7 @@ impl BudgetMeter {
         }
     }
 
-    /// Begins the period in which a moment lies, which is at or after the end of this one.
+    /// Starts the period containing `at_us`, which must not precede the end of the current one.
     pub fn begin_period(&mut self, budget: &Budget, zone: &Zone, at_us: u64) {
         *self = Self::new(budget, zone, at_us, 0, self.rate);
         self.counted_us = self.period_start_us;
@@ -260,52 +259,51 @@ impl BudgetMeter {
 }
 
 impl Budget {
-    /// Its amount in charge units.
+    /// Returns the limit in charge units.
     pub fn amount_charge(&self) -> u128 {
         u128::from(self.amount_micro) * CHARGE_PER_MICRO
     }
 
-    /// From where on it warns, in charge units.
+    /// Returns the warning threshold in charge units.
     pub fn warning_charge(&self) -> u128 {
         self.amount_charge() / 100 * u128::from(self.warn_at_percent)
     }
 }
 
-/// Charge units as money: millionths of the currency, rounded down.
+/// Converts charge units to millionths of the currency, rounding down.
 pub fn charge_micro(charge: u128) -> u64 {
     u64::try_from(charge / CHARGE_PER_MICRO).unwrap_or(u64::MAX)
 }
 
-/// Money as people write it, rounded down to the cent: `12.50`.
+/// Formats an amount, rounded down to the cent: `12.50`.
 pub fn format_amount(micro: u64) -> String {
     format!("{}.{:02}", micro / 1_000_000, micro % 1_000_000 / 10_000)
 }
 
-/// Money with its currency: `12.50 EUR`.
+/// Formats an amount with its currency: `12.50 EUR`.
 pub fn format_money(micro: u64, currency: &str) -> String {
     format!("{} {currency}", format_amount(micro))
 }
 
-/// A budget and what has been spent of it.
+/// A budget and its spending.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct BudgetAccount {
-    /// As it was set.
+    /// Budget definition.
     pub budget: Budget,
-    /// What has been spent.
+    /// Spending in the current period.
     pub meter: BudgetMeter,
-    /// When something happens to it next; derived.
+    /// Time of the next event. Derived.
     #[serde(skip)]
     pub(crate) due_us: Option<u64>,
 }
 
 impl BudgetAccount {
-    /// Whether it keeps runs from starting.
+    /// Whether the budget blocks new runs.
     pub fn blocks_runs(&self) -> bool {
         self.budget.stop && self.meter.reached
     }
 
-    /// As it is once what has been crossed by a moment has been told: where it is only looked at, and
-    /// not set.
+    /// Marks the thresholds crossed by `at_us`. Used for previews, which process no events.
     pub fn with_thresholds_at(mut self, at_us: u64) -> Self {
         let spent = self.meter.spent(at_us);
         self.meter.warned |= spent >= self.budget.warning_charge();
@@ -314,13 +312,13 @@ impl BudgetAccount {
     }
 }
 
-/// Every budget, with whom each is about.
+/// All budgets, indexed by scope and due time.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Budgets {
     pub(super) accounts: BTreeMap<String, BudgetAccount>,
     #[serde(skip)]
     pub(super) of_tenants: BTreeMap<TenantName, BTreeSet<String>>,
-    /// By key, then value.
+    /// Budget names by tag key, then tag value.
     #[serde(skip)]
     pub(super) of_tags: BTreeMap<String, BTreeMap<String, BTreeSet<String>>>,
     #[serde(skip)]
@@ -328,7 +326,6 @@ pub struct Budgets {
 }
 
 impl Budgets {
-    /// Makes everything derived anew.
     pub(crate) fn reindex(&mut self) {
         let accounts = std::mem::take(&mut self.accounts);
         *self = Self::default();
@@ -337,7 +334,7 @@ impl Budgets {
         }
     }
 
-    /// When something happens to one of them next.
+    /// Returns the time of the earliest budget event.
     pub(crate) fn due_us(&self) -> Option<u64> {
         self.due.first().map(|(at_us, _)| *at_us)
     }
@@ -376,7 +373,6 @@ impl Budgets {
         }
     }
 
-    /// Nobody has a budget of this scope any more.
     fn remove_scope(&mut self, scope: &BudgetScope) {
         match scope {
             BudgetScope::Tenant(tenant) => {
@@ -502,7 +498,7 @@ mod tests {
         let budget = budget(BudgetPeriod::Once);
         let mut meter = BudgetMeter::new(&budget, &Zone::default(), 1_000, 0, 0);
         assert_eq!(meter.next_event(&budget), None, "nothing is spent");
-        // Seven for each microsecond: 80 % and the whole come at no round moment.
+        // A rate of 7 does not divide either threshold evenly.
         meter.change_rate(1_000, 0, 7);
         let warns_us =
             1_000 + u64::try_from(budget.warning_charge().div_ceil(7)).expect("fits in u64");
@@ -526,7 +522,7 @@ mod tests {
     #[test]
     fn forecast_extrapolates_current_rate() {
         let budget = budget(BudgetPeriod::Week);
-        // One thousandth of a device at 1 for each GPU-hour, in millionths: 1000 for each hour.
+        // One milli-GPU at a price of 1 per GPU-hour costs 1000 millionths per hour.
         let mut meter = BudgetMeter::new(
             &budget,
             &Zone::default(),

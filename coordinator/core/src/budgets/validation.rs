@@ -1,4 +1,4 @@
-//! The rules of budgets: what may be set, what a spent one says to a run, and what it warns of.
+//! Budget validation, rejections and warnings.
 
 use super::types::{
     Budget, BudgetMeter, BudgetPeriod, BudgetScope, charge_micro, format_amount, format_money,
@@ -8,11 +8,11 @@ use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{Policy, TenantName, Zone, is_name};
 use std::collections::BTreeMap;
 
-/// A thousand million of any currency.
+/// One billion currency units.
 const MAX_AMOUNT_MICRO: u64 = 1_000_000_000_000_000;
 const MAX_TAG_VALUE_BYTES: usize = 128;
 
-/// Whether a budget may be set so.
+/// Validates a budget definition.
 pub fn check(budget: &Budget, tenants: &BTreeMap<TenantName, Tenant>) -> Result<(), Rejection> {
     let name = &budget.name;
     if !is_name(name) {
@@ -67,7 +67,7 @@ pub fn check(budget: &Budget, tenants: &BTreeMap<TenantName, Tenant>) -> Result<
     Ok(())
 }
 
-/// The period that a meter counts, in words.
+/// Describes the meter's current period.
 pub fn describe_period(budget: &Budget, meter: &BudgetMeter, zone: &Zone) -> String {
     match budget.period {
         BudgetPeriod::Once => format!("since {}", zone.text(meter.period_start_us)),
@@ -79,7 +79,7 @@ pub fn describe_period(budget: &Budget, meter: &BudgetMeter, zone: &Zone) -> Str
     }
 }
 
-/// What has been spent of a budget, in words: `83 % is spent, 4150.00 of 5000.00 EUR, in ...`.
+/// Describes a budget's spending: `83 % is spent, 4150.00 of 5000.00 EUR, in ...`.
 pub fn describe_spending(
     budget: &Budget,
     meter: &BudgetMeter,
@@ -96,7 +96,7 @@ pub fn describe_spending(
     )
 }
 
-/// What a spent budget that says stop answers a run.
+/// Builds the rejection for a run that an exhausted budget blocks.
 pub fn rejection(budget: &Budget, meter: &BudgetMeter, now_us: u64, policy: &Policy) -> Rejection {
     let name = &budget.name;
     let rejection = Rejection::refused(format!(
@@ -120,7 +120,7 @@ pub fn rejection(budget: &Budget, meter: &BudgetMeter, now_us: u64, policy: &Pol
     }
 }
 
-/// What a budget that warns says to a run that is submitted.
+/// Builds the warning shown at submission once a budget has passed its warning threshold.
 pub fn warning(budget: &Budget, meter: &BudgetMeter, now_us: u64, policy: &Policy) -> String {
     let until = match meter.reached_at_us(budget.amount_charge()) {
         _ if meter.reached => String::new(),

@@ -1,4 +1,4 @@
-//! Coordinators and the credentials of those who belong to the cluster.
+//! Commands for cluster membership and credentials.
 
 use super::types::JoinToken;
 use crate::audit::Record;
@@ -6,14 +6,14 @@ use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{NodeName, RULES_LEVEL};
 use serde::{Deserialize, Serialize};
 
-/// The first coordinator of a cluster describes itself.
+/// Bootstrap a cluster with its first coordinator.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FoundCluster {
-    /// Where it is reached, `HOST:PORT`.
+    /// Advertised address, `HOST:PORT`.
     pub address: String,
-    /// What its program supports.
+    /// Highest feature level that the coordinator supports.
     pub feature_level: u32,
-    /// Id of its credential.
+    /// Id of the coordinator's credential.
     pub credential: String,
 }
 
@@ -33,12 +33,12 @@ impl CommandHandler for FoundCluster {
     }
 }
 
-/// Let one more coordinator or agent join.
+/// Create a single-use join token for a coordinator or agent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CreateJoinToken {
     /// BLAKE3 of the secret, hex.
     pub hash: String,
-    /// Whom, and until when.
+    /// The token's role and expiry.
     pub token: JoinToken,
 }
 
@@ -59,13 +59,13 @@ impl CommandHandler for CreateJoinToken {
 /// Use a join token.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Join {
-    /// BLAKE3 of its secret, hex.
+    /// BLAKE3 of the token's secret, hex.
     pub hash: String,
-    /// Id of the credential that the newcomer gets.
+    /// Id of the credential to issue.
     pub credential: String,
-    /// Of a coordinator: where it is reached, `HOST:PORT`.
+    /// Advertised address of a coordinator, `HOST:PORT`. `None` for an agent.
     pub address: Option<String>,
-    /// What its program supports.
+    /// Highest feature level that the joiner supports.
     pub feature_level: u32,
 }
 
@@ -84,14 +84,14 @@ impl CommandHandler for Join {
     }
 }
 
-/// A coordinator has started, perhaps with another program or at another address.
+/// Update a coordinator's address and feature level after it starts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SetCoordinator {
-    /// Its id.
+    /// Coordinator id.
     pub id: u64,
-    /// Where it is reached, `HOST:PORT`.
+    /// Advertised address, `HOST:PORT`.
     pub address: String,
-    /// What its program supports.
+    /// Highest feature level that the coordinator supports.
     pub feature_level: u32,
 }
 
@@ -114,7 +114,7 @@ impl CommandHandler for SetCoordinator {
 /// Remove a coordinator that raft has already removed from its group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RemoveCoordinator {
-    /// Its id.
+    /// Coordinator id.
     pub id: u64,
 }
 
@@ -128,12 +128,12 @@ impl CommandHandler for RemoveCoordinator {
     }
 }
 
-/// An operator has one coordinator go on alone: the majority is lost for good.
+/// Continue with a single coordinator after permanent loss of quorum.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RecoverCluster {
-    /// Which.
+    /// Id of the remaining coordinator.
     pub survivor: u64,
-    /// Why.
+    /// Operator's reason.
     pub reason: String,
 }
 
@@ -151,13 +151,13 @@ impl CommandHandler for RecoverCluster {
     }
 }
 
-/// Apply the entries that follow by the rules of this feature level, which every coordinator supports.
+/// Apply later entries under the rules of this feature level, which every coordinator supports.
 ///
-/// What a command brings about must not depend on the program that applies it: a rule that changes takes effect by this
-/// entry, at the same place of the log on every coordinator, and again when the log is replayed.
+/// A command's effect must not depend on the binary's version. Rule changes take effect at this entry, so they happen
+/// at the same log index on every coordinator and on replay.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AdoptRules {
-    /// The level.
+    /// Feature level to adopt.
     pub level: u32,
 }
 
@@ -192,7 +192,6 @@ impl CommandHandler for RevokeAgent {
     }
 }
 
-/// The newcomer, as an audit entry names it.
 fn joiner_subject(events: &[Event]) -> String {
     events
         .iter()

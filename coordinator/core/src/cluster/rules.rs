@@ -1,5 +1,4 @@
-//! Who joins and leaves the cluster. Which coordinators vote is raft's to say; here stands where they
-//! are reached, what they support and by which credential they are known.
+//! Cluster membership: addresses, feature levels and credentials. Raft decides which coordinators vote.
 
 use super::types::{
     Cluster, Coordinator, CredentialHolder, JoinToken, Joiner, MAX_JOIN_TOKEN_TTL_US,
@@ -12,22 +11,22 @@ use platform_spec::{Epoch, NodeName};
 const MAX_ADDRESS_BYTES: usize = 260;
 
 impl State {
-    /// Who belongs to the cluster.
+    /// Returns the cluster's membership.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
-    /// Forgets everybody who belongs to the cluster: the state becomes the beginning of another.
+    /// Clears the membership, so that this state can seed a new cluster.
     pub fn leave_cluster(&mut self) {
         self.cluster = Cluster::default();
     }
 
-    /// Makes a state that was read from a backup, or from a log that lost its end, the beginning of another history.
+    /// Prepares a state that was restored from a backup or a truncated log.
     ///
-    /// What came after it has happened all the same: nodes hold runs of it, agents have met its epochs, and the books name
-    /// both. So neither is given again, and no node has work before its agent is heard.
+    /// Nodes and the ledger may still refer to run ids and epochs from the lost entries, so both counters skip ahead.
+    /// No node gets new work until its agent reconnects.
     pub fn reset_after_restore(&mut self, now_us: u64) {
-        // Epochs are counted from 1, or from such a moment, and no cluster grants a million of them each second.
+        // The timestamp exceeds all earlier epochs, because no cluster issues a million per second.
         self.next_epoch = self.next_epoch.max(now_us);
         self.next_run = next_run_after_restore(self.next_run);
         for node in self.nodes.values_mut() {
@@ -36,9 +35,9 @@ impl State {
         self.reindex();
     }
 
-    /// Counts on behind an epoch that an agent has met.
+    /// Advances the epoch counter past an epoch that an agent has seen.
     pub(crate) fn advance_epoch(&mut self, epoch: Epoch) -> ApplyResult {
-        // As `begin_anew` counts them, with an hour for clocks that differ. A wrong one would use all of them up.
+        // A bogus epoch could exhaust the counter. Allow the current timestamp, plus an hour of clock skew.
         let latest = self.time_us.saturating_add(3_600 * 1_000_000);
         if epoch.0 > latest {
             return Err(
@@ -50,7 +49,6 @@ impl State {
         Ok(vec![Event::ClusterChanged])
     }
 
-    /// The first coordinator describes itself.
     pub(super) fn bootstrap_cluster(
         &mut self,
         address: &str,
@@ -88,7 +86,7 @@ impl State {
         Ok(vec![Event::ClusterChanged])
     }
 
-    /// Uses up a join token.
+    /// Consumes a join token.
     pub(crate) fn join(
         &mut self,
         hash: &str,
@@ -108,7 +106,7 @@ impl State {
         let joined = match (&token.joiner, address) {
             (Joiner::Agent { node }, None) => {
                 let holder = CredentialHolder::Agent { node: node.clone() };
-                // Whoever was this node's agent before is not any more.
+                // Revoke the credential of the node's previous agent.
                 self.cluster.credentials.retain(|_, other| *other != holder);
                 let credentials = &mut self.cluster.credentials;
                 credentials.insert(credential.to_owned(), holder);
@@ -171,7 +169,6 @@ impl State {
         self.raise_feature_level();
     }
 
-    /// A coordinator has started, perhaps with another program or at another address.
     pub(super) fn set_coordinator(
         &mut self,
         id: u64,
@@ -190,25 +187,25 @@ impl State {
         Ok(vec![Event::ClusterChanged])
     }
 
-    /// Entries from the next one on follow the rules of this level.
+    /// Switches to the rules of `level`, starting with the next entry.
     pub(super) fn adopt_rules(&mut self, level: u32) -> Vec<Event> {
         if level <= self.rules {
             return Vec::new();
         }
         self.rules = level;
-        // When a run is overdue depends on the rules.
+        // The rules determine when a queued run becomes overdue.
         for pool in self.pools.keys().cloned().collect::<Vec<_>>() {
             self.reorder_pool(&pool);
         }
         vec![Event::ClusterChanged]
     }
 
-    /// The feature level by whose rules entries are applied.
+    /// Returns the feature level whose rules are in effect.
     pub fn rules(&self) -> u32 {
         self.rules
     }
 
-    /// The level is that of the oldest program, and never falls: what it allowed is in the log.
+    /// Raises the level to that of the oldest coordinator. It never drops, because the log may depend on it.
     fn raise_feature_level(&mut self) {
         let coordinators = self.cluster.coordinators.values();
         let supported = coordinators.map(|one| one.feature_level).min().unwrap_or(0);
@@ -225,7 +222,7 @@ impl State {
         Ok(vec![Event::ClusterChanged])
     }
 
-    /// All coordinators but one are given up.
+    /// Removes all coordinators except `survivor`.
     pub(super) fn recover_cluster(&mut self, survivor: u64) -> ApplyResult {
         if !self.cluster.coordinators.contains_key(&survivor) {
             return Err(unknown_coordinator(survivor));
@@ -240,7 +237,7 @@ impl State {
         Ok(vec![Event::ClusterChanged])
     }
 
-    /// The agent of a node is not known any more, whatever certificate it shows.
+    /// Revokes the credential of a node's agent, even if its certificate is still valid.
     pub(super) fn revoke_agent(&mut self, node: &NodeName) -> ApplyResult {
         let holder = CredentialHolder::Agent { node: node.clone() };
         let credentials = &mut self.cluster.credentials;
@@ -257,7 +254,7 @@ impl State {
     }
 }
 
-/// Where the numbers of runs go on, so that none is given twice even if ten times as many were given since as before.
+/// Skips run ids so that none is reused, even if the counter grew tenfold in the lost entries.
 fn next_run_after_restore(next_run: u64) -> u64 {
     const MIN_RUN_ID: u64 = 10_000;
     let power = next_run.checked_ilog10().unwrap_or(0) + 2;

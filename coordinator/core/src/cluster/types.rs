@@ -1,55 +1,54 @@
-//! Who belongs to the cluster: its coordinators, and by which credentials coordinators and agents are
-//! known.
+//! Coordinators, join tokens and credentials.
 
 use platform_spec::NodeName;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The longest that a join token may wait for its use.
+/// Maximum lifetime of a join token.
 pub const MAX_JOIN_TOKEN_TTL_US: u64 = 3_600 * 1_000_000;
 
-/// Everybody who belongs to it.
+/// Cluster membership.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Cluster {
-    /// What all coordinators support.
+    /// Feature level that all coordinators support.
     pub feature_level: u32,
-    /// The newest id given to a coordinator; none is given twice.
+    /// Last assigned coordinator id. Ids are never reused.
     pub last_coordinator: u64,
-    /// Coordinators by id; none where one serves alone on its own machine.
+    /// Coordinators by id. Empty in standalone mode.
     pub coordinators: BTreeMap<u64, Coordinator>,
     /// Unused join tokens, by the BLAKE3 of their secret.
     pub join_tokens: BTreeMap<String, JoinToken>,
-    /// Who holds which credential, by its id. One that is not here is revoked.
+    /// Holders by credential id. Unlisted credentials are revoked.
     pub credentials: BTreeMap<String, CredentialHolder>,
 }
 
 /// One coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coordinator {
-    /// Where the others, agents and clients reach it: `HOST:PORT`.
+    /// Address for peers, agents and clients: `HOST:PORT`.
     pub address: String,
-    /// What its program supports.
+    /// Highest supported feature level.
     pub feature_level: u32,
-    /// When it joined.
+    /// Join time.
     pub joined_us: u64,
 }
 
-/// Lets one party in, once.
+/// A single-use token for joining the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinToken {
-    /// Shown in lists.
+    /// Public id, shown in listings.
     pub id: String,
-    /// Whom it lets in.
+    /// The party that may use the token.
     pub joiner: Joiner,
-    /// When it ends.
+    /// Expiry time.
     pub expires_us: u64,
 }
 
-/// Whom a join token lets in.
+/// The party that a join token admits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Joiner {
-    /// One more coordinator.
+    /// A new coordinator.
     Coordinator,
     /// The agent of this node.
     Agent {
@@ -58,29 +57,29 @@ pub enum Joiner {
     },
 }
 
-/// Whom a credential speaks for.
+/// The party that a credential authenticates.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CredentialHolder {
     /// A coordinator.
     Coordinator {
-        /// Its id.
+        /// Coordinator id.
         id: u64,
     },
     /// An agent.
     Agent {
-        /// Its node.
+        /// The agent's node.
         node: NodeName,
     },
 }
 
 impl Cluster {
-    /// Whether every coordinator supports what came with this feature level.
+    /// Whether every coordinator supports this feature level.
     pub fn supports(&self, level: u32) -> bool {
         self.coordinators.is_empty() || self.feature_level >= level
     }
 
-    /// Whether this credential is this party's.
+    /// Whether `credential` belongs to `holder`.
     pub fn is_credential_of(&self, credential: &str, holder: &CredentialHolder) -> bool {
         self.credentials.get(credential) == Some(holder)
     }

@@ -1,25 +1,24 @@
-//! Prices in effect from a moment: what is to come in the policy, and what a grant was charged when.
+//! The price history of a device grant.
 //!
-//! A run is charged at each moment what the policy says at that moment, so a grant remembers every
-//! change it has lived through and its ledger rows are cut there. Nothing of the past can be changed:
-//! a price begins now or later.
+//! A run pays the price in effect at each instant, so a grant records every price change and its ledger rows are split
+//! there. Price changes are never retroactive.
 
 use crate::runs::{DeviceGrant, GrantPriceChange};
 use platform_spec::gpu_milli_us;
 
-/// A stretch of time at one price.
+/// A time interval with a constant price.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PriceInterval {
-    /// From, in microseconds since 1970.
+    /// Start, in Unix microseconds.
     pub start_us: u64,
-    /// Until.
+    /// End, in Unix microseconds.
     pub end_us: u64,
-    /// For each GPU-hour, in millionths of the currency.
+    /// Price per GPU-hour, in millionths of the currency.
     pub price_per_gpu_hour_micro: u64,
 }
 
 impl DeviceGrant {
-    /// What it is charged for each GPU-hour now, in millionths of the currency.
+    /// Returns the current price per GPU-hour, in millionths of the currency.
     pub fn price_now_micro(&self) -> u64 {
         self.later_prices
             .last()
@@ -28,13 +27,12 @@ impl DeviceGrant {
             })
     }
 
-    /// What it is charged for each microsecond now, in the units of [`crate::budgets::CHARGE_PER_MICRO`].
+    /// Returns the current charge per microsecond, in the units of [`crate::budgets::CHARGE_PER_MICRO`].
     pub fn charge_rate(&self) -> u128 {
         u128::from(self.share_milli) * u128::from(self.price_now_micro())
     }
 
-    /// Charges another price from a moment on, which is not before any change so far. `granted_us` is
-    /// when it was granted.
+    /// Changes the price starting at `from_us`, which must not precede an earlier change.
     pub fn charge_from(&mut self, granted_us: u64, from_us: u64, price_per_gpu_hour_micro: u64) {
         match self.later_prices.last_mut() {
             Some(last) if from_us <= last.from_us => {
@@ -50,7 +48,7 @@ impl DeviceGrant {
         }
     }
 
-    /// It was granted later than thought.
+    /// Moves the grant's start forward to `granted_us`, dropping superseded prices.
     pub fn shift_start(&mut self, granted_us: u64) {
         let prices = &mut self.later_prices;
         let before = prices.partition_point(|later| later.from_us <= granted_us);
@@ -59,7 +57,7 @@ impl DeviceGrant {
         }
     }
 
-    /// What it was charged between two moments, in the units of [`crate::budgets::CHARGE_PER_MICRO`].
+    /// Returns the charge for a time range, in the units of [`crate::budgets::CHARGE_PER_MICRO`].
     pub fn charged(&self, granted_us: u64, since_us: u64, until_us: u64) -> u128 {
         self.price_intervals(granted_us, until_us)
             .map(|interval| {
@@ -70,8 +68,8 @@ impl DeviceGrant {
             .sum()
     }
 
-    /// The stretches at one price of a grant held from `start_us` until `end_us`: at least one, without
-    /// a gap. Prices of after its end count for nothing: it may have ended before that was known.
+    /// Splits `start_us..end_us` into one or more contiguous intervals of constant price. Ignores later price changes,
+    /// which exist if the end was reported late.
     pub fn price_intervals(
         &self,
         start_us: u64,

@@ -1,17 +1,15 @@
-//! Live runs while the clock that stamps the log is set forward.
+//! Corrects the charges of active runs after the leader's clock jumps forward.
 //!
-//! By the log they then hold their devices for as long as it was set by, and would be charged for it until they end. Their
-//! nodes know better: they measure by a clock that nobody sets.
+//! Log time would bill the runs for the jump. Nodes measure the true duration with a monotonic clock.
 
 use crate::state::State;
 use platform_spec::{NodeName, RankKey};
 
-/// Less may be a report that was long under way, and costs little.
+/// A smaller difference may just be a delayed report, and costs little.
 const MIN_JUMP_US: u64 = 600 * 1_000_000;
 
 impl State {
-    /// A node has held a live member for so long. Where the log says much more, the attempt began so much later by the
-    /// clock as it is now. Answers whether it did.
+    /// Moves an attempt's start forward if log time far exceeds the node's `held_us`. Returns whether it did.
     pub(crate) fn correct_clock_jump(
         &mut self,
         key: RankKey,
@@ -23,7 +21,7 @@ impl State {
         let Some(attempt) = attempt else {
             return false;
         };
-        // Members of a gang hear of it at different times, and each measures its own alone.
+        // Skip gangs: their ranks are assigned at different times, and each measures only its own duration.
         let [member] = attempt.members.as_slice() else {
             return false;
         };

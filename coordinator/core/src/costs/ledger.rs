@@ -5,7 +5,7 @@ use crate::state::State;
 use platform_spec::{LedgerRow, PoolName};
 
 impl State {
-    /// Ledger rows of everything that is held now, as if it were released at `now_us`.
+    /// Returns the ledger rows of all active ranks, as if released at `now_us`.
     pub fn open_ledger_rows(&self, now_us: u64) -> Vec<LedgerRow> {
         self.live
             .iter()
@@ -15,14 +15,14 @@ impl State {
     }
 }
 
-/// Ledger rows of what one run holds now, as if it were released at `now_us`.
+/// Returns the ledger rows of a run's active ranks, as if released at `now_us`.
 fn run_open_rows(run: &Run, now_us: u64) -> Vec<LedgerRow> {
     run.last_attempt().map_or_else(Vec::new, |attempt| {
         rows_where(run, attempt, |member| member.released_us.is_none(), now_us)
     })
 }
 
-/// What the last attempt of a run was charged between two moments, in millionths of the currency.
+/// Returns the cost of a run's last attempt within a time range, in millionths of the currency.
 pub(crate) fn last_attempt_cost_micro(run: &Run, since_us: u64, until_us: u64) -> u64 {
     run.last_attempt()
         .map_or_else(Vec::new, |attempt| {
@@ -34,7 +34,7 @@ pub(crate) fn last_attempt_cost_micro(run: &Run, since_us: u64, until_us: u64) -
         .sum()
 }
 
-/// Every ledger row of one run: of what it held, and of what it holds, as if released at `now_us`.
+/// Returns all ledger rows of a run, treating active ranks as released at `now_us`.
 pub fn run_ledger_rows(run: &Run, now_us: u64) -> Vec<LedgerRow> {
     run.attempts
         .iter()
@@ -42,7 +42,7 @@ pub fn run_ledger_rows(run: &Run, now_us: u64) -> Vec<LedgerRow> {
         .collect()
 }
 
-/// Ledger rows of what one run held and has given back.
+/// Returns the ledger rows of a run's released ranks.
 pub(crate) fn closed_ledger_rows(run: &Run) -> Vec<LedgerRow> {
     run.attempts
         .iter()
@@ -71,7 +71,7 @@ fn rows_where(
         .collect()
 }
 
-/// The rows that one member owes when released at `end_us`.
+/// Returns the ledger rows of one rank released at `end_us`.
 pub(crate) fn ledger_rows(
     run: &Run,
     attempt: &Attempt,

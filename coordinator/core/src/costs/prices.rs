@@ -1,19 +1,18 @@
-//! Prices come into effect at their moment, and every live grant is charged by them from then on.
+//! Applies scheduled price changes to the policy and to active grants.
 
 use crate::nodes::Node;
 use crate::state::State;
 use coordinator_admission::{Rejection, discount_percent};
 use platform_spec::{Policy, RankPhase, ScheduledPrice};
 
-/// Prices to come: a few changes a year of a few dozen models.
+/// Enough for a few changes a year to a few dozen GPU models.
 const MAX_SCHEDULED_PRICES: usize = 512;
 const MAX_GPU_MODEL_BYTES: usize = 128;
-/// At most so much of the time before an outage is charged to nobody.
+/// Upper bound on the unbilled time before an outage.
 const BILLING_TICK_INTERVAL_US: u64 = 60 * 1_000_000;
 
 impl State {
-    /// Whether something takes effect by this moment that no command brings: a price to come, or
-    /// something of a budget.
+    /// Whether a scheduled price or a budget event is due by `now_us`.
     pub fn has_due_cost_event(&self, now_us: u64) -> bool {
         let price = self.policy.scheduled_prices.first();
         price
@@ -23,16 +22,15 @@ impl State {
             .any(|due_us| due_us <= now_us)
     }
 
-    /// Whether something is charged by the hour while the log has stood still for a while. After an outage of the whole
-    /// platform, runs on nodes that do not come back are charged until its newest entry: it must not be hours old.
+    /// Whether runs are active but the log has no recent entry. After a full outage, runs on nodes that never return
+    /// are billed up to the last entry, so it must be recent.
     pub fn needs_billing_tick(&self, now_us: u64) -> bool {
         let is_busy = |node: &Node| !node.members.is_empty();
         now_us.saturating_sub(self.time_us) >= BILLING_TICK_INTERVAL_US
             && self.nodes.values().any(is_busy)
     }
 
-    /// Puts in effect what was due by now, each price from its own moment: an entry that comes late
-    /// changes nothing of what is charged.
+    /// Applies each due price from its scheduled time, so that a late log entry does not affect charges.
     pub(crate) fn apply_due_prices(&mut self) {
         let due = self
             .policy
@@ -42,7 +40,7 @@ impl State {
             return;
         }
         let due: Vec<ScheduledPrice> = self.policy.scheduled_prices.drain(..due).collect();
-        // Whoever read the policy before would bring the old prices back.
+        // Prevents a concurrent read-modify-write of the policy from restoring the old prices.
         self.policy.version += 1;
         for price in due {
             self.settle_budgets(price.from_us);
@@ -54,8 +52,7 @@ impl State {
         }
     }
 
-    /// Charges every live grant by the policy in force, from a moment on that is not before anything
-    /// that has happened to it.
+    /// Applies current prices to all active grants from `from_us`, which must not precede their last change.
     pub(crate) fn reprice_live_grants(&mut self, from_us: u64) {
         let mut changed = Vec::new();
         for id in &self.derived.active {
@@ -90,7 +87,7 @@ impl State {
         }
     }
 
-    /// Whether the prices to come of a new policy may be set, and their list in order.
+    /// Validates the scheduled prices of a new policy, and returns them sorted.
     pub(crate) fn check_scheduled_prices(
         &self,
         policy: &Policy,

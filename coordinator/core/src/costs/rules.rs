@@ -1,4 +1,4 @@
-//! Records prices, devices and chargeback rules when they change, so that a finished month reports the same for ever.
+//! Records changes to prices, devices and chargeback rules, so that reports for past months never change.
 
 use super::types::{ChargebackRules, FinanceHistory, NodeDevices, PriceList};
 use crate::state::{Event, State};
@@ -11,7 +11,6 @@ impl State {
         &self.finance_history
     }
 
-    /// Records what the events of a command have changed.
     pub(crate) fn update_finance_history(&mut self, events: &[Event]) {
         if self.rules < PEOPLE_LEVEL {
             return;
@@ -34,7 +33,7 @@ impl State {
         }
     }
 
-    /// Records the prices of the policy as those from a moment on, if they are new.
+    /// Records the policy's prices as effective from `from_us`, if they changed.
     pub(super) fn record_prices(&mut self, from_us: u64) {
         if self.rules < PEOPLE_LEVEL {
             return;

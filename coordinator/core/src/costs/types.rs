@@ -1,18 +1,18 @@
-//! What finance needs beside the ledger: list prices, devices and chargeback rules, as they were at each time.
+//! History of list prices, devices and chargeback rules, for finance reports.
 
 use coordinator_admission::quotas::TenantTree;
 use platform_spec::{FinancePolicy, NodeName, Policy};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The past of prices, devices and chargeback rules. It grows only when one of them changes.
+/// History of prices, devices and chargeback rules. Grows only when one of them changes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FinanceHistory {
-    /// Oldest first.
+    /// Price lists, oldest first.
     pub prices: Vec<PriceList>,
-    /// For each node, oldest first.
+    /// Device counts per node, oldest first.
     pub devices: BTreeMap<NodeName, Vec<NodeDevices>>,
-    /// The last rules of each month in which they changed, by `2026-11`.
+    /// Final rules of each month in which they changed, keyed like `2026-11`.
     pub rules: BTreeMap<String, ChargebackRules>,
 }
 
@@ -23,16 +23,16 @@ impl FinanceHistory {
     }
 }
 
-/// The list prices and discounts from a moment on.
+/// List prices and discounts, effective from `from_us`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PriceList {
-    /// When, in microseconds since 1970.
+    /// Effective time, in Unix microseconds.
     pub from_us: u64,
     /// ISO 4217 code.
     pub currency: String,
-    /// For each GPU-hour by device model, in millionths of the currency.
+    /// Price per GPU-hour by device model, in millionths of the currency.
     pub by_model_micro: BTreeMap<String, u64>,
-    /// For all other models.
+    /// Price for unlisted device models.
     pub default_micro: u64,
     /// As in [`FinancePolicy::discounts`].
     pub discounts: BTreeMap<String, u32>,
@@ -57,12 +57,12 @@ impl PriceList {
     }
 }
 
-/// The devices of a node from a moment on. A lost node has none.
+/// A node's device counts, effective from `from_us`. A lost node has none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeDevices {
-    /// When, in microseconds since 1970.
+    /// Effective time, in Unix microseconds.
     pub from_us: u64,
-    /// How many of each model.
+    /// Device count per model.
     pub by_model: BTreeMap<String, u32>,
 }
 

@@ -1,17 +1,17 @@
-//! Which discounts, cost centres and shared cost a policy may have.
+//! Validates a policy's discounts, cost centres and shared cost.
 
 use coordinator_admission::quotas::TenantTree;
 use coordinator_admission::{Rejection, Selector, ensure, list};
 use platform_spec::{Policy, SharedCost, TenantName, is_name};
 
-/// Discounts are looked through for each run that starts.
+/// Discounts are scanned every time a run starts.
 const MAX_DISCOUNTS: usize = 200;
 const MAX_COST_CENTRE_RULES: usize = 2_000;
 const MAX_TEXT_BYTES: usize = 128;
-/// A thousand million of any currency.
+/// One billion currency units.
 const MAX_PLATFORM_COST_MICRO: u64 = 1_000_000_000_000_000;
 
-/// Refuses rules that could never match, and values out of range.
+/// Rejects out-of-range values and rules that can never match.
 pub fn check(policy: &Policy, tenants: &TenantTree) -> Result<(), Rejection> {
     let finance = &policy.finance;
     for (count, max, what) in [
@@ -47,7 +47,7 @@ pub fn check(policy: &Policy, tenants: &TenantTree) -> Result<(), Rejection> {
                     )
                 })?;
             }
-            // Users choose their own tags.
+            // Users choose their own tags, so tags must not earn discounts.
             Some(Selector::Tag(..)) | None => {
                 return Err(
                     Rejection::invalid(format!("{selector:?} cannot have a discount"))

@@ -1,11 +1,11 @@
-//! Which parts of an attempt's time were wasted, and how.
+//! Classifies the wasted GPU time of an attempt.
 
 use crate::runs::{Attempt, Run, StopReason};
 
 /// Idle periods stored for one attempt, so that a long run does not grow the replicated state without bound.
 const MAX_IDLE_PERIODS: usize = 256;
 
-/// A kind of wasted GPU time. Time that is of several kinds counts as the first.
+/// A kind of wasted GPU time. If several apply, the first variant wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Waste {
     /// Before the program started.
@@ -27,7 +27,7 @@ impl Attempt {
         let periods = &mut self.past_idle_us;
         periods.push((idle.since_us, until_us));
         if periods.len() > MAX_IDLE_PERIODS {
-            // Joins the closest two. The total stays the same, and the least time is shifted.
+            // Merge the two closest periods, which preserves the total and shifts the least time.
             let gap = |at: &usize| periods[*at].0.saturating_sub(periods[at - 1].1);
             let at = (1..periods.len()).min_by_key(gap).unwrap_or(1);
             let (start_us, end_us) = periods.remove(at);
@@ -37,7 +37,7 @@ impl Attempt {
 }
 
 impl Run {
-    /// Whether an attempt lost its unsaved work. A run that was cancelled is taken to have done what its user wanted.
+    /// Whether an attempt lost its unsaved work. Cancellation does not count as an interruption.
     pub fn was_interrupted(&self, attempt: &Attempt) -> bool {
         self.spec.serving.is_none()
             && attempt
@@ -57,7 +57,7 @@ impl Run {
         let idle_now = attempt.idle.map(|idle| (idle.since_us, u64::MAX));
         let idle = attempt.past_idle_us.iter().copied().chain(idle_now);
         periods.extend(idle.map(|(start_us, end_us)| (Waste::Idle, start_us, end_us)));
-        // One that succeeded was only quiet.
+        // An attempt that succeeded was silent, not stalled.
         if !attempt
             .end
             .as_ref()

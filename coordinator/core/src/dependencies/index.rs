@@ -3,7 +3,7 @@
 use platform_spec::Submission;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Held runs and arrays by what they wait for.
+/// Held runs and arrays, indexed by their unmet dependencies.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Dependents {
     by_dependency: BTreeMap<Submission, BTreeSet<Submission>>,

@@ -1,9 +1,7 @@
-//! Runs and arrays that follow others: held until what goes before has ended, and never looked at by a
-//! plan.
+//! Holds runs and arrays outside the queue until their dependencies end.
 //!
-//! One may only follow what exists already, so every dependency points to a smaller id and no cycle
-//! can be made. Whoever waits is filed under what it waits for, so an end looks at its own followers
-//! alone. The index is derived from the runs: [`State::reindex`] makes it anew.
+//! A dependency must already exist, so it has a smaller id and cycles are impossible. Dependents are indexed by
+//! dependency, so an ending run visits only its own. [`State::reindex`] rebuilds the index.
 
 use crate::runs::{Cancellation, RunOutcome, RunPhase};
 use crate::state::{Event, State};
@@ -11,22 +9,21 @@ use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{Dependency, DependencyCondition, Submission, TenantName, WorkloadSpec};
 use std::sync::Arc;
 
-/// The most that one run may follow: each is looked at whenever one of them ends.
+/// Maximum dependencies per run. All are rechecked whenever one ends.
 pub const MAX_DEPENDENCIES: usize = 100;
 
-/// In whose name a run ends that can never start.
+/// Actor that cancels runs whose dependencies can never be met.
 const PLATFORM: &str = "the platform";
 
-/// What may still become of a run or an array.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum DependencyStatus {
-    /// It goes on, and may end well.
+    /// Not ended, and may still succeed.
     Pending,
-    /// It goes on, and will not have ended well: an element has not.
+    /// An unfinished array with a failed or cancelled element.
     Failing,
-    /// It ended well. So did what is not there any more, for its followers would have ended with it.
+    /// Succeeded or no longer stored: a failure would already have cancelled its dependents.
     Succeeded,
-    /// It ended otherwise.
+    /// Failed or cancelled.
     Failed,
 }
 
@@ -67,7 +64,7 @@ impl State {
         }
     }
 
-    /// Why it is no success, in words that follow its name.
+    /// Describes a dependency's failure, as a phrase to append to its id.
     fn describe_failure(&self, before: Submission) -> String {
         match before {
             Submission::Run(run) => match self.runs.get(&run).map(|run| &run.phase) {
@@ -89,7 +86,7 @@ impl State {
         }
     }
 
-    /// Whether what a run is to follow may be followed by this tenant, and can still end as asked.
+    /// Checks that each dependency belongs to `tenant` and can still be met.
     pub(crate) fn check_dependencies(
         &self,
         after: &[Dependency],
@@ -107,7 +104,7 @@ impl State {
                 Submission::Run(run) => self.runs.get(run).map(|run| &run.tenant),
                 Submission::Array(array) => self.arrays.get(array).map(|array| &array.tenant),
             };
-            // Another tenant's is not told from none.
+            // Do not reveal that another tenant's run exists.
             if owner != Some(tenant) {
                 return Err(Rejection::new(
                     RejectionKind::NotFound,
@@ -134,7 +131,7 @@ impl State {
         Ok(())
     }
 
-    /// What a run with this spec still waits for to end.
+    /// Returns the dependencies of `spec` that are not met yet.
     pub fn unmet_dependencies<'a>(
         &'a self,
         spec: &'a WorkloadSpec,
@@ -146,7 +143,7 @@ impl State {
         })
     }
 
-    /// Files a run or an array under all that it waits for; false when that is nothing.
+    /// Indexes a run or array under its unmet dependencies. Returns whether it has any.
     pub(crate) fn register_dependent(
         &mut self,
         dependent: Submission,
@@ -159,16 +156,14 @@ impl State {
         !unmet.is_empty()
     }
 
-    /// It waits for nothing any more.
     pub(crate) fn unregister_dependent(&mut self, dependent: Submission, spec: &WorkloadSpec) {
         for dependency in &spec.after {
             self.derived.dependents.remove(dependency.before, dependent);
         }
     }
 
-    /// These have ended, or will not be a success any more: whoever follows them is queued, waits for
-    /// others still, or can never start and ends too, and with it whoever follows that. Not recursive,
-    /// for such a line has no bound.
+    /// Queues or cancels the dependents of submissions that have ended or can no longer succeed. Cancellation cascades
+    /// iteratively, because dependency chains are unbounded.
     pub(crate) fn resolve_dependents(&mut self, mut changed: Vec<Submission>) -> Vec<Event> {
         let mut events = Vec::new();
         while let Some(before) = changed.pop() {
@@ -208,7 +203,6 @@ impl State {
         self.runs.get(&run).map(|run| run.spec.clone())
     }
 
-    /// Queues what has waited for others.
     fn queue_dependent(&mut self, dependent: Submission) -> Event {
         match dependent {
             Submission::Run(run) => {
@@ -226,7 +220,7 @@ impl State {
         }
     }
 
-    /// Ends what can never start, and names what has ended with it.
+    /// Cancels a dependent that can never start, and appends the cancelled submissions to `changed`.
     fn cancel_dependent(
         &mut self,
         dependent: Submission,
@@ -254,8 +248,8 @@ impl State {
         }
     }
 
-    /// I6: whoever follows others waits exactly until they have ended as asked, and is filed under them.
-    /// `fresh` is this state with what is derived made anew.
+    /// Checks I6: dependents are held and indexed exactly until their dependencies are met. `fresh` is a reindexed copy
+    /// of this state.
     pub(crate) fn check_dependency_invariants(&self, fresh: &Self) -> Vec<String> {
         let mut violations = self.dependency_violations();
         if fresh.derived.dependents != self.derived.dependents {
@@ -284,7 +278,7 @@ impl State {
                 let unsatisfiable = self
                     .dependency_status(dependency.before)
                     .never_meets(dependency.condition);
-                // An element that was told to stop has its grace.
+                // A stopping element stays active during its grace period.
                 let is_waiting = matches!(run.phase, RunPhase::Held | RunPhase::Queued);
                 if unsatisfiable && is_waiting {
                     violations.push(format!(

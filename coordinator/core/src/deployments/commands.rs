@@ -1,4 +1,4 @@
-//! What is asked of served models.
+//! Commands for deployments and releases.
 
 use super::types::{self, AccuracyDrop};
 use crate::audit::{Record, release_subject};
@@ -11,16 +11,16 @@ use platform_spec::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Serve a version of a model, or bring a staged one into production.
+/// Deploy a model version, or promote a staged one to production.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Deploy {
-    /// What, as asked for; resolved in `apply`.
+    /// The request as submitted. Resolved in `apply`.
     pub request: Box<DeployRequest>,
-    /// Tenant that serves it.
+    /// Tenant that owns the deployment.
     pub tenant: TenantName,
-    /// Who asks.
+    /// Requester.
     pub user: UserName,
-    /// With which role.
+    /// Requester's role.
     pub role: Role,
 }
 
@@ -58,22 +58,22 @@ impl CommandHandler for Deploy {
     }
 }
 
-/// A second person approves or rejects a release.
+/// Approve or deny a release.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Consent {
     /// Model.
     pub model: ModelName,
-    /// Its version.
+    /// Model version.
     pub version: u64,
-    /// Digest of what was read.
+    /// Digest of the spec that the approver reviewed.
     pub digest: String,
-    /// Whether they agree.
+    /// Whether the release is approved.
     pub agrees: bool,
-    /// Why.
+    /// Approver's reason.
     pub reason: Option<String>,
-    /// Who.
+    /// Approver.
     pub user: UserName,
-    /// Id of the token that they show.
+    /// Id of the approver's token.
     pub token: String,
 }
 
@@ -112,18 +112,18 @@ impl CommandHandler for Consent {
     }
 }
 
-/// Judge a release by the part of the traffic that it has served.
+/// Record the result of a canary analysis.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct JudgeCanary {
     /// Model.
     pub model: ModelName,
-    /// Its version.
+    /// Model version.
     pub version: u64,
-    /// With so much of the requests; ignored when it has another part by now.
+    /// Traffic share that was analysed. The command is ignored if the share has changed.
     pub canary_percent: u32,
-    /// Whether it is as good as what it is to replace.
+    /// Whether the canary performs as well as production.
     pub is_good: bool,
-    /// What was seen.
+    /// Summary of the observations.
     pub seen: String,
 }
 
@@ -160,11 +160,11 @@ impl CommandHandler for JudgeCanary {
 pub struct Scale {
     /// Model.
     pub model: ModelName,
-    /// Its version.
+    /// Model version.
     pub version: u64,
-    /// So many.
+    /// Desired replica count.
     pub replicas: u32,
-    /// Why, where it is more than the default.
+    /// Justification for exceeding the default count.
     pub reason: Option<String>,
 }
 
@@ -193,14 +193,14 @@ impl CommandHandler for Scale {
     }
 }
 
-/// Send a staged release copies of the requests to production.
+/// Mirror production traffic to a staged release.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Shadow {
     /// Model.
     pub model: ModelName,
-    /// Its version.
+    /// Model version.
     pub version: u64,
-    /// Of so many requests in a hundred; 0: of none.
+    /// Percentage of requests to mirror. 0 disables mirroring.
     pub percent: u32,
 }
 
@@ -222,14 +222,14 @@ impl CommandHandler for Shadow {
     }
 }
 
-/// Give a release as many replicas as its requests need.
+/// Scale a release to match its load.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Autoscale {
     /// Model.
     pub model: ModelName,
-    /// Its version.
+    /// Model version.
     pub version: u64,
-    /// So many; 0 while a staged one sleeps.
+    /// Desired replica count. An idle staged release scales to 0.
     pub replicas: u32,
 }
 
@@ -256,9 +256,9 @@ impl CommandHandler for Autoscale {
 pub struct NoteMemory {
     /// Model.
     pub model: ModelName,
-    /// Its version.
+    /// Model version.
     pub version: u64,
-    /// MiB; 0: nobody measured it.
+    /// Memory use in MiB, or 0 if not measured.
     pub memory_mib: u64,
 }
 
@@ -280,14 +280,14 @@ impl CommandHandler for NoteMemory {
     }
 }
 
-/// Record all columns of a model's inputs and answers whose values have drifted from those of its training.
+/// Record the input and output columns that have drifted from the training data.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteDrift {
     /// Model.
     pub model: ModelName,
-    /// Its version.
+    /// Model version.
     pub version: u64,
-    /// By name.
+    /// Names of all drifted columns.
     pub columns: BTreeSet<String>,
 }
 
@@ -314,9 +314,9 @@ impl CommandHandler for NoteDrift {
 pub struct NoteAccuracy {
     /// Model.
     pub model: ModelName,
-    /// Its version.
+    /// Model version.
     pub version: u64,
-    /// Absent: it has recovered.
+    /// The accuracy drop, or `None` after recovery.
     pub fallen: Option<AccuracyDrop>,
 }
 
@@ -338,14 +338,14 @@ impl CommandHandler for NoteAccuracy {
     }
 }
 
-/// Keep a release at its part of the traffic, or let it continue.
+/// Pause or resume a rollout.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Pause {
     /// Model.
     pub model: ModelName,
-    /// Its version.
+    /// Model version.
     pub version: u64,
-    /// Whether it stays.
+    /// `true` to pause, `false` to resume.
     pub is_paused: bool,
 }
 
@@ -367,12 +367,12 @@ impl CommandHandler for Pause {
     }
 }
 
-/// Bring back the version that was in production before, or stop the one on trial.
+/// Abort the rollout in progress, or else restore the previous production version.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RollBack {
     /// Model.
     pub model: ModelName,
-    /// Why.
+    /// Reason for the rollback.
     pub reason: String,
 }
 
@@ -394,14 +394,14 @@ impl CommandHandler for RollBack {
     }
 }
 
-/// Stop serving a version, or the whole model.
+/// Stop serving one or all versions of a model.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StopServing {
     /// Model.
     pub model: ModelName,
-    /// Its version; absent: every one.
+    /// Version to stop. `None` stops all.
     pub version: Option<u64>,
-    /// Why.
+    /// Reason for stopping.
     pub reason: Option<String>,
 }
 

@@ -1,8 +1,7 @@
-//! What releases do by themselves: try the model, start replicas, take over the traffic, make room.
+//! Reconciles releases: validates the model, starts replicas, shifts traffic and retires old versions.
 //!
-//! Takes no hints. After every entry that touched a run of a deployment, or the deployment itself, each of its
-//! releases is looked at as it is now and moved on by what it lacks. So whatever was half done when a leader
-//! died is done by the next entry, and a step that is due twice is done once.
+//! Reconciliation is level-triggered and idempotent. It runs after every entry that affects a deployment or its runs,
+//! so the next entry completes any work that a leader failure interrupted.
 
 use super::rules::changed;
 use super::types::{CANARY_WEIGHTS_PERCENT, Deployment, Release, ReleasePhase};
@@ -15,23 +14,23 @@ use platform_spec::{ModelName, RunId, TenantName, WorkloadSpec};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Replicas in a row that may end before any was ready: after that the model is at fault.
+/// A starting release fails after this many consecutive replicas end without becoming ready.
 const MAX_STARTUP_FAILURES: u32 = 3;
-/// Who stops replicas that are not wanted any more.
+/// Actor that cancels surplus replicas.
 const DEPLOYMENT: &str = "its deployment";
 
-/// What a release lacks or has too much of.
+/// A release's replicas, grouped by status.
 struct ReplicaSets {
-    /// Replicas that take requests, on nodes that stay.
+    /// Replicas that accept requests.
     ready: BTreeSet<RunId>,
-    /// Others that are on their way there.
+    /// Replicas that are not ready yet.
     starting: BTreeSet<RunId>,
-    /// On nodes that are drained: they serve until others do.
+    /// Replicas on draining nodes. They serve until their replacements are ready.
     draining: BTreeSet<RunId>,
 }
 
 impl State {
-    /// Moves on every release that these events concern, and adds what came of it.
+    /// Reconciles the deployments affected by `events`, and appends the resulting events.
     pub(crate) fn reconcile_deployments(&mut self, events: &mut Vec<Event>) {
         if self.deployments.is_empty() {
             return;
@@ -69,7 +68,7 @@ impl State {
                     .flat_map(|node| &node.members);
                 affected.extend(members.filter_map(|key| model_of(&key.run)));
             }
-            // Told by whoever asked for the change. What follows from it tells of itself below.
+            // Emitted by commands, and by `reconcile_deployment` whenever it makes progress.
             Event::DeploymentChanged { model, .. } => {
                 affected.insert(model.clone());
             }
@@ -77,9 +76,9 @@ impl State {
         }
     }
 
-    /// Looks at every release of a model once. Tells of a change only where there is one, so that this ends.
+    /// Reconciles each release once. Emits events only for actual changes, so that the caller's loop terminates.
     fn reconcile_deployment(&mut self, model: &ModelName) -> Vec<Event> {
-        // Taken out while runs are made and stopped, which looks at all the rest of the state.
+        // Removed temporarily, because creating and stopping runs borrows the rest of the state.
         let Some(mut deployment) = self.deployments.remove(model) else {
             return Vec::new();
         };
@@ -94,7 +93,7 @@ impl State {
             self.audit_steps(&before, &deployment);
         }
         self.deployments.insert(model.clone(), deployment);
-        // Also where a replica has become ready, which stands in its run alone.
+        // Updated unconditionally, because replica readiness is stored in the run, not in the deployment.
         self.routes_index = self.index;
         if has_changed {
             events.push(changed(model));
@@ -187,8 +186,7 @@ impl State {
         }
     }
 
-    /// Brings a staged release into production: at once where nothing is there that it could do worse than,
-    /// else with a part of the requests first.
+    /// Promotes a staged release: through a canary if another version is serving, otherwise immediately.
     fn promote(&self, deployment: &mut Deployment, version: u64) {
         let incumbent = deployment
             .production
@@ -211,7 +209,7 @@ impl State {
         }
     }
 
-    /// How much memory a release was tried with; what was said first counts.
+    /// Records the memory used during validation. The first report wins.
     pub(super) fn record_measured_memory(
         &mut self,
         model: &ModelName,
@@ -226,7 +224,7 @@ impl State {
         Ok(vec![changed(model)])
     }
 
-    /// Releases that were tried, and whose replicas wait to hear with how much memory; with the run that tried them.
+    /// Returns the validated releases that wait for a memory measurement, with their validation runs.
     pub fn releases_awaiting_measurement(&self) -> impl Iterator<Item = (&ModelName, u64, RunId)> {
         let releases = self.deployments.values().flat_map(|deployment| {
             let releases = deployment.releases.iter();
@@ -243,7 +241,7 @@ impl State {
         })
     }
 
-    /// A release on trial goes on to its next part of the traffic, or is given up.
+    /// Advances a canary to its next traffic share, or fails it.
     pub(super) fn apply_canary_result(
         &mut self,
         model: &ModelName,
@@ -283,7 +281,7 @@ impl State {
         vec![changed(model)]
     }
 
-    /// Starts replicas that are missing and stops those that are too many. `None` where none are wanted.
+    /// Starts missing replicas and stops surplus ones. Returns `None` if the release should have none.
     fn reconcile_replicas(
         &mut self,
         tenant: &TenantName,
@@ -314,7 +312,7 @@ impl State {
         let desired = release.replicas as usize;
         let current = replica_sets.ready.len() + replica_sets.starting.len();
         for _ in current..desired {
-            // One that failed before it was ready is given time, as a failed run is.
+            // Back off after start-up failures, as for a failed run.
             let wait_ms = match release.unready_ends {
                 0 => 0,
                 ends => self.policy.retry.wait_ms(ends),
@@ -326,7 +324,7 @@ impl State {
                     events.push(event);
                 }
                 Err(reason) => {
-                    // What was admitted once may be refused later: a cap was lowered, a budget is spent.
+                    // Admission can fail later, for example after a cap is lowered or a budget runs out.
                     if release.phase == ReleasePhase::Starting {
                         release.fail(reason, time_us);
                         return None;
@@ -337,7 +335,7 @@ impl State {
             }
         }
         if current > desired {
-            // Those that do not answer yet go first.
+            // Stop unready replicas first.
             let starting = replica_sets.starting.iter().rev().copied();
             let surplus: Vec<RunId> = starting
                 .chain(self.scale_down_order(&replica_sets.ready))
@@ -351,7 +349,7 @@ impl State {
         Some(replica_sets)
     }
 
-    /// Takes ended replicas out of a release, and counts those that never were ready.
+    /// Removes ended replicas from a release, and counts start-up failures.
     fn remove_ended_replicas(&self, release: &mut Release) {
         let ended: Vec<RunId> = release
             .runs
@@ -417,7 +415,7 @@ impl State {
         node.is_some_and(|node| matches!(node.condition, NodeCondition::Draining { .. }))
     }
 
-    /// Whether a replica takes requests.
+    /// Whether a replica accepts requests.
     pub fn is_replica_ready(&self, run: RunId) -> bool {
         let attempt = self
             .runs
@@ -440,7 +438,7 @@ impl State {
         release: &Release,
         held_until_us: Option<u64>,
     ) -> Result<(RunId, Event), String> {
-        // Admitted anew: policies and budgets may have changed since it was asked for.
+        // Repeat admission, because policies and budgets may have changed since the release was requested.
         let admitted = self
             .admit(tenant, None, spec)
             .map_err(|rejection| rejection.message)?;
@@ -487,7 +485,7 @@ impl Release {
     }
 }
 
-/// A release has all requests from now on, and whatever had them before finishes what it has begun.
+/// Routes all production traffic to `version`, and retires the previous version gracefully.
 fn cut_over(deployment: &mut Deployment, version: u64, at_us: u64) {
     let before = deployment.production.replace(version);
     if let Some(before) = before.filter(|before| *before != version) {
@@ -505,7 +503,7 @@ fn cut_over(deployment: &mut Deployment, version: u64, at_us: u64) {
     }
 }
 
-/// What a run that tried a model has found; `None`: it has not ended.
+/// Returns the result of a validation run, or `None` if it has not ended.
 fn validation_result(run: &Run) -> Option<Result<(), String>> {
     let RunPhase::Ended { outcome, .. } = &run.phase else {
         return None;

@@ -1,7 +1,6 @@
-//! Deployments: what people ask of them. What follows by itself is in [`super::rollout`].
+//! Applies deployment commands. Automatic progress is in [`super::rollout`].
 //!
-//! A release is judged once, when it is asked for, and what it was admitted with never changes: whoever
-//! agrees to it agrees to just that, and a replica that starts a month later starts with the same.
+//! A release's spec is fixed at admission, so an approval covers exactly that spec and all replicas use it.
 
 use super::types::{
     AccuracyDrop, Approval, ApprovalDecision, Deployment, Release, ReleasePhase, ReleaseStep,
@@ -16,17 +15,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 impl State {
-    /// Models that are served, or were, by name.
+    /// Returns current and past deployments by model name.
     pub fn deployments(&self) -> &BTreeMap<ModelName, Deployment> {
         &self.deployments
     }
 
-    /// Log index at which it last changed where requests go.
+    /// Returns the log index of the last routing change.
     pub fn routes_index(&self) -> u64 {
         self.routes_index
     }
 
-    /// What a deployment would be admitted as, or why it is refused.
+    /// Runs admission for a release, without changing the state.
     pub fn admit_release(
         &self,
         request: &DeployRequest,
@@ -53,10 +52,10 @@ impl State {
         let mut request = request.clone();
         if let Some(staged) = release.filter(|release| !release.phase.is_ended()) {
             let before = &staged.spec.request;
-            // Whoever agreed that it is staged untried did not agree to more.
+            // Approval to skip validation for staging does not extend to production.
             request.bypass_pipeline |= before.bypass_pipeline;
             if request.overrides == Default::default() {
-                // It goes on as it is, for the reason that was given for it.
+                // Keep the staged release's overrides and their justification.
                 request.overrides.clone_from(&before.overrides);
                 request.reason = request.reason.or_else(|| before.reason.clone());
             }
@@ -70,10 +69,10 @@ impl State {
         let context = self.admission_context(tenant)?.with_role(Some(role));
         let mut admitted = releases::resolve(context, request, earlier)?;
         if let Some(staged) = release.filter(|release| !release.phase.is_ended()) {
-            // What was tried is what comes into production, whatever the policy says by now.
+            // Promote the image that was validated, even if the policy has changed since.
             admitted.spec.image.clone_from(&staged.spec.image);
         }
-        // Its runs are admitted as all others are: cost tags, caps, quota, whether any node could hold one.
+        // The release's runs pass normal admission: cost tags, caps, quota and node fit.
         for spec in [admitted.spec.validation(), admitted.spec.replica()] {
             let run = self.admit(tenant, Some(role), spec)?;
             for warning in run.warnings {
@@ -118,7 +117,7 @@ impl State {
             .get_mut(&request.version)
             .filter(|release| !release.phase.is_ended());
         if let Some(release) = staged.filter(|_| !needs_approval) {
-            // Tried already, and its replicas go on. In staging it may have had fewer than production wants.
+            // Already validated, so keep the replicas. Production may need more than staging did.
             release.replicas = release.replicas.max(admitted.spec.replicas);
             release.least_replicas = release.least_replicas.max(admitted.spec.replicas);
             release.spec = Arc::new(admitted.spec);
@@ -175,7 +174,7 @@ impl State {
     ) -> ApplyResult {
         let time_us = self.time_us;
         let creators = self.token(token).ok().map(|token| self.creators_of(token));
-        // A person who signs on may have changed tenant since they asked, and their name alone identifies them.
+        // An SSO user may have changed tenant since the request, so compare only the name.
         let has_account = self.account(&decision.by).is_ok();
         let release = self.release_mut(model, version)?;
         let requester = release.requester();
@@ -213,7 +212,7 @@ impl State {
                 release.by
             )));
         }
-        // Whoever asked, by whatever token, and whoever holds one that they made.
+        // Reject self-approval, including through a token that the requester created.
         let token_from_requester = creators.is_none_or(|creators| {
             creators
                 .iter()
@@ -294,7 +293,7 @@ impl State {
         Ok(vec![changed(model)])
     }
 
-    /// Has a staged release sent copies of what production is asked, whose answers nobody gets.
+    /// Mirrors production requests to a staged release. Its responses are discarded.
     pub(super) fn shadow(&mut self, model: &ModelName, version: u64, percent: u32) -> ApplyResult {
         if percent > 100 {
             return Err(Rejection::invalid(format!(
@@ -357,7 +356,7 @@ impl State {
         Ok(vec![changed(model)])
     }
 
-    /// Gives a release as many replicas as its requests need, within what somebody asked for and the policy allows.
+    /// Sets the replica count, clamped between the requested minimum and the policy's maximum.
     pub(super) fn autoscale(
         &mut self,
         model: &ModelName,
@@ -367,7 +366,7 @@ impl State {
         let max = self.policy.serving.most_replicas;
         let release = self.release_mut(model, version)?;
         if !release.phase.needs_replicas() {
-            // It was stopped while this was on its way.
+            // The release was stopped while this command was in flight.
             return Ok(Vec::new());
         }
         let min = if release.can_scale_to_zero() && replicas == 0 {
@@ -399,7 +398,7 @@ impl State {
         Ok(vec![changed(model)])
     }
 
-    /// Gives up what is on trial; where nothing is, brings back what was in production before.
+    /// Aborts the rollout in progress, or else restores the previous production version.
     pub(super) fn roll_back(&mut self, model: &ModelName) -> ApplyResult {
         let time_us = self.time_us;
         let deployment = self.deployment_mut(model)?;
@@ -491,25 +490,25 @@ impl State {
 }
 
 impl Release {
-    /// Who asked for it, as an actor.
+    /// Returns the requester as an actor string.
     pub fn requester(&self) -> String {
         let by = || format!("user:{}", self.by);
         self.actor.clone().unwrap_or_else(by)
     }
 
-    /// Whether it is on its way into production, with or without a part of the requests.
+    /// Whether a rollout to production is in progress, with or without canary traffic.
     pub fn is_rolling_out(&self) -> bool {
         self.goal == Goal::Production
             && matches!(self.phase, ReleasePhase::Promoting | ReleasePhase::Starting)
     }
 
-    /// The tenant of who asked for it, where that is not the one that serves it.
+    /// Returns the requester's tenant, if different from `served_by`.
     pub fn requester_tenant(&self, served_by: &TenantName) -> Option<TenantName> {
         let home = self.actor.as_deref().and_then(tenant_of);
         home.filter(|home| home != served_by)
     }
 
-    /// Goes on to a phase, and remembers when.
+    /// Enters a phase and records the transition.
     pub(crate) fn enter(&mut self, phase: ReleasePhase, at_us: u64) {
         self.phase = phase;
         self.steps.push(ReleaseStep {
@@ -520,7 +519,7 @@ impl Release {
     }
 }
 
-/// The refusal of a deployment that is not there.
+/// Builds the not-found error for a deployment.
 pub fn unknown_deployment(model: &str) -> Rejection {
     Rejection::new(
         RejectionKind::NotFound,
@@ -551,7 +550,7 @@ fn already_deployed(request: &DeployRequest, release: &Release) -> Rejection {
     ))
 }
 
-/// Whether it only asks for what is staged, as it is, to go on into production.
+/// Whether the request only promotes the staged release, unchanged, to production.
 fn is_promotion(release: &Release, request: &DeployRequest) -> bool {
     let requested = &release.spec.request;
     request.goal == Goal::Production
@@ -576,7 +575,7 @@ pub(super) fn changed(model: &ModelName) -> Event {
     }
 }
 
-/// BLAKE3 of all that a second person agrees to.
+/// Returns the BLAKE3 hash of the spec that an approval covers.
 fn digest(admitted: &AdmittedRelease) -> String {
     let bytes = rmp_serde::to_vec_named(&admitted.spec).expect("release spec serializes");
     blake3::hash(&bytes).to_hex().to_string()

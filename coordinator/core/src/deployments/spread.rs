@@ -1,4 +1,4 @@
-//! Where the replicas of a release are, so that scaling up and down keeps them on different nodes and racks.
+//! Spreads a release's replicas across nodes and racks when scaling up and down.
 
 use super::types::Release;
 use crate::placement::Placement;

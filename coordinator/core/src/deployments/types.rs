@@ -1,4 +1,4 @@
-//! Deployments: the versions of a registered model that are served, and how far each is on its way.
+//! Deployments, their releases and rollout phases.
 
 use coordinator_admission::releases::{Goal, ReleaseSpec, replica_memory_mib};
 use platform_spec::{ModelName, RunId, TenantName, UserName, WorkloadSpec};
@@ -6,108 +6,108 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Parts of the traffic that a new version is given one after the other, in percent, before it has all.
+/// Traffic percentages of the successive canary steps.
 pub const CANARY_WEIGHTS_PERCENT: [u32; 2] = [10, 50];
 
-/// A model that is served, or was.
+/// A model that is or was served.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Deployment {
-    /// Its model.
+    /// Model name.
     pub model: ModelName,
-    /// Who serves it, and pays.
+    /// Tenant that owns and pays for the deployment.
     pub tenant: TenantName,
-    /// The version that `/NAME` leads to.
+    /// Version that `/NAME` routes to.
     pub production: Option<u64>,
-    /// The one that it led to before.
+    /// Previous production version.
     pub previous: Option<u64>,
-    /// By version of the model.
+    /// Releases by model version.
     pub releases: BTreeMap<u64, Release>,
 }
 
-/// One version on its way to being served.
+/// The rollout of one model version.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Release {
-    /// What it is served with; never changes.
+    /// Admitted serving spec.
     pub spec: Arc<ReleaseSpec>,
-    /// How far it is to go.
+    /// Target stage.
     pub goal: Goal,
-    /// Where it is.
+    /// Current phase.
     pub phase: ReleasePhase,
-    /// Part of the requests for `/NAME` that it has while it is on trial, in percent.
+    /// Percentage of `/NAME` traffic received as a canary.
     pub canary_percent: u32,
-    /// While it is staged: part of the requests for `/NAME` of which it is sent a copy, in percent.
+    /// Percentage of `/NAME` traffic mirrored to the release while it is staged.
     pub shadow_percent: u32,
-    /// It stays where it is until somebody lets it go on.
+    /// Whether the rollout is paused.
     pub is_paused: bool,
-    /// It was in production before: it takes all requests as soon as it is ready.
+    /// Whether this is a rollback, which skips the canary steps.
     pub is_rollback: bool,
-    /// How many replicas there are to be.
+    /// Desired replica count.
     pub replicas: u32,
-    /// How many somebody asked for: by itself it never has fewer, unless it sleeps.
+    /// Requested replica count. Autoscaling goes below it only to scale to zero.
     pub least_replicas: u32,
-    /// The run that tried it.
+    /// Validation run.
     pub validation: Option<RunId>,
-    /// Runs that serve it, and have not ended.
+    /// Replica runs that have not ended.
     pub runs: BTreeSet<RunId>,
-    /// Replicas in a row that ended without having been ready.
+    /// Number of consecutive replicas that ended without becoming ready.
     pub unready_ends: u32,
-    /// Who asked for it.
+    /// Requester.
     pub by: UserName,
-    /// The same as the actor of the entry; absent from before actors named their tenant.
+    /// Requester as a log actor. `None` for old entries whose actor has no tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub actor: Option<String>,
-    /// The phases that it was in, first to last.
+    /// Phase history, oldest first.
     pub steps: Vec<ReleaseStep>,
-    /// A second person's word, where one is needed.
+    /// Approval request, if one is required.
     pub approval: Option<Approval>,
-    /// Why it failed.
+    /// Failure reason.
     pub failure: Option<String>,
-    /// Columns of what it is asked, or answers, that have moved away from its training.
+    /// Input and output columns that have drifted from the training data.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub drifted: BTreeSet<String>,
-    /// Present while it answers labelled rows worse than expected.
+    /// Set while accuracy on labelled rows is below the expected value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fallen: Option<AccuracyDrop>,
-    /// Memory that one replica held while it was tried, MiB; 0: nobody could measure it. Absent: nobody has said yet.
+    /// Memory used during validation, in MiB. 0 if not measurable, `None` until reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub measured_mib: Option<u64>,
 }
 
-/// A live accuracy that is below what is expected.
+/// A drop of live accuracy below the expected value.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct AccuracyDrop {
-    /// Accuracy on the labelled rows, when the fall was found.
+    /// Accuracy on labelled rows when the drop was detected.
     pub live: f64,
-    /// Accuracy that is expected.
+    /// Expected accuracy.
     pub expected: f64,
 }
 
-/// Where a release is.
+/// Rollout phase of a release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReleasePhase {
-    /// A second person has to agree.
+    /// Waiting for a second person's approval.
     AwaitingApproval,
-    /// A run builds its environment and tries it.
+    /// A run is building the environment and testing the model.
     Validating,
-    /// Its replicas start.
+    /// Replicas are starting.
     Starting,
-    /// It answers as `/NAME/vN`.
+    /// Served at `/NAME/vN`.
     Staged,
-    /// It has a part of the requests for `/NAME`.
+    /// Receiving a canary share of `/NAME` traffic.
     Promoting,
-    /// It has all of them.
+    /// Serving `/NAME` as the production version.
     Serving,
-    /// Its replicas finish what they have begun.
+    /// Replicas are finishing in-flight requests.
     Retiring,
-    /// Nothing of it is left.
+    /// All replicas have stopped.
     Retired,
-    /// It did not get where it was to go, and nothing of it is left, or soon will be.
+    /// The rollout failed. Its replicas are stopped or stopping.
     Failed,
 }
 
 impl ReleasePhase {
-    /// In one word, or two.
+    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::AwaitingApproval => "awaiting-approval",
@@ -122,7 +122,7 @@ impl ReleasePhase {
         }
     }
 
-    /// Whether replicas are to be there.
+    /// Whether replicas should be running in this phase.
     pub fn needs_replicas(self) -> bool {
         matches!(
             self,
@@ -130,51 +130,51 @@ impl ReleasePhase {
         )
     }
 
-    /// Whether it goes nowhere any more.
+    /// Whether the release is retiring, retired or failed.
     pub fn is_ended(self) -> bool {
         matches!(self, Self::Retiring | Self::Retired | Self::Failed)
     }
 }
 
-/// When a release entered a phase.
+/// A phase transition of a release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseStep {
-    /// Which.
+    /// Phase entered.
     pub phase: ReleasePhase,
-    /// When.
+    /// Transition time.
     pub at_us: u64,
-    /// With so much of the requests, while it is on trial.
+    /// Canary traffic percentage at this step.
     pub canary_percent: u32,
 }
 
-/// A second person's word on a release.
+/// An approval request for a release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Approval {
-    /// Why one is needed.
+    /// Reasons why approval is required.
     pub needed_for: Vec<String>,
-    /// BLAKE3 of what is to be agreed to, hex: a word on anything else does not count.
+    /// Hex BLAKE3 of the spec to approve. A decision must carry the same digest.
     pub digest: String,
-    /// Until when it may be given.
+    /// Deadline for the decision.
     pub expires_us: u64,
-    /// Who gave it, when, and what it was.
+    /// The decision, once made.
     pub consent: Option<ApprovalDecision>,
 }
 
-/// What a second person said.
+/// An approver's decision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApprovalDecision {
-    /// Who.
+    /// Approver.
     pub by: UserName,
-    /// When.
+    /// Decision time.
     pub at_us: u64,
-    /// Whether they agree.
+    /// Whether the release was approved.
     pub agrees: bool,
-    /// Why.
+    /// Approver's reason.
     pub reason: Option<String>,
 }
 
 impl Deployment {
-    /// A model of which nothing is served yet.
+    /// Creates a deployment without releases.
     pub fn new(model: ModelName, tenant: TenantName) -> Self {
         Self {
             model,
@@ -185,7 +185,7 @@ impl Deployment {
         }
     }
 
-    /// Part of the requests for `/NAME` that a version is given, in percent.
+    /// Returns the percentage of `/NAME` traffic that a version receives.
     pub fn weight_percent(&self, version: u64) -> u32 {
         let canary_weight = |release: &Release| match release.phase {
             ReleasePhase::Promoting => release.canary_percent,
@@ -200,7 +200,7 @@ impl Deployment {
 }
 
 impl Release {
-    /// The alert for its drift, if it has any.
+    /// Returns the alert text if any column has drifted.
     pub fn drift_alert(&self) -> Option<String> {
         const MAX_LISTED_COLUMNS: usize = 5;
         let request = &self.spec.request;
@@ -223,7 +223,7 @@ impl Release {
         })
     }
 
-    /// The alert for its live accuracy, if that has fallen.
+    /// Returns the alert text if live accuracy has dropped.
     pub fn accuracy_alert(&self) -> Option<String> {
         let (request, AccuracyDrop { live, expected }) = (&self.spec.request, self.fallen?);
         Some(format!(
@@ -232,7 +232,7 @@ impl Release {
         ))
     }
 
-    /// One replica, with the memory that the model needs where that was measured and nobody asked for another.
+    /// Returns the replica spec. Memory is sized from the measurement, unless overridden.
     pub fn replica(&self) -> WorkloadSpec {
         let replica = self.spec.replica();
         let measured_mib = self.measured_mib.filter(|mib| *mib > 0);
@@ -250,12 +250,12 @@ impl Release {
         }
     }
 
-    /// Whether it may do without any replica while nobody asks.
+    /// Whether the release may scale to zero when idle.
     pub fn can_scale_to_zero(&self) -> bool {
         self.phase == ReleasePhase::Staged && self.goal == Goal::Staging
     }
 
-    /// Since when it has been where it is.
+    /// Returns when the current phase began.
     pub fn since_us(&self) -> u64 {
         self.steps.last().map_or(0, |step| step.at_us)
     }

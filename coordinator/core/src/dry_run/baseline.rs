@@ -1,5 +1,4 @@
-//! What a period began with: the settings and the nodes of a state, without anything that runs, so that
-//! a history can be played on them again.
+//! The initial state for a replay: settings and nodes, without runs.
 
 use super::types::{Charge, PastRun};
 use crate::costs::run_ledger_rows;
@@ -10,12 +9,11 @@ use platform_spec::{Policy, RunId, RunPolicy, TagMode};
 use std::sync::Arc;
 
 impl State {
-    /// Pools, tenants with their lines, policy and nodes as they are now, at the time `at_us`, and
-    /// nothing else: no runs, no budgets (what they have counted is of today), no tokens.
+    /// Copies the pools, tenants, quotas, policy and nodes, with the time set to `at_us`. Omits runs, tokens and
+    /// budgets, whose totals are for the present.
     ///
-    /// Nodes take runs, whatever their condition is today; one that is lost is only there if it held a
-    /// run that had not ended by `at_us`. One that takes containers alone by now may have held others. Cost
-    /// tags are not asked for, and nothing is given to who had none: what is replayed was admitted.
+    /// All nodes are ready and accept plain processes, as they may have then. A lost node is included only if it was in
+    /// use after `at_us`. Tag checks and run defaults are off, because the replayed runs were already admitted.
     pub fn replay_baseline(&self, at_us: u64) -> Self {
         let was_in_use = |node: &Node| {
             self.past_runs(at_us).any(|run| {
@@ -57,12 +55,12 @@ impl State {
         baseline
     }
 
-    /// The runs that had not ended by `since_us`, first submitted first.
+    /// Returns the runs that had not ended by `since_us`, in submission order.
     pub fn past_runs(&self, since_us: u64) -> impl Iterator<Item = &Run> {
         self.past_runs_after(RunId(0), since_us)
     }
 
-    /// What one of them has been, with what it was charged from `since_us` until `until_us`.
+    /// Summarizes a run for replay, with its charge from `since_us` to `until_us`.
     pub fn past_run(run: &Run, since_us: u64, until_us: u64) -> PastRun {
         let mut charge = Charge::default();
         for row in run_ledger_rows(run, until_us) {
@@ -77,7 +75,7 @@ impl State {
         past
     }
 
-    /// Those of them with an id above `after`.
+    /// Like [`Self::past_runs`], but only for ids above `after`.
     pub fn past_runs_after(&self, after: RunId, since_us: u64) -> impl Iterator<Item = &Run> {
         self.runs
             .range(RunId(after.0.saturating_add(1))..)

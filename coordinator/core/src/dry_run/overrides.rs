@@ -1,4 +1,4 @@
-//! What if a waiting run asked for something else: for trials on a copy, never for what is replicated.
+//! What-if changes to queued runs. Use only on a copy of the replicated state.
 
 use crate::runs::RunPhase;
 use crate::state::State;
@@ -17,8 +17,8 @@ impl State {
         }
     }
 
-    /// This state, had the waiting run `id` asked for `spec`, at its old place in the queue. The spec
-    /// must be resolved ([`coordinator_admission::runs::resolve`]). A run that does not wait, or is held, is left as it is.
+    /// Replaces the spec of a queued run, keeping its queue position. `spec` must be resolved
+    /// ([`coordinator_admission::runs::resolve`]). Does nothing if the run is held or not queued.
     pub fn with_run_spec(mut self, id: RunId, spec: WorkloadSpec) -> Self {
         if self.runs.get(&id).is_some_and(|run| self.is_held(run)) {
             return self;

@@ -1,27 +1,27 @@
-//! What another policy would have made of what was submitted lately: looked at before it binds anybody.
+//! Evaluates a proposed policy against recent submissions.
 
 use crate::audit;
 use crate::state::State;
 use coordinator_admission::{AdmissionContext, Rejection, releases, runs};
 use platform_spec::{Policy, TenantName, UserName, WorkloadSpec};
 
-/// Somebody who would have been refused.
+/// A submission that the proposed policy would reject.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DryRunRejection {
-    /// `run-17`, or `churn/v3`.
+    /// Run or release, such as `run-17` or `churn/v3`.
     pub subject: String,
-    /// Who submitted it.
+    /// Submitter.
     pub user: UserName,
-    /// Who is charged.
+    /// Charged tenant.
     pub tenant: TenantName,
-    /// What they would have read.
+    /// The error that the submitter would get.
     pub rejection: Rejection,
 }
 
 impl State {
-    /// Judges again, newest first, the runs that were submitted since then, at most so many, and every release that
-    /// is served. Answers how many were judged and who would have been refused. Roles are not judged: what a run
-    /// keeps does not say the submitter's. What would be in a container, `check_container` judges first.
+    /// Repeats admission under `policy` for the newest `max_runs` runs since `since_us` and all active releases.
+    /// Returns the number evaluated and the rejections. Roles are not checked, because runs do not store them.
+    /// Container runs must pass `check_container` first.
     pub fn dry_run_policy(
         &self,
         policy: &Policy,
@@ -36,7 +36,7 @@ impl State {
         let mut rejected = Vec::new();
         let mut evaluated = 0;
         let recent = self.runs.values().rev();
-        // What serves a model is judged with its release.
+        // Serving runs are evaluated through their release.
         let recent = recent
             .take_while(|run| run.submitted_us >= since_us)
             .filter(|run| run.spec.serving.is_none());
@@ -47,7 +47,7 @@ impl State {
             evaluated += 1;
             let mut spec = (*run.spec).clone();
             let model = spec.model.as_deref().unwrap_or_default();
-            // What the policy in force filled in, another one would have.
+            // Clear the current policy's defaults, so that the proposed policy fills in its own.
             if spec.gpu_memory_mib == self.policy.gpu_memory_cap_mib(model) {
                 spec.gpu_memory_mib = None;
             }

@@ -1,5 +1,4 @@
-//! What a period has seen of a run, as far as a replay of the period needs to know it: what it asked
-//! for, when, and how long it held what it was given.
+//! Run summaries for replay: requested resources, submission time and attempt durations.
 
 use crate::runs::{Run, RunOutcome, RunPhase};
 use platform_spec::{
@@ -7,36 +6,35 @@ use platform_spec::{
 };
 use std::collections::BTreeMap;
 
-/// A run of a period that is over, or goes on.
+/// A finished or ongoing run in the replayed period.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PastRun {
     /// Id.
     pub id: RunId,
-    /// What it asked for, resolved; without what it executed, which no scheduler looks at and which
-    /// may be nobody else's business.
+    /// Resolved spec without the command, environment and secrets, which are private and do not affect scheduling.
     pub spec: WorkloadSpec,
     /// Tenant that is charged.
     pub tenant: TenantName,
-    /// Who submitted it.
+    /// Submitter.
     pub user: UserName,
-    /// When the submit was recorded.
+    /// Submission time.
     pub submitted_us: u64,
-    /// The array that it is an element of.
+    /// Parent array, if any.
     pub array: Option<ArrayId>,
-    /// When it held devices, first to last.
+    /// Intervals in which the run held devices, oldest first.
     pub attempts: Vec<AllocationPeriod>,
-    /// How and when it ended; absent: it has not.
+    /// Outcome and end time, if the run has ended.
     pub end: Option<(RunOutcome, u64)>,
-    /// What of it was held and charged within the period.
+    /// GPU time and cost within the period.
     pub charge: Charge,
 }
 
-/// What was held, and what it cost.
+/// GPU time and its cost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Charge {
-    /// Thousandths of devices times microseconds.
+    /// GPU time, in milli-GPU microseconds.
     pub gpu_milli_us: u128,
-    /// Millionths of the currency.
+    /// Cost, in millionths of the currency.
     pub cost_micro: u128,
 }
 
@@ -53,8 +51,7 @@ impl Charge {
 }
 
 impl PastRun {
-    /// What a run of a state has been until now, of whose charge nothing is known:
-    /// [`crate::state::State::past_run`] says that too.
+    /// Summarizes a run without its charge. [`crate::state::State::past_run`] includes the charge.
     pub fn of(run: &Run) -> Self {
         let attempts = run.attempts.iter().map(|attempt| AllocationPeriod {
             placed_us: attempt.placed_us,
@@ -85,8 +82,7 @@ impl PastRun {
         }
     }
 
-    /// How long it has waited for devices until `until_us`: from its submission, and again after each
-    /// time that it was stopped for another run. What it waits after a failure is of its own making.
+    /// Returns the queue time up to `until_us`, after submission and preemptions. Waits after failures are excluded.
     pub fn waited_us(&self, until_us: u64) -> u64 {
         let mut waited_us = 0_u64;
         let mut since_us = Some(self.submitted_us);
@@ -103,7 +99,7 @@ impl PastRun {
         waited_us + since_us.map_or(0, |since_us| ended_us.saturating_sub(since_us))
     }
 
-    /// How often it was stopped for another run.
+    /// Returns the number of preemptions.
     pub fn preemptions(&self) -> usize {
         self.attempts
             .iter()
@@ -135,7 +131,7 @@ mod tests {
                 end(60),
                 35,
             ),
-            // A failure's own waiting is not the scheduler's.
+            // The wait after a failure is not attributed to the scheduler.
             (
                 vec![attempt(15, Some(20), false), attempt(50, Some(60), false)],
                 end(60),

@@ -1,22 +1,18 @@
-//! What tenants held of late in each pool, brought up to date when what they hold changes and not in
-//! between.
+//! Recent GPU use per tenant and pool, updated only when the allocation changes.
 //!
-//! Replicated, for it cannot be derived from what is live: a tenant that has just given everything back
-//! would otherwise have no past after a snapshot. A tenant without an entry held nothing.
+//! It is stored in snapshots, because it cannot be derived from active runs. A missing entry means no use.
 
 use super::types::{RecentUse, RecentUseByPool};
 use crate::state::State;
 use coordinator_admission::quotas::tenant_and_ancestors;
 use platform_spec::{PoolName, TenantName};
 
-/// How far the sum of those below may pass the one above by rounding, in thousandths of devices: each
-/// change rounds by a part in 2^32 of one.
+/// Rounding tolerance between a parent and the sum of its children. Each update rounds by 2^-32 milli-GPUs.
 const ROUNDING_MILLI: u64 = 1;
 
 impl State {
-    /// What a tenant and all below it held of late in a pool, in thousandths of devices: a mean over
-    /// its past in which an hour counts half as much as the one a half-life later. 0 where the policy
-    /// counts the present alone.
+    /// Returns the exponentially weighted average use of a tenant and its descendants in a pool, in milli-GPUs. Returns
+    /// 0 if the policy's half-life is 0.
     pub fn recent_milli(&self, tenant: &TenantName, pool: &PoolName) -> u64 {
         self.recent_use(tenant, pool).milli()
     }
@@ -40,8 +36,7 @@ impl State {
         self.policy.fair_share_half_life_ms.saturating_mul(1000)
     }
 
-    /// Brings what a tenant and those above it held of late up to now: what they hold is about to
-    /// change.
+    /// Updates the averages of a tenant and its ancestors. Call before the allocation changes.
     pub(crate) fn update_recent_use(&mut self, tenant: &TenantName, pool: &PoolName) {
         if self.policy.fair_share_half_life_ms == 0 {
             return;
@@ -58,8 +53,8 @@ impl State {
         }
     }
 
-    /// Brings everything up to now before it decays at another pace: the past is not rewritten. What
-    /// does not count any more is forgotten, and what begins to count begins with nothing.
+    /// Updates all averages before the half-life changes, so that the change is not retroactive. Disabling clears the
+    /// averages, and enabling starts them at zero.
     pub(crate) fn change_half_life(&mut self, half_life_ms: u64) {
         match (self.policy.fair_share_half_life_ms, half_life_ms) {
             (before, after) if before == after => {}
@@ -88,8 +83,7 @@ impl State {
         self.recent = updated;
     }
 
-    /// What a tenant held of late leaves those above it, and counts for `under` and those above that.
-    /// Asked for before the tenant moves.
+    /// Moves a tenant's recent use from its old ancestors to its new ones. Call before reparenting.
     pub(crate) fn reparent_recent_use(
         &mut self,
         tenant: &TenantName,
@@ -121,8 +115,7 @@ impl State {
         }
     }
 
-    /// What was held of late is known of tenants that there are, until now, and of each above at least
-    /// what those right below it held together.
+    /// Checks that each average belongs to an existing tenant, is not future-dated, and covers the children's sum.
     pub(crate) fn check_recent_use_invariants(&self) -> Vec<String> {
         let mut violations = Vec::new();
         for (pool, by_tenant) in &self.recent {

@@ -1,22 +1,20 @@
-//! What a tenant held of late: a mean over its past in which an hour counts half as much as the one a
-//! half-life later.
+//! An exponentially weighted moving average of GPU use.
 //!
-//! Held amounts change in steps, so the mean has a closed form and nobody needs to touch it in between.
-//! It is worked out in whole numbers, for every replica must come to the same.
+//! Use is a step function, so the average has a closed form and needs no periodic update. Fixed-point arithmetic gives
+//! the same result on every coordinator.
 
 use platform_spec::{PoolName, TenantName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Binary places of a mean below one thousandth of a device: a million small changes round away less
-/// than a thousandth of it.
+/// Fractional bits of the average. A million updates lose less than 0.001 milli-GPUs to rounding.
 const FRACTION_BITS: u32 = 32;
-/// Binary places of a factor of decay.
+/// Fractional bits of a decay factor.
 const FACTOR_BITS: u32 = 63;
-/// Binary places that an exponent is taken to: a microsecond of a half-life of a month is 2^-41.
+/// Fractional bits of an exponent. One microsecond of a one-month half-life is 2^-41.
 const EXPONENT_BITS: u32 = 56;
 
-/// `2^-(2^-place)` for each binary place of an exponent, each the square root of the one before.
+/// `2^-(2^-bit)` for each fractional bit of an exponent. Each is the square root of the previous one.
 const ROOTS: [u64; EXPONENT_BITS as usize] = roots();
 
 const fn roots() -> [u64; EXPONENT_BITS as usize] {
@@ -31,7 +29,7 @@ const fn roots() -> [u64; EXPONENT_BITS as usize] {
     roots
 }
 
-/// `2^-(elapsed / half_life)` in [`FACTOR_BITS`] binary places.
+/// Computes `2^-(elapsed / half_life)` with [`FACTOR_BITS`] fractional bits.
 fn decay_factor(elapsed_us: u64, half_life_us: u64) -> u64 {
     let exponent = (u128::from(elapsed_us) << EXPONENT_BITS) / u128::from(half_life_us);
     let halvings = exponent >> EXPONENT_BITS;
@@ -47,16 +45,16 @@ fn decay_factor(elapsed_us: u64, half_life_us: u64) -> u64 {
     u64::try_from(factor >> halvings).unwrap_or(u64::MAX)
 }
 
-/// The mean as it was when what is held last changed.
+/// The average as of the last allocation change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RecentUse {
-    /// In thousandths of devices, with [`FRACTION_BITS`] binary places.
+    /// Average in milli-GPUs, with [`FRACTION_BITS`] fractional bits.
     fine: u64,
     at_us: u64,
 }
 
 impl RecentUse {
-    /// Nothing held until now.
+    /// Creates an average of zero at `now_us`.
     pub fn zero(now_us: u64) -> Self {
         Self {
             fine: 0,
@@ -64,8 +62,7 @@ impl RecentUse {
         }
     }
 
-    /// The mean now, after `held_milli` was held since it was last brought up to a moment. A half-life
-    /// of 0 remembers nothing.
+    /// Returns the average at `now_us`, given `held_milli` since the last update. A half-life of 0 yields zero.
     pub fn at(self, now_us: u64, held_milli: u64, half_life_us: u64) -> Self {
         let now_us = now_us.max(self.at_us);
         if half_life_us == 0 {
@@ -81,7 +78,7 @@ impl RecentUse {
                 .unwrap_or(u64::MAX)
         };
         Self {
-            // What lies between the mean and what is held decays.
+            // The difference between the average and the current use decays.
             fine: if self.fine > held {
                 held + scaled(self.fine - held)
             } else {
@@ -91,17 +88,17 @@ impl RecentUse {
         }
     }
 
-    /// When it was brought up to a moment last.
+    /// Returns the time of the last update.
     pub fn at_us(self) -> u64 {
         self.at_us
     }
 
-    /// Thousandths of devices.
+    /// Returns the average in milli-GPUs.
     pub fn milli(self) -> u64 {
         self.fine >> FRACTION_BITS
     }
 
-    /// With what another held besides; both brought up to the same moment.
+    /// Adds another average with the same update time.
     pub fn plus(self, other: Self) -> Self {
         Self {
             fine: self.fine.saturating_add(other.fine),
@@ -109,7 +106,7 @@ impl RecentUse {
         }
     }
 
-    /// Without what another held; both brought up to the same moment.
+    /// Subtracts another average with the same update time.
     pub fn minus(self, other: Self) -> Self {
         Self {
             fine: self.fine.saturating_sub(other.fine),
@@ -118,7 +115,7 @@ impl RecentUse {
     }
 }
 
-/// What tenants, with all below them, held of late, by pool.
+/// Recent use by pool and tenant, including descendants.
 pub(crate) type RecentUseByPool = BTreeMap<PoolName, BTreeMap<TenantName, RecentUse>>;
 
 #[cfg(test)]

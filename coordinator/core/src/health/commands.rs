@@ -1,4 +1,4 @@
-//! Faults, and devices that are withdrawn.
+//! Commands for faults and device quarantine.
 
 use crate::audit::Record;
 use crate::state::{ApplyResult, CommandHandler, Event, State};
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct NoteFaults {
     /// Node.
     pub node: NodeName,
-    /// Each of them once.
+    /// Current faults, without duplicates.
     pub faults: Vec<Fault>,
 }
 
@@ -32,14 +32,14 @@ impl CommandHandler for NoteFaults {
     }
 }
 
-/// Withdraw a device until it is released.
+/// Quarantine a device until an operator releases it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Quarantine {
     /// Node.
     pub node: NodeName,
     /// Device.
     pub device: DeviceId,
-    /// Why.
+    /// Operator's reason.
     pub reason: String,
 }
 
@@ -61,7 +61,7 @@ impl CommandHandler for Quarantine {
     }
 }
 
-/// Give a withdrawn device to runs again.
+/// Return a quarantined device to service.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReleaseDevice {
     /// Node.

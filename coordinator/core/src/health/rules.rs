@@ -1,4 +1,4 @@
-//! Faults of nodes and devices: what an agent tells of, what the policy does about it, and an operator's word.
+//! Applies the health policy to reported faults, and handles manual quarantine.
 
 use super::types::{KnownFault, MAX_FAULTS, merge_faults};
 use crate::nodes::{NodeCondition, unknown_node};
@@ -8,13 +8,13 @@ use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{DeviceId, Fault, FaultResponse, NodeName, RunId};
 use std::collections::BTreeSet;
 
-/// What an operator's own quarantine is called among the faults.
+/// Fault name of a manual quarantine.
 pub const OPERATOR_FAULT: &str = "operator";
-/// Of a fault's name and words together.
+/// Maximum combined length of a fault's name and message.
 const MAX_FAULT_BYTES: usize = 1000;
 
 impl State {
-    /// What would be known of a node's faults after its agent told of these; `None`: nothing that is not known.
+    /// Returns a node's faults after merging an agent's report, or `None` if nothing changes.
     pub fn updated_faults(&self, node: &NodeName, reported: &[Fault]) -> Option<Vec<KnownFault>> {
         let node = self.nodes.get(node)?;
         let boot_id = &node.description.boot_id;
@@ -46,7 +46,7 @@ impl State {
         })
     }
 
-    /// Withdraws a device by an operator's word. Who holds it goes on elsewhere.
+    /// Quarantines a device on an operator's request, and requeues the runs that use it.
     pub(super) fn quarantine(
         &mut self,
         name: &NodeName,
@@ -70,7 +70,7 @@ impl State {
         Ok(self.set_faults(name, faults))
     }
 
-    /// Gives a device to runs again, whatever kept it from them until now.
+    /// Returns a device to service, overriding all its current faults.
     pub(super) fn release_device(&mut self, name: &NodeName, device: &DeviceId) -> ApplyResult {
         let mut faults = self.node_faults_for_device(name, device)?;
         let is_blocking = |known: &KnownFault| known.affects(device) && known.blocks_placement();
@@ -88,11 +88,11 @@ impl State {
         Ok(self.set_faults(name, faults))
     }
 
-    /// The faults of a node that has this device, or had it.
+    /// Returns all faults of a node that has or had `device`.
     ///
     /// # Errors
     ///
-    /// There is no such node or device.
+    /// The node or device does not exist.
     pub fn node_faults_for_device(
         &self,
         name: &NodeName,
@@ -119,7 +119,7 @@ impl State {
         Ok(node.faults.clone())
     }
 
-    /// Makes these the faults of a node, with all that follows of those that are new.
+    /// Replaces a node's faults, and cordons, notifies or stops runs for the new ones.
     fn set_faults(&mut self, name: &NodeName, faults: Vec<KnownFault>) -> Vec<Event> {
         let Some(node) = self.nodes.get_mut(name) else {
             return Vec::new();
@@ -142,7 +142,7 @@ impl State {
                 reason: known.fault.words.clone(),
             };
         }
-        // A fault that only has a new time or response was reported before.
+        // Do not notify again if only a fault's time or response changed.
         let unreported: Vec<String> = new_faults
             .iter()
             .filter(|new| {

@@ -1,29 +1,28 @@
-//! What is wrong with a node or one of its devices, and what is done about it.
+//! Node and device faults, and the responses to them.
 //!
-//! An agent says what it sees, and nothing of what follows: that is the policy's, so that it is the same on
-//! every node, survives an agent's restart, and stands in the audit.
+//! Agents only report faults. The policy chooses the response, so that it is the same on every node, survives agent
+//! restarts and is audited.
 
 use platform_spec::{DeviceId, Fault, FaultResponse, HealthPolicy};
 use serde::{Deserialize, Serialize};
 
-/// A fault with what was done about it.
+/// A fault and the response to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownFault {
-    /// What was seen first.
+    /// The fault as first reported.
     pub fault: Fault,
-    /// What is done.
+    /// Response in effect.
     pub response: FaultResponse,
-    /// The node's boot in which it was seen, for a restart may have mended it; absent: an operator said so,
-    /// and no restart changes that.
+    /// Boot in which the fault was seen, since a reboot may fix it. `None` for a manual quarantine, which persists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_id: Option<String>,
-    /// An operator brought the device back though the agent still tells of this.
+    /// Whether an operator released the device although the fault is still reported.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_released: bool,
 }
 
 impl KnownFault {
-    /// Whether nothing new may be placed on what it is about.
+    /// Whether the fault blocks new placements on its node or device.
     pub fn blocks_placement(&self) -> bool {
         !self.is_released
             && matches!(
@@ -32,12 +31,12 @@ impl KnownFault {
             )
     }
 
-    /// Whether it is a fault of this device.
+    /// Whether the fault is on `device`.
     pub fn affects(&self, device: &DeviceId) -> bool {
         self.fault.device.as_ref() == Some(device)
     }
 
-    /// With the device that it is about.
+    /// Returns the fault's message, prefixed with its device.
     pub fn describe(&self) -> String {
         match &self.fault.device {
             Some(device) => format!("{device}: {}", self.fault.words),
@@ -49,7 +48,7 @@ impl KnownFault {
         self.fault.name == fault.name && self.fault.device == fault.device
     }
 
-    /// Whether it stays though the agent tells of it no more.
+    /// Whether the fault persists after the agent stops reporting it.
     fn is_sticky(&self, boot_id: &str) -> bool {
         self.response == FaultResponse::Quarantine
             && !self.is_released
@@ -57,11 +56,10 @@ impl KnownFault {
     }
 }
 
-/// Faults that one node may have: some for each of its devices.
+/// Maximum faults per node, enough for several per device.
 pub const MAX_FAULTS: usize = 1024;
 
-/// What is known of a node once its agent has said what it sees now, in this boot. Changes nothing where the agent
-/// says the same again in other words.
+/// Merges an agent's report into the known faults. A fault whose message alone changed is left as is.
 pub fn merge_faults(
     known: &[KnownFault],
     seen: &[Fault],
@@ -74,7 +72,7 @@ pub fn merge_faults(
             (before.is_released && before.fault.since_us == fault.since_us)
                 || before.is_sticky(boot_id)
         });
-        // A device that broke again is not to be taken for broken anew once it has been released.
+        // Track the latest occurrence, so that it does not look like a new fault after the device is released.
         let newest = |before: &KnownFault| {
             let mut known = before.clone();
             if fault.needs_reset {
@@ -175,7 +173,7 @@ mod tests {
         assert_eq!(later.len(), 1, "{later:?}");
         assert_eq!(later[0].fault.name, "xid-79");
         assert_eq!(merge(&later, &[], "boot-2"), []);
-        // A restart that mends nothing.
+        // A reboot that does not fix the fault.
         let again = merge(&later, &[fault("xid-79", 9)], "boot-2");
         assert!(again[0].blocks_placement());
         assert_eq!(merge(&again, &[], "boot-2"), again);

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// Record which runs leave their devices idle.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteUse {
-    /// Each is checked on its own.
+    /// Observations, each validated independently.
     pub uses: Vec<DeviceUse>,
 }
 
@@ -40,9 +40,9 @@ impl CommandHandler for NoteUse {
 pub struct NoteStall {
     /// Run.
     pub run: RunId,
-    /// Its attempt. The command is ignored once that has ended.
+    /// Attempt number. The command is ignored if the attempt has ended.
     pub attempt: u32,
-    /// How long all its nodes have seen no activity. Absent: it has recovered.
+    /// Time without activity on any of the attempt's nodes. `None` after recovery.
     pub quiet_us: Option<u64>,
 }
 
@@ -66,14 +66,14 @@ impl CommandHandler for NoteStall {
     }
 }
 
-/// Say why the devices of a run idle, so that it is not stopped for it.
+/// Justify a run's idle GPUs, so that the idle policy does not stop it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Justify {
     /// Run.
     pub run: RunId,
-    /// Why.
+    /// Justification text.
     pub reason: String,
-    /// For how long from now, in milliseconds; absent: as long as the policy lets one.
+    /// Duration from now, in milliseconds. Defaults to the policy's maximum.
     pub for_ms: Option<u64>,
 }
 
@@ -93,22 +93,22 @@ impl CommandHandler for Justify {
     }
 }
 
-/// Whether an attempt uses its devices, as read from them.
+/// An observation of an attempt's device utilization.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeviceUse {
     /// Run.
     pub run: RunId,
-    /// Its attempt; ignored when another came between.
+    /// Attempt number. Observations of older attempts are ignored.
     pub attempt: u32,
-    /// That all its devices idle; absent: they are used, or it is not known.
+    /// Interval in which all devices were idle. `None` if they are busy or their use is unknown.
     pub idle: Option<IdleInterval>,
 }
 
-/// A stretch without a gap in which every reading said idle.
+/// A contiguous interval in which every sample was idle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdleInterval {
-    /// From the first of them.
+    /// Time of the first sample.
     pub since_us: u64,
-    /// To the last.
+    /// Time of the last sample.
     pub until_us: u64,
 }

@@ -1,9 +1,7 @@
-//! Runs whose devices idle: noted, warned, justified, and stopped at last.
+//! Warns about and stops runs with idle GPUs, unless they are justified.
 //!
-//! What the devices do is read by the leader and told in sparse commands: that all devices of an attempt
-//! idle, that they do no longer, and once more when a warning or a stop is due. Both happen only by what
-//! a reading has seen, so that an agent that is away, a leader that was away and a clock that jumps cost
-//! no run anything.
+//! The leader samples utilization and proposes a command only when idleness starts or ends, or a warning or stop is
+//! due. Only sampled time counts, so agent outages, leader outages and clock jumps never penalize a run.
 
 use super::commands::DeviceUse;
 use crate::budgets::format_money;
@@ -16,12 +14,11 @@ use platform_spec::{
     utc_text,
 };
 
-/// Who ends a run whose devices idled for too long.
 const IDLE_POLICY_ACTOR: &str = "the policy of idle devices";
 const MAX_REASON_BYTES: usize = 500;
-/// 30 days: beyond that an idle device is somebody's own.
+/// 30 days. A longer timeout would amount to a permanent reservation.
 const MAX_IDLE_MS: u64 = 30 * 24 * 3_600 * 1000;
-/// A shorter wait would be over before three readings have been taken.
+/// A shorter timeout would expire before three samples are taken.
 const MIN_IDLE_MS: u64 = 1000;
 
 impl State {
@@ -55,7 +52,7 @@ impl State {
                 None => Vec::new(),
             };
         };
-        // Nothing idles before it has started, or in a time that has not come.
+        // Ignore intervals that start before the attempt or end in the future.
         let is_plausible = interval.since_us <= interval.until_us
             && interval.until_us <= time_us
             && attempt
@@ -93,7 +90,7 @@ impl State {
         }
     }
 
-    /// Stops a run as cancelled, with its grace: what idles does not wait in line for more of it.
+    /// Cancels an idle run gracefully, without requeueing it.
     fn stop_idle(&mut self, id: RunId, idle: &Idleness) -> Vec<Event> {
         let currency = self.policy.currency.clone();
         let Some(run) = self.runs.get_mut(&id) else {
@@ -111,8 +108,7 @@ impl State {
         self.stop_attempt(id, StopReason::Idle)
     }
 
-    /// When the run is stopped if its devices go on idling and nobody justifies it; `None`: it is not
-    /// warned, or not stopped for that.
+    /// Returns when the run will be stopped if it stays idle. `None` if it was not warned or stopping is disabled.
     pub fn idle_stop_at_us(&self, run: &Run) -> Option<u64> {
         let idle = self.idleness(run)?;
         self.policy
@@ -120,23 +116,21 @@ impl State {
             .stop_at_us(idle, run.justification.as_deref())
     }
 
-    /// That the devices of a live run idle.
+    /// Returns the idle state of an active run.
     pub fn idleness<'a>(&self, run: &'a Run) -> Option<&'a Idleness> {
         (run.phase == RunPhase::Active)
             .then(|| run.last_attempt()?.idle.as_ref())
             .flatten()
     }
 
-    /// What the devices of a run have cost since they idle, in millionths of the currency, until a
-    /// moment.
+    /// Returns the cost of the current idle period up to `until_us`, in millionths of the currency.
     pub fn idle_cost_micro(&self, run: &Run, until_us: u64) -> u64 {
         self.idleness(run).map_or(0, |idle| {
             last_attempt_cost_micro(run, idle.since_us, until_us)
         })
     }
 
-    /// What the log of a run tells of its idle devices: the warning that it has been given, or that it is
-    /// stopped for them. The words stay the same while that stands.
+    /// Returns the idle warning or stop notice for a run's log. The text is stable while the condition lasts.
     pub fn idle_notice(&self, run: &Run) -> Option<String> {
         let idle = self.idleness(run)?;
         if run.last_attempt()?.stopping == Some(StopReason::Idle) {
@@ -150,7 +144,7 @@ impl State {
             utc_text(idle.since_us),
             format_money(self.idle_cost_micro(run, warned_us), &self.policy.currency)
         );
-        // Without what a justification adds: that is said where it is asked for.
+        // Ignore justifications here: the response to `justify` reports the extended deadline.
         if let Some(at_us) = self.policy.idle.stop_at_us(idle, None) {
             text.push_str(&format!(
                 "; the run will be stopped at {} unless it uses them, or you justify it with: platform runs \
@@ -162,7 +156,7 @@ impl State {
         Some(text)
     }
 
-    /// Whether a justification of so long would be taken, and for how long it would hold.
+    /// Validates a justification, and returns its duration in milliseconds.
     pub fn check_justification(
         &self,
         id: RunId,
@@ -224,7 +218,7 @@ impl State {
     }
 }
 
-/// Refuses waits that are out of range, or a stop that would come before its warning.
+/// Rejects out-of-range values, and a stop that would not follow a warning.
 pub(crate) fn check_idle_policy(idle: &IdlePolicy) -> Result<(), Rejection> {
     let in_range = |ms: u64| (MIN_IDLE_MS..=MAX_IDLE_MS).contains(&ms);
     for (what, wait_ms) in [

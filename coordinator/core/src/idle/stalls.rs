@@ -4,7 +4,7 @@ use crate::runs::{Run, RunPhase, StopReason};
 use crate::state::{Event, State};
 use platform_spec::{RunId, utc_text};
 
-/// A run fails after so many consecutive attempts that stalled without saving a checkpoint.
+/// A run fails after this many consecutive attempts stall without saving a checkpoint.
 const MAX_STALLS: usize = 3;
 
 impl State {
@@ -38,13 +38,13 @@ impl State {
 }
 
 impl Run {
-    /// Whether so long without activity restarts it.
+    /// Whether `quiet_us` of inactivity triggers a restart.
     pub fn exceeds_stall_timeout(&self, quiet_us: u64) -> bool {
         let timeout_ms = self.spec.launch.stall_timeout_ms;
         timeout_ms.is_some_and(|timeout_ms| quiet_us / 1000 >= timeout_ms)
     }
 
-    /// Whether restarting it after a stall has stopped helping.
+    /// Whether the run has stalled too often to be restarted again.
     pub(crate) fn keeps_stalling(&self) -> bool {
         let attempts = self.attempts.iter().rev();
         let stalled = attempts.take_while(|attempt| {

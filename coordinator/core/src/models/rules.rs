@@ -1,8 +1,7 @@
-//! Numbers of the versions of models.
+//! Allocates model version numbers.
 //!
-//! What a version is made of stands in the tracking database. That may be another one tomorrow: coordinators without a
-//! common one each have their own, and one may be lost. No number may then mean two models, for what is deployed is known
-//! by it.
+//! Version contents are in the tracking database, which may be local to a coordinator or get lost. Deployments refer to
+//! versions by number, so the counter is replicated to prevent reuse.
 
 use super::types::ModelVersionCounter;
 use crate::state::{ApplyResult, Event, State};
@@ -10,7 +9,7 @@ use coordinator_admission::Rejection;
 use platform_spec::{ModelName, TenantName};
 
 impl State {
-    /// Gives the next number, above all that the database knows.
+    /// Allocates a number above every version known to the state or the tracking database.
     pub(super) fn allocate_model_version(
         &mut self,
         name: &ModelName,

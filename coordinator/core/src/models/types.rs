@@ -3,7 +3,6 @@
 use platform_spec::TenantName;
 use serde::{Deserialize, Serialize};
 
-/// A model whose versions were numbered here.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ModelVersionCounter {
     pub(super) tenant: TenantName,

@@ -1,9 +1,8 @@
-//! Which agent a node's name belongs to.
+//! Binds node names to agents.
 //!
-//! Two agents under one name would both be told to run what the node was given, and both get its secrets. So a name
-//! belongs to the agent that registered with it first. Another one gets it only after an operator has said that it takes
-//! the first one's place (by giving the node up, or by a join token for it), and only once nothing is granted to the
-//! node any more: the first agent may still run that until its lease ends.
+//! Two agents with one name would both receive the node's runs and secrets, so the first to register owns the name.
+//! Another agent can take it only after an operator allows that (by giving up the node or issuing a join token), and
+//! once the node has no grants, because the old agent may run them until its lease expires.
 
 use super::types::{AgentIdentity, BoundAgent};
 use crate::state::{ApplyResult, Event, State};
@@ -11,12 +10,12 @@ use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::NodeName;
 
 impl State {
-    /// Whether a node's name is this agent's, or may become it. Answers whether that is to be written down first.
+    /// Checks that the agent may use this node name. Returns whether the binding must be recorded first.
     ///
     /// # Errors
     ///
-    /// The name is another agent's. [`RejectionKind::Refused`]: until an operator says otherwise. [`RejectionKind::Conflict`]:
-    /// until nothing is granted to the node any more.
+    /// Another agent owns the name: [`RejectionKind::Refused`] until an operator allows the replacement, then
+    /// [`RejectionKind::Conflict`] until the node has no grants.
     pub fn check_agent(&self, name: &NodeName, agent: &AgentIdentity) -> Result<bool, Rejection> {
         let Some(bound) = self.agents.get(name) else {
             return Ok(true);
@@ -60,7 +59,7 @@ impl State {
         Ok(vec![Event::ClusterChanged])
     }
 
-    /// An operator has said that another agent takes the place of this node's.
+    /// Allows another agent to take over this node name.
     pub(crate) fn replace_agent(&mut self, name: &NodeName) {
         if let Some(bound) = self.agents.get_mut(name) {
             bound.is_replaced = true;

@@ -1,10 +1,7 @@
-//! What nodes have in sum, pool by pool, and which of them changed since when. Kept beside the nodes
-//! so that neither admission nor a plan scans them: a submit looks at makes of nodes and a plan at what
-//! changed since the last.
+//! Per-pool capacity totals and change tracking, so that admission and scheduling need not scan all nodes.
 //!
-//! Derived and not stored. Whatever changes a node says so ([`State::reindex_node`],
-//! [`State::reindex_grants`]), as does what changes when a run there will end
-//! ([`State::mark_end_time_changed`]), and [`State::violations`] compares all of it with a scan.
+//! The index is derived. Every change must call [`State::reindex_node`], [`State::reindex_grants`] or
+//! [`State::mark_end_time_changed`]. [`State::violations`] verifies the index against a full scan.
 
 use super::index::Capacity;
 use super::types::Node;
@@ -14,21 +11,21 @@ use platform_spec::{NodeName, PoolName, RunId};
 use std::collections::BTreeMap;
 
 impl State {
-    /// A node joined, or its description or condition changed.
+    /// Updates the index after a node joins, or its description or condition changes.
     pub(crate) fn reindex_node(&mut self, name: &NodeName) {
         if let Some(node) = self.nodes.get(name) {
             self.derived.capacity.update_node(node, self.index);
         }
     }
 
-    /// Something was granted on a node, or given back, or will be at another time.
+    /// Updates the index after a node's grants or their expected end times change.
     pub(crate) fn reindex_grants(&mut self, name: &NodeName) {
         if let Some(node) = self.nodes.get(name) {
             self.derived.capacity.update_grants(node, self.index);
         }
     }
 
-    /// When a run's last attempt ends may be another time than before: its nodes come free then.
+    /// Marks a run's nodes as changed, because its expected end time may have moved.
     pub(crate) fn mark_end_time_changed(&mut self, run: RunId) {
         let attempt = self.runs.get(&run).and_then(|run| run.last_attempt());
         let nodes: Vec<NodeName> = attempt
@@ -41,7 +38,6 @@ impl State {
         }
     }
 
-    /// Counts every node anew.
     pub(crate) fn recount_nodes(&mut self) {
         self.derived.capacity = Capacity::of(
             self.nodes.values(),
@@ -50,8 +46,7 @@ impl State {
         );
     }
 
-    /// Thousandths of devices that a pool's nodes have, whatever their condition: a quota outlives a
-    /// night in which a node is away.
+    /// Returns a pool's capacity in milli-GPUs. Includes unavailable nodes, so that quotas survive outages.
     pub fn capacity_milli(&self, pool: &PoolName) -> u64 {
         self.derived
             .capacity
@@ -60,7 +55,7 @@ impl State {
             .map_or(0, |sums| sums.capacity_milli)
     }
 
-    /// Thousandths of devices of ready nodes of a pool that nobody holds.
+    /// Returns the unallocated milli-GPUs on a pool's ready nodes.
     pub fn idle_milli(&self, pool: &PoolName) -> u64 {
         self.derived
             .capacity
@@ -69,7 +64,7 @@ impl State {
             .map_or(0, |sums| sums.idle_milli)
     }
 
-    /// Nodes of a pool of whose devices at least so much is idle, in thousandths; the most idle first.
+    /// Returns a pool's nodes with at least `min_milli` idle milli-GPUs, most idle first.
     pub fn nodes_with_idle(&self, pool: &PoolName, min_milli: u64) -> impl Iterator<Item = &Node> {
         self.derived
             .capacity
@@ -81,14 +76,13 @@ impl State {
             .filter_map(|(_, name)| self.nodes.get(name))
     }
 
-    /// Makes of nodes in each pool that has any, with how many there are of each.
+    /// Returns the node count per hardware type for each non-empty pool.
     pub fn node_types(&self) -> &BTreeMap<PoolName, NodeShapes> {
         &self.derived.capacity.node_types
     }
 
-    /// Nodes that changed in an entry after the one at `index`, or the end of something there. After
-    /// reading a snapshot that is every node to whom held an older index, and none to whom held that of the
-    /// snapshot.
+    /// Returns the nodes that changed after log index `index`, including changes to expected end times. After a
+    /// snapshot is loaded, every node counts as changed at the snapshot's index.
     pub fn nodes_changed_after(&self, index: u64) -> impl Iterator<Item = &Node> {
         self.derived
             .capacity

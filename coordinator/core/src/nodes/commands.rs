@@ -1,4 +1,4 @@
-//! What is asked of nodes, and what agents say of theirs.
+//! Commands that register and manage nodes.
 
 use super::types::AgentIdentity;
 use crate::audit::Record;
@@ -37,10 +37,10 @@ impl CommandHandler for BindAgent {
     }
 }
 
-/// Continue with epochs after this one: an agent knows later epochs than the state, which was restored from a backup.
+/// Advance the epoch counter after a restore from backup, when an agent has seen a later epoch.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PassEpoch {
-    /// The newest that it has met.
+    /// Latest epoch that the agent has seen.
     pub epoch: Epoch,
 }
 
@@ -58,10 +58,10 @@ impl CommandHandler for PassEpoch {
     }
 }
 
-/// An agent has opened a session.
+/// Register a node when its agent opens a session.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RegisterNode {
-    /// What it has.
+    /// The node's hardware and capabilities.
     pub description: Box<NodeDescription>,
 }
 
@@ -95,8 +95,8 @@ impl CommandHandler for RegisterNode {
 pub struct LoseNode {
     /// Node.
     pub node: NodeName,
-    /// Of a node that this leader has never heard: when the platform itself was last at work before. Its runs are
-    /// charged until then, for nobody knows how long they went on while the platform was down.
+    /// Last platform activity before an outage, set if this leader never saw the node. Its runs are charged only up to
+    /// this time, because their true end is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_since_us: Option<u64>,
 }
@@ -119,14 +119,14 @@ impl CommandHandler for LoseNode {
     }
 }
 
-/// An operator confirms that nothing runs any more on a lost node.
+/// Confirm that nothing is running on a lost node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GiveUp {
     /// Node.
     pub node: NodeName,
-    /// Why.
+    /// Operator's reason.
     pub reason: String,
-    /// When it was lost: what was kept for it is charged until then.
+    /// Time at which the node was lost. Runs pinned to it are charged up to this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_since_us: Option<u64>,
 }
@@ -153,12 +153,12 @@ impl CommandHandler for GiveUp {
     }
 }
 
-/// Place nothing new on a node.
+/// Stop placing new runs on a node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Cordon {
     /// Node.
     pub node: NodeName,
-    /// Why.
+    /// Reason for the cordon.
     pub reason: String,
 }
 
@@ -198,9 +198,9 @@ impl CommandHandler for Uncordon {
 pub struct Drain {
     /// Node.
     pub node: NodeName,
-    /// Why.
+    /// Reason for the drain.
     pub reason: String,
-    /// How long runs may still finish.
+    /// Time that runs get to finish before eviction.
     pub grace_ms: u64,
 }
 
@@ -220,7 +220,7 @@ impl CommandHandler for Drain {
     }
 }
 
-/// Stop what still runs on a drained node: its deadline has passed.
+/// Evict the remaining runs from a draining node after its deadline.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Evict {
     /// Node.
@@ -237,12 +237,12 @@ impl CommandHandler for Evict {
     }
 }
 
-/// Record all container images that a node holds.
+/// Record the container images cached on a node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteImages {
     /// Node.
     pub node: NodeName,
-    /// As its engine names them.
+    /// Image names as reported by the Docker daemon.
     pub images: BTreeSet<String>,
 }
 

@@ -1,5 +1,4 @@
-//! Runs that do not leave a node which is cut off: those that go on there, those that wait for it, and
-//! the operator's word that it will not come back.
+//! Handles runs that keep running on, or wait for, a disconnected node.
 
 use super::rules::unknown_node;
 use crate::placement::{Placement, RankPlacement};
@@ -10,7 +9,7 @@ use platform_spec::{NodeName, OnDisconnect, RankKey, RunId};
 use std::collections::BTreeSet;
 
 impl Run {
-    /// How long it waits for its nodes after an attempt that ended so; `None`: it does not.
+    /// Returns how long the run waits for its nodes after an attempt ends with `end`, if it waits at all.
     pub fn reconnect_timeout_ms(&self, end: &EndKind) -> Option<u64> {
         match self.spec.on_disconnect {
             OnDisconnect::Wait { for_ms } if is_node_loss(end) => Some(for_ms),
@@ -18,7 +17,7 @@ impl Run {
         }
     }
 
-    /// Those of its last attempt's nodes that took it down; empty unless it waits for them.
+    /// Returns the lost or fenced nodes of the last attempt that the run waits for.
     pub fn awaited_nodes(&self) -> BTreeSet<&NodeName> {
         let waits = |end: &EndKind| self.reconnect_timeout_ms(end).is_some();
         let members = self.last_attempt().into_iter().flat_map(|a| &a.members);
@@ -29,20 +28,19 @@ impl Run {
     }
 }
 
-/// Whether an attempt that ended so was taken down with its node, or by it.
 fn is_node_loss(end: &EndKind) -> bool {
     matches!(end, EndKind::Lost | EndKind::Fenced)
 }
 
 impl State {
-    /// Whether this member stays where it is when its node is lost.
+    /// Whether the rank keeps its allocation when its node is lost.
     pub(super) fn survives_node_loss(&self, key: RankKey) -> bool {
         self.runs
             .get(&key.run)
             .is_some_and(|run| run.spec.on_disconnect == OnDisconnect::Keep)
     }
 
-    /// The lost nodes on which a live run goes on, as far as anybody knows.
+    /// Returns the lost nodes on which the run is presumed to be still running.
     pub fn lost_nodes_of<'a>(&'a self, run: &'a Run) -> impl Iterator<Item = &'a NodeName> {
         let members = run.last_attempt().into_iter().flat_map(|a| &a.members);
         members
@@ -51,12 +49,12 @@ impl State {
             .filter(|name| self.nodes.get(*name).is_some_and(|node| node.is_lost()))
     }
 
-    /// Whether a run is held until its nodes are there again.
+    /// Whether the run is held until its nodes reconnect.
     pub fn awaits_reconnect(&self, run: &Run) -> bool {
         self.is_held(run) && !run.awaited_nodes().is_empty()
     }
 
-    /// Starts every run that waits for this node where it was.
+    /// Restarts the runs that wait for this node on their previous devices.
     pub(crate) fn restart_runs_awaiting(&mut self, node: &NodeName) -> Vec<Event> {
         let waiting: Vec<RunId> = self
             .held_runs()
@@ -69,9 +67,8 @@ impl State {
             .collect()
     }
 
-    /// Grants a run that waits for its nodes what it held there. No plan is needed where nothing is to be
-    /// chosen, and none could come first: this happens with the entry that brings the node back. A run
-    /// whose devices or quota were taken meanwhile goes into the line.
+    /// Places a run on its previous devices once its nodes are back. This happens in the entry that restores the node,
+    /// so no plan can intervene. The run is queued instead if its devices or quota were taken.
     pub(crate) fn restart_in_place(&mut self, id: RunId) -> Vec<Event> {
         let Some(run) = self.runs.get(&id).filter(|run| self.awaits_reconnect(run)) else {
             return Vec::new();
@@ -102,7 +99,7 @@ impl State {
         events
     }
 
-    /// A held run goes into the line at once.
+    /// Queues a held run immediately.
     fn clear_hold(&mut self, id: RunId) -> Vec<Event> {
         self.dequeue(id);
         if let Some(run) = self.runs.get_mut(&id) {
@@ -116,7 +113,7 @@ impl State {
         }]
     }
 
-    /// An operator says that nothing lives on a lost node any more: what was kept for it starts elsewhere.
+    /// Requeues the runs pinned to a lost node, after an operator confirms that nothing is running there.
     pub(super) fn give_up_node(
         &mut self,
         name: &NodeName,

@@ -1,7 +1,6 @@
-//! Runs that were submitted before the cluster had any node.
+//! Runs submitted before the cluster had any node.
 //!
-//! They stand in their lines like all others. Only how many GPUs one gets that does not say was open: the first node
-//! of its pools settles it, as it would have for a run submitted after it.
+//! They are queued normally, but their default GPU count is unknown until the first node joins one of their pools.
 
 use crate::state::State;
 use coordinator_admission::NodeDescription;
@@ -10,7 +9,7 @@ use platform_spec::{RunId, WorkloadSpec};
 use std::sync::Arc;
 
 impl State {
-    /// A node has joined a pool, or moved there.
+    /// Resolves pending default GPU counts if `node` is the first in its pool.
     pub(super) fn resolve_default_gpus(&mut self, node: &NodeDescription) {
         let in_pool = self.node_types().get(&node.pool);
         if in_pool.is_none_or(|makes| makes.values().sum::<u32>() != 1) {
@@ -28,7 +27,7 @@ impl State {
             .filter(|run| is_unresolved(&run.spec))
             .map(|run| run.id)
             .collect();
-        // The elements of an array share one spec, and go on to.
+        // Keep array elements sharing one spec.
         let mut last: Option<[Arc<WorkloadSpec>; 2]> = None;
         for id in unresolved {
             let Some(run) = self.runs.get_mut(&id) else {
@@ -41,7 +40,7 @@ impl State {
                     ..(*run.spec).clone()
                 }),
             };
-            // The lines are ordered by what their runs ask for.
+            // Queues are keyed by resource demand, so the run must be reinserted.
             let is_queued = self.derived.queues.contains(run);
             self.derived.queues.remove(run);
             last = Some([std::mem::replace(&mut run.spec, resolved.clone()), resolved]);

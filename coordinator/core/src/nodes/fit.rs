@@ -4,7 +4,7 @@ use super::types::Node;
 use coordinator_admission::runs::{Shortfall, fits};
 use platform_spec::RankDemand;
 
-/// Whether the demand fits beside what is granted now. Does not look at the node's condition.
+/// Checks that the demand fits the node's free capacity. Ignores the node's condition.
 pub fn fits_now(node: &Node, demand: &RankDemand) -> Result<(), Shortfall> {
     fits(
         &node.description,

@@ -6,41 +6,38 @@ use platform_spec::{NodeName, PoolName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Sums over the nodes.
+/// Capacity index over all nodes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Capacity {
     by_node: BTreeMap<NodeName, NodeContribution>,
     pub(super) node_types: BTreeMap<PoolName, NodeShapes>,
     pub(super) totals: BTreeMap<PoolName, GpuTotals>,
-    /// The nodes of each pool by what of them is idle, in thousandths.
+    /// Each pool's nodes, ordered by idle milli-GPUs.
     pub(super) by_idle: BTreeMap<PoolName, BTreeSet<(u64, NodeName)>>,
-    /// What of each model is idle, in thousandths, in the pools where quota is stated by model.
+    /// Idle milli-GPUs per device model, for pools with per-model quotas.
     idle_by_model: BTreeMap<PoolName, BTreeMap<String, u64>>,
-    /// Every node once, by the log index at which it last changed.
+    /// All nodes, ordered by the log index of their last change.
     pub(super) changed: BTreeSet<(u64, NodeName)>,
 }
 
-/// What of the sums is one node's.
 #[derive(Debug, Clone)]
 struct NodeContribution {
     node_type: Arc<NodeDescription>,
     pub(super) totals: GpuTotals,
-    /// Idle thousandths of each model, where they are counted.
+    /// Idle milli-GPUs per device model, if the pool tracks them.
     idle_by_model: BTreeMap<String, u64>,
     changed_index: u64,
 }
 
-/// Thousandths of devices.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct GpuTotals {
-    /// Of all nodes, whatever their condition.
+    /// Milli-GPUs on all nodes, regardless of condition.
     pub(super) capacity_milli: u64,
-    /// Of ready nodes, and held by nobody.
+    /// Unallocated milli-GPUs on ready nodes.
     pub(super) idle_milli: u64,
 }
 
-/// Equal sums are equal. Which entry last changed a node is not part of what a state is: a state read
-/// from a snapshot has forgotten it.
+/// Ignores change indexes, which snapshots do not preserve.
 impl PartialEq for Capacity {
     fn eq(&self, other: &Self) -> bool {
         self.node_types == other.node_types
@@ -51,7 +48,7 @@ impl PartialEq for Capacity {
 }
 
 impl Capacity {
-    /// The sums over these nodes, all of them changed at `index`; those of models in these pools.
+    /// Indexes `nodes` as changed at `index`. Tracks device models for the pools in `by_model`.
     pub(super) fn of<'a>(
         nodes: impl Iterator<Item = &'a Node>,
         index: u64,
@@ -67,7 +64,6 @@ impl Capacity {
         capacity
     }
 
-    /// Takes over everything about a node.
     pub(super) fn update_node(&mut self, node: &Node, index: u64) {
         let name = &node.description.name;
         if let Some(before) = self.by_node.remove(name) {
@@ -76,7 +72,7 @@ impl Capacity {
         }
         let node_type = Arc::new(node.description.shape());
         let node_types = self.node_types.entry(node_type.pool.clone()).or_default();
-        // Nodes of one make share its description.
+        // Nodes of the same type share one description.
         let node_type = node_types
             .get_key_value(&node_type)
             .map_or(node_type, |(known, _)| known.clone());
@@ -105,7 +101,7 @@ impl Capacity {
         );
     }
 
-    /// Counts what of each model is idle on a node in place of what was; nothing where it is not asked.
+    /// Replaces a node's per-model idle counts and returns the new ones. Empty if the pool does not track models.
     fn count_models(
         &mut self,
         pool: &PoolName,
@@ -129,7 +125,7 @@ impl Capacity {
         own
     }
 
-    /// Thousandths of devices of one model that are idle, in a pool where that is counted.
+    /// Returns the idle milli-GPUs of a device model, or 0 if the pool does not track models.
     pub(crate) fn idle_of_model(&self, pool: &PoolName, model: &str) -> u64 {
         let models = self.idle_by_model.get(pool);
         models
@@ -166,7 +162,7 @@ impl Capacity {
         }
     }
 
-    /// Takes over what is granted on a node, of which nothing else changed.
+    /// Updates a node whose grants changed, but not its description or condition.
     pub(super) fn update_grants(&mut self, node: &Node, index: u64) {
         let name = &node.description.name;
         let is_by_model = |contribution: &NodeContribution| {
@@ -206,7 +202,6 @@ impl Capacity {
     }
 }
 
-/// Takes away what was counted of each model.
 fn subtract_models(models: &mut BTreeMap<String, u64>, before: &BTreeMap<String, u64>) {
     for (model, idle_milli) in before {
         if let Some(idle) = models.get_mut(model) {

@@ -1,4 +1,4 @@
-//! Nodes come, change, are withdrawn and are lost.
+//! Registers, cordons and drains nodes, and handles their loss.
 
 use super::types::{DeviceGrants, Node, NodeCondition};
 use crate::runs::{EndKind, RankEnd, StopReason};
@@ -6,10 +6,9 @@ use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::{NodeDescription, Rejection, RejectionKind};
 use platform_spec::{DeviceId, NodeName, Pool, RankKey};
 
-/// Thousandths of CPU or MiB that a node may claim: far above any machine, and far enough below
-/// 2^64 that no sum over a cluster overflows.
+/// Maximum milli-CPUs or MiB that a node may report. Low enough that cluster-wide sums cannot overflow.
 const MAX_CAPACITY: u64 = 1 << 40;
-/// Devices that a node may claim: eight GPUs of seven slices each, with room.
+/// Maximum devices per node, well above eight GPUs with seven MIG slices each.
 const MAX_DEVICES: usize = 1024;
 
 impl State {
@@ -111,8 +110,7 @@ impl State {
         Ok(events)
     }
 
-    /// Whether a member holds something of a device that is gone, or that has become too small for
-    /// what was granted of it.
+    /// Whether a rank uses a device that has disappeared or is now too small for its grants.
     fn holds_device_not_in(
         &self,
         key: RankKey,
@@ -156,7 +154,7 @@ impl State {
             node.condition,
             NodeCondition::Cordoned { .. } | NodeCondition::Draining { .. }
         );
-        // A cordon outlives the loss: an operator's word stands until an operator takes it back.
+        // A cordon survives node loss. Only an operator removes it.
         if !is_cordoned {
             node.condition = NodeCondition::Lost;
         }
@@ -245,7 +243,7 @@ impl State {
     }
 }
 
-/// The refusal of a node that is not there.
+/// Builds the not-found error for a node.
 pub fn unknown_node<'a>(given: &str, known: impl Iterator<Item = &'a NodeName>) -> Rejection {
     let known: Vec<&str> = known.map(NodeName::as_str).collect();
     Rejection::new(

@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// A node in the replicated state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Node {
-    /// What its agent said last; shared, as a plan tries what it would be without some of its runs.
+    /// Latest description from the agent. Shared, because the scheduler clones nodes to simulate preemptions.
     pub description: Arc<NodeDescription>,
     /// Grants on each device, in `description.devices` order.
     pub devices: Vec<DeviceGrants>,
@@ -20,24 +20,23 @@ pub struct Node {
     pub cpu_reserved_milli: u64,
     /// Memory reserved, MiB.
     pub memory_reserved_mib: u64,
-    /// Members holding something here.
+    /// Ranks with an allocation on this node.
     pub members: BTreeSet<RankKey>,
-    /// Launches that failed in a row by the node's own fault.
+    /// Consecutive launch failures caused by the node.
     pub launch_failures: u32,
-    /// Since when it is not heard past its lease; absent: it is heard. A cordon outlives the loss, so
-    /// the condition alone does not say.
+    /// Time at which the node was declared lost. Separate from `condition`, because a lost node can stay cordoned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_us: Option<u64>,
-    /// It is known from a backup, and its agent was not heard since: it may be gone.
+    /// Whether the node was restored from a backup and its agent has not reconnected yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unheard: bool,
-    /// Members of which it had something to send when it was lost: files, metrics, models or logs.
+    /// Ranks that had unsent files, metrics, models or logs when the node was lost.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unsent: BTreeSet<RankKey>,
-    /// What is wrong with it and its devices.
+    /// Faults of the node and its devices.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<KnownFault>,
-    /// Container images that lie there, by their full names.
+    /// Normalized names of the cached container images.
     #[serde(default, skip_serializing_if = "has_no_images")]
     pub images: Arc<BTreeSet<String>>,
 }
@@ -46,52 +45,51 @@ fn has_no_images(images: &Arc<BTreeSet<String>>) -> bool {
     images.is_empty()
 }
 
-/// Whether a node takes runs.
+/// Scheduling status of a node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeCondition {
-    /// Takes runs.
+    /// Accepts runs.
     Ready,
-    /// Takes no new allocations.
+    /// Accepts no new runs.
     Cordoned {
-        /// Why.
+        /// Reason for the cordon.
         reason: String,
     },
-    /// Takes none, and evicts what is left at the deadline.
+    /// Accepts no new runs, and evicts the remaining ones at the deadline.
     Draining {
-        /// Why.
+        /// Reason for the drain.
         reason: String,
-        /// When.
+        /// Eviction time.
         deadline_us: u64,
     },
-    /// Unheard past its lease.
+    /// The agent's lease has expired.
     Lost,
 }
 
-/// What is granted of one device.
+/// The grants on one device.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct DeviceGrants {
-    /// Holder to its share.
+    /// Grants by rank.
     pub holders: BTreeMap<RankKey, Grant>,
     /// Sum of the shares, in thousandths.
     pub share_milli: u32,
     /// Sum of the memory, MiB.
     pub memory_mib: u64,
-    /// A fault keeps it from being given to anybody; who holds it may go on.
+    /// Whether a fault blocks new grants. Existing ones may continue.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_withheld: bool,
 }
 
 impl DeviceGrants {
-    /// Whether `grant` fits beside what is granted already, where so much of the device's memory is given
-    /// out (`RankDemand::allocatable_memory`).
+    /// Whether `grant` fits in addition to the existing grants, given the device's allocatable memory.
     pub fn fits(&self, grant: Grant, allocatable_mib: u64) -> bool {
         !self.is_withheld
             && self.share_milli + grant.share_milli <= WHOLE_DEVICE_MILLI
             && self.memory_mib.saturating_add(grant.memory_mib) <= allocatable_mib
     }
 
-    /// Thousandths that somebody could have.
+    /// Returns the available share, in thousandths.
     pub fn idle_milli(&self) -> u32 {
         if self.is_withheld {
             0
@@ -107,7 +105,7 @@ impl DeviceGrants {
         self.holders.insert(holder, grant);
     }
 
-    /// Removes a holder, giving its grant back.
+    /// Removes a holder and returns its grant.
     pub fn remove(&mut self, holder: RankKey) -> Option<Grant> {
         let grant = self.holders.remove(&holder)?;
         self.share_milli -= grant.share_milli;
@@ -117,7 +115,7 @@ impl DeviceGrants {
 }
 
 impl Node {
-    /// A node that holds nothing yet.
+    /// Creates a ready node without allocations.
     pub fn new(description: impl Into<Arc<NodeDescription>>) -> Self {
         let description = description.into();
         let devices = vec![DeviceGrants::default(); description.devices.len()];
@@ -144,20 +142,20 @@ impl Node {
             && self.blocking_fault().is_none()
     }
 
-    /// The fault of the node as a whole for which it takes nothing new, if there is one.
+    /// Returns the node-level fault that blocks new placements, if any.
     pub fn blocking_fault(&self) -> Option<&KnownFault> {
         self.faults
             .iter()
             .find(|known| known.fault.device.is_none() && known.blocks_placement())
     }
 
-    /// Whether a fault keeps one of its devices from being given to anybody.
+    /// Whether a fault blocks new grants on `device`.
     pub fn is_device_blocked(&self, device: &DeviceId) -> bool {
         let mut faults = self.faults.iter();
         faults.any(|known| known.affects(device) && known.blocks_placement())
     }
 
-    /// Withholds those devices whose faults say so, and no others.
+    /// Recomputes each device's `is_withheld` flag from the faults.
     pub fn update_blocked_devices(&mut self) {
         let devices = self.description.devices.iter();
         let withheld: Vec<bool> = devices
@@ -168,7 +166,7 @@ impl Node {
         }
     }
 
-    /// Whether its agent is not heard past its lease.
+    /// Whether the agent's lease has expired.
     pub fn is_lost(&self) -> bool {
         self.lost_us.is_some() || self.condition == NodeCondition::Lost
     }
@@ -182,18 +180,18 @@ impl Node {
     }
 }
 
-/// What an agent proves itself with.
+/// The credentials that identify an agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentIdentity {
-    /// Id of its token, or of the credential in its certificate. Several agents may share a token.
+    /// Id of the agent's token or certificate credential. Several agents may share a token.
     pub credential: String,
-    /// BLAKE3 of the key in its data folder, hex. Absent: it is of a version that has none.
+    /// Hex BLAKE3 of the key in the agent's data folder. `None` for older agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_hash: Option<String>,
 }
 
 impl AgentIdentity {
-    /// Whether both are one agent. It keeps its key when it is restarted, upgraded, or joins with another token.
+    /// Whether both identify the same agent. The key survives restarts, upgrades and token changes.
     pub fn is_same(&self, other: &Self) -> bool {
         match (&self.key_hash, &other.key_hash) {
             (Some(own), Some(others)) => own == others,
@@ -202,12 +200,12 @@ impl AgentIdentity {
     }
 }
 
-/// The agent that a node's name belongs to.
+/// The agent that owns a node name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BoundAgent {
-    /// Which.
+    /// The agent's identity.
     pub identity: AgentIdentity,
-    /// An operator has said that another agent takes its place: the next one that asks has the name.
+    /// Whether an operator has allowed the next registering agent to take over the name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_replaced: bool,
 }

@@ -1,10 +1,10 @@
-//! What lost nodes have not sent of what runs recorded there. While a node is heard, its agent says it to whoever leads.
+//! Tracks run data that lost nodes have not uploaded. Connected agents report this directly to the leader.
 
 use crate::state::{ApplyResult, Event, State};
 use platform_spec::{NodeName, RankKey};
 use std::collections::BTreeSet;
 
-/// Of the newest runs so many are looked at for those that ended lately.
+/// Number of newest runs to scan for recently ended ranks.
 const MAX_SCANNED_RUNS: usize = 10_000;
 
 impl State {
@@ -17,13 +17,13 @@ impl State {
         Ok(vec![Event::NodeChanged { node: name.clone() }])
     }
 
-    /// Whether a node was lost with something to send of what this member recorded.
+    /// Whether `node` is lost and has unsent data of this rank.
     pub fn has_unsent_on_lost_node(&self, key: RankKey, node: &NodeName) -> bool {
         let node = self.nodes.get(node);
         node.is_some_and(|node| node.is_lost() && node.unsent.contains(&key))
     }
 
-    /// Members of a node that have ended since a moment.
+    /// Returns the ranks that ended on `node` since `since_us`.
     pub fn ranks_ended_on(&self, node: &NodeName, since_us: u64) -> BTreeSet<RankKey> {
         let newest = self.runs.values().rev().take(MAX_SCANNED_RUNS);
         let attempts = newest.filter_map(|run| Some((run.id, run.last_attempt()?)));

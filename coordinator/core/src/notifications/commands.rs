@@ -1,4 +1,4 @@
-//! Channels of notifications, their settings, and the steps of a delivery. The audit gets no URL, secret or text.
+//! Commands for notification channels, settings and delivery. URLs, secrets and message text are not audited.
 
 use super::types::{
     Audience, Channel, ChannelKey, ChannelQueue, ChannelTarget, DeliveryFailure, MailSettings,
@@ -22,7 +22,7 @@ fn changed() -> ApplyResult {
     Ok(vec![Event::NotificationsChanged])
 }
 
-/// New settings may repair any channel, so each is tried again at once.
+/// Retries all channels immediately, because the new settings may fix them.
 fn settings_changed(state: &mut State) -> ApplyResult {
     for channel in &mut state.notifications.channels {
         channel.revision = state.index;
@@ -38,15 +38,15 @@ fn channel_name(state: &State, id: u64) -> Option<String> {
 /// Queue a notice for the channels of an audience that subscribe to its topic.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Notify {
-    /// Up to 200 bytes, shown in the audit. For 8 days a second command with this key changes nothing.
+    /// Deduplication key, valid for 8 days. Up to 200 bytes, and shown in the audit log.
     pub key: String,
-    /// Its topic.
+    /// Notice topic.
     pub topic: Topic,
-    /// Who it is for.
+    /// Recipients.
     pub to: Audience,
-    /// One line, cut at 200 bytes.
+    /// One-line title, truncated to 200 bytes.
     pub title: String,
-    /// Plain text, cut at 30,000 bytes.
+    /// Plain-text body, truncated to 30,000 bytes.
     pub text: String,
 }
 
@@ -92,11 +92,11 @@ impl CommandHandler for Notify {
 pub struct SetChannel {
     /// Owner and name.
     pub key: ChannelKey,
-    /// Where its messages go.
+    /// Destination.
     pub target: ChannelTarget,
-    /// What it subscribes to.
+    /// Subscribed topics.
     pub topics: Vec<Topic>,
-    /// Whether a channel of this name may exist. It keeps its queue.
+    /// Whether to replace an existing channel of this name, keeping its queue.
     pub replace: bool,
 }
 
@@ -166,7 +166,7 @@ impl CommandHandler for SetChannel {
     }
 }
 
-/// Remove a channel with what it has not delivered.
+/// Remove a channel and its undelivered notices.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RemoveChannel {
     /// Owner and name.
@@ -197,7 +197,7 @@ impl CommandHandler for RemoveChannel {
 /// Set or remove the SMTP server.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SetMailServer {
-    /// Absent: there is none from now on.
+    /// New settings. `None` removes the server.
     pub mail: Option<Box<MailSettings>>,
 }
 
@@ -228,12 +228,12 @@ impl CommandHandler for SetMailServer {
     }
 }
 
-/// Let webhooks reach an inner network, or forbid it again.
+/// Allow or forbid webhooks to a private network.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AllowNetwork {
-    /// In CIDR notation, without host bits.
+    /// Network in CIDR notation, without host bits.
     pub network: String,
-    /// Whether it is allowed from now on.
+    /// `true` to allow, `false` to forbid.
     pub is_allowed: bool,
 }
 
@@ -270,7 +270,7 @@ impl CommandHandler for AllowNetwork {
     }
 }
 
-/// Fix the content and key of a channel's next message, before the first try to deliver it.
+/// Freeze the content and key of a channel's next message before the first delivery attempt.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ComposeMessage {
     /// Id of the channel.
@@ -309,14 +309,14 @@ impl CommandHandler for ComposeMessage {
     }
 }
 
-/// Record how a try to deliver a message has ended.
+/// Record the result of a delivery attempt.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteDelivery {
     /// Id of the channel.
     pub channel: u64,
     /// Key of the message.
     pub key: String,
-    /// Absent: the receiver has accepted it.
+    /// Delivery error, or `None` on success.
     pub error: Option<String>,
 }
 

@@ -1,7 +1,7 @@
-//! Which channels get which news.
+//! Routes notices to channels.
 //!
-//! Notices are queued in the log entry that causes them, so no crash can come between an event and its notice. A user's
-//! channel gets only what the API would show that user at that moment.
+//! A notice is queued by the log entry that causes it, so a crash cannot lose it. A user's channel receives only what
+//! that user may read through the API at that time.
 
 use super::types::{Audience, ChannelOwner, Notice, Notifications, Topic, truncate_with_ellipsis};
 use crate::audit;
@@ -12,10 +12,9 @@ use coordinator_admission::quotas::tenant_and_ancestors;
 use platform_spec::{ArrayId, ModelName, NodeName, Role, TenantName, utc_text};
 use std::collections::BTreeMap;
 
-/// How much of a reason that a user or a node has written goes into a notice.
+/// Reasons supplied by users or nodes are truncated to this length.
 const MAX_REASON_BYTES: usize = 500;
 
-/// Decides by a channel's owner whether it gets a notice.
 type RecipientFilter<'a> = &'a dyn Fn(&State, &ChannelOwner) -> bool;
 
 impl State {
@@ -24,7 +23,7 @@ impl State {
         &self.notifications
     }
 
-    /// The highest role of a channel's owner. `None`: they have no access any more.
+    /// Returns the highest role of a channel's owner, or `None` if the owner has lost access.
     pub fn role_of_owner(&self, owner: &ChannelOwner, now_us: u64) -> Option<Role> {
         match owner {
             ChannelOwner::User(user, tenant) => self.role_of(user, tenant, now_us),
@@ -36,7 +35,7 @@ impl State {
         self.role_of_owner(owner, self.time_us) >= Some(needed)
     }
 
-    /// Whether an owner has at least this role for what belongs to a tenant.
+    /// Whether the owner has at least this role for the resources of `tenant`.
     fn has_role_in(&self, owner: &ChannelOwner, needed: Role, tenant: &TenantName) -> bool {
         let needed = match owner {
             ChannelOwner::User(_, own) if own == tenant => needed,
@@ -75,7 +74,7 @@ impl State {
         });
     }
 
-    /// Queues a notice for each run that has ended, and one for a whole array when its last element has.
+    /// Queues a notice for each ended run. An array gets a single notice when its last element ends.
     pub(crate) fn notify_of_ended_runs(&mut self, events: &[Event]) {
         if self.notifications.channels.is_empty() {
             return;
@@ -170,7 +169,7 @@ impl State {
         ))
     }
 
-    /// Tells whoever may read a budget that it has passed its warning level or its amount.
+    /// Notifies users who can read a budget that it has reached its warning threshold or limit.
     pub(crate) fn notify_of_budget(&mut self, name: &str, at_us: u64) {
         let account = self.budget(name).ok();
         let Some(account) = account.filter(|_| self.is_subscribed(Topic::Budget)) else {
@@ -197,7 +196,7 @@ impl State {
         });
     }
 
-    /// Tells whoever may approve a release that it waits for them.
+    /// Notifies eligible approvers of a pending release.
     pub(crate) fn notify_of_approval(&mut self, model: &ModelName, version: u64) {
         let Some(deployment) = self.deployments.get(model) else {
             return;
@@ -227,7 +226,7 @@ impl State {
         });
     }
 
-    /// Tells whoever may see a deployment that its model drifts or has lost accuracy.
+    /// Notifies users who can view a deployment of drift or an accuracy drop.
     pub(crate) fn notify_of_drift(&mut self, model: &ModelName, cause: &str) {
         let Some(tenant) = self.deployments.get(model).map(|one| one.tenant.clone()) else {
             return;
@@ -239,7 +238,7 @@ impl State {
         });
     }
 
-    /// Tells of a node that `is` ill or lost. Every user may see nodes.
+    /// Notifies all subscribers of an unhealthy or lost node. Every user may view nodes.
     pub(crate) fn notify_of_node(&mut self, node: &NodeName, status: &str, detail: &str) {
         if !self.is_subscribed(Topic::Node) {
             return;

@@ -1,7 +1,7 @@
-//! Notifications: channels, and the queue of each.
+//! Notification channels and their queues.
 //!
-//! A notice is one piece of news. Notices wait in a channel's queue until they are composed into a message. A channel has
-//! at most one message under way, which never changes: so messages arrive in order, and a repeat equals the first try.
+//! A notice describes one event. Queued notices are batched into messages. Each channel has at most one immutable
+//! message in flight, so messages arrive in order and retries are identical.
 
 use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{TenantName, UserName};
@@ -9,22 +9,22 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
-/// Most bytes that wait in one channel: about 15,000 ended runs. Past it the oldest notices are dropped and counted.
+/// Queue limit per channel, about 15,000 run notices. On overflow the oldest are dropped and counted.
 pub const MAX_QUEUE_BYTES: usize = 2 * 1024 * 1024;
-/// Most bytes of notices in one message. Slack cuts a message at 40,000 characters.
+/// Size limit for the notices in one message. Slack truncates at 40,000 characters.
 const MAX_MESSAGE_BYTES: usize = 32_000;
 const MAX_TITLE_BYTES: usize = 200;
 const MAX_TEXT_BYTES: usize = 30_000;
-/// Counted for the topic and time of a notice, so that empty notices fill a queue too.
+/// Fixed size added per notice, so that empty notices also count towards the limits.
 const NOTICE_OVERHEAD_BYTES: usize = 32;
 
-/// What a notice is about. A channel subscribes to topics.
+/// A category of notices that a channel can subscribe to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Topic {
     /// A run, a pipeline or a whole array has ended.
     RunEnded,
-    /// A budget is near its end, or spent.
+    /// A budget has reached its warning threshold or limit.
     Budget,
     /// A release needs approval.
     Approval,
@@ -34,9 +34,9 @@ pub enum Topic {
     Node,
     /// The weekly adoption report.
     Report,
-    /// A request for help, or its answer.
+    /// A help request or a reply to one.
     Help,
-    /// A newcomer needs their buddy.
+    /// A new user needs help from their onboarding buddy.
     Buddy,
 }
 
@@ -53,7 +53,7 @@ impl Topic {
         Self::Buddy,
     ];
 
-    /// As written in the API.
+    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::RunEnded => "run-ended",
@@ -68,17 +68,17 @@ impl Topic {
     }
 }
 
-/// Who a notice is for.
+/// The recipients of a notice.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Audience {
-    /// The user of this name in this tenant.
+    /// One user in a tenant.
     UserIn(UserName, TenantName),
     /// The channels of the platform team, and those of platform administrators.
     PlatformTeam,
 }
 
-/// Who a channel belongs to.
+/// The owner of a channel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChannelOwner {
@@ -97,12 +97,12 @@ impl fmt::Display for ChannelOwner {
     }
 }
 
-/// Names a channel.
+/// Unique key of a channel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChannelKey {
-    /// Who it belongs to.
+    /// Channel owner.
     pub owner: ChannelOwner,
-    /// Its name among the channels of that owner.
+    /// Channel name, unique per owner.
     pub name: String,
 }
 
@@ -112,34 +112,34 @@ impl fmt::Display for ChannelKey {
     }
 }
 
-/// Where a channel's messages go.
+/// The destination of a channel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChannelTarget {
     /// `slack`, `webhook` or `email`.
     pub kind: String,
-    /// The part that is no secret: the host of a URL, or an e-mail address.
+    /// Non-secret part for display: the URL's host, or an e-mail address.
     pub shown: String,
-    /// The whole destination with its signing secret, sealed like the secrets of tenants.
+    /// Full destination and signing secret, encrypted like tenant secrets.
     pub sealed: Vec<u8>,
 }
 
-/// One piece of news.
+/// A notification of one event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
-    /// When it happened.
+    /// Event time.
     pub at_us: u64,
-    /// Its topic.
+    /// Notice topic.
     pub topic: Topic,
-    /// What it concerns, for programs: `run-17`, `churn/v3`.
+    /// Machine-readable subject, such as `run-17` or `churn/v3`.
     pub subject: String,
-    /// One line.
+    /// One-line title.
     pub title: String,
     /// Details, as plain text.
     pub text: String,
 }
 
 impl Notice {
-    /// A notice whose title and text are cut to their limits.
+    /// Creates a notice, truncating the title and text to their limits.
     pub fn new(at_us: u64, topic: Topic, subject: &str, title: &str, text: &str) -> Self {
         Self {
             at_us,
@@ -155,7 +155,7 @@ impl Notice {
     }
 }
 
-/// The text, or its beginning with an ellipsis.
+/// Truncates `text` to `max_bytes`, and appends an ellipsis if it was longer.
 pub fn truncate_with_ellipsis(text: &str, max_bytes: usize) -> String {
     if text.len() <= max_bytes {
         return text.to_owned();
@@ -163,34 +163,34 @@ pub fn truncate_with_ellipsis(text: &str, max_bytes: usize) -> String {
     format!("{}…", &text[..text.floor_char_boundary(max_bytes)])
 }
 
-/// The notices that are delivered together.
+/// A batch of notices delivered together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChannelMessage {
-    /// The same in every try, so that the receiver can recognise a repeat.
+    /// Idempotency key, identical across retries.
     pub key: String,
-    /// When it was composed.
+    /// Creation time.
     pub at_us: u64,
-    /// Notices before these that were dropped because the queue was full.
+    /// Number of earlier notices dropped because the queue was full.
     pub dropped: u64,
-    /// Oldest first.
+    /// Notices, oldest first.
     pub notices: Vec<Notice>,
 }
 
-/// Why a channel's message has not arrived yet.
+/// An ongoing delivery failure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliveryFailure {
-    /// Time of the first try that failed.
+    /// Time of the first failed attempt.
     pub since_us: u64,
-    /// The newest error.
+    /// Latest error.
     pub error: String,
 }
 
-/// What a channel has to deliver, and how far it is.
+/// A channel's pending notices and delivery status.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ChannelQueue {
-    /// The message under way.
+    /// The message in flight.
     pub sending: Option<ChannelMessage>,
-    /// Present while tries of that message fail.
+    /// Set while delivery of the in-flight message is failing.
     pub failure: Option<DeliveryFailure>,
     /// When the last message was delivered.
     pub delivered_us: Option<u64>,
@@ -201,17 +201,17 @@ pub struct ChannelQueue {
 }
 
 impl ChannelQueue {
-    /// Notices that are in no message yet, oldest first.
+    /// Returns the notices not yet batched into a message, oldest first.
     pub fn waiting(&self) -> &VecDeque<Notice> {
         &self.waiting
     }
 
-    /// Notices that are not delivered yet.
+    /// Returns the number of undelivered notices.
     pub fn undelivered(&self) -> usize {
         self.waiting.len() + self.sending.as_ref().map_or(0, |one| one.notices.len())
     }
 
-    /// Dropped notices that the receiver has not been told of yet.
+    /// Returns the number of dropped notices not yet reported to the receiver.
     pub fn dropped(&self) -> u64 {
         self.dropped + self.sending.as_ref().map_or(0, |one| one.dropped)
     }
@@ -230,7 +230,7 @@ impl ChannelQueue {
         Some(notice)
     }
 
-    /// Makes the next message of the oldest notices. `false`: one is under way, or nothing waits.
+    /// Batches the oldest notices into a message. Returns `false` if one is in flight or the queue is empty.
     pub(crate) fn compose(&mut self, key: String, at_us: u64) -> bool {
         if self.sending.is_some() || self.waiting.is_empty() {
             return false;
@@ -252,20 +252,20 @@ impl ChannelQueue {
     }
 }
 
-/// A destination with the topics that are sent to it.
+/// A destination and its subscribed topics.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Channel {
-    /// Index of the log entry that created it.
+    /// Index of the log entry that created the channel.
     pub id: u64,
     /// Owner and name.
     pub key: ChannelKey,
-    /// Where its messages go.
+    /// Destination.
     pub target: ChannelTarget,
-    /// What it subscribes to.
+    /// Subscribed topics.
     pub topics: Vec<Topic>,
-    /// Index of the log entry that last changed it or the settings. A change ends the pause before the next try.
+    /// Log index of the last change to the channel or the settings. A change resets the retry backoff.
     pub revision: u64,
-    /// What it has to deliver.
+    /// Pending notices.
     pub queue: ChannelQueue,
 }
 
@@ -280,9 +280,9 @@ pub struct MailSettings {
     pub security: String,
     /// Sender of the messages.
     pub from: String,
-    /// User name. Absent: the server needs no login.
+    /// User name, if the server requires authentication.
     pub user: Option<String>,
-    /// That user's password, sealed.
+    /// Encrypted password.
     pub sealed_password: Vec<u8>,
 }
 
@@ -293,9 +293,9 @@ pub struct Notifications {
     pub channels: Vec<Channel>,
     /// The server of e-mail channels.
     pub mail: Option<MailSettings>,
-    /// Inner networks that webhooks may reach, in CIDR notation.
+    /// Private networks that webhooks may reach, in CIDR notation.
     pub allowed_networks: BTreeSet<String>,
-    /// When each recent key of [`commands::Notify`] was taken.
+    /// First-use time of each recent [`commands::Notify`] key.
     pub(super) taken_us: BTreeMap<String, u64>,
 }
 
@@ -304,7 +304,7 @@ impl Notifications {
         *self == Self::default()
     }
 
-    /// The channel of this owner and name.
+    /// Looks up a channel by owner and name.
     pub fn channel_by_key(&self, key: &ChannelKey) -> Result<&Channel, Rejection> {
         let found = self.channels.iter().find(|channel| channel.key == *key);
         found.ok_or_else(|| {
@@ -319,7 +319,7 @@ impl Notifications {
         self.channels.iter().find(|channel| channel.id == id)
     }
 
-    /// Channels follow a person whose groups have moved them to another tenant.
+    /// Moves a user's channels when their SSO groups assign them to another tenant.
     pub(crate) fn move_channels(&mut self, user: &UserName, from: &TenantName, to: &TenantName) {
         for channel in &mut self.channels {
             if let ChannelOwner::User(name, tenant) = &mut channel.key.owner

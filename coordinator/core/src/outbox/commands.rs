@@ -1,4 +1,4 @@
-//! Records on their way to the ledger database.
+//! Commands that export records to the ledger database.
 
 use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// Send the request counts of served models to the ledger database.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct KeepTraffic {
-    /// By version.
+    /// Request counts per model version.
     pub rows: Vec<TrafficRow>,
 }
 
@@ -27,10 +27,10 @@ impl CommandHandler for KeepTraffic {
     }
 }
 
-/// Send to the ledger database what used a node's devices without the platform.
+/// Send off-platform GPU use to the ledger database.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct KeepOffPlatform {
-    /// By user and command.
+    /// Usage per user and command.
     pub rows: Vec<OffPlatformRow>,
 }
 
@@ -48,10 +48,10 @@ impl CommandHandler for KeepOffPlatform {
     }
 }
 
-/// The tracking store holds every outbox record up to this one.
+/// Remove outbox records that the database has stored.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AcknowledgeOutbox {
-    /// Sequence.
+    /// Sequence number of the last stored record.
     pub through: u64,
 }
 
@@ -68,7 +68,7 @@ impl CommandHandler for AcknowledgeOutbox {
 /// Send decisions of the scheduler to the ledger database.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct KeepDecisions {
-    /// In order.
+    /// Decisions, oldest first.
     pub decisions: Vec<Decision>,
 }
 

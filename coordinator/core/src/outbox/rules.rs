@@ -1,4 +1,4 @@
-//! The outbox: audit entries and ledger rows leave the state in order, each once.
+//! The outbox exports audit entries and ledger rows in order, exactly once.
 
 use crate::state::{Event, State};
 use platform_spec::{AUDIT_RECORDS_LEVEL, AuditEntry, OutboxBody, OutboxRecord};
@@ -9,7 +9,7 @@ impl State {
         self.rules >= AUDIT_RECORDS_LEVEL
     }
 
-    /// One more entry of the chain.
+    /// Appends an entry to the audit hash chain.
     pub(crate) fn push_audit(
         &mut self,
         actor: &str,
@@ -42,8 +42,7 @@ impl State {
         });
     }
 
-    /// The newest audit entry that the books have once they hold every record up to `through`: its
-    /// sequence and its hash. Those after it are in the outbox.
+    /// Returns the sequence number and hash of the last audit entry up to outbox record `through`.
     pub fn audit_head_through(&self, through: u64) -> (u64, &str) {
         let first_after = self.outbox.iter().find_map(|record| match &record.body {
             OutboxBody::Audit(entry) if record.sequence > through => Some(entry),
@@ -54,7 +53,7 @@ impl State {
         })
     }
 
-    /// What changes nothing: it goes to the books and leaves no trace here.
+    /// Appends records to the outbox without otherwise changing the state.
     pub(super) fn export_records(
         &mut self,
         bodies: impl Iterator<Item = OutboxBody>,

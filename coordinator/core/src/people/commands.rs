@@ -1,6 +1,6 @@
-//! Changes of the list of engineers, and notes for the adoption report.
+//! Commands for the engineer roster and adoption notes.
 //!
-//! The audit names users only. Full names and addresses stay out of it, so that a person can be forgotten.
+//! The audit log records only user names, not full names or addresses, so that personal data can be erased.
 
 use super::types::{AdoptionNote, Person, PersonDetails, Roster, Tenure};
 use crate::audit::Record;
@@ -10,13 +10,13 @@ use platform_spec::{PEOPLE_LEVEL, UserName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// People in the directory, with those who have left.
+/// Maximum roster size, including former engineers.
 const MAX_PEOPLE: usize = 10_000;
 const MAX_OS_USERS: usize = 16;
 const MAX_NOTES: usize = 10_000;
-/// Largest count of one note.
+/// Maximum value of a note's `count`.
 const MAX_NOTE_COUNT: u32 = 100_000;
-/// Longest name, address, team or text of a note, in characters.
+/// Maximum length of a name, address, team or note text.
 const MAX_TEXT_CHARS: usize = 200;
 
 impl State {
@@ -51,7 +51,7 @@ pub struct ListedPerson {
     pub user: UserName,
     /// Name, address, team and operating-system users.
     pub details: PersonDetails,
-    /// From when until when the person is there.
+    /// Join and leave dates.
     pub stay: Tenure,
 }
 
@@ -82,29 +82,29 @@ impl ListedPerson {
 /// Add engineers to the directory, or update them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ImportPeople {
-    /// The rows.
+    /// People to import.
     pub people: Vec<ListedPerson>,
-    /// Whether everybody who is not among them leaves.
+    /// Whether to mark unlisted people as having left.
     pub replace: bool,
 }
 
-/// What an import does.
+/// The effect of an import.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ImportPlan {
-    /// The directory's people afterwards.
+    /// The roster after the import.
     pub people: BTreeMap<UserName, Person>,
-    /// Whether it is the first import, whose dates count for the past too.
+    /// Whether this is the first import, whose dates apply retroactively.
     pub is_first: bool,
-    /// Who is new, or back.
+    /// New or returning users.
     pub added: Vec<UserName>,
-    /// Whose details or dates change.
+    /// Users whose details or dates change.
     pub changed: Vec<UserName>,
-    /// Who stops counting.
+    /// Users who no longer count as engineers.
     pub left: Vec<UserName>,
 }
 
 impl ImportPeople {
-    /// What the import would do at `now_us`, or why it is refused.
+    /// Validates the import and computes its effect at `now_us`.
     pub fn plan(&self, state: &State, now_us: u64) -> Result<ImportPlan, Rejection> {
         self.check()?;
         let known = &state.roster.people;
@@ -191,12 +191,12 @@ impl CommandHandler for ImportPeople {
     }
 }
 
-/// Stop counting a person as an engineer. They may be known by their sign-on account alone.
+/// Stop counting a person as an engineer, even one known only through SSO.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RemovePerson {
-    /// Who.
+    /// User to remove.
     pub user: UserName,
-    /// Erase the entry, which takes the person out of past reports too.
+    /// Whether to erase the entry, which also removes the person from past reports.
     pub forget: bool,
 }
 
@@ -228,7 +228,7 @@ impl CommandHandler for RemovePerson {
     }
 }
 
-/// Note work or requests for help that the platform could not see.
+/// Record work or help requests that happened outside the platform.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AddNote {
     /// The note.
@@ -273,7 +273,7 @@ impl CommandHandler for AddNote {
 /// Remove a note.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RemoveNote {
-    /// Its number.
+    /// Note number.
     pub number: u64,
 }
 

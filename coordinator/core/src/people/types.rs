@@ -1,13 +1,13 @@
-//! The denominators of adoption that the platform cannot measure: the list of engineers, and notes of work elsewhere.
+//! Manually entered inputs of the adoption report: the engineer roster, and notes on off-platform work.
 
 use platform_spec::{NoteKind, UserName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What administrators have entered for the adoption report.
+/// Data that administrators enter for the adoption report.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Roster {
-    /// Engineers, with those who have left.
+    /// Current and former engineers.
     pub people: BTreeMap<UserName, Person>,
     /// Notes by their number.
     pub notes: BTreeMap<u64, AdoptionNote>,
@@ -25,15 +25,15 @@ impl Roster {
 /// One engineer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Person {
-    /// From the newest import.
+    /// Details from the latest import.
     pub details: PersonDetails,
-    /// From this time on `stays` decides whether the person counts. Before it, their sign-on account does.
+    /// Time from which `stays` decides whether the person counts. Before it, their SSO account does.
     pub listed_us: u64,
-    /// When the person counts as an engineer, oldest first, without overlap.
+    /// Non-overlapping periods in which the person counts as an engineer, oldest first.
     pub stays: Vec<Tenure>,
 }
 
-/// What an import says about a person beside their dates.
+/// Imported details of a person.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PersonDetails {
     /// Full name.
@@ -46,24 +46,24 @@ pub struct PersonDetails {
     pub os_users: Vec<String>,
 }
 
-/// A time in which a person counts as an engineer.
+/// A period in which a person counts as an engineer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenure {
-    /// Start. 0: before anything that the platform has recorded.
+    /// Start time, or 0 if it predates all records.
     pub since_us: u64,
-    /// End, exclusive. Absent: none is known.
+    /// Exclusive end time, if known.
     pub until_us: Option<u64>,
 }
 
 impl Tenure {
-    /// The end, as a number that compares.
+    /// Returns the end time, or `u64::MAX` if open-ended.
     pub fn end_us(self) -> u64 {
         self.until_us.unwrap_or(u64::MAX)
     }
 }
 
 impl Person {
-    /// A person who is entered at `listed_us`, without any stay.
+    /// Creates a person listed at `listed_us`, without any tenure.
     pub fn new(listed_us: u64) -> Self {
         Self {
             details: PersonDetails::default(),
@@ -72,12 +72,12 @@ impl Person {
         }
     }
 
-    /// Whether no stay reaches beyond `now_us`.
+    /// Whether all tenures have ended by `now_us`.
     pub fn has_left(&self, now_us: u64) -> bool {
         self.stays.iter().all(|stay| stay.end_us() <= now_us)
     }
 
-    /// Replaces the stays from `from_us` on by `wanted`. Earlier time is untouched, so past reports stay as they were.
+    /// Replaces the tenures from `from_us` onwards. Earlier time is untouched, so past reports do not change.
     pub fn set_tenure_from(&mut self, from_us: u64, tenure: Option<Tenure>) {
         self.stays.retain(|stay| stay.since_us < from_us);
         if let Some(last) = self.stays.last_mut() {
@@ -97,17 +97,17 @@ impl Person {
     }
 }
 
-/// Work or a request for help that the platform could not see.
+/// Work or a help request that happened outside the platform.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdoptionNote {
-    /// What is counted.
+    /// Kind of activity.
     pub kind: NoteKind,
-    /// How many.
+    /// Number of occurrences.
     pub count: u32,
-    /// When it happened.
+    /// Time of the activity.
     pub at_us: u64,
-    /// What it was; may be empty.
+    /// Description. May be empty.
     pub text: String,
-    /// Who noted it.
+    /// Author.
     pub by: UserName,
 }

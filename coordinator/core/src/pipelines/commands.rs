@@ -1,4 +1,4 @@
-//! What the run of a pipeline asks for.
+//! Commands issued by a running pipeline.
 
 use super::types::{ModelDecision, Step, full_key};
 use crate::audit::{Record, release_subject};
@@ -12,16 +12,16 @@ use platform_spec::{
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Steps of one pipeline. Each stays in the replicated state, as every run does.
+/// Maximum steps per pipeline. Each is a run in the replicated state.
 const MAX_STEPS: usize = 100_000;
-/// Data sources that a step may name.
+/// Maximum data sources per step.
 const MAX_SOURCES: usize = 100;
-/// Longest address, hash or reason, in bytes.
+/// Maximum length of an address, hash or reason.
 const MAX_TEXT_BYTES: usize = 1_024;
-/// Models that one pipeline may deploy.
+/// Maximum model deployments per pipeline.
 const MAX_DECISIONS: usize = 1_000;
 
-/// Give a pipeline the run of a step: one that has computed the same, or else a new one.
+/// Submit a pipeline step, reusing a cached run if possible.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SubmitStep {
     /// The pipeline's own run.
@@ -34,11 +34,11 @@ pub struct SubmitStep {
     pub name: String,
     /// Hash of code, inputs and packages.
     pub key: String,
-    /// Hash of the code alone.
+    /// Hash of the code only.
     pub code: String,
-    /// Only a run with a higher id is used again.
+    /// Exclusive lower bound on the id of a reused run.
     pub newer_than: Option<RunId>,
-    /// Why the client reuses a run, or why not. Absent: it checks no candidates, and gets the newest.
+    /// Client's reason for the cache hit or miss. If `None`, the newest candidate is reused unchecked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache_reason: Option<String>,
     /// With `cache_reason`: the only run of another pipeline that the client accepts.
@@ -46,11 +46,11 @@ pub struct SubmitStep {
     pub reuse: Option<RunId>,
     /// Program and arguments.
     pub command: Vec<String>,
-    /// List of the input files.
+    /// SHA-256 of the input file manifest.
     pub files_sha256: Option<String>,
     /// Steps whose results are among the inputs.
     pub needs: Vec<RunId>,
-    /// Data among the inputs.
+    /// External data sources.
     pub data: Vec<DataSource>,
     /// Resources.
     pub options: Box<StepOptions>,
@@ -160,7 +160,7 @@ impl CommandHandler for SubmitStep {
             match state.find_cached_step(self.pipeline, &tenant, &key, self.newer_than, accepts) {
                 Some(run) => run,
                 None => {
-                    // Without a role: the priority is the pipeline's, which has been admitted.
+                    // No role check: the step inherits the pipeline's priority, which was already admitted.
                     let admitted = state.admit(&tenant, None, spec)?;
                     let run = state.new_run(Arc::new(admitted.spec), &tenant, &user, None);
                     state.set_home_tenant(run, home);
@@ -212,7 +212,7 @@ impl CommandHandler for SubmitStep {
     }
 }
 
-/// Record how the deployment of a model by a pipeline has ended.
+/// Record the outcome of a pipeline's model deployment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DecideModel {
     /// The pipeline's own run.
@@ -221,9 +221,9 @@ pub struct DecideModel {
     pub pipeline_name: String,
     /// Model.
     pub model: ModelName,
-    /// Its version.
+    /// Model version.
     pub version: u64,
-    /// Why the deployment was refused, if it was.
+    /// Rejection message, if the deployment was rejected.
     pub refusal: Option<String>,
 }
 

@@ -1,7 +1,7 @@
-//! Pipelines and their steps: which run answers a request for a step, and what ends with a pipeline.
+//! Looks up cached steps, and cancels steps when their pipeline ends.
 //!
-//! The tenant's runs with the key of a step are its cache candidates. The pipeline's run checks what they have read, and
-//! names the one to reuse. A pipeline always gets a run that it has used before, so that it continues after a crash.
+//! A step's cache candidates are the tenant's runs with the same key. The pipeline checks their inputs and picks one. A
+//! run that the pipeline has used before always wins, so that it can resume after a crash.
 
 use super::types::{Pipelines, can_succeed, full_key};
 use crate::runs::{Run, RunPhase};
@@ -16,7 +16,7 @@ impl State {
         &self.pipelines
     }
 
-    /// A run that may ask for steps: it runs, and nobody has cancelled it.
+    /// Returns the run if it may submit steps: it must be active and not cancelled.
     pub(super) fn active_pipeline_run(&self, id: RunId) -> Result<&Run, Rejection> {
         let run = self.runs.get(&id);
         let run = run.filter(|run| run.phase == RunPhase::Active && run.cancelled.is_none());
@@ -67,7 +67,7 @@ impl State {
         usable.clone().find(is_own).or_else(|| usable.find(accepts))
     }
 
-    /// Cancels the steps of pipelines that have ended, and tells schedules of ended runs.
+    /// Cancels the steps of ended pipelines, and notifies schedules of ended runs.
     pub(crate) fn reconcile_pipelines(&mut self, events: &mut Vec<Event>) {
         if self.pipelines.is_empty() && self.schedules.is_empty() {
             return;
@@ -103,7 +103,7 @@ impl State {
         orphans.into_iter().flat_map(cancel).flatten().collect()
     }
 
-    /// I6: every live step has a live pipeline that waits for it, or has been told to stop.
+    /// Checks I6: every live step belongs to a live pipeline or has been cancelled.
     pub(crate) fn check_pipeline_invariants(&self, fresh: &Self) -> Vec<String> {
         let pipelines = self
             .live

@@ -1,66 +1,66 @@
-//! Pipelines: runs that start other runs, their steps.
+//! Pipelines: runs that start other runs as steps.
 //!
-//! Results are files of the steps' runs. The state only knows which run has computed what.
+//! Step results are stored as files of their runs. The state only maps cache keys to runs.
 
 use crate::runs::{Run, RunOutcome, RunPhase};
 use platform_spec::{DataSource, ModelName, RunId, ScheduleName, WorkloadSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a run has done as a pipeline.
+/// The steps and deployments of a pipeline run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Pipeline {
-    /// Name of its Python function.
+    /// Name of the Python function.
     pub name: String,
-    /// The schedule that started it, and why.
+    /// Triggering schedule and cause, if any.
     pub started_by: Option<(ScheduleName, String)>,
-    /// Its steps, including those that another pipeline has run.
+    /// Steps, including those reused from other pipelines.
     pub steps: BTreeMap<RunId, StepUse>,
-    /// Models that it tried to deploy.
+    /// Attempted model deployments.
     pub decisions: Vec<ModelDecision>,
 }
 
-/// The place of a step in one pipeline.
+/// One pipeline's use of a step.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StepUse {
-    /// Position in the order in which the pipeline asked for its steps.
+    /// Position in submission order.
     pub position: usize,
-    /// Steps of the same pipeline whose results it takes.
+    /// Upstream steps in the same pipeline.
     pub needs: Vec<RunId>,
-    /// Why it was taken from the cache, or why not.
+    /// Reason for the cache hit or miss.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache_reason: Option<String>,
 }
 
-/// What a step computes, and from what.
+/// A step's code and inputs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Step {
-    /// The pipeline that started it, and pays for it.
+    /// The pipeline that started and pays for the step.
     pub pipeline: RunId,
     /// Hash of its code, inputs and environment. Steps of one tenant with equal keys are candidates for reuse.
     pub key: String,
-    /// Name of its Python function.
+    /// Name of the Python function.
     pub function: String,
     /// Hash of that function and the project's code that it uses.
     pub code: String,
-    /// Data that it reads from outside the platform.
+    /// External data sources.
     pub data: Vec<DataSource>,
 }
 
-/// How the deployment of a model by a pipeline has ended.
+/// The outcome of a pipeline's model deployment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ModelDecision {
     /// Model.
     pub model: ModelName,
-    /// Its version.
+    /// Model version.
     pub version: u64,
     /// `production`, `staging`, `awaiting-approval`, or `kept` for one that is not served.
     pub outcome: String,
-    /// Why it is kept.
+    /// Reason why the version is not served.
     pub reason: Option<String>,
 }
 
-/// All pipelines and steps, ended ones too.
+/// All pipelines and steps, including ended ones.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Pipelines {
     /// Pipelines, by their own run.
@@ -84,7 +84,6 @@ impl Pipelines {
         }
     }
 
-    /// The pipeline of a run, which becomes one if it is not yet.
     pub(crate) fn get_or_create(&mut self, run: RunId, name: &str) -> &mut Pipeline {
         self.runs.entry(run).or_insert_with(|| Pipeline {
             name: name.to_owned(),
@@ -99,14 +98,14 @@ impl Pipelines {
         self.steps.insert(run, step);
     }
 
-    /// The steps whose results a step took when it ran.
+    /// Returns a step's direct upstream steps.
     pub fn needs(&self, run: RunId) -> &[RunId] {
         let step = self.steps.get(&run);
         let used = step.and_then(|step| self.runs.get(&step.pipeline)?.steps.get(&run));
         used.map_or(&[], |used| &used.needs)
     }
 
-    /// A step and all steps from which its inputs come, oldest first.
+    /// Returns a step and all its transitive upstream steps, oldest first.
     pub fn lineage(&self, run: RunId) -> BTreeSet<RunId> {
         let mut found = BTreeSet::new();
         let mut pending = vec![run];
@@ -120,7 +119,7 @@ impl Pipelines {
 }
 
 impl Pipeline {
-    /// Adds a step. Answers whether it is new to this pipeline.
+    /// Adds a step. Returns whether it is new to this pipeline.
     pub(super) fn add_step(
         &mut self,
         run: RunId,
@@ -143,7 +142,7 @@ impl Pipeline {
     }
 }
 
-/// Whether a run has its result, or may still get it.
+/// Whether a run has succeeded or still can.
 pub(super) fn can_succeed(run: &Run) -> bool {
     match &run.phase {
         RunPhase::Ended { outcome, .. } => *outcome == RunOutcome::Succeeded,
@@ -151,7 +150,7 @@ pub(super) fn can_succeed(run: &Run) -> bool {
     }
 }
 
-/// The client's key, with the parts of the environment that the server decides.
+/// Hashes the client's cache key with the image, environment and secret names.
 pub(super) fn full_key(key: &str, image: Option<&str>, pipeline_spec: &WorkloadSpec) -> String {
     let image = image.or(pipeline_spec.image.as_deref());
     let parts = (

@@ -6,10 +6,10 @@ use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::TIME_SHARING_LEVEL;
 use serde::{Deserialize, Serialize};
 
-/// Grant devices to runs as a plan proposes, as far as it still fits.
+/// Apply the placements of a plan that are still valid.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Place {
-    /// Each is checked on its own.
+    /// Placements, each validated independently.
     pub placements: Vec<Placement>,
 }
 
@@ -37,10 +37,10 @@ impl CommandHandler for Place {
     }
 }
 
-/// Stop runs so that others can start, as far as the plan still fits.
+/// Apply the preemptions of a plan that are still valid.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Preempt {
-    /// Each is checked on its own.
+    /// Preemptions, each validated independently.
     pub preemptions: Vec<Preemption>,
 }
 

@@ -4,11 +4,11 @@ use platform_spec::{NodeName, RunId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Derived from runs and nodes.
+/// Cache locality index, derived from runs and nodes.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Locality {
-    /// The run that was placed last with each content, and when.
+    /// Time and run of the latest placement per image or code package.
     pub(super) placed_last: BTreeMap<Arc<str>, (u64, RunId)>,
-    /// Nodes with each image, by its full name; shared, as plans are tried on copies.
+    /// Keyed by normalized image name. Shared, because the scheduler clones the state.
     pub(super) nodes_by_image: Arc<BTreeMap<String, BTreeSet<NodeName>>>,
 }

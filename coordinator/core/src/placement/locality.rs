@@ -1,7 +1,6 @@
-//! Which nodes hold what a run brings along: its image, as their agents say, or its packed files, as far as a run
-//! with the same was there last. They need not fetch or install again.
+//! Tracks which nodes have a run's image (as reported by agents) or code package (inferred from placements).
 //!
-//! Deliberately no promise: nodes evict what was not used for long, and the agent fetches what is missing.
+//! This is only a hint: nodes evict unused content, and agents fetch whatever is missing.
 
 use super::index::Locality;
 use crate::nodes::{Node, unknown_node};
@@ -12,22 +11,21 @@ use platform_spec::{NodeName, RunId, WorkloadSpec};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Names of images that a node may tell of: agents keep some twenty, and people a few more.
+/// Maximum images that a node may report. Agents cache about twenty, and users may pull more.
 pub const MAX_IMAGES: usize = 256;
-/// Of the nodes with an image so many are looked at for a run: one that all have is no reason to look at all.
+/// Bounds the scan per run when many nodes have the image.
 const MAX_SCANNED_NODES: usize = 256;
-/// Of those with room.
+/// Maximum nodes to return that have the image and free capacity.
 const MAX_WARM_NODES: usize = 32;
-/// Of a name, with its registry, its tag and its digest.
+/// Maximum length of an image name, including registry, tag and digest.
 pub const MAX_IMAGE_NAME_BYTES: usize = 512;
 
-/// What has to be on a node before the run can start there: its image, else its packed files.
+/// Returns the run's image, or else the hash of its code package.
 fn cache_key(spec: &WorkloadSpec) -> Option<&str> {
     spec.image.as_deref().or(spec.source_sha256.as_deref())
 }
 
-/// One name for all by which engines know an image: a registry and a tag that are left out mean the first registry
-/// there was, and `latest`; a digest says all that a tag does.
+/// Strips the default registry, defaults the tag to `latest`, and drops the tag if there is a digest.
 fn normalize_image(image: &str) -> String {
     let name = image.strip_prefix("docker.io/").unwrap_or(image);
     let name = name.strip_prefix("library/").unwrap_or(name);
@@ -49,15 +47,15 @@ fn normalize_images(images: &BTreeSet<String>) -> BTreeSet<String> {
     images.iter().map(|image| normalize_image(image)).collect()
 }
 
-/// Whether a run could start there now, as far as a glance tells.
+/// Cheaply estimates whether the run could start on the node now.
 fn has_room(node: &Node, spec: &WorkloadSpec) -> bool {
     node.is_ready()
         && (spec.gpu_milli() == 0 || node.devices.iter().any(|device| device.idle_milli() > 0))
 }
 
 impl State {
-    /// Nodes that hold what the run brings along, as far as is known: where it was itself first, then where a run with
-    /// the same was last, then others that say they have its image.
+    /// Returns the nodes likely to have the run's image or code cached: its own previous nodes, then those of the last
+    /// run with the same content, then others that report the image.
     pub fn warm_nodes(&self, run: &Run) -> Vec<NodeName> {
         let spec = &run.spec;
         let image = spec.image.as_deref().map(normalize_image);
@@ -68,7 +66,7 @@ impl State {
         let attempts = [Some(run), last].into_iter().flatten();
         let members = attempts.filter_map(|run| run.last_attempt());
         let members = members.flat_map(|attempt| &attempt.members);
-        // A node that has let go of the image is told from one whose agent does not say what it has.
+        // Skip nodes that evicted the image, but keep those that do not report images.
         let may_hold = |name: &&NodeName| {
             holders.is_none_or(|holders| holders.contains(*name) || !self.reports_images(name))
         };
@@ -94,13 +92,13 @@ impl State {
         node.is_some_and(|node| !node.images.is_empty())
     }
 
-    /// Whether it is not known yet that exactly these images lie on a node.
+    /// Whether `images` differs from the node's recorded images.
     pub fn images_changed(&self, node: &NodeName, images: &BTreeSet<String>) -> bool {
         let node = self.nodes.get(node);
         node.is_some_and(|node| *node.images != normalize_images(images))
     }
 
-    /// What an agent says of the images on its node; nobody's act, so the audit does not name it.
+    /// Records the images that an agent reports. Not audited, because it is not a user action.
     pub(crate) fn record_images(
         &mut self,
         name: &NodeName,
@@ -133,7 +131,6 @@ impl State {
         Ok(Vec::new())
     }
 
-    /// Derives all of it anew.
     pub(crate) fn reindex_locality(&mut self) {
         self.derived.locality = Locality::default();
         let runs: Vec<RunId> = self.runs.keys().copied().collect();

@@ -1,5 +1,4 @@
-//! Stopping runs for others. A plan proposes; each item is checked here again: who may take from
-//! whom, whether there is anything to give, and whether it has been left alone long enough.
+//! Revalidates and applies planned preemptions: the preemptor's entitlement and the victim's minimum run time.
 
 use super::types::Preemption;
 use crate::nodes::fits_now;
@@ -96,8 +95,8 @@ impl State {
         })
     }
 
-    /// Whether a live run may be moved to make room for a waiting one: in a pool that shares time, a run on one node that is
-    /// smaller than a member of the other. So no two runs move each other in turn.
+    /// Whether `victim` may be migrated to make room for `preemptor` in a time-sharing pool. It must be a single-node
+    /// run smaller than one rank of the preemptor, so two runs cannot keep displacing each other.
     pub fn may_move_for(&self, preemptor: &Run, victim: &Run) -> bool {
         let (preemptor_spec, victim_spec) = (&preemptor.spec, &victim.spec);
         let shares_time = |pool| self.shares_time_across_tenants(pool);
@@ -117,43 +116,40 @@ impl State {
             && preemptor_spec.pool.as_ref().is_some_and(shares_time)
     }
 
-    /// Time slices and moves only make the pool more efficient, which is not worth all of a run's work.
+    /// Time slicing and migration only improve efficiency, which does not justify losing all of a run's work.
     fn may_time_slice(&self, run: &Run) -> bool {
         self.rules < CHECKPOINTS_LEVEL || run.is_restartable()
     }
 
-    /// The run that another is stopped for, as long as it waits for that; `None`: that one leaves for
-    /// nobody. Who has had devices since, and waits again, has no claim left.
+    /// Returns the preemptor named in `reason`, if it is still queued and has not been placed since.
     pub fn waiting_preemptor(&self, reason: &StopReason) -> Option<&Run> {
         self.runs
             .get(&reason.preemptor()?)
             .filter(|preemptor| preemptor.phase == RunPhase::Queued && preemptor.has_claim)
     }
 
-    /// Whether a run is on its way out for nobody that waits: cancelled, evicted, or stopped for one that has been cancelled
-    /// since.
+    /// Whether a run is stopping with no preemptor waiting, for example after cancellation or eviction.
     pub fn is_stopping_without_preemptor(&self, run: &Run) -> bool {
         run.stop_reason()
             .is_some_and(|reason| self.waiting_preemptor(reason).is_none())
     }
 
-    /// Whether anybody is stopping for this run.
+    /// Whether any run is being preempted for this one.
     pub fn has_stopping_victims(&self, run: RunId) -> bool {
         self.stopping_runs()
             .any(|other| other.stop_reason().and_then(StopReason::preemptor) == Some(run))
     }
 
-    /// Until when a run may not be preempted; 0 when nothing of it is alive.
+    /// Returns when the run's protection from preemption ends, or 0 if it is not active.
     pub fn exempt_until_us(&self, run: &Run) -> u64 {
         run.held_since_us().map_or(0, |since_us| {
             since_us.saturating_add(self.policy.minimum_run_ms.saturating_mul(1000))
         })
     }
 
-    /// By what right a waiting run may take the devices of a live one, as things are now. Within its tenant:
-    /// a higher priority, or where the pool takes those first that have had the least, a level before the
-    /// other's. From another tenant: a guarantee that it borrows, or more than its part of what is lent; in such a pool
-    /// levels decide about what is lent before parts do.
+    /// Returns the grounds on which `preemptor` may preempt `victim`, if any. Within a tenant: higher priority, or a
+    /// lower attained-service level in a time-sharing pool. Across tenants: quota reclaim or fair share. In a
+    /// time-sharing pool, levels take precedence over fair share.
     pub fn preemption_reason(&self, preemptor: &Run, victim: &Run) -> Option<StopReason> {
         self.demand_variants(&preemptor.spec)
             .iter()
@@ -163,8 +159,8 @@ impl State {
             })
     }
 
-    /// [`Self::preemption_reason`] at `now_us` for a run that is tried like this, when so much of each tenant is to be
-    /// given back besides, and so much is claimed by it already.
+    /// Like [`Self::preemption_reason`], for one demand at `now_us`, given the milli-GPUs that the plan has already
+    /// freed and reserved per tenant.
     pub fn preemption_reason_with(
         &self,
         (preemptor, demand): (&Run, &RankDemand),
@@ -213,7 +209,7 @@ impl State {
                 spare.above_share_milli,
                 StopReason::FairShare { claimant: id },
             ),
-            // It would be taken back at once, by its level.
+            // The victim has the lower level, so it would immediately preempt in return.
             Ordering::Greater => return None,
         };
         (victim.held_milli() <= max_milli?).then_some(reason)

@@ -1,4 +1,4 @@
-//! Granting and releasing devices. The only place where shares are given out or come back.
+//! Grants and releases devices. No other module changes allocations.
 
 use super::types::{Placement, RankPlacement};
 use crate::costs;
@@ -14,12 +14,12 @@ use platform_spec::{
 };
 use std::collections::BTreeSet;
 
-/// What a member may still add to what its run recorded.
+/// Limits on the run data that a rank may still upload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordingRight {
-    /// Only what it recorded until then; absent: everything.
+    /// Cutoff time for records, if any.
     pub until_us: Option<u64>,
-    /// A later attempt has begun.
+    /// Whether a later attempt has started.
     pub is_superseded: bool,
 }
 
@@ -147,8 +147,8 @@ impl State {
         Ok(())
     }
 
-    /// Where the members of a gang in containers have a network of their own, by rank. None where they are to share
-    /// their nodes', and where one of the nodes can lay none: they would not find each other.
+    /// Returns the node address of each rank for a container gang's private network. Empty if the tenant uses host
+    /// networking, or if any node lacks support for gang networks.
     fn gang_addresses(
         &self,
         tenant: &TenantName,
@@ -163,14 +163,13 @@ impl State {
         }
         let address = |member: &Rank| self.nodes.get(&member.node)?.description.gang_address;
         let addresses: Option<Vec<_>> = members.iter().map(address).collect();
-        // Two nodes on one machine are for trying things out, and would be in each other's way.
+        // Nodes that share a machine, as in test setups, would conflict.
         addresses
             .filter(|all| all.iter().collect::<BTreeSet<_>>().len() == all.len())
             .unwrap_or_default()
     }
 
-    /// The one of its run's pools that a placement begins in; where the rest of it lies is checked
-    /// member by member.
+    /// Returns the pool of the first rank's node, if the spec allows it. The other ranks are checked later.
     fn planned_pool<'a>(
         &self,
         placement: &Placement,
@@ -277,9 +276,8 @@ impl State {
         self.reindex_grants(&member.node);
     }
 
-    /// Ends one member and gives its share back, with its ledger rows. A member that has ended
-    /// already is left as it is, so a repeated report changes nothing. It is charged until `ended_us`, which is
-    /// earlier than now where its end became known later than it happened.
+    /// Ends a rank, frees its resources and emits its ledger rows. Idempotent. The rank is charged until `ended_us`,
+    /// which is in the past if the end was reported late.
     pub(crate) fn release(&mut self, key: RankKey, end: RankEnd, ended_us: u64) -> Vec<Event> {
         let time_us = self.time_us;
         let Some(run) = self.runs.get_mut(&key.run) else {
@@ -368,22 +366,18 @@ impl State {
         events
     }
 
-    /// Whether `epoch` is the one that may write for this member: that of the run's last attempt.
+    /// Whether `key` and `epoch` belong to the run's last attempt.
     pub fn is_current(&self, key: RankKey, epoch: Epoch) -> bool {
         self.current_epoch(key.run)
             .is_some_and(|(number, current)| number == key.attempt && current == epoch)
     }
 
-    /// What a member may still add to what its run recorded, by the epoch that it was granted. Absent: nothing, for no
-    /// attempt of the run ever had that epoch.
+    /// Returns the limits on a rank's uploads, or `None` if `epoch` is not that of its attempt.
     ///
-    /// This is how I4 (a stale epoch writes nothing) holds for journals and logs. What an attempt recorded while it held
-    /// its devices is its own history: it is taken for ever, since a node that lost power, or was cut off, can send it
-    /// only after the next attempt has begun. Beyond that an old epoch writes nothing:
-    /// - Where the coordinator took the member for lost, its processes may have lived on. What they recorded after that
-    ///   moment is refused.
-    /// - Once there is a later attempt, what that one says of the run stands: where the run is, its parameters, tags and
-    ///   files.
+    /// This enforces I4 (a stale epoch writes nothing) for journals and logs. Records made while an attempt held its
+    /// devices are always accepted, because a disconnected node may send them after the next attempt starts. But:
+    /// - If the rank was declared lost, its processes may have survived. Their later records are rejected.
+    /// - A later attempt takes precedence for the run's status, parameters, tags and files.
     pub fn recording_right(&self, key: RankKey, epoch: Epoch) -> Option<RecordingRight> {
         let run = self.runs.get(&key.run)?;
         let attempt = run.attempt(key.attempt)?;

@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 pub struct Placement {
     /// Run.
     pub run: RunId,
-    /// Number that the attempt will have; refused when another attempt came between.
+    /// Expected attempt number. The placement is rejected if it is stale.
     pub attempt: u32,
-    /// One for each member, by rank.
+    /// Placements in rank order.
     pub members: Vec<RankPlacement>,
 }
 
-/// Where one member goes.
+/// The node and devices of one rank.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RankPlacement {
     /// Node.
@@ -26,13 +26,13 @@ pub struct RankPlacement {
 /// A run to be stopped and queued again, so that another can start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Preemption {
-    /// The run that gives way.
+    /// The victim.
     pub run: RunId,
-    /// Its attempt; refused when another came between.
+    /// The victim's attempt number. The preemption is rejected if it is stale.
     pub attempt: u32,
-    /// The run that it gives way to.
+    /// The preemptor.
     pub claimant: RunId,
-    /// Present where it only moves: a node that has room for it.
+    /// For a migration, a node with room for the victim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moves_to: Option<NodeName>,
 }

@@ -1,37 +1,35 @@
-//! What a run gets for having waited long, in a pool whose order lets others pass it.
+//! Starvation protection for pools that are not FIFO.
 //!
-//! Were a run never stopped again once it had waited for a day, the longest runs of a busy pool would soon hold all of it,
-//! and short ones would queue behind them. So in a pool that shares time, each age bound of waiting earns a run one turn
-//! before all others, and only the last earns it its devices for good.
+//! If one long wait protected a run permanently, long runs would fill a busy pool and block short ones. So in a
+//! time-sharing pool each age bound of waiting earns one protected time slice, and only the last is unlimited.
 
 use crate::runs::Run;
 
-/// Age bounds of waiting after which a run in a pool that shares time keeps its devices. Chosen on the Philly trace
-/// (docs/performance.md).
+/// Age bounds of waiting after which a run is no longer time-sliced. Tuned on the Philly trace (docs/performance.md).
 const BOUNDS_UNTIL_PERMANENT: u64 = 12;
 
-/// A turn lasts the age bound divided by this: one hour for the default bound of one day.
+/// A time slice is the age bound divided by this: one hour for the default bound of one day.
 const SLICES_PER_BOUND: u64 = 24;
 
-/// The age bound of a pool.
+/// The wait after which a run moves to the front of its queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AgeBound {
     length_us: u64,
-    /// How many of them a run waits before it is overdue for good.
+    /// Number of bounds after which a run stays overdue permanently.
     until_permanent: u64,
 }
 
-/// How long a run has been without devices since it was submitted.
+/// Time that a run has spent without devices since submission.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct WaitTime {
-    /// Before its last attempt that has ended.
+    /// Wait before the most recently ended attempt.
     pub earlier_us: u64,
-    /// In all, up to its live attempt.
+    /// Total wait, up to the active attempt.
     pub total_us: u64,
 }
 
 impl WaitTime {
-    /// Of a run that waits at this moment, or got its devices then.
+    /// Computes the wait of a run that is still queued at `until_us`, or was placed then.
     pub fn of(run: &Run, until_us: u64) -> Self {
         let total_us = until_us.saturating_sub(run.submitted_us.saturating_add(run.held_us()));
         let current_wait_us = until_us.saturating_sub(run.waiting_since_us());
@@ -43,7 +41,7 @@ impl WaitTime {
 }
 
 impl AgeBound {
-    /// A run that has waited so long stays overdue.
+    /// Creates a bound after which a run stays overdue permanently.
     pub fn once(length_ms: u64) -> Self {
         Self {
             length_us: length_ms.saturating_mul(1000),
@@ -51,7 +49,7 @@ impl AgeBound {
         }
     }
 
-    /// A run gets a turn each time it has waited so long.
+    /// Creates a bound that grants one time slice per `length_ms` of waiting.
     pub fn time_sliced(length_ms: u64) -> Self {
         Self {
             until_permanent: BOUNDS_UNTIL_PERMANENT,
@@ -66,9 +64,9 @@ impl AgeBound {
         self.length_us.saturating_mul(bounds)
     }
 
-    /// For how long an attempt that began after this wait is not stopped for another's level; `u64::MAX`: for good.
+    /// Returns how long an attempt is protected from time slicing after this wait. `u64::MAX` means forever.
     pub fn slice_us(self, waited: WaitTime) -> u64 {
-        // The first comparison spares nearly every run a division.
+        // The first comparison avoids a division in the common case.
         if waited.total_us < self.length_us || waited.total_us < self.due_after_us(waited) {
             0
         } else if waited.total_us < self.length_us.saturating_mul(self.until_permanent) {

@@ -2,7 +2,7 @@
 
 use crate::state::{ApplyResult, CommandHandler, Event, State};
 
-/// Time has passed: what was due takes effect, and runs end whose start deadline has passed.
+/// Fire due timers, and cancel runs that missed their start deadline.
 pub(crate) struct Tick;
 
 impl CommandHandler for Tick {

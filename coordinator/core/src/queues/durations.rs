@@ -1,20 +1,20 @@
-//! How long runs that are alike took lately, and what that foretells of the next.
+//! Predicts a run's duration from recent similar runs.
 
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// Ended runs that the median is taken over.
+/// Window size of the median.
 const RECENT_RUNS: usize = 16;
-/// Ended runs without which there is no prediction.
+/// Minimum number of samples for a prediction.
 const MIN_RUNS: usize = 3;
 
-/// Durations of the latest ended runs of a group, in whatever unit the caller counts.
+/// Durations of a group's most recent runs, in the caller's unit.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RecentDurations(VecDeque<u64>);
 
 impl RecentDurations {
-    /// A run of the group has ended.
+    /// Adds a sample, evicting the oldest if the window is full.
     pub fn add(&mut self, duration: u64) {
         if self.0.len() >= RECENT_RUNS {
             self.0.pop_front();
@@ -22,7 +22,7 @@ impl RecentDurations {
         self.0.push_back(duration);
     }
 
-    /// Their median; absent while there are too few to say anything.
+    /// Returns the median, or `None` if there are too few samples.
     pub fn median(&self) -> Option<u64> {
         if self.0.len() < MIN_RUNS {
             return None;

@@ -1,9 +1,7 @@
-//! How long runs took, by who submitted them and what they were called: enough to tell a short run
-//! from a long one before it starts, and no more.
+//! Run durations by user and name, used to distinguish short runs from long ones before they start.
 //!
-//! A run is foretold by the narrowest group that has ended often enough: its user's runs of the same
-//! model (or name) and size, else of the same model or name, else all of its user's. Bounded, and the
-//! same on every replica: whole milliseconds, and the group that has been silent longest leaves first.
+//! A prediction uses the user's narrowest group with enough samples: same model (or name) and size, then same model or
+//! name, then all runs. Integer milliseconds and LRU eviction keep the history deterministic and bounded.
 
 use super::durations::RecentDurations;
 use crate::runs::{EndKind, Run, RunOutcome};
@@ -11,27 +9,27 @@ use platform_spec::{UserName, WorkloadSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Groups kept at most: a few for each of some hundred users, and under a mebibyte in a snapshot.
+/// Allows a few groups each for hundreds of users, in under 1 MiB of snapshot.
 const MAX_GROUPS: usize = 2_048;
 
-/// Runs that are taken to be alike.
+/// Key of a group of similar runs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct RunGroup {
     user: UserName,
-    /// Model, else name; absent: all of the user's.
+    /// Model, or else run name. `None` matches all of the user's runs.
     called: Option<String>,
-    /// Thousandths of devices; absent: of any size.
+    /// Size in milli-GPUs. `None` matches any size.
     gpu_milli: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct GroupHistory {
-    /// Grows with every end; says which group has been silent longest.
+    /// Sequence number of the last update, for LRU eviction.
     turn: u64,
     took_ms: RecentDurations,
 }
 
-/// What ended runs took.
+/// Durations of ended runs.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(
     from = "Vec<(RunGroup, GroupHistory)>",
@@ -62,13 +60,12 @@ impl From<RunHistory> for Vec<(RunGroup, GroupHistory)> {
 }
 
 impl RunHistory {
-    /// Nothing has ended yet.
+    /// Whether no duration has been recorded.
     pub fn is_empty(&self) -> bool {
         self.groups.is_empty()
     }
 
-    /// How long a run of this user is going to hold its devices, in milliseconds: as those like it did,
-    /// never longer than its own limit; absent when neither says anything.
+    /// Predicts a run's duration from similar runs. The time limit is both the cap and the fallback.
     pub fn predict_ms(&self, user: &UserName, spec: &WorkloadSpec) -> Option<u64> {
         let known = groups(user, spec)
             .iter()
@@ -79,8 +76,7 @@ impl RunHistory {
         }
     }
 
-    /// Takes note of a run that has ended while it held devices. One that failed says nothing of how
-    /// long the next takes, unless it ran out of time.
+    /// Records an ended run's duration. Failed runs are unrepresentative and ignored, except for timeouts.
     pub(crate) fn record(&mut self, run: &Run, outcome: &RunOutcome) {
         let timed_out = run
             .last_attempt()

@@ -1,40 +1,38 @@
-//! The runs that wait, by pool, tenant and shape, so that a plan looks at the head of each line and
-//! never along it: equal runs behind one that found no room would find none either.
+//! Queued runs by pool, tenant and shape. The scheduler examines only the head of each queue: if it does not fit,
+//! neither do the identical runs behind it.
 //!
-//! A run that names several pools stands in the lines of each: apart from those who name that pool
-//! sooner, for they go before it.
+//! A run with several pools is queued in each, behind the runs that list that pool earlier.
 //!
-//! Derived from the runs and not stored: [`crate::state::State::reindex`] makes it anew.
+//! The index is derived, and [`crate::state::State::reindex`] rebuilds it.
 
 use super::types::QueuePosition;
 use crate::runs::Run;
 use platform_spec::{PoolName, RankDemand, RunId, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Where a waiting run is filed.
+/// A run's entry in one pool's queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueEntry {
-    /// Its place among its tenant's.
+    /// Position among the tenant's runs.
     pub position: QueuePosition,
-    /// When it will have waited as long as its pool lets a run wait behind others, if nothing happens
-    /// to it until then.
+    /// Time at which the run reaches the pool's age bound if it stays queued.
     pub due_us: Option<u64>,
 }
 
-/// What makes two waiting runs of a tenant alike to the scheduler.
+/// The properties that make a tenant's queued runs equivalent for scheduling.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Shape {
-    /// What each member asks, without what the policy's caps have to say.
+    /// Demand per rank, before policy caps.
     pub demand: RankDemand,
-    /// Members.
+    /// Number of ranks.
     pub nodes: u32,
-    /// Whether it may borrow.
+    /// Whether the run may borrow quota.
     pub preemptible: bool,
-    /// Whether it stops nobody of its tenant: one that does not must not stand before one that may.
+    /// Whether the run never preempts within its tenant. Such a run must not block one that may.
     pub never_preempts: bool,
-    /// Model whose cap binds it.
+    /// Model whose memory cap applies.
     pub model: Option<String>,
-    /// Longest time to run: what ends soon may use what is kept for others later.
+    /// Time limit, which decides whether the run can be backfilled.
     pub time_limit_ms: Option<u64>,
 }
 
@@ -51,25 +49,24 @@ impl Shape {
     }
 }
 
-/// One tenant's waiting runs in a pool.
+/// One tenant's queued runs in a pool, by shape.
 pub type ShapeQueues = BTreeMap<Shape, BTreeSet<QueuePosition>>;
 
-/// The lines of each pool, by tenant.
 type QueuesByPool = BTreeMap<PoolName, BTreeMap<TenantName, ShapeQueues>>;
 
-/// Every waiting run.
+/// Index of all queued runs.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Queues {
-    /// By how many pools the runs name before that one: 0 is the first choice.
+    /// Queues by pool preference, where 0 is the first choice.
     choices: BTreeMap<usize, QueuesByPool>,
-    /// Where each stands, by its choice.
+    /// Entries by run and pool preference.
     entries: BTreeMap<(RunId, usize), QueueEntry>,
-    /// Who is due when.
+    /// Runs ordered by when they become overdue.
     due: BTreeSet<(u64, RunId)>,
 }
 
 impl Queues {
-    /// Files a run in each of its pools, where `file` says for that pool.
+    /// Queues a run in each of its pools.
     pub(crate) fn insert(&mut self, run: &Run, entry_for: impl Fn(&PoolName) -> QueueEntry) {
         self.remove(run);
         for (choice, pool) in run.spec.pools().enumerate() {
@@ -91,7 +88,7 @@ impl Queues {
         }
     }
 
-    /// Takes a run out of the lines of all its pools.
+    /// Removes a run from the queues of all its pools.
     pub(crate) fn remove(&mut self, run: &Run) {
         for (choice, pool) in run.spec.pools().enumerate() {
             let Some(entry) = self.entries.remove(&(run.id, choice)) else {
@@ -109,29 +106,28 @@ impl Queues {
         }
     }
 
-    /// Whether this run waits here.
+    /// Whether the run is queued.
     pub fn contains(&self, run: &Run) -> bool {
         self.entries.contains_key(&(run.id, 0))
     }
 
-    /// The place of a run that waits, in its first pool.
+    /// Returns a run's position in its first-choice pool.
     pub fn position(&self, run: RunId) -> Option<QueuePosition> {
         self.entries.get(&(run, 0)).map(|entry| entry.position)
     }
 
-    /// The first run that is due by now to be filed anew.
+    /// Returns the first run that has become overdue by `now_us` and needs repositioning.
     pub(super) fn due_by(&self, now_us: u64) -> Option<RunId> {
         let (due_us, run) = self.due.first()?;
         (*due_us <= now_us).then_some(*run)
     }
 
-    /// Pools that anything which waits names first, with each tenant's lines.
+    /// Returns the first-choice queues by pool and tenant.
     pub fn pools(&self) -> impl Iterator<Item = (&PoolName, &BTreeMap<TenantName, ShapeQueues>)> {
         self.choices.get(&0).into_iter().flatten()
     }
 
-    /// Pools in which anything waits that names others before, with how many, fewest first, and each
-    /// tenant's lines.
+    /// Returns the fallback queues by pool and tenant, in order of preference.
     pub fn fallbacks(
         &self,
     ) -> impl Iterator<Item = (usize, &PoolName, &BTreeMap<TenantName, ShapeQueues>)> {
@@ -141,8 +137,7 @@ impl Queues {
         })
     }
 
-    /// A run that waits and its equals behind it in its first pool, in order; nothing if it does not
-    /// wait.
+    /// Returns the run and those of the same shape behind it in its first-choice pool. Empty if it is not queued.
     pub fn same_shape_from(&self, run: &Run) -> impl Iterator<Item = RunId> {
         self.first_pool_queues(run)
             .and_then(|queues| queues.get(&Shape::of(run)))
@@ -156,12 +151,11 @@ impl Queues {
         self.choices.get(&0)?.get(pool)?.get(tenant)
     }
 
-    /// The lines of its tenant in its first pool.
     fn first_pool_queues(&self, run: &Run) -> Option<&ShapeQueues> {
         self.queues(run.spec.pool.as_ref()?, &run.tenant)
     }
 
-    /// How many runs wait that name a pool first.
+    /// Counts the queued runs whose first choice is `pool`.
     pub fn waiting(&self, pool: &PoolName) -> usize {
         self.choices
             .get(&0)
@@ -173,7 +167,7 @@ impl Queues {
             .sum()
     }
 
-    /// The first of a tenant's waiting runs that name a pool first.
+    /// Returns the tenant's next run among those whose first choice is `pool`.
     pub fn first_of(&self, pool: &PoolName, tenant: &TenantName) -> Option<RunId> {
         self.queues(pool, tenant)?
             .values()
@@ -182,7 +176,7 @@ impl Queues {
             .map(|position| position.run())
     }
 
-    /// Every run that may start in a pool, in no order that matters.
+    /// Returns all runs queued for a pool, in unspecified order.
     pub(super) fn of_pool(&self, pool: &PoolName) -> Vec<RunId> {
         self.choices
             .values()
@@ -194,7 +188,7 @@ impl Queues {
             .collect()
     }
 
-    /// A tenant's waiting runs that name a pool first, first to be looked at first.
+    /// Returns the tenant's runs whose first choice is `pool`, in scheduling order.
     pub fn of_tenant(&self, pool: &PoolName, tenant: &TenantName) -> Vec<RunId> {
         let mut positions: Vec<QueuePosition> = self
             .queues(pool, tenant)
@@ -207,13 +201,13 @@ impl Queues {
         positions.into_iter().map(QueuePosition::run).collect()
     }
 
-    /// Runs of its tenant ahead of this one in its first pool; `None` when it does not wait.
+    /// Counts the tenant's runs ahead of this one in its first-choice pool. `None` if it is not queued.
     pub fn ahead(&self, run: &Run) -> Option<u64> {
         let position = self.position(run.id)?;
         Some(self.ahead_of(run.spec.pool.as_ref()?, &run.tenant, position))
     }
 
-    /// Runs of a tenant that name a pool first and wait there ahead of this place.
+    /// Counts the tenant's first-choice runs ahead of `position` in `pool`.
     pub fn ahead_of(&self, pool: &PoolName, tenant: &TenantName, position: QueuePosition) -> u64 {
         self.queues(pool, tenant)
             .into_iter()
@@ -223,7 +217,7 @@ impl Queues {
     }
 }
 
-/// Takes a run out of its line in a pool, and what is empty then out of what it is in.
+/// Removes a run from a pool's queue, and prunes empty maps.
 fn remove_from_pool(pools: &mut QueuesByPool, pool: &PoolName, run: &Run, position: QueuePosition) {
     let Some(tenants) = pools.get_mut(pool) else {
         return;
@@ -246,7 +240,7 @@ fn remove_from_pool(pools: &mut QueuesByPool, pool: &PoolName, run: &Run, positi
     }
 }
 
-/// Moments that something waits for, first to come first. Derived from the runs and not stored.
+/// Hold expiries and start deadlines, earliest first. Derived from the runs.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Timers {
     pub(super) held: BTreeSet<(u64, RunId)>,

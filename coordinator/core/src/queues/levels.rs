@@ -1,27 +1,26 @@
-//! Levels of attained service: the less GPU time a run has had, the earlier its level.
+//! Attained-service levels: runs that have used less GPU time have a lower level and go first.
 //!
-//! A geometric scale needs no estimate of durations and serves heavy tails well; few levels keep
-//! runs of a level from displacing each other in turn (Gu et al., Tiresias, NSDI 2019).
+//! Geometric thresholds need no duration estimates and suit heavy-tailed workloads. Using few levels keeps similar runs
+//! from repeatedly preempting each other (Gu et al., Tiresias, NSDI 2019).
 
 use super::age_bound::{AgeBound, WaitTime};
 use crate::runs::Run;
 
-/// The level before all others: that of runs which have waited for their pool's age bound.
+/// The most urgent level, for runs that have reached their pool's age bound.
 pub const OVERDUE: u32 = 0;
 
-/// Levels count from 1 to this.
+/// Highest level. Regular levels start at 1.
 pub const LAST_LEVEL: u32 = 7;
 
-/// Where the second level begins, in thousandths of GPUs times microseconds: 3,200 GPU-seconds. Chosen on the Philly
-/// trace (docs/performance.md).
+/// Threshold of level 2, in milli-GPU microseconds. Tuned on the Philly trace (docs/performance.md).
 const SECOND_LEVEL: u128 = 3_200 * 1_000 * 1_000_000;
 
-/// Where a level from the second on begins: at four times the one before.
+/// Returns the threshold of a level of 2 or more. Each is four times the previous one.
 fn level_threshold(level: u32) -> u128 {
     SECOND_LEVEL << (2 * (level - 2))
 }
 
-/// The level of a run that has had so much, in thousandths of GPUs times microseconds.
+/// Returns the level for an attained service in milli-GPU microseconds.
 pub fn level_of(attained: u128) -> u32 {
     (2..=LAST_LEVEL)
         .take_while(|level| level_threshold(*level) <= attained)
@@ -29,16 +28,16 @@ pub fn level_of(attained: u128) -> u32 {
         .unwrap_or(1)
 }
 
-/// When a live run enters each level, if it goes on as it is.
+/// The times at which an active run enters each level with its current allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LevelSchedule {
-    /// From the first level on; `u64::MAX` for never.
+    /// Entry times, starting with level 1. `u64::MAX` means never.
     enters_us: [u64; LAST_LEVEL as usize],
     waited: WaitTime,
 }
 
 impl LevelSchedule {
-    /// `None` for a run that holds nothing.
+    /// Computes the schedule of a run, or `None` if it is not active.
     pub fn of(run: &Run) -> Option<Self> {
         let placed_us = run.held_since_us()?;
         let waited = WaitTime::of(run, placed_us);
@@ -51,7 +50,7 @@ impl LevelSchedule {
         for (level, at_us) in (2..).zip(&mut enters_us[1..]) {
             let after_us = match (level_threshold(level).saturating_sub(attained), held_milli) {
                 (0, _) => 0,
-                // A run on the CPU alone attains nothing.
+                // CPU-only runs accrue no service.
                 (_, 0) => u128::MAX,
                 (missing, rate) => missing.div_ceil(u128::from(rate)),
             };
@@ -60,12 +59,12 @@ impl LevelSchedule {
         Self { enters_us, waited }
     }
 
-    /// When it got its devices.
+    /// Returns the placement time.
     pub fn placed_us(&self) -> u64 {
         self.enters_us[0]
     }
 
-    /// From when it is in this level or a later one; `None`: never. A run that was [`OVERDUE`] stays so for its turn.
+    /// Returns when the run reaches at least `level`, if ever. An [`OVERDUE`] run stays overdue for its time slice.
     pub fn reaches_us(&self, level: u32, age_bound: AgeBound) -> Option<u64> {
         if level == OVERDUE {
             return Some(self.placed_us());
@@ -81,7 +80,7 @@ impl LevelSchedule {
         }
     }
 
-    /// Its level at a moment.
+    /// Returns the level at `now_us`.
     pub fn level(&self, now_us: u64, age_bound: AgeBound) -> u32 {
         if now_us < self.slice_ends_us(age_bound) {
             return OVERDUE;

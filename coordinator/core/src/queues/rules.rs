@@ -1,8 +1,6 @@
-//! The place of each waiting run among its tenant's, by the order that its pool has.
+//! Orders each tenant's queued runs according to the pool's settings.
 //!
-//! A place depends on the run, on its pool's settings and on whether the run has waited for as long as
-//! those let it wait. So runs are filed again when the settings change, all of that pool once, and when
-//! one of them is due: nothing is sorted when a plan is made.
+//! Positions are recomputed when the settings change or a run becomes overdue, so a scheduling pass never sorts.
 
 use super::age_bound::{AgeBound, WaitTime};
 use super::index::QueueEntry;
@@ -16,7 +14,7 @@ use platform_spec::{
 use std::cmp::Ordering;
 
 impl State {
-    /// Files a run that waits where it stands now in each of its pools.
+    /// Inserts or repositions a queued run in each of its pools.
     pub(crate) fn update_queue_position(&mut self, id: RunId) {
         let (pools, rules, time_us) = (&self.pools, self.rules, self.time_us);
         if let Some(run) = self.runs.get(&id) {
@@ -26,38 +24,38 @@ impl State {
         }
     }
 
-    /// Files again every run that may start in a pool whose order has changed.
+    /// Repositions all runs queued for a pool after its order changes.
     pub(crate) fn reorder_pool(&mut self, pool: &PoolName) {
         for id in self.derived.queues.of_pool(pool) {
             self.update_queue_position(id);
         }
     }
 
-    /// Files again those that have waited as long as their pool lets them wait behind others.
+    /// Repositions the runs that have reached their pool's age bound.
     pub(crate) fn promote_overdue_runs(&mut self) {
         while let Some(id) = self.derived.queues.due_by(self.time_us) {
             self.update_queue_position(id);
         }
     }
 
-    /// The age bound of a pool that takes those first that have had the least; `None` for another order. Time is shared in
-    /// such a pool: a run gives way to one of an earlier level, and goes on when its turn comes again.
+    /// Returns the age bound of a least-attained-service pool, or `None` for other orders. Such a pool shares time: a
+    /// run is preempted for one at a lower level, and resumes later.
     pub fn time_sharing_bound(&self, pool: &PoolName) -> Option<AgeBound> {
         let pool = self.pools.get(pool)?;
         (pool.order == PoolOrder::LeastAttained).then(|| age_bound(pool, self.rules))
     }
 
-    /// Whether levels also decide between tenants that borrow in a pool, and runs move there.
+    /// Whether the pool also time-slices between borrowing tenants and migrates runs.
     pub fn shares_time_across_tenants(&self, pool: &PoolName) -> bool {
         self.rules >= TIME_SHARING_LEVEL && self.time_sharing_bound(pool).is_some()
     }
 
-    /// The total wait at which a waiting run goes first in a pool, in milliseconds.
+    /// Returns the total wait after which a queued run becomes overdue in `pool`.
     pub fn overdue_after_ms(&self, run: &Run, pool: &Pool) -> u64 {
         age_bound(pool, self.rules).due_after_us(WaitTime::of(run, self.time_us)) / 1000
     }
 
-    /// How the level of a waiting run compares with that of a live one, where their pool shares time.
+    /// Compares the levels of a queued and an active run. `None` unless the pool shares time.
     pub(crate) fn compare_levels(
         &self,
         waiting: &Run,
@@ -69,7 +67,7 @@ impl State {
         Some(level.cmp(&LevelSchedule::of(live)?.level(now_us, age_bound)))
     }
 
-    /// Runs of its tenant that would wait ahead of a resolved spec, were it submitted now.
+    /// Counts the tenant's runs that would be ahead of a resolved spec submitted now.
     pub fn runs_ahead_if_submitted(
         &self,
         spec: &WorkloadSpec,
@@ -102,7 +100,7 @@ fn age_bound(pool: &Pool, rules: u32) -> AgeBound {
     }
 }
 
-/// When a waiting run is overdue, if it has no devices until then.
+/// Returns when a run becomes overdue if it stays queued.
 fn due_us(run: &Run, age_bound: AgeBound, now_us: u64) -> u64 {
     run.submitted_us
         .saturating_add(run.held_us())
@@ -111,7 +109,7 @@ fn due_us(run: &Run, age_bound: AgeBound, now_us: u64) -> u64 {
 
 fn queue_entry(run: &Run, pool: Option<&Pool>, rules: u32, now_us: u64) -> QueueEntry {
     let order = pool.map_or(PoolOrder::Fifo, |pool| pool.order);
-    // In the order of submission nobody is ever passed by.
+    // FIFO cannot starve a run, so it needs no age bound.
     let due_us = pool
         .filter(|_| order != PoolOrder::Fifo)
         .map(|pool| due_us(run, age_bound(pool, rules), now_us));
@@ -144,13 +142,13 @@ fn queue_position(
     run: RunId,
 ) -> QueuePosition {
     let (level, rank) = match order {
-        // Whoever came first has waited longest.
+        // Overdue runs are ordered by submission time.
         _ if is_overdue => (OVERDUE, 0),
         PoolOrder::Fifo => (1, 0),
         PoolOrder::ShortestPredicted => (1, predicted_ms.unwrap_or(u64::MAX)),
         PoolOrder::LeastAttained => (level_of(attained_gpu_milli_us), 0),
     };
-    // Of places 0 goes first, of priorities the highest.
+    // Invert the priority, because smaller positions go first.
     QueuePosition::new(
         i32::MAX.abs_diff(spec.priority),
         level,

@@ -1,10 +1,7 @@
-//! What comes due by the passing of time alone: runs that wait before they are tried again, and runs
-//! that had to start by now.
+//! Timers for retry backoff and start deadlines.
 //!
-//! Held outside of the lines that a plan looks along, in order of time, so that a run which waits for
-//! a moment costs a plan nothing. Time enters by the log: whatever entry brings it lets go of runs
-//! whose wait is over, and the leader sends `Command::Tick` when something is due and
-//! nothing else happens.
+//! Held runs stay outside the queues, so they cost the scheduler nothing. Every log entry advances time and releases
+//! expired holds. The leader proposes `Command::Tick` if a timer is due and the log is idle.
 
 use super::index::Timers;
 use crate::runs::{Cancellation, Run, RunPhase};
@@ -12,10 +9,9 @@ use crate::state::{Event, State};
 use platform_spec::{RunId, Submission};
 use std::collections::BTreeSet;
 
-/// Who ends a run that did not start in time.
 const DEADLINE_ACTOR: &str = "its start deadline";
 
-/// By when a run has to have started; `None` when it has no deadline, or has started already.
+/// Returns the run's start deadline, or `None` if it has none or has already started.
 fn start_by_us(run: &Run) -> Option<u64> {
     let deadline_ms = run.spec.start_deadline_ms?;
     let has_started = run
@@ -35,33 +31,32 @@ fn take_due(timers: &mut BTreeSet<(u64, RunId)>, now_us: u64) -> Option<RunId> {
 }
 
 impl State {
-    /// When something happens by the passing of time alone, if anything does.
+    /// Returns when the next timer fires.
     pub fn next_due_us(&self) -> Option<u64> {
         self.derived.timers.next_us()
     }
 
-    /// When the first of the runs that are held may be placed again.
+    /// Returns when the earliest hold expires.
     pub fn next_release_us(&self) -> Option<u64> {
         self.derived.timers.held.first().map(|(at_us, _)| *at_us)
     }
 
-    /// Whether a waiting run is held: not to be placed before its time.
+    /// Whether a queued run is held until a future time.
     pub fn is_held(&self, run: &Run) -> bool {
         run.phase == RunPhase::Queued && run.held_until_us.is_some_and(|at| at > self.time_us)
     }
 
-    /// How many runs are held.
+    /// Returns the number of runs with a timed hold.
     pub fn held_count(&self) -> usize {
         self.derived.timers.held.len()
     }
 
-    /// The runs that are held.
     pub(crate) fn held_runs(&self) -> impl Iterator<Item = &Run> {
         let held = self.derived.timers.held.iter();
         held.filter_map(|(_, id)| self.runs.get(id))
     }
 
-    /// A run begins to wait: in its line, or for its time.
+    /// Adds a run to the queues, or to the timers if it is held.
     pub(crate) fn enqueue(&mut self, id: RunId) {
         let Some(run) = self.runs.get(&id) else {
             return;
@@ -75,14 +70,13 @@ impl State {
         self.arm_start_deadline(id);
     }
 
-    /// A run waits, in whatever way, and may have to start by some time.
     pub(crate) fn arm_start_deadline(&mut self, id: RunId) {
         if let Some(at_us) = self.runs.get(&id).and_then(start_by_us) {
             self.derived.timers.start_by.insert((at_us, id));
         }
     }
 
-    /// A run waits no longer. To be called before anything of it changes that says where it waits.
+    /// Removes a run from the queues and timers. Call before changing any field that they are keyed by.
     pub(crate) fn dequeue(&mut self, id: RunId) {
         let Some(run) = self.runs.get(&id) else {
             return;
@@ -97,14 +91,14 @@ impl State {
         self.derived.preemptors.remove(&id);
     }
 
-    /// Runs whose wait is over stand in their lines again. Called whenever time has moved.
+    /// Queues the runs whose holds have expired. Called whenever time advances.
     pub(crate) fn release_held(&mut self) {
         while let Some(id) = take_due(&mut self.derived.timers.held, self.time_us) {
             self.update_queue_position(id);
         }
     }
 
-    /// Time has passed: ends the runs that had to start by now.
+    /// Cancels the runs that missed their start deadline.
     pub(super) fn expire_start_deadlines(&mut self) -> Vec<Event> {
         let mut events = Vec::new();
         while let Some(id) = take_due(&mut self.derived.timers.start_by, self.time_us) {
@@ -127,7 +121,6 @@ impl State {
         events
     }
 
-    /// The timers as they follow from the runs.
     pub(crate) fn clear_timers(&mut self) {
         self.derived.timers = Timers::default();
     }

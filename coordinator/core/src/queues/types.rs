@@ -1,9 +1,8 @@
-//! Who goes first among a tenant's runs: priority, then level, then the order within a level, then
-//! submission.
+//! Queue order within a tenant: priority, level, order within the level, then submission time.
 
 use platform_spec::RunId;
 
-/// The place of a run among a tenant's: the smaller goes first.
+/// Sort key of a queued run within its tenant. Smaller keys go first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QueuePosition {
     priority: u32,
@@ -14,7 +13,7 @@ pub struct QueuePosition {
 }
 
 impl QueuePosition {
-    /// A place; of `priority` 0 goes first, and `rank` orders the runs of one level.
+    /// Creates a position. `priority` 0 goes first, and `rank` orders runs within a level.
     pub fn new(priority: u32, level: u32, rank: u64, submitted_us: u64, run: RunId) -> Self {
         Self {
             priority,
@@ -25,12 +24,12 @@ impl QueuePosition {
         }
     }
 
-    /// The run that stands here.
+    /// Returns the run at this position.
     pub fn run(self) -> RunId {
         self.run
     }
 
-    /// Its level; [`super::levels::OVERDUE`] goes first.
+    /// Returns the attained-service level. [`super::levels::OVERDUE`] goes first.
     pub fn level(self) -> u32 {
         self.level
     }

@@ -6,28 +6,28 @@ use coordinator_admission::quotas::QuotaDimension;
 use platform_spec::{PoolName, TenantName};
 use serde::{Deserialize, Serialize};
 
-/// A tenant's line in a pool, as it is to be.
+/// Set or remove a tenant's quota in a pool.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaChange {
     /// Tenant.
     pub tenant: TenantName,
     /// Pool.
     pub pool: PoolName,
-    /// Device model, as nodes report it; absent: the line over all models.
+    /// Device model as reported by nodes. `None` for the pool-wide quota.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<String>,
-    /// Guaranteed thousandths of devices; absent: no line.
+    /// Guaranteed milli-GPUs. `None` removes the quota.
     pub gpu_milli: Option<u64>,
-    /// Ceiling; absent: none.
+    /// Hard limit in milli-GPUs, if any.
     #[serde(default)]
     pub limit_milli: Option<u64>,
-    /// The most that others may use of it while it is idle; absent: all.
+    /// Maximum idle milli-GPUs that others may borrow. `None` means unlimited.
     #[serde(default)]
     pub lend_milli: Option<u64>,
 }
 
 impl QuotaChange {
-    /// What the line is about.
+    /// Returns the pool and device model that the quota applies to.
     pub fn dimension(&self) -> QuotaDimension<'_> {
         QuotaDimension {
             pool: &self.pool,

@@ -1,8 +1,6 @@
-//! What is counted of single device models, in pools where anybody has a line for one: what tenants hold
-//! of each model, which lines bind a run, and how it is narrowed to one model at a time.
+//! Usage tracking and quota checks for pools with per-model quotas.
 //!
-//! Counted from the models of the grants, so that a device which comes back under another name is
-//! given back under the one that it was granted as. Derived and not stored.
+//! Usage is derived from the model name in each grant, so releases balance even if a device's model is renamed.
 
 use super::index::ModelCounts;
 use crate::runs::{DeviceGrant, Run};
@@ -11,7 +9,7 @@ use coordinator_admission::quotas::{self, Quota, QuotaDimension, Surplus};
 use platform_spec::{PoolName, RankDemand, TenantName, WorkloadSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Thousandths of devices of each model among these.
+/// Sums the grants' milli-GPUs per device model.
 pub(crate) fn by_model<'a>(
     grants: impl IntoIterator<Item = &'a DeviceGrant>,
 ) -> BTreeMap<String, u64> {
@@ -59,7 +57,7 @@ fn adjust_counts(
 }
 
 impl State {
-    /// Thousandths of devices that a tenant and all below it hold there.
+    /// Returns the milli-GPUs that a tenant and its descendants use in a quota dimension.
     pub fn used_on<'m>(
         &self,
         tenant: &TenantName,
@@ -72,7 +70,7 @@ impl State {
         }
     }
 
-    /// Of that, what is told to stop.
+    /// Returns the part of [`Self::used_on`] held by stopping runs.
     pub fn stopping_on<'m>(
         &self,
         tenant: &TenantName,
@@ -90,7 +88,7 @@ impl State {
         }
     }
 
-    /// Thousandths of devices of ready nodes there that nobody holds.
+    /// Returns the unallocated milli-GPUs on ready nodes in a quota dimension.
     pub fn idle_on<'m>(&self, dimension: impl Into<QuotaDimension<'m>>) -> u64 {
         let dimension = dimension.into();
         match dimension.model {
@@ -99,7 +97,7 @@ impl State {
         }
     }
 
-    /// Thousandths of devices that nodes have there, whatever their condition.
+    /// Returns the total milli-GPUs in a quota dimension, regardless of node condition.
     pub fn capacity_on<'m>(&self, dimension: impl Into<QuotaDimension<'m>>) -> u64 {
         let dimension = dimension.into();
         let Some(model) = dimension.model else {
@@ -130,8 +128,7 @@ impl State {
             .collect()
     }
 
-    /// What each member of a run of this spec may be tried as: as it is where no line is for a single
-    /// model, else on one model after another.
+    /// Returns the per-rank demands to try: one per device model if the pool has per-model quotas, otherwise one.
     pub fn demand_variants(&self, spec: &WorkloadSpec) -> Vec<RankDemand> {
         let demand = self.policy.demand(spec);
         match &spec.pool {
@@ -142,8 +139,7 @@ impl State {
         }
     }
 
-    /// The meters on which such a member counts, that anybody has a line on; the pool's is always
-    /// the first.
+    /// Returns the quota dimensions of a demand: the pool, then its device model if any tenant has a quota for it.
     pub fn dimensions<'a>(
         &self,
         pool: &'a PoolName,
@@ -157,7 +153,7 @@ impl State {
         std::iter::once(QuotaDimension::from(pool)).chain(of_model)
     }
 
-    /// Whether the lines for single models let a tenant have these devices now; what of it is borrowed.
+    /// Checks the grants against per-model quotas, and returns the borrowed milli-GPUs.
     pub(crate) fn check_model_quotas(
         &self,
         tenant: &TenantName,
@@ -182,7 +178,7 @@ impl State {
         }
     }
 
-    /// Sets a line, and counts anew where it is the first or was the last for a single model.
+    /// Sets or removes a quota. Reindexes if the pool gains its first per-model quota or loses its last.
     pub(super) fn store_quota(
         &mut self,
         tenant: &TenantName,
@@ -197,7 +193,7 @@ impl State {
         }
     }
 
-    /// Counts what a tenant takes of models, or gives back, for it and for all above it.
+    /// Adds or subtracts grants in the per-model usage of a tenant and its ancestors.
     pub(crate) fn count_models<'a>(
         &mut self,
         tenant: &TenantName,
@@ -216,7 +212,7 @@ impl State {
         }
     }
 
-    /// The same of what is told to stop.
+    /// Like [`Self::count_models`], for the usage of stopping runs.
     pub(crate) fn count_models_stopping<'a>(
         &mut self,
         tenant: &TenantName,
@@ -235,8 +231,7 @@ impl State {
         }
     }
 
-    /// What is granted of each model, and for whom it counts; `None`: in this pool nobody has a line
-    /// for a single model.
+    /// Returns the tenant with its ancestors, and the milli-GPUs per model. `None` without per-model quotas.
     fn model_use_delta<'a>(
         &self,
         tenant: &TenantName,
@@ -248,7 +243,7 @@ impl State {
             .then(|| (self.tenant_with_ancestors(tenant), by_model(grants)))
     }
 
-    /// Whether another tenant borrows, as things are now, what a waiting run tried like this is owed.
+    /// Whether a queued run with this demand may reclaim quota from `borrower`.
     pub fn can_reclaim_from(
         &self,
         preemptor: &Run,
@@ -258,8 +253,7 @@ impl State {
         self.can_reclaim_with(preemptor, demand, (borrower, true), |_, _| 0, |_, _| 0)
     }
 
-    /// What a tenant uses and claims: what is claimed already, by siblings too, will be used once those who
-    /// are stopping have gone.
+    /// Returns a tenant's usage plus the capacity reserved for pending preemptors in its subtree.
     fn committed_on(
         &self,
         name: &TenantName,
@@ -269,7 +263,7 @@ impl State {
         self.used_on(name, dimension).saturating_add(reserved_milli)
     }
 
-    /// What a tenant goes on using: what is stopping already is as good as given back.
+    /// Returns a tenant's usage, excluding stopping runs and planned victims.
     fn remaining_on(
         &self,
         name: &TenantName,
@@ -281,8 +275,8 @@ impl State {
             .saturating_sub(freed_milli)
     }
 
-    /// What another tenant can spare for a waiting run that is tried like this: the least of all meters. By a model's line
-    /// only what is of that model is taken (`holds_model`: whether the other does).
+    /// Returns how much `borrower` can yield to the preemptor: the minimum over all quota dimensions. A per-model
+    /// dimension yields nothing unless the victim uses that model (`holds_model`).
     pub fn spare_for(
         &self,
         preemptor: &Run,
@@ -316,9 +310,8 @@ impl State {
         min.unwrap_or_default()
     }
 
-    /// Whether a waiting run, tried like this, is owed what another tenant borrows: on one meter by
-    /// reclaim, and on every other it is within its own. By a model's line only what is of that model
-    /// is taken (`holds_model`: whether the other does).
+    /// Whether the preemptor may reclaim from `borrower` in one dimension while staying within quota in the others.
+    /// Reclaiming in a per-model dimension requires that the victim uses that model (`holds_model`).
     pub fn can_reclaim_with(
         &self,
         preemptor: &Run,
@@ -363,8 +356,7 @@ impl State {
     }
 }
 
-/// The demand on each of these models that it accepts. Where it accepts none it stays as it is: no
-/// node will hold it.
+/// Narrows the demand to each model that it accepts. If there is none, returns it unchanged: no node will fit.
 pub fn demands_per_model(models: &BTreeSet<&str>, demand: RankDemand) -> Vec<RankDemand> {
     let demand_variants: Vec<RankDemand> = models
         .iter()

@@ -3,13 +3,13 @@
 use platform_spec::{PoolName, TenantName};
 use std::collections::BTreeMap;
 
-/// What is counted of each model, in the pools where that matters.
+/// Usage per device model, in pools with per-model quotas.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct ModelUse {
     pub(super) used: ModelCounts,
-    /// Of that, what is told to stop.
+    /// The part of `used` held by stopping runs.
     pub(super) stopping: ModelCounts,
 }
 
-/// Thousandths of devices by pool, model and tenant, what those below it hold included.
+/// Milli-GPUs by pool, model and tenant, including descendants.
 pub(super) type ModelCounts = BTreeMap<PoolName, BTreeMap<String, BTreeMap<TenantName, u64>>>;

@@ -1,5 +1,4 @@
-//! What the live runs of each model hold of all devices' memory together, beside what the policy lets
-//! them hold in sum.
+//! Tracks the total GPU memory of each model's active runs against the policy's aggregate caps.
 
 use crate::runs::Rank;
 use crate::state::State;
@@ -8,7 +7,7 @@ use platform_spec::WorkloadSpec;
 use std::collections::BTreeMap;
 
 impl State {
-    /// MiB that the live runs hold to which a cap in sum applies, by the cap's model or `prefix*`.
+    /// Returns the MiB in use under the aggregate cap for `pattern`, a model name or `prefix*`.
     pub fn gpu_memory_held_mib(&self, pattern: &str) -> u64 {
         self.derived
             .memory_sums_mib
@@ -17,8 +16,7 @@ impl State {
             .unwrap_or(0)
     }
 
-    /// The first cap in sum that so much more memory for a run would pass, with what is `planned`
-    /// besides; in words (I13).
+    /// Describes the first aggregate cap that the request would exceed, including planned placements (I13).
     pub fn exceeded_memory_cap(
         &self,
         spec: &WorkloadSpec,
@@ -60,7 +58,7 @@ impl State {
         }
     }
 
-    /// Counts anew what is held, as after the caps have changed.
+    /// Recomputes the totals, for example after the caps change.
     pub(crate) fn recount_memory(&mut self) {
         self.derived.memory_sums_mib = BTreeMap::new();
         let held: Vec<_> = self

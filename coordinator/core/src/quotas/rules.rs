@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 
 const MAX_QUOTA_MILLI: u64 = 1_000_000_000;
 
-/// What a tenant's line borrows and lends at one moment, in thousandths of devices.
+/// A tenant's current borrowing and lending, in milli-GPUs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QuotaUse {
-    /// Held above the guarantee.
+    /// Usage above the guarantee.
     pub borrowed_milli: u64,
-    /// Guaranteed, not used, and in use by others.
+    /// Unused guarantee that other tenants are using.
     pub lent_milli: u64,
 }
 
@@ -33,7 +33,7 @@ impl State {
         Ok(vec![Event::SettingsChanged])
     }
 
-    /// Whether a line may be set; the same check answers a dry run.
+    /// Validates a quota change. Also used for dry runs.
     pub fn check_quota_change(&self, change: &QuotaChange) -> Result<(), Rejection> {
         let (tenant, pool, dimension) = (&change.tenant, &change.pool, change.dimension());
         self.admission_context(tenant)?;
@@ -94,7 +94,7 @@ impl State {
         self.check_fits_parent(tenant, parent, dimension, quota)
     }
 
-    /// What is guaranteed below a tenant must fit into what is guaranteed to it.
+    /// Checks that a tenant's quota covers the guarantees of its descendants.
     fn check_covers_descendants(
         &self,
         tenant: &TenantName,
@@ -114,8 +114,7 @@ impl State {
         Ok(())
     }
 
-    /// What is guaranteed beside a tenant must fit, with it, into the nearest line from `under` up,
-    /// or into the pool.
+    /// Checks that the quota and those of its siblings fit the nearest ancestor quota, or else the pool.
     pub(crate) fn check_fits_parent(
         &self,
         tenant: &TenantName,
@@ -135,7 +134,7 @@ impl State {
             );
         }
         let capacity = self.capacity_on(dimension);
-        // A pool that no node has joined yet may be divided beforehand.
+        // Quotas may be set before any node joins the pool.
         if capacity == 0 {
             return Ok(());
         }
@@ -176,7 +175,7 @@ impl State {
         .hint(format!("raise the quota of {above} first")))
     }
 
-    /// The sum of the nearest lines below a tenant (or in the whole tree), one branch left out.
+    /// Sums the topmost quotas under `above` (or in the entire tree), excluding the subtree `without`.
     pub(crate) fn guaranteed_below(
         &self,
         above: Option<&TenantName>,
@@ -202,8 +201,7 @@ impl State {
             .sum()
     }
 
-    /// A line is for a model that some node of the pool has, by its full name. A pool that no node has
-    /// joined yet may be divided beforehand.
+    /// Checks that the pool has this exact device model. A pool without devices accepts any valid name.
     fn check_model(&self, pool: &PoolName, model: Option<&str>) -> Result<(), Rejection> {
         let Some(model) = model else {
             return Ok(());
@@ -224,8 +222,8 @@ impl State {
         )
     }
 
-    /// What a tenant is guaranteed of single models fits into what it is guaranteed over all, and where
-    /// others have a line over all, so must it: else its models would be borrowed all the same.
+    /// Checks that a tenant's per-model quotas fit its pool-wide quota. If the pool has pool-wide quotas, the tenant
+    /// must be covered by one, or its per-model guarantee would count as borrowed.
     fn check_models_within(
         &self,
         tenant: &TenantName,
@@ -278,7 +276,7 @@ impl State {
         )))
     }
 
-    /// Thousandths of devices that a tenant and all below it hold in a pool.
+    /// Returns the milli-GPUs that a tenant and its descendants use in a pool.
     pub fn used_milli(&self, tenant: &TenantName, pool: &PoolName) -> u64 {
         self.derived
             .used_milli
@@ -288,7 +286,7 @@ impl State {
             .unwrap_or(0)
     }
 
-    /// What a tenant's line borrows and lends there now.
+    /// Returns a tenant's current borrowing and lending in a quota dimension.
     pub fn quota_use<'m>(
         &self,
         tenant: &TenantName,
@@ -307,7 +305,7 @@ impl State {
                 .used_on(tenant, dimension)
                 .saturating_sub(entry.quota_milli),
             None => match quotas::nearest_quota(&self.tenants, tenant, dimension) {
-                // It has part in the line above, and in what that borrows.
+                // The tenant shares its ancestor's quota, and therefore its borrowing.
                 Some((above, entry)) => self
                     .used_on(&above.name, dimension)
                     .saturating_sub(entry.quota_milli)
@@ -318,8 +316,7 @@ impl State {
                 None => 0,
             },
         };
-        // Guaranteed and not used, but not idle either: others have it. Nobody's devices carry a
-        // name, so it is divided among those who could have lent it.
+        // Unused quota that is not idle is lent. Devices have no owner, so attribute it proportionally.
         let lendable: u64 = self
             .tenants
             .values()
@@ -341,7 +338,7 @@ impl State {
         }
     }
 
-    /// Of what a tenant and all below it hold in a pool, what is told to stop.
+    /// Returns the part of [`Self::used_milli`] held by stopping runs.
     pub fn stopping_milli(&self, tenant: &TenantName, pool: &PoolName) -> u64 {
         self.derived
             .stopping_milli
@@ -351,7 +348,7 @@ impl State {
             .unwrap_or(0)
     }
 
-    /// Counts what a tenant takes or gives back, for it and for all above it.
+    /// Adds or subtracts usage for a tenant and its ancestors.
     pub(crate) fn count_use(
         &mut self,
         tenant: &TenantName,
@@ -381,7 +378,7 @@ impl State {
     }
 
     pub(super) fn tenant_with_ancestors(&self, tenant: &TenantName) -> Vec<TenantName> {
-        // A tenant is never removed while it holds anything, so its own line is always counted.
+        // A tenant with allocations is never removed, so it is always counted itself.
         std::iter::once(tenant.clone())
             .chain(
                 tenant_and_ancestors(&self.tenants, tenant)
@@ -391,7 +388,7 @@ impl State {
             .collect()
     }
 
-    /// Whether the lines over all models let a tenant have so much more now; what of it is borrowed.
+    /// Checks a request against the pool-wide quotas, and returns the borrowed milli-GPUs.
     pub(crate) fn check_quota(
         &self,
         tenant: &TenantName,
@@ -402,7 +399,7 @@ impl State {
         self.check_quota_dimension(tenant, pool.into(), spec, requested_milli)
     }
 
-    /// The same on any meter.
+    /// Like [`Self::check_quota`], for any quota dimension.
     pub(super) fn check_quota_dimension(
         &self,
         tenant: &TenantName,
@@ -445,14 +442,14 @@ impl State {
     }
 }
 
-/// ` of A100-80G`, or nothing.
+/// Returns a suffix such as ` of A100-80G`, or an empty string.
 fn model_suffix(dimension: QuotaDimension<'_>) -> String {
     dimension
         .model
         .map_or_else(String::new, |model| format!(" of {model}"))
 }
 
-/// `pool default`, or `A100-80G in pool default`.
+/// Formats a dimension as `pool default` or `A100-80G in pool default`.
 fn describe_dimension(dimension: QuotaDimension<'_>) -> String {
     match dimension.model {
         Some(model) => format!("{model} in pool {}", dimension.pool),
@@ -460,7 +457,7 @@ fn describe_dimension(dimension: QuotaDimension<'_>) -> String {
     }
 }
 
-/// Whether this could be the name of a device model, as drivers write them.
+/// Whether `text` is a plausible device model name.
 fn is_model_name(text: &str) -> bool {
     let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || " -_./()".contains(letter);
     !text.trim().is_empty()

@@ -13,13 +13,13 @@ use std::collections::BTreeSet;
 /// Queue a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Submit {
-    /// As submitted; resolved in `apply`.
+    /// The spec as submitted. Resolved in `apply`.
     pub spec: Box<WorkloadSpec>,
     /// Tenant of the submitter.
     pub tenant: TenantName,
     /// Submitter.
     pub user: UserName,
-    /// Role of the submitter's token; absent in entries written before priorities had classes.
+    /// Role of the submitter's token. `None` in entries that predate priority classes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<Role>,
 }
@@ -53,7 +53,7 @@ impl CommandHandler for Submit {
 pub struct Cancel {
     /// Run.
     pub run: RunId,
-    /// Why.
+    /// Cancellation reason.
     pub reason: Option<String>,
 }
 
@@ -71,14 +71,14 @@ impl CommandHandler for Cancel {
     }
 }
 
-/// Record that somebody starts a program in a live run, or connects to one of its ports.
+/// Audit an exec session or a port forward into an active run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Enter {
     /// Run.
     pub run: RunId,
-    /// Rank of the member.
+    /// Target rank.
     pub member: u32,
-    /// What for, in words.
+    /// Description of the session.
     pub purpose: String,
 }
 
@@ -102,12 +102,12 @@ impl CommandHandler for Enter {
     }
 }
 
-/// Record what a node reports of the members that run there.
+/// Record a node's status reports for its ranks.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Report {
     /// Node.
     pub node: NodeName,
-    /// In order.
+    /// Reports, oldest first.
     pub members: Vec<RankReport>,
 }
 
@@ -142,12 +142,12 @@ impl CommandHandler for Report {
     }
 }
 
-/// Record which members a silent node, soon to be declared lost, has unsent records of.
+/// Record the ranks with unsent data on an unresponsive node, before it is declared lost.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteUnsent {
     /// Node.
     pub node: NodeName,
-    /// All of them.
+    /// All ranks with unsent data.
     pub members: BTreeSet<RankKey>,
 }
 
@@ -169,29 +169,28 @@ impl CommandHandler for NoteUnsent {
     }
 }
 
-/// What a node says of one member.
+/// A node's status report for one rank.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RankReport {
-    /// Member.
+    /// The reported rank.
     pub key: RankKey,
-    /// Epoch it was granted with.
+    /// Epoch of the rank's grant.
     pub epoch: Epoch,
-    /// Where it is.
+    /// Current phase.
     pub phase: RankPhase,
-    /// What the node is doing.
+    /// Progress message.
     pub detail: Option<String>,
-    /// How it ended, with `Ended`.
+    /// Exit status, set in phase `Ended`.
     pub end: Option<RankEnd>,
     /// How caps are enforced.
     pub enforcement: Option<String>,
-    /// When the workload last said that all its work is saved, by the node's clock.
+    /// Time of the last checkpoint, by the node's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpointed_us: Option<u64>,
-    /// Where it takes requests, while it serves and is ready.
+    /// Serving address, while the replica is ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
-    /// How long the node has held it, by a clock that nobody sets. Absent: the agent is of an older release, or nobody
-    /// measured it.
+    /// Allocation time so far, by the node's monotonic clock. `None` for older agents or if not measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_us: Option<u64>,
 }

@@ -3,7 +3,7 @@
 use super::types::{EndKind, RankEnd, Run};
 
 impl RankEnd {
-    /// How it ended, in words: `exited with 1: no such file`.
+    /// Describes the exit, for example `exited with 1: no such file`.
     pub fn describe(&self) -> String {
         let kind = match &self.kind {
             EndKind::Exited { code } => format!("exited with {code}"),
@@ -27,8 +27,7 @@ impl RankEnd {
 }
 
 impl Run {
-    /// What it waits for when it is held after a failure: `tries again in 20 s, attempt 2 of 4, because
-    /// attempt 1 exited with 1`; or after the loss of its node. `None` when it is not held.
+    /// Describes why the run is held after a failure or node loss. Returns `None` if it is not held.
     pub fn describe_hold(&self, now_us: u64) -> Option<String> {
         let until_us = self.held_until_us?;
         let last = self.last_attempt()?;

@@ -1,4 +1,4 @@
-//! What agents say of their members. An older epoch can write nothing.
+//! Applies agents' rank reports. Reports with a stale epoch change nothing.
 
 use super::commands::RankReport;
 use super::types::{EndKind, Rank, RankEnd};
@@ -6,13 +6,12 @@ use crate::nodes::NodeCondition;
 use crate::state::{Event, State};
 use platform_spec::{NodeName, RankPhase};
 
-/// Launches in a row that may fail by a node's own fault before it is cordoned: one node with a full
-/// disk must not swallow the queue.
+/// Consecutive node-caused launch failures that trigger a cordon, so that one bad node cannot fail the queue.
 const MAX_LAUNCH_FAILURES: u32 = 3;
-/// In the reason of such a cordon.
+/// Substring that identifies the reason of an automatic cordon.
 const LAUNCH_FAILURE_MARKER: &str = "launches in a row failed by the node's own fault";
 
-/// Why a node is cordoned on which nothing starts.
+/// Formats the reason for cordoning a node after repeated launch failures.
 pub fn launch_failure_reason(failures: u32, detail: &str) -> String {
     format!("{failures} {LAUNCH_FAILURE_MARKER}, the last: {detail}")
 }
@@ -62,7 +61,7 @@ impl State {
             member.enforcement.clone_from(&report.enforcement);
             changed = true;
         }
-        // By the node's own clock: one that runs ahead saves nothing of what is yet to be done.
+        // Clamp to log time, so that a fast node clock cannot mark future work as saved.
         let checkpointed_us = report.checkpointed_us.map(|at_us| at_us.min(time_us));
         if checkpointed_us > attempt.checkpointed_us {
             attempt.checkpointed_us = checkpointed_us;
@@ -80,11 +79,11 @@ impl State {
                 kind: EndKind::Lost,
                 message: "the node said it ended, and not how".to_owned(),
             });
-            // A member whose start and end arrive in one report has run all the same.
+            // A rank counts as started even if its start and end arrive in one report.
             let others = (0_u32..)
                 .zip(&attempt.members)
                 .filter(|(rank, _)| *rank != key.member);
-            // By the node's own measure: the end may be learned long after it, and any clock may have been set since.
+            // Use the node's measured duration: the report may be late, and wall clocks may have jumped.
             let ended_us = report.held_us.map_or(time_us, |held_us| {
                 attempt.placed_us.saturating_add(held_us).min(time_us)
             });
@@ -92,7 +91,7 @@ impl State {
                 && has_run(&end)
                 && others.map(|(_, member)| member).all(has_started)
             {
-                // Nobody was there to hear when: it is shown as long as it is charged.
+                // The start was never reported, so make the displayed duration match the charged one.
                 attempt.started_us = Some(report.held_us.map_or(time_us, |_| attempt.placed_us));
                 self.mark_end_time_changed(key.run);
             }
@@ -101,7 +100,7 @@ impl State {
             events.extend(self.restart_in_place(key.run));
             return events;
         }
-        // A report that was overtaken by a later one says nothing new.
+        // Ignore the phase of an out-of-order report.
         let progressed = report.phase > member.phase
             || (report.phase == member.phase && report.detail != member.detail);
         if !progressed && !changed {
@@ -126,7 +125,7 @@ impl State {
         }]
     }
 
-    /// How many launches in a row have failed by a node's own fault, where those are enough to cordon it and it is not.
+    /// Returns the launch failure count of a node that has reached the limit but is not cordoned.
     pub fn failed_launches(&self, name: &NodeName) -> Option<u32> {
         let node = self.nodes.get(name)?;
         let needs_cordon =
@@ -143,7 +142,7 @@ impl State {
         })
     }
 
-    /// A launch failure counts against the node first; three in a row cordon it, and say so.
+    /// Counts consecutive launch failures. At the limit, cordons the node and sends a notification.
     fn count_launch(&mut self, name: &NodeName, end: &RankEnd) -> Vec<Event> {
         let Some(node) = self.nodes.get_mut(name) else {
             return Vec::new();
@@ -167,7 +166,7 @@ impl State {
     }
 }
 
-/// Whether a member that ended so had begun to run.
+/// Whether this exit status implies that the process had started.
 fn has_run(end: &RankEnd) -> bool {
     matches!(
         end.kind,

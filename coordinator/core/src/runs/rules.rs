@@ -1,4 +1,4 @@
-//! Submitting, cancelling, queueing again and ending runs.
+//! Submits, cancels, requeues and ends runs.
 
 use super::types::{
     Attempt, Cancellation, EndKind, RankEnd, Run, RunOutcome, RunPhase, StopReason,
@@ -12,11 +12,11 @@ use platform_spec::{
 };
 use std::sync::Arc;
 
-/// Attempts that the platform may lose before it says that this run cannot be kept alive here.
+/// Maximum attempts lost to infrastructure failures before the run fails.
 const MAX_LOSSES: u32 = 10;
 
-/// The tenant of a user who has another one charged. Entries from before actors named their tenant leave it out, and
-/// are applied as they were then.
+/// Returns the submitter's tenant if another one is charged. Always `None` for old entries whose actor has no tenant,
+/// so that they replay unchanged.
 pub(crate) fn home_tenant(
     actor: &str,
     own: &TenantName,
@@ -26,8 +26,7 @@ pub(crate) fn home_tenant(
 }
 
 impl State {
-    /// What a submit that is charged to this tenant would be admitted as, or why it is refused.
-    /// `role` is the submitter's.
+    /// Runs admission for a spec charged to `tenant`, without changing the state. `role` is the submitter's.
     pub fn admit(
         &self,
         tenant: &TenantName,
@@ -70,7 +69,7 @@ impl State {
         }])
     }
 
-    /// Makes a run, held until it is queued.
+    /// Creates a run in phase `Held`.
     pub(crate) fn new_run(
         &mut self,
         spec: Arc<WorkloadSpec>,
@@ -108,14 +107,13 @@ impl State {
         id
     }
 
-    /// Remembers the tenant of who submitted a run, where another one is charged.
     pub(crate) fn set_home_tenant(&mut self, id: RunId, home: Option<TenantName>) {
         if let Some(run) = self.runs.get_mut(&id) {
             run.home = home;
         }
     }
 
-    /// A held run may be looked at.
+    /// Moves a held run to the queue.
     pub(crate) fn queue(&mut self, id: RunId) {
         if let Some(run) = self.runs.get_mut(&id) {
             run.phase = RunPhase::Queued;
@@ -123,7 +121,7 @@ impl State {
         }
     }
 
-    /// Ends a run that is held or queued, without a word to anybody.
+    /// Cancels a held or queued run, without emitting events or resolving dependents.
     pub(crate) fn cancel_waiting(&mut self, id: RunId, cancellation: Cancellation) {
         self.dequeue(id);
         let time_us = self.time_us;
@@ -138,8 +136,7 @@ impl State {
         self.live.remove(&id);
     }
 
-    /// What follows from a run's end: another element of its array takes its turn, and whoever follows
-    /// it or its array is told.
+    /// Queues the next element of the run's array, and resolves the dependents of both.
     pub(crate) fn on_run_ended(&mut self, id: RunId) -> Vec<Event> {
         let (mut events, array) = self.on_element_ended(id);
         let mut ended = vec![Submission::Run(id)];
@@ -177,7 +174,7 @@ impl State {
         }
     }
 
-    /// Lets somebody into a member that lives; who may is the API's to say.
+    /// Checks that the rank is running and emits the exec event. The API layer handles authorization.
     pub(crate) fn record_exec(&mut self, id: RunId, member: u32) -> ApplyResult {
         let Some(run) = self.runs.get(&id) else {
             return Err(unknown_run(id));
@@ -200,8 +197,7 @@ impl State {
         }
     }
 
-    /// Marks the last attempt of an active run as stopping. The first reason stands, except that a
-    /// user's word outranks the platform's.
+    /// Marks the last attempt as stopping. The first reason wins, except that cancellation overrides it.
     pub(crate) fn stop_attempt(&mut self, id: RunId, reason: StopReason) -> Vec<Event> {
         let Some(attempt) = self
             .runs
@@ -225,7 +221,7 @@ impl State {
         vec![Event::RunStopping { run: id }]
     }
 
-    /// The last member of the last attempt has been released: the run ends, or waits again.
+    /// Ends or requeues a run after the last rank of its attempt is released.
     pub(crate) fn finish_attempt(&mut self, id: RunId) -> Vec<Event> {
         let time_us = self.time_us;
         let retry = self.policy.retry.clone();
@@ -242,7 +238,7 @@ impl State {
         let end = attempt_end(attempt, self.rules >= CHECKPOINTS_LEVEL);
         let stopping = attempt.stopping.clone();
         attempt.end = Some(end.clone());
-        // A pipeline continues where it was, so a kill from outside costs it nothing.
+        // Pipelines resume where they stopped, so an external kill does not count as a failure.
         let is_killed = matches!(end.kind, EndKind::Signaled { .. }) && !end.kind.is_crash();
         let is_killed_pipeline = is_killed && self.pipelines.runs.contains_key(&id);
         let final_outcome = if run.cancelled.is_some() && !end.kind.is_success() {
@@ -250,16 +246,16 @@ impl State {
         } else if end.kind.is_success() {
             Some(RunOutcome::Succeeded)
         } else if matches!(stopping, Some(StopReason::Quarantined { .. })) {
-            // At once elsewhere. But a program that breaks one device after the other does not get them all.
+            // Retry immediately, but count a loss, so that a program that breaks devices cannot break them all.
             run.losses += 1;
             (run.losses > MAX_LOSSES).then_some(RunOutcome::Failed)
         } else if stopping == Some(StopReason::Stalled) {
             run.keeps_stalling().then_some(RunOutcome::Failed)
         } else if stopping.is_some_and(|reason| reason.is_platform_initiated()) {
-            // Whatever its members said after the stop: the platform ended it, not the user.
+            // The platform stopped the attempt, so ignore the ranks' exit statuses.
             None
         } else if end.kind.is_loss() || end.kind == EndKind::Stopped || is_killed_pipeline {
-            // A stop that neither the user nor an operator asked for is the platform's too.
+            // A stop that no user or operator requested also counts as an infrastructure loss.
             run.losses += 1;
             run.held_until_us = run
                 .reconnect_timeout_ms(&end.kind)
@@ -300,10 +296,9 @@ impl State {
     }
 }
 
-/// How an attempt ended, from its members: a loss first, for the members that it leaves behind fail
-/// on their broken connections, often before the loss itself is known; then a failure of the user's
-/// own making, for it explains why the others were stopped; then a stop; else success.
-/// Among equals the first in time counts, or by earlier rules the lowest rank.
+/// Picks an attempt's exit status from its ranks. A loss comes first, because surviving ranks fail on broken
+/// connections, often before it is detected. Next is a workload failure, which explains why the others were stopped,
+/// then a stop, then success. Ties go to the earliest end, or under older rules to the lowest rank.
 fn attempt_end(attempt: &Attempt, is_by_time: bool) -> RankEnd {
     let mut members: Vec<_> = attempt.members.iter().collect();
     if is_by_time {

@@ -1,4 +1,4 @@
-//! Runs, their attempts and members, and how each may end.
+//! Runs, attempts, ranks and their exit statuses.
 
 use core::net::IpAddr;
 use platform_spec::{
@@ -8,7 +8,7 @@ use platform_spec::{
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The longest that a run which gives way is left to save its work: somebody waits for its devices.
+/// Maximum time that a preempted run gets to checkpoint, since another run is waiting for its devices.
 const MAX_STOP_WARNING_MS: u64 = 300_000;
 
 /// One execution, from queue to end.
@@ -20,65 +20,64 @@ pub struct Run {
     pub spec: Arc<WorkloadSpec>,
     /// Tenant that is charged.
     pub tenant: TenantName,
-    /// Who submitted it.
+    /// Submitter.
     pub user: UserName,
-    /// When the submit was recorded.
+    /// Submission time.
     pub submitted_us: u64,
-    /// Where it is.
+    /// Current phase.
     pub phase: RunPhase,
-    /// First to last.
+    /// Attempts, oldest first.
     pub attempts: Vec<Attempt>,
-    /// Attempts that failed by the user's own making.
+    /// Number of attempts that failed because of the workload.
     pub failures: u32,
-    /// Attempts that the platform lost.
+    /// Number of attempts lost to infrastructure failures.
     pub losses: u32,
-    /// Somebody asked to stop it.
+    /// Cancellation request, if any.
     pub cancelled: Option<Cancellation>,
-    /// Others were stopped for it: it goes before all others until it is placed.
+    /// Whether runs were preempted for this one. If so, it is scheduled first until placed.
     #[serde(default)]
     pub has_claim: bool,
-    /// Not to be placed before this time, for its last attempt has failed.
+    /// Earliest time for the next placement after a failed attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_until_us: Option<u64>,
-    /// How long it was going to hold its devices, as foretold when it was submitted; absent: nothing
-    /// was known.
+    /// Duration predicted at submission, if available.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub predicted_ms: Option<u64>,
-    /// Its part in an array; absent: it is none's.
+    /// Array index and parameters, if the run is an array element.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub element: Option<Box<ArrayElement>>,
-    /// Why its devices may idle, as somebody said last.
+    /// Latest justification for idle devices.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub justification: Option<Box<Justification>>,
-    /// Tenant of who submitted it, where that is not the one charged.
+    /// Submitter's tenant, if different from the charged tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home: Option<TenantName>,
 }
 
-/// Who asked to stop a run, and why.
+/// A request to cancel a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Cancellation {
-    /// Who.
+    /// Requesting actor.
     pub by: String,
-    /// Why, when told.
+    /// Reason, if given.
     pub reason: Option<String>,
 }
 
-/// Where a run is.
+/// Life-cycle phase of a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RunPhase {
-    /// Waits for other runs to end, or for its turn in its array, and is not looked at until then.
+    /// Waiting outside the queue for dependencies or an array slot.
     Held,
-    /// Waits to be placed.
+    /// Waiting for placement.
     Queued,
-    /// Its last attempt holds devices.
+    /// The last attempt holds devices.
     Active,
-    /// Over.
+    /// The run has ended.
     Ended {
-        /// How.
+        /// Final outcome.
         outcome: RunOutcome,
-        /// When.
+        /// End time.
         at_us: u64,
     },
 }
@@ -87,53 +86,52 @@ pub enum RunPhase {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RunOutcome {
-    /// Every member exited with 0.
+    /// Every rank exited with 0.
     Succeeded,
-    /// The last attempt's end says why.
+    /// Failed. The last attempt's `end` has the cause.
     Failed,
-    /// On request.
+    /// Cancelled by a user or the platform.
     Cancelled,
 }
 
 /// One try of a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Attempt {
-    /// From 1.
+    /// Attempt number, starting at 1.
     pub number: u32,
-    /// Fences older holders.
+    /// Fencing token that invalidates earlier attempts.
     pub epoch: Epoch,
-    /// Pool in which it was placed; absent: the first that its run names.
+    /// Pool of the placement. `None` means the run's first choice.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<PoolName>,
     /// When devices were granted.
     pub placed_us: u64,
-    /// When the last member began to run.
+    /// When the last rank started.
     pub started_us: Option<u64>,
-    /// When the last member was released.
+    /// When the last rank was released.
     pub ended_us: Option<u64>,
-    /// Why its members are being stopped.
+    /// Stop reason, once a stop was requested.
     pub stopping: Option<StopReason>,
-    /// How it ended: the first end that was not a success, else success.
+    /// Overall exit status. Successful only if every rank succeeded.
     pub end: Option<RankEnd>,
-    /// By rank.
+    /// Ranks, in order.
     pub members: Vec<Rank>,
-    /// What of its devices was above its tenant's quota when they were granted, in thousandths: a
-    /// recorded borrow.
+    /// Milli-GPUs borrowed beyond the tenant's quota at placement.
     #[serde(default)]
     pub borrowed_milli: u64,
-    /// When one of its members last said that all its work is saved: what a stop would lose began then.
+    /// Time of the latest checkpoint by any rank. A stop loses the work done since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpointed_us: Option<u64>,
-    /// That all its devices idle, or did when it was told to stop; absent: not known to.
+    /// Set if all devices are idle, or were when the stop was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idle: Option<Idleness>,
-    /// Start and end of its earlier idle periods, in order.
+    /// Start and end times of earlier idle periods, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub past_idle_us: Vec<(u64, u64)>,
-    /// Time of its last activity, while it counts as stalled.
+    /// Time of the last activity, set while the attempt is stalled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stalled_since_us: Option<u64>,
-    /// Where the nodes of its members lay a network for them alone, by rank; empty: they share their nodes' networks.
+    /// Node addresses for the gang's private network, by rank. Empty if it uses host networking.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gang_addresses: Vec<IpAddr>,
 }
@@ -144,48 +142,48 @@ pub struct Attempt {
 pub enum StopReason {
     /// Cancelled by a user.
     Cancelled,
-    /// Another member of the gang ended without success.
+    /// Another rank of the gang failed.
     MemberFailed,
-    /// Its devices idled for longer than the policy lets them.
+    /// The devices were idle for longer than the policy allows.
     Idle,
-    /// Its node is drained.
+    /// The node is being drained.
     Evicted,
-    /// A device that it holds is not fit any more.
+    /// One of the attempt's devices was quarantined.
     Quarantined {
-        /// Why, in words.
+        /// Description of the fault.
         why: String,
     },
-    /// Another run of its tenant, of higher priority, needs its devices.
+    /// Preempted by a higher-priority run of the same tenant.
     Preempted {
-        /// That run.
+        /// The preemptor.
         claimant: RunId,
     },
-    /// It borrowed, and the owner of the quota needs it back.
+    /// Preempted because the owner reclaimed borrowed quota.
     Reclaimed {
         /// The owner's run.
         claimant: RunId,
     },
-    /// Its tenant borrowed more than its part of what is lent, and another's run waits for some of it.
+    /// Preempted because the tenant borrowed more than its fair share.
     FairShare {
-        /// That run.
+        /// The preemptor.
         claimant: RunId,
     },
-    /// It has had more GPU time than a run that waits, in a pool that takes those first that have had the least.
+    /// Preempted by a run with less attained GPU time, in a time-sharing pool.
     TimeSlice {
-        /// That run.
+        /// The preemptor.
         claimant: RunId,
     },
-    /// It goes on on another node of such a pool, so that a larger run fits where it ran.
+    /// Migrated within a time-sharing pool to make room for a larger run.
     Moved {
-        /// That run.
+        /// The larger run.
         claimant: RunId,
     },
-    /// It showed no activity for its stall timeout.
+    /// Inactive for longer than the stall timeout.
     Stalled,
 }
 
 impl StopReason {
-    /// The run that this one was stopped for.
+    /// Returns the preempting run, if any.
     pub fn preemptor(&self) -> Option<RunId> {
         match self {
             Self::Preempted { claimant }
@@ -202,41 +200,40 @@ impl StopReason {
         }
     }
 
-    /// Whether the platform needs what it holds, or keeps it from it: it goes on elsewhere, and nothing is counted
-    /// against it.
+    /// Whether this is an eviction, quarantine or preemption, which requeues the run without using up a retry.
     pub fn is_platform_initiated(&self) -> bool {
         matches!(self, Self::Evicted | Self::Quarantined { .. }) || self.preemptor().is_some()
     }
 }
 
-/// One member of an attempt, on one node.
+/// One node's part of an attempt.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Rank {
-    /// Where.
+    /// Assigned node.
     pub node: NodeName,
-    /// What it was granted; empty for a run without devices.
+    /// Device grants. Empty for a CPU-only run.
     pub devices: Vec<DeviceGrant>,
     /// CPU reserved, in thousandths.
     pub cpu_milli: u64,
     /// Memory reserved, MiB.
     pub memory_mib: u64,
-    /// Where it is.
+    /// Current phase.
     pub phase: RankPhase,
-    /// What the node is doing while it prepares.
+    /// Progress message during preparation.
     pub detail: Option<String>,
-    /// How caps are enforced, as the node says.
+    /// Cap enforcement mechanism, as reported by the node.
     pub enforcement: Option<String>,
-    /// How it ended.
+    /// Exit status.
     pub end: Option<RankEnd>,
-    /// Until when it held its share.
+    /// End of the charged allocation.
     pub released_us: Option<u64>,
-    /// When that became known, where it was later: its share came back then.
+    /// When the coordinator learned of the end and freed the resources, if later than `released_us`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub known_us: Option<u64>,
-    /// Where it takes requests, while it serves and is ready.
+    /// Serving address, while the replica is ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
-    /// When it was ready first.
+    /// When the replica first became ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready_us: Option<u64>,
 }
@@ -248,69 +245,68 @@ pub struct DeviceGrant {
     pub device: DeviceId,
     /// Index on its node.
     pub index: u32,
-    /// Model.
+    /// Device model.
     pub model: String,
-    /// Thousandths.
+    /// Share of the device, in thousandths.
     pub share_milli: u32,
     /// Memory, MiB.
     pub memory_mib: u64,
-    /// Not a real GPU.
+    /// Whether the device is simulated.
     pub simulated: bool,
-    /// Price for each GPU-hour when granted, in millionths of the currency.
+    /// Initial price per GPU-hour, in millionths of the currency.
     pub price_per_gpu_hour_micro: u64,
-    /// Prices that came into effect while it was held, in order of time.
+    /// Price changes during the grant, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub later_prices: Vec<GrantPriceChange>,
 }
 
-/// How a member ended.
+/// Exit status of a rank.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RankEnd {
-    /// What happened.
+    /// Cause of the exit.
     pub kind: EndKind,
-    /// In words, when there is more to say.
+    /// Additional detail. May be empty.
     pub message: String,
 }
 
-/// What ended a member.
+/// The cause of a rank's exit.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EndKind {
-    /// By itself.
+    /// The process exited on its own.
     Exited {
-        /// Its exit code.
+        /// Exit code.
         code: i32,
     },
-    /// By a signal that nobody here sent.
+    /// Killed by a signal that the platform did not send.
     Signaled {
         /// Signal number.
         signal: i32,
     },
-    /// Stopped because the coordinator said so.
+    /// Stopped at the coordinator's request.
     Stopped,
-    /// It ran longer than its limit.
+    /// Exceeded the time limit.
     TimeLimit,
-    /// It never started.
+    /// The process failed to start.
     LaunchFailed {
-        /// The node's fault, not the user's.
+        /// Whether the node, rather than the workload, caused the failure.
         node_fault: bool,
     },
-    /// The agent lost its lease and stopped it.
+    /// Stopped by the agent after it lost its lease.
     Fenced,
-    /// It vanished: node lost, node rebooted, launcher gone.
+    /// The node was lost or rebooted, or the launcher disappeared.
     Lost,
-    /// It used more memory than it had.
+    /// Exceeded the memory limit.
     OutOfMemory,
 }
 
 impl EndKind {
-    /// Exit code 0.
+    /// Whether the process exited with 0.
     pub fn is_success(&self) -> bool {
         matches!(self, Self::Exited { code: 0 })
     }
 
-    /// Its own program ended it, and what it was at may have been the cause. `SIGKILL` comes from outside: what runs
-    /// out of memory is told apart.
+    /// Whether the program itself caused the exit. `SIGKILL` counts as external, since OOM kills have their own kind.
     pub fn is_crash(&self) -> bool {
         const SIGKILL: i32 = 9;
         match self {
@@ -320,7 +316,7 @@ impl EndKind {
         }
     }
 
-    /// The platform's fault: tried again without counting against the user.
+    /// Whether this is an infrastructure failure, which does not use up a retry.
     pub fn is_loss(&self) -> bool {
         matches!(
             self,
@@ -330,7 +326,7 @@ impl EndKind {
 }
 
 impl Run {
-    /// The tenant of who submitted it.
+    /// Returns the submitter's tenant.
     pub fn submitter_tenant(&self) -> &TenantName {
         self.home.as_ref().unwrap_or(&self.tenant)
     }
@@ -340,8 +336,8 @@ impl Run {
         self.attempts.last()
     }
 
-    /// For how long it may save its work before it is told to end, now that it stops: where it asked for a warning, and
-    /// goes on later or elsewhere. An owner of quota does not wait for that, and nobody once one of its gang has ended.
+    /// Returns the time that a stopping run gets to checkpoint. 0 unless it requested a warning and will resume. Also 0
+    /// for a quota reclaim, or once any rank has ended.
     pub fn stop_warning_ms(&self) -> u64 {
         let mut members = self.last_attempt().into_iter().flat_map(|one| &one.members);
         match self.spec.warning {
@@ -355,7 +351,7 @@ impl Run {
         }
     }
 
-    /// Whether it is stopped for something that can wait until its work is saved.
+    /// Whether the run requested a warning and its stop reason allows time for a checkpoint.
     pub fn can_checkpoint_before_stop(&self) -> bool {
         self.spec.warning.is_some()
             && self.cancelled.is_none()
@@ -370,7 +366,7 @@ impl Run {
             )
     }
 
-    /// Number that its next attempt will have.
+    /// Returns the number of the next attempt.
     pub fn next_attempt(&self) -> u32 {
         u32::try_from(self.attempts.len())
             .unwrap_or(u32::MAX)
@@ -382,40 +378,39 @@ impl Run {
         self.attempts.get((number as usize).checked_sub(1)?)
     }
 
-    /// Pool in which one of its attempts was placed.
+    /// Returns the pool in which `attempt` was placed.
     pub fn pool_of<'a>(&'a self, attempt: &'a Attempt) -> Option<&'a PoolName> {
         attempt.pool.as_ref().or(self.spec.pool.as_ref())
     }
 
-    /// Pool in which its last attempt was placed, whose devices it holds while that is alive; `None`
-    /// before the first.
+    /// Returns the pool of the last attempt, or `None` if the run was never placed.
     pub fn last_pool(&self) -> Option<&PoolName> {
         self.pool_of(self.last_attempt()?)
     }
 
-    /// Whether it is over.
+    /// Whether the run has ended.
     pub fn is_ended(&self) -> bool {
         matches!(self.phase, RunPhase::Ended { .. })
     }
 
-    /// Since when its live attempt has held its devices; `None` when nothing is alive.
+    /// Returns the placement time of the active attempt, if any.
     pub fn held_since_us(&self) -> Option<u64> {
         (self.phase == RunPhase::Active)
             .then(|| self.last_attempt().map(|attempt| attempt.placed_us))
             .flatten()
     }
 
-    /// Why its last attempt was told to stop, if it was.
+    /// Returns the stop reason of the last attempt, if any.
     pub fn stop_reason(&self) -> Option<&StopReason> {
         self.last_attempt()?.stopping.as_ref()
     }
 
-    /// Whether it is alive, may be preempted, and has not been told to stop.
+    /// Whether the run is active, preemptible and not already stopping.
     pub fn can_be_preempted(&self) -> bool {
         self.spec.preemptible && self.phase == RunPhase::Active && self.stop_reason().is_none()
     }
 
-    /// Whether it has a checkpoint to resume from, or its user accepts that it starts over.
+    /// Whether the run has a checkpoint to resume from, or allows restarting from scratch.
     pub fn is_restartable(&self) -> bool {
         self.spec.launch.allow_restart
             || self
@@ -424,7 +419,7 @@ impl Run {
                 .any(|attempt| attempt.checkpointed_us.is_some())
     }
 
-    /// The members of its last attempt that have not ended.
+    /// Returns the ranks of the last attempt that have not ended.
     pub fn live_ranks(&self) -> impl Iterator<Item = &Rank> {
         self.last_attempt()
             .into_iter()
@@ -432,27 +427,25 @@ impl Run {
             .filter(|member| member.phase != RankPhase::Ended)
     }
 
-    /// Thousandths of devices that it holds now: less than it asked for once members of a gang have
-    /// ended.
+    /// Returns the milli-GPUs currently held, excluding ranks that have ended.
     pub fn held_milli(&self) -> u64 {
         self.last_attempt().map_or(0, Attempt::held_milli)
     }
 
-    /// Since when its live attempt has done work that a stop would lose: since its last checkpoint, or
-    /// since it has held its devices. `None` when nothing is alive.
+    /// Returns the time of the active attempt's last checkpoint, or else its placement. `None` if not active.
     pub fn unsaved_since_us(&self) -> Option<u64> {
         let held_since_us = self.held_since_us()?;
         let checkpointed_us = self.last_attempt()?.checkpointed_us.unwrap_or(0);
         Some(held_since_us.max(checkpointed_us))
     }
 
-    /// Work that a stop at this moment would lose, in thousandths of devices times microseconds.
+    /// Returns the work that a stop at `now_us` would lose, in milli-GPU microseconds.
     pub fn unsaved_work(&self, now_us: u64) -> u128 {
         let since_us = self.unsaved_since_us().unwrap_or(now_us);
         u128::from(self.held_milli()) * u128::from(now_us.saturating_sub(since_us))
     }
 
-    /// How long its attempts that are over held their devices, in all.
+    /// Returns the total duration of the ended attempts.
     pub fn held_us(&self) -> u64 {
         self.attempts
             .iter()
@@ -460,15 +453,14 @@ impl Run {
             .fold(0, u64::saturating_add)
     }
 
-    /// When its latest wait for devices began.
+    /// Returns when the latest wait for devices began.
     pub fn waiting_since_us(&self) -> u64 {
         let mut latest_first = self.attempts.iter().rev();
         let ended_us = latest_first.find_map(|attempt| attempt.ended_us);
         ended_us.unwrap_or(self.submitted_us)
     }
 
-    /// GPU time that it has had in its attempts that are over, in thousandths of devices times
-    /// microseconds.
+    /// Returns the GPU time of all released ranks, in milli-GPU microseconds.
     pub fn attained_gpu_milli_us(&self) -> u128 {
         self.attempts
             .iter()
@@ -488,13 +480,12 @@ impl Run {
 }
 
 impl Rank {
-    /// Memory that it was granted of all its devices, MiB.
+    /// Returns the total granted GPU memory, in MiB.
     pub fn gpu_memory_mib(&self) -> u64 {
         self.devices.iter().map(|grant| grant.memory_mib).sum()
     }
 
-    /// What it is charged for each microsecond while it holds its devices, in the units of
-    /// [`crate::budgets::CHARGE_PER_MICRO`].
+    /// Returns the charge per microsecond, in the units of [`crate::budgets::CHARGE_PER_MICRO`].
     pub fn charge_rate(&self) -> u128 {
         self.devices.iter().map(DeviceGrant::charge_rate).sum()
     }
@@ -509,14 +500,14 @@ impl Attempt {
             .flat_map(|member| &member.devices)
     }
 
-    /// Thousandths of devices that the attempt still holds.
+    /// Returns the milli-GPUs that the attempt still holds.
     pub(crate) fn held_milli(&self) -> u64 {
         self.live_grants()
             .map(|grant| u64::from(grant.share_milli))
             .sum()
     }
 
-    /// Every member has ended.
+    /// Whether every rank has ended.
     pub fn is_ended(&self) -> bool {
         self.members
             .iter()
@@ -524,11 +515,11 @@ impl Attempt {
     }
 }
 
-/// A price that a grant is charged from a moment on.
+/// A price change during a grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantPriceChange {
-    /// When, in microseconds since 1970.
+    /// Effective time, in Unix microseconds.
     pub from_us: u64,
-    /// For each GPU-hour, in millionths of the currency.
+    /// Price per GPU-hour, in millionths of the currency.
     pub price_per_gpu_hour_micro: u64,
 }

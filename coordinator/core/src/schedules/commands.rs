@@ -1,7 +1,7 @@
-//! Commands by which users manage schedules and the leader starts their runs.
+//! Commands for managing schedules (users) and starting their runs (the leader).
 //!
-//! Each of the leader's commands names what the leader saw, and does nothing if that is out of date. So it is safe to propose
-//! one twice, or from two leaders.
+//! Each leader command carries the state that the leader observed and is a no-op if that state is stale. It is
+//! therefore safe to propose a command twice, or from two leaders.
 
 use super::types::{DataCheck, Schedule, ScheduleKey, SchedulePause, ScheduledStart};
 use crate::audit::{Record, spec_record};
@@ -14,25 +14,23 @@ use platform_spec::{
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Schedules of one tenant. The end of each of its runs looks at all of them.
+/// Maximum schedules per tenant. All of them are scanned whenever one of the tenant's runs ends.
 const MAX_SCHEDULES: usize = 1_000;
-/// Failures in a row that a schedule may be allowed.
+/// Upper bound for a schedule's limit on consecutive failures.
 const MAX_FAILURES: u32 = 1_000;
-/// Models whose alerts one schedule may wait for.
+/// Maximum number of models whose alerts can trigger one schedule.
 const MAX_ALERTS: usize = 100;
-/// Shortest time between two checks of data.
 const MIN_CHECK_INTERVAL_MS: u64 = 1_000;
-/// Longest reason for a pause, in bytes.
 const MAX_REASON_BYTES: usize = 4_096;
 
-/// Create a schedule, or replace its run and its triggers. The caller becomes its owner, and a pause ends.
+/// Creates a schedule or replaces its spec and triggers. Makes the caller the owner and clears any pause.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SetSchedule {
-    /// Which.
+    /// Schedule to create or replace.
     pub key: ScheduleKey,
-    /// What to run.
+    /// Spec of the scheduled run.
     pub spec: Box<WorkloadSpec>,
-    /// When. The API has checked the cron expression and the time zone, which takes a database of zones.
+    /// Triggers. The API has already validated the cron expression and time zone, which needs the tz database.
     pub triggers: Box<Triggers>,
     /// Caller.
     pub user: UserName,
@@ -43,7 +41,7 @@ pub struct SetSchedule {
 }
 
 impl SetSchedule {
-    /// The schedule that this command would make, or why it is refused.
+    /// Validates the command and returns the resulting schedule.
     pub fn admit(&self, state: &State, now_us: u64) -> Result<Schedule, Rejection> {
         self.check_triggers(state)?;
         let existing = state.schedule(&self.key).ok();
@@ -60,7 +58,7 @@ impl SetSchedule {
         })?;
         let mut schedule = Schedule {
             spec: WorkloadSpec {
-                // So that a new owner of another tenant does not change who is charged.
+                // Pin the tenant, so that a takeover from another tenant does not change who is charged.
                 tenant: Some(self.key.tenant.clone()),
                 ..(*self.spec).clone()
             },
@@ -154,7 +152,7 @@ impl SetSchedule {
         self.check_cycle(state)
     }
 
-    /// Refuses a schedule that would start itself again through the pipelines that follow it.
+    /// Rejects a schedule that would trigger itself through a chain of pipelines.
     fn check_cycle(&self, state: &State) -> Result<(), Rejection> {
         let Some(first) = &self.triggers.after_pipeline else {
             return Ok(());
@@ -207,7 +205,7 @@ impl CommandHandler for SetSchedule {
     }
 
     fn record(&self, _state: &State) -> Record {
-        // The address of the data may hold a signature.
+        // Omit the data URL, which may contain a signature.
         let triggers = Triggers {
             data: None,
             ..(*self.triggers).clone()
@@ -222,39 +220,39 @@ impl CommandHandler for SetSchedule {
     }
 }
 
-/// What may be done with a schedule.
+/// An operation on an existing schedule.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ScheduleChange {
-    /// Start nothing any more. A run that is under way continues.
+    /// Stops starting new runs. The current run continues.
     Pause {
-        /// Why.
+        /// Reason for the pause.
         reason: Option<String>,
     },
-    /// Pause it for the reason of [`State::auto_pause_reason`]. Refused if that no longer holds: somebody may have resumed or taken
-    /// over the schedule since the leader looked.
+    /// Pauses with the reason from [`State::auto_pause_reason`]. Rejected if there no longer is one, for example
+    /// because the schedule was resumed or taken over after the leader checked.
     PauseIfUnable,
-    /// End a pause. Times that have passed meanwhile are not made up for.
+    /// Resumes the schedule. Cron times that passed during the pause are skipped.
     Resume,
-    /// Start its run now, or after the one that is under way.
+    /// Starts a run now, or after the current run ends.
     Start,
-    /// Give it to another owner, and end a pause.
+    /// Transfers ownership and resumes the schedule.
     TakeOver {
         /// The new owner.
         user: UserName,
-        /// Their tenant.
+        /// The new owner's tenant.
         users_tenant: TenantName,
     },
-    /// Remove it. A run that is under way continues.
+    /// Removes the schedule. The current run continues.
     Remove,
 }
 
 /// Pause, resume, start, take over or remove a schedule.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ChangeSchedule {
-    /// Which.
+    /// Schedule to change.
     pub key: ScheduleKey,
-    /// What.
+    /// Operation to apply.
     pub change: ScheduleChange,
 }
 
@@ -381,7 +379,7 @@ impl CommandHandler for ChangeSchedule {
 const MISSED: &str = "missed time";
 const DURING_CATCH_UP: &str = "cron time during catch-up";
 
-/// Whether its current run or a waiting start belongs to the backlog of an outage.
+/// Returns whether the current run or a queued start is part of the backlog from an outage.
 fn is_catching_up(schedule: &Schedule) -> bool {
     let current = schedule
         .history
@@ -391,16 +389,16 @@ fn is_catching_up(schedule: &Schedule) -> bool {
     starts.any(|due| [MISSED, DURING_CATCH_UP].contains(&due.cause.as_str()))
 }
 
-/// Record that times of a schedule's cron expression have come.
+/// Records that cron times of a schedule have become due.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteTimes {
     /// Schedule.
     pub key: ScheduleKey,
     /// [`Schedule::handled_us`], from which the times were computed.
     pub after_us: u64,
-    /// Times that passed while no leader looked, oldest first.
+    /// Cron times that passed while no leader was running, oldest first.
     pub missed_us: Vec<u64>,
-    /// The time that has just come.
+    /// Cron time that has just become due, if any.
     pub punctual_us: Option<u64>,
 }
 
@@ -439,7 +437,7 @@ impl CommandHandler for NoteTimes {
             schedule.enqueue(due(*at_us, MISSED));
         }
         match self.punctual_us.map(|at_us| due(at_us, "cron time")) {
-            // Making up for missed times must not cost the one that was not missed.
+            // Catching up on missed times must not drop the on-time start.
             Some(ScheduledStart { at_us, .. }) if runs_all && is_catching_up(schedule) => {
                 schedule.enqueue(due(at_us, DURING_CATCH_UP))
             }
@@ -466,14 +464,14 @@ impl CommandHandler for NoteTimes {
 pub struct StartScheduled {
     /// Schedule.
     pub key: ScheduleKey,
-    /// The start.
+    /// Expected head of the start queue.
     pub due: ScheduledStart,
-    /// Its time in the schedule's zone, as RFC 3339.
+    /// Scheduled time in the schedule's time zone, as RFC 3339.
     pub local_time: String,
 }
 
 impl State {
-    /// The start that a schedule can make now. With a run under way, that is one which replaces it.
+    /// Returns the start that can proceed now. While a run is in progress, only a start that replaces it can.
     pub fn next_start<'a>(&self, schedule: &'a Schedule) -> Option<&'a ScheduledStart> {
         let current = schedule.current.and_then(|run| self.runs.get(&run));
         let replaces = schedule.triggers.overlap == Overlap::Replace
@@ -491,7 +489,7 @@ impl State {
         schedule.paused.is_none() && self.auto_pause_reason(schedule, self.time_us).is_none()
     }
 
-    /// Submits a run in the name of a schedule's owner, and says what became of it.
+    /// Submits a run on behalf of the schedule's owner. Returns its id or the rejection message.
     fn submit_scheduled(
         &mut self,
         key: &ScheduleKey,
@@ -514,7 +512,7 @@ impl State {
     }
 }
 
-/// The run that a command has submitted, or else its schedule.
+/// Returns the audit subject: the submitted run if there is one, otherwise the schedule.
 fn run_or_schedule(events: &[Event], key: &ScheduleKey) -> String {
     let run = events.iter().find_map(|event| match event {
         Event::RunQueued { run, .. } => Some(run.to_string()),
@@ -534,7 +532,7 @@ impl CommandHandler for StartScheduled {
             return Ok(Vec::new());
         }
         if let Some(run) = schedule.current {
-            // The next one starts when this one has ended, so that the two never write at once.
+            // The replacement starts only after this run has ended, so the two never write concurrently.
             let reason = format!("replaced by a later start of schedule {}", self.key.name);
             return state.cancel(run, LEADER, Some(reason));
         }
@@ -575,7 +573,7 @@ impl CommandHandler for StartScheduled {
     }
 }
 
-/// Submit the run that takes the fingerprint of a schedule's data.
+/// Submits the run that fingerprints a schedule's data.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CheckData {
     /// Schedule.
@@ -626,14 +624,14 @@ impl CommandHandler for CheckData {
     }
 }
 
-/// Record what the check of a schedule's data has found.
+/// Records the result of a schedule's data check.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteFingerprint {
     /// Schedule.
     pub key: ScheduleKey,
-    /// The run of the check.
+    /// Run that performed the check.
     pub run: RunId,
-    /// What it found. Absent: it has failed.
+    /// Fingerprint of the data, or `None` if the check failed.
     pub fingerprint: Option<String>,
 }
 
@@ -654,7 +652,7 @@ impl CommandHandler for NoteFingerprint {
             return Ok(vec![Event::ScheduleChanged]);
         };
         schedule.check.failures = 0;
-        // A change that cannot start a run now is left for the next check to find.
+        // If no run can start now, keep the old fingerprint so that the next check detects the change.
         if schedule.paused.is_none() && !schedule.would_reject() {
             let existing = schedule.check.fingerprint.replace(fingerprint.clone());
             if existing.is_some_and(|existing| existing != *fingerprint) {

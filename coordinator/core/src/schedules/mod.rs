@@ -1,4 +1,4 @@
-//! Schedules: runs that a time, new data or an event starts.
+//! Schedules: runs triggered by time, new data or an event.
 
 pub(crate) mod commands;
 mod rules;

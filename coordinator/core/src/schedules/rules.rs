@@ -1,7 +1,7 @@
-//! Schedules: what makes one due, and what follows from the end of its run.
+//! Schedule triggers and the handling of finished runs.
 //!
-//! Whatever triggers a schedule only adds a start to its queue. The leader then proposes that start as a command of its
-//! own, so each run has its audit entry, and a new leader neither repeats nor loses one.
+//! A trigger only adds a start to the schedule's queue. The leader then proposes that start as a separate command, so
+//! each run gets an audit entry and a leader change neither repeats nor loses a start.
 
 use super::types::{MAX_PENDING_STARTS, Schedule, ScheduleKey, ScheduledStart};
 use crate::runs::{RunOutcome, RunPhase};
@@ -11,7 +11,7 @@ use platform_spec::{LEADER, ModelName, Overlap, PEOPLE_LEVEL, Role, RunId, Tenan
 use std::collections::BTreeMap;
 
 impl Schedule {
-    /// Adds a start, as the overlap rule says. A paused schedule ignores it.
+    /// Queues a start according to the overlap policy. Does nothing while the schedule is paused.
     pub(super) fn trigger(&mut self, due: ScheduledStart) {
         if self.paused.is_some() {
             return;
@@ -31,7 +31,7 @@ impl Schedule {
         }
     }
 
-    /// Adds a start behind all others.
+    /// Appends a start to the queue, or records it as rejected if the queue is full.
     pub(crate) fn enqueue(&mut self, due: ScheduledStart) {
         match self.due.len() < MAX_PENDING_STARTS {
             true => self.due.push_back(due),
@@ -50,7 +50,7 @@ impl Schedule {
 }
 
 impl State {
-    /// Every schedule.
+    /// Iterates over the schedules of all tenants.
     pub fn schedules(&self) -> impl Iterator<Item = (ScheduleKey, &Schedule)> {
         self.schedules.iter().flat_map(|(tenant, schedules)| {
             schedules.iter().map(|(name, schedule)| {
@@ -60,7 +60,7 @@ impl State {
         })
     }
 
-    /// One schedule.
+    /// Looks up a schedule.
     pub fn schedule(&self, key: &ScheduleKey) -> Result<&Schedule, Rejection> {
         let schedule = self
             .schedules
@@ -77,21 +77,21 @@ impl State {
         schedule.ok_or_else(|| key.not_found())
     }
 
-    /// The role with which a schedule's owner may submit at this time, or why they may not.
+    /// Returns the role under which the schedule's owner can submit at `now_us`, or the reason why they cannot.
     pub fn owner_role(&self, schedule: &Schedule, now_us: u64) -> Result<Role, String> {
         let (owner, home) = (&schedule.owner, &schedule.owners_tenant);
         let required = match schedule.spec.tenant.as_ref() {
             Some(tenant) if tenant != home => Role::PlatformAdmin,
             _ => Role::Member,
         };
-        // By earlier rules a platform administrator of another tenant did not count as the owner.
+        // Before `PEOPLE_LEVEL`, a platform administrator from another tenant did not qualify as the owner.
         let is_eligible = self.rules() >= PEOPLE_LEVEL || self.has_user(owner, home);
         self.role_of(owner, home, now_us)
             .filter(|role| is_eligible && role.includes(required))
             .ok_or_else(|| format!("its owner {} has no access any more", schedule.owner))
     }
 
-    /// Why a schedule has to pause itself.
+    /// Returns the reason, if any, why the schedule must be paused automatically.
     pub fn auto_pause_reason(&self, schedule: &Schedule, now_us: u64) -> Option<String> {
         let no_access = self.owner_role(schedule, now_us).err();
         no_access.or_else(|| schedule.failure_limit_reason())
@@ -111,7 +111,7 @@ impl State {
         schedules.any(|one| one.current == Some(run) && one.former_owners.contains(&former))
     }
 
-    /// Counts the failure of a schedule's run, and triggers the schedules that follow a pipeline.
+    /// Updates the failure count of the run's schedule and fires `after_pipeline` triggers.
     pub(crate) fn update_schedules_on_end(&mut self, id: RunId) {
         let Some(run) = self.runs.get(&id) else {
             return;
@@ -142,7 +142,7 @@ impl State {
         }
     }
 
-    /// Triggers the schedules that wait for alerts of a model.
+    /// Triggers the schedules that subscribe to a model's alerts.
     pub(crate) fn raise_alert(&mut self, model: &ModelName, cause: &str) {
         let tenant = self
             .deployments
@@ -164,7 +164,7 @@ impl State {
         }
     }
 
-    /// What needs somebody's attention, in the tenants that `sees` accepts.
+    /// Returns the active alerts of the tenants that `is_visible` accepts.
     pub fn alerts(&self, is_visible: &dyn Fn(&TenantName) -> bool) -> Vec<Alert> {
         let mut alerts = Vec::new();
         for deployment in self
@@ -208,17 +208,17 @@ impl State {
     }
 }
 
-/// Something that needs attention. It is derived from the state, and ends with its cause.
+/// A condition that needs attention. Derived from the state, so it clears when its cause does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Alert {
     /// `drift`, `accuracy` or `schedule`.
     pub kind: &'static str,
-    /// Whose model or schedule it concerns.
+    /// Tenant that owns the model or schedule.
     pub tenant: TenantName,
     /// Name of the model or schedule.
     pub subject: String,
-    /// Who deployed the model, or owns the schedule.
+    /// User who deployed the model or owns the schedule.
     pub owner: UserName,
-    /// What is wrong.
+    /// Description of the problem.
     pub message: String,
 }

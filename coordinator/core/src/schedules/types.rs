@@ -1,4 +1,4 @@
-//! Schedules: runs that start by themselves.
+//! Stored state of schedules.
 
 use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{Overlap, RunId, ScheduleName, TenantName, Triggers, UserName, WorkloadSpec};
@@ -6,95 +6,95 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
-/// Starts that may wait for the run before them: six weeks of an hourly schedule.
+/// Maximum queued starts per schedule: six weeks of an hourly schedule.
 pub const MAX_PENDING_STARTS: usize = 1_000;
-/// Entries that the history of a schedule keeps. The audit log has the older ones.
+/// Maximum history entries per schedule. Older ones remain in the audit log.
 const MAX_HISTORY: usize = 50;
-/// The tag by which the run that checks data tells what it found.
+/// Tag through which a data check run reports its fingerprint.
 pub const FINGERPRINT_TAG: &str = "data.fingerprint";
-/// A check that hangs must not end all further checks.
+/// Time limit of a data check, so that a hung check does not block later ones.
 const CHECK_TIMEOUT_MS: u64 = 3_600_000;
-/// Python module that the run of a check executes.
+/// Python module that performs the data check.
 pub const CHECK_MODULE: &str = "engineersofai_platform.pipelines.check";
 
-/// A run that starts by itself.
+/// A run spec with the triggers that start it automatically.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Schedule {
-    /// What to run, as it was asked for. Each start is admitted by the policy of its time.
+    /// Spec as submitted. Each start goes through admission under the policy in effect at that time.
     pub spec: WorkloadSpec,
-    /// When.
+    /// Conditions that start a run.
     pub triggers: Triggers,
-    /// The user in whose name it runs.
+    /// User on whose behalf runs are submitted.
     pub owner: UserName,
-    /// The owner's tenant. It differs from the schedule's for a platform administrator.
+    /// The owner's tenant. Can differ from the schedule's tenant if the owner is a platform administrator.
     pub owners_tenant: TenantName,
-    /// Users who owned it before. Its runs may replace their releases.
+    /// Previous owners. The schedule's runs may replace their releases.
     pub former_owners: BTreeSet<(UserName, TenantName)>,
-    /// Why it starts nothing.
+    /// Set while the schedule is paused.
     pub paused: Option<SchedulePause>,
-    /// Times of its cron expression up to this one have been handled.
+    /// Time up to which cron times have been processed.
     pub handled_us: u64,
-    /// The state of its data trigger.
+    /// State of the data trigger.
     pub check: DataCheck,
-    /// Starts that wait for the run before them, oldest first.
+    /// Starts queued behind the current run, oldest first.
     pub due: VecDeque<ScheduledStart>,
-    /// Its run, until that has ended.
+    /// Run in progress.
     pub current: Option<RunId>,
-    /// Runs in a row that failed or were refused.
+    /// Number of consecutive failed or rejected runs.
     pub failures: u32,
-    /// What became of its latest starts, oldest first.
+    /// Results of the most recent starts, oldest first.
     pub history: VecDeque<ScheduleEntry>,
 }
 
-/// Why a schedule starts nothing.
+/// Details of a schedule's pause.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SchedulePause {
-    /// Actor who paused it.
+    /// Actor who paused the schedule.
     pub by: String,
-    /// Why.
+    /// Reason for the pause.
     pub reason: Option<String>,
 }
 
-/// What a schedule knows of the data that it watches.
+/// State of a schedule's data trigger.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct DataCheck {
-    /// What the last successful check found.
+    /// Fingerprint from the last successful check.
     pub fingerprint: Option<String>,
     /// The run of the latest check.
     pub run: Option<RunId>,
-    /// Whether the result of that run is still to come.
+    /// Whether the result of the latest check is pending.
     pub is_open: bool,
-    /// When that run was submitted.
+    /// Submission time of the latest check.
     pub began_us: u64,
-    /// Checks in a row that failed or were refused.
+    /// Number of consecutive failed or rejected checks.
     pub failures: u32,
 }
 
-/// A reason to start a schedule's run.
+/// A request to start a schedule's run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduledStart {
-    /// The time for which it runs.
+    /// Scheduled time.
     pub at_us: u64,
-    /// Why, for people.
+    /// Human-readable description of the trigger.
     pub cause: String,
 }
 
-/// What became of a start.
+/// An entry in a schedule's history.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ScheduleEntry {
-    /// The start.
+    /// Requested start.
     pub due: ScheduledStart,
-    /// Its run, or why there is none.
+    /// The submitted run, or the reason why none was submitted.
     pub run: Result<RunId, String>,
 }
 
 impl Schedule {
-    /// Whether a start would be refused, because a run is under way or about to start.
+    /// Returns whether the overlap policy would reject a start because a run is in progress or queued.
     pub fn would_reject(&self) -> bool {
         self.triggers.overlap == Overlap::Refuse && (self.current.is_some() || !self.due.is_empty())
     }
 
-    /// Whether its data is to be checked now.
+    /// Returns whether a data check should start now.
     pub fn is_check_due(&self, now_us: u64) -> bool {
         let is_due = self.triggers.data.as_ref().is_some_and(|data| {
             now_us
@@ -106,7 +106,7 @@ impl Schedule {
         is_due && !self.check.is_open && !self.would_reject()
     }
 
-    /// Why it has to pause, if it has failed too often.
+    /// Returns the pause reason if runs or data checks have reached the limit on consecutive failures.
     pub fn failure_limit_reason(&self) -> Option<String> {
         let limit = self.triggers.most_failures;
         if self.failures >= limit {
@@ -138,7 +138,7 @@ impl Schedule {
         })
     }
 
-    /// Adds to the history.
+    /// Appends a history entry, evicting the oldest if the history is full.
     pub fn record(&mut self, due: ScheduledStart, run: Result<RunId, String>) {
         if self.history.len() == MAX_HISTORY {
             self.history.pop_front();
@@ -146,7 +146,7 @@ impl Schedule {
         self.history.push_back(ScheduleEntry { due, run });
     }
 
-    /// The run for a start. `local_time` is its time in the schedule's zone, as RFC 3339.
+    /// Builds the run spec for a start. `local_time` is RFC 3339 in the schedule's time zone.
     pub fn run_spec(&self, local_time: &str) -> WorkloadSpec {
         let date = local_time.split('T').next().unwrap_or_default();
         let fill = |arg: &String| arg.replace("{date}", date).replace("{time}", local_time);
@@ -156,8 +156,7 @@ impl Schedule {
         }
     }
 
-    /// The run that takes the fingerprint of its data. It has the packages and secrets of the schedule's run, and no
-    /// devices.
+    /// Builds the spec of the data check run. It has the scheduled run's packages and secrets, but no GPUs.
     pub fn data_check_spec(&self, name: &str) -> Option<WorkloadSpec> {
         let address = &self.triggers.data.as_ref()?.address;
         let command = ["python", "-m", CHECK_MODULE, address];
@@ -180,12 +179,12 @@ fn pluralize(count: u32, noun: &str) -> String {
 /// Schedules by tenant and name.
 pub type Schedules = BTreeMap<TenantName, BTreeMap<ScheduleName, Schedule>>;
 
-/// Names a schedule.
+/// Unique identifier of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleKey {
-    /// The tenant that it belongs to.
+    /// Owning tenant.
     pub tenant: TenantName,
-    /// Its name there.
+    /// Name, unique within the tenant.
     pub name: ScheduleName,
 }
 
@@ -196,7 +195,7 @@ impl fmt::Display for ScheduleKey {
 }
 
 impl ScheduleKey {
-    /// The refusal for a schedule that does not exist.
+    /// Returns the not-found rejection for this schedule.
     pub fn not_found(&self) -> Rejection {
         let message = format!("tenant {} has no schedule {}", self.tenant, self.name);
         Rejection::new(RejectionKind::NotFound, message)

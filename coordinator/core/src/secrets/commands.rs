@@ -4,14 +4,14 @@ use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{SECRETS_LEVEL, TenantName};
 use serde::{Deserialize, Serialize};
 
-/// Store a secret of a tenant, or replace the one of its name.
+/// Creates or replaces a tenant's secret.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SetSecret {
     /// Tenant.
     pub tenant: TenantName,
-    /// Its name.
+    /// Secret name.
     pub name: String,
-    /// Its value, sealed by the coordinator that was told it.
+    /// Value, encrypted by the coordinator that received the request.
     pub sealed: Vec<u8>,
 }
 
@@ -34,7 +34,7 @@ impl CommandHandler for SetSecret {
 pub struct RemoveSecret {
     /// Tenant.
     pub tenant: TenantName,
-    /// Its name.
+    /// Secret name.
     pub name: String,
 }
 

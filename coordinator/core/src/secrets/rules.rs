@@ -1,25 +1,25 @@
-//! Secrets of tenants: set, removed, asked for by runs, and given to the members that run them.
+//! Stores tenant secrets, validates the secrets that runs request, and resolves them for ranks.
 
 use super::types::{MAX_SECRET_BYTES, SECRET_NAME_GRAMMAR, Secret, is_secret_name};
 use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{Epoch, NodeName, RankKey, RankPhase, TenantName};
 
-/// Of one tenant: far more than people keep in their heads.
+/// Maximum secrets per tenant.
 const MAX_SECRETS: usize = 256;
-/// Of one run.
+/// Maximum number of secrets that one run can request.
 pub const MAX_SECRETS_PER_RUN: usize = 64;
-/// What seals a value adds a few bytes.
+/// Maximum secret size plus the encryption overhead.
 const MAX_CIPHERTEXT_BYTES: usize = MAX_SECRET_BYTES + 64;
 
-/// What a member is given in secret.
+/// Secrets to deliver to one rank.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RankSecrets<'a> {
-    /// Where it runs, and where alone this may go.
+    /// The rank's node, which is the only one allowed to receive the secrets.
     pub node: &'a NodeName,
-    /// Whose they are.
+    /// Tenant that owns the secrets.
     pub tenant: &'a TenantName,
-    /// By name; one that was removed after the run had asked for it is absent.
+    /// Secrets by name. `None` if the secret was removed after the run was submitted.
     pub secrets: Vec<(&'a str, Option<&'a Secret>)>,
 }
 
@@ -59,7 +59,7 @@ impl State {
         Ok(vec![Event::SettingsChanged])
     }
 
-    /// Runs that wait for it fail when they start, and say so.
+    /// Removes a secret. Queued runs that need it fail at start with an explanatory error.
     pub(super) fn remove_secret(&mut self, tenant: &TenantName, name: &str) -> ApplyResult {
         self.check_secrets(&[name.to_owned()], tenant)?;
         if let Some(secrets) = self.secrets.get_mut(tenant) {
@@ -77,7 +77,7 @@ impl State {
         secrets.map(|(name, secret)| (name.as_str(), secret))
     }
 
-    /// Whether a run that is charged to this tenant may ask for these.
+    /// Checks that the tenant has all requested secrets and that their number is within the limit.
     pub(crate) fn check_secrets(
         &self,
         requested: &[String],
@@ -114,7 +114,7 @@ impl State {
         )))
     }
 
-    /// What a live member is given in secret; nothing for one that has ended or is of another epoch.
+    /// Returns the secrets of a live rank, or `None` if the rank has ended or the epoch does not match.
     pub fn rank_secrets(&self, key: RankKey, epoch: Epoch) -> Option<RankSecrets<'_>> {
         let run = self.runs.get(&key.run)?;
         let attempt = run.last_attempt()?;

@@ -1,17 +1,17 @@
-//! Secrets of tenants: what a run may read, and nobody may see.
+//! Tenant secrets: values that runs can read but users cannot display.
 
 use platform_spec::TenantName;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The longest value: a certificate with its chain, a service account's key file.
+/// Maximum size of a value. Fits a certificate chain or a service account key file.
 pub const MAX_SECRET_BYTES: usize = 32 * 1024;
 
-/// The grammar of a secret's name, in words.
+/// Description of valid secret names, for error messages.
 pub const SECRET_NAME_GRAMMAR: &str =
     "1 to 128 letters, digits, '_', '-' or '.', beginning with a letter";
 
-/// Whether `text` may name a secret: it is the name of a file, and often that of a variable.
+/// Returns whether `text` is a valid secret name. Names are used for files and environment variables.
 pub fn is_secret_name(text: &str) -> bool {
     let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-.".contains(byte);
     let bytes = text.as_bytes();
@@ -20,19 +20,18 @@ pub fn is_secret_name(text: &str) -> bool {
         && bytes.iter().all(is_allowed)
 }
 
-/// A secret as the state keeps it.
+/// A stored secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret {
-    /// Its value, which coordinators of this cluster alone can open: their key is no part of the state, nor of what
-    /// is saved of it.
+    /// Encrypted value. Only this cluster's coordinators have the key; it is not in the state or in snapshots.
     pub sealed: Vec<u8>,
-    /// When it was set.
+    /// Time of the last update.
     pub set_us: u64,
-    /// Who set it, as the actor of an entry.
+    /// Actor of the last update.
     pub set_by: String,
 }
 
-/// By tenant and name.
+/// Secrets by tenant and name.
 pub(crate) type Secrets = BTreeMap<TenantName, BTreeMap<String, Secret>>;
 
 #[cfg(test)]

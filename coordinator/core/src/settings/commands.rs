@@ -15,10 +15,10 @@ pub struct SetPool {
     pub pool: PoolName,
     /// New description.
     pub description: Option<String>,
-    /// How a tenant's waiting runs of one priority are ordered; absent: as before.
+    /// Order of a tenant's queued runs within one priority. `None` leaves it unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order: Option<PoolOrder>,
-    /// How long a run may wait before it goes first whatever the order; absent: as before.
+    /// Wait time after which a run moves to the front regardless of the order. `None` leaves it unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub age_bound_ms: Option<u64>,
     /// `Some(true)`: must exist already; `Some(false)`: must not.
@@ -42,7 +42,7 @@ impl CommandHandler for SetPool {
     }
 }
 
-/// Replace the policy; its `version` must be the one in force.
+/// Replaces the policy. The `version` field must match the current version.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SetPolicy {
     /// New policy.
@@ -74,7 +74,7 @@ impl CommandHandler for SetPolicy {
     }
 
     fn record(&self, state: &State) -> Record {
-        // A zone has hundreds of offsets. Its name and their number say what changed.
+        // A time zone has hundreds of offsets, so audit only its name and their count.
         let [before, after] = [state.policy(), &*self.policy].map(|policy| {
             let mut policy = policy.clone();
             let offsets = std::mem::take(&mut policy.time_zone.offsets);

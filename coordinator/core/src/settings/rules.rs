@@ -10,20 +10,15 @@ use platform_spec::{Policy, Pool, ScheduledPrice, is_name};
 use std::collections::BTreeMap;
 
 const MAX_DESCRIPTION_BYTES: usize = 500;
-/// A day: a run that may hold borrowed devices for longer than that has taken them.
+/// Longer protection from preemption would make borrowed GPUs effectively unreclaimable.
 const MAX_MINIMUM_RUN_MS: u64 = 24 * 3_600 * 1000;
-/// 30 days: a run that waits for longer than that is not helped by devices that are kept.
 const MAX_RESERVATION_AFTER_MS: u64 = 30 * 24 * 3_600 * 1000;
-/// A year: what was used before that is history.
 const MAX_HALF_LIFE_MS: u64 = 365 * 24 * 3_600 * 1000;
-/// What is forgotten within a minute is not remembered.
 const MIN_HALF_LIFE_MS: u64 = 60 * 1000;
-/// A day: a run that waits longer is submitted again.
 const MAX_RETRY_WAIT_MS: u64 = 24 * 3_600 * 1000;
-/// Taken for the smallest device while none has joined: the largest of today have 288 GB.
+/// Device memory assumed until a device has joined. The largest current GPUs have 288 GB.
 const MAX_DEVICE_MIB: u64 = 288 * 1024;
 
-/// An order that lets a run wait for longer than a year has no bound.
 const MAX_AGE_BOUND_MS: u64 = 365 * 24 * 3_600 * 1000;
 const MIN_AGE_BOUND_MS: u64 = 1000;
 
@@ -93,8 +88,7 @@ impl State {
         Ok(vec![Event::SettingsChanged])
     }
 
-    /// Whether a policy may take the place of the one in force, with its prices to come in order; the same check answers a
-    /// dry run.
+    /// Validates a new policy and returns its scheduled prices, sorted. Also used for dry runs.
     pub fn check_policy(&self, policy: &Policy) -> Result<Vec<ScheduledPrice>, Rejection> {
         if policy.version != self.policy.version {
             return Err(Rejection::new(
@@ -191,7 +185,7 @@ impl State {
         Ok(scheduled_prices)
     }
 
-    /// A reserve leaves at least half of the smallest device. One that is in force stays, whatever joined since.
+    /// Checks that the reserve is at most half of the smallest device. The current value is always accepted.
     fn check_gpu_memory_reserve(&self, reserve_mib: u64) -> Result<(), Rejection> {
         let node_types = self.node_types().values().flat_map(BTreeMap::keys);
         let smallest_mib = node_types

@@ -1,4 +1,4 @@
-//! Commands for single sign-on: settings, logins, renewals and the end of a person's access.
+//! SSO commands: settings, logins, renewals and access revocation.
 
 use super::types::Profile;
 use crate::audit::{Record, changes};
@@ -6,14 +6,14 @@ use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{PEOPLE_LEVEL, SignOnSettings, UserName};
 use serde::{Deserialize, Serialize};
 
-/// Set the provider and the mapping of groups, or turn sign-on off.
+/// Sets the identity provider and the group mapping, or disables SSO.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SetSso {
-    /// The version of the policy that was read. These settings count as part of it.
+    /// Expected policy version. SSO settings are versioned with the policy.
     pub policy_version: u64,
-    /// The new settings. Absent: off.
+    /// New settings, or `None` to disable SSO.
     pub settings: Option<Box<SignOnSettings>>,
-    /// The client secret, sealed. Absent: the client has none.
+    /// Encrypted client secret, if the client has one.
     pub sealed_secret: Option<Vec<u8>>,
 }
 
@@ -39,20 +39,20 @@ impl CommandHandler for SetSso {
     }
 }
 
-/// The provider has authenticated a person, who gets a token.
+/// Issues a token to a user whom the identity provider has authenticated.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SsoLogin {
-    /// The provider.
+    /// Issuer URL of the provider.
     pub issuer: String,
-    /// What it says about the person.
+    /// User profile from the provider.
     pub profile: Box<Profile>,
     /// The user name for a new account.
     pub suggested_name: String,
-    /// The refresh token, sealed.
+    /// Encrypted refresh token.
     pub sealed_refresh: Option<Vec<u8>>,
     /// Id of the new token.
     pub token: String,
-    /// BLAKE3 of its secret, hex.
+    /// Hex-encoded BLAKE3 hash of the token's secret.
     pub hash: String,
 }
 
@@ -77,7 +77,7 @@ impl CommandHandler for SsoLogin {
     }
 }
 
-/// The tenant and role that a profile gives, and the group that gives them.
+/// Builds the audit record with the profile's matching group and the tenant and role that it maps to.
 fn access_record(state: &State, profile: &Profile) -> Record {
     let settings = state.sso_settings().ok();
     match settings.and_then(|settings| settings.rule_for(&profile.groups)) {
@@ -89,16 +89,16 @@ fn access_record(state: &State, profile: &Profile) -> Record {
     }
 }
 
-/// The leader has asked the provider about a person again.
+/// Records the result of refreshing an account with the identity provider.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RenewAccount {
-    /// The person.
+    /// Account to renew.
     pub user: UserName,
-    /// The account's last confirmation when the leader asked. The command is refused if there is a newer one.
+    /// The account's `confirmed_us` when the refresh began. The command is rejected if it has changed.
     pub confirmed_us: u64,
-    /// What the provider says now. Absent: it has replaced the refresh token and then failed, so no token is extended.
+    /// Current profile. `None` if the provider rotated the refresh token and then failed; no token is extended.
     pub profile: Option<Box<Profile>>,
-    /// The refresh token that replaces the old one, sealed.
+    /// Encrypted new refresh token, if the provider rotated it.
     pub sealed_refresh: Option<Vec<u8>>,
 }
 
@@ -121,12 +121,12 @@ impl CommandHandler for RenewAccount {
     }
 }
 
-/// End the access of a person who has signed on: the provider has refused them, or an administrator says so.
+/// Revokes an SSO user's access, after a rejection by the provider or at an administrator's request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct EndAccess {
-    /// The person.
+    /// Account to deactivate.
     pub user: UserName,
-    /// As in [`RenewAccount`]. Absent: whenever they were last confirmed.
+    /// Expected confirmation time, as in [`RenewAccount`]. `None` skips the check.
     pub confirmed_us: Option<u64>,
     /// The provider's reason.
     pub reason: Option<String>,
@@ -150,12 +150,12 @@ impl CommandHandler for EndAccess {
     }
 }
 
-/// Let a subject of the provider sign on under a user name, also under one that is in use.
+/// Links an OIDC subject to a user name, which may already be in use.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LinkAccount {
-    /// The name.
+    /// User name to assign.
     pub user: UserName,
-    /// The provider's id of the person.
+    /// The user's id at the provider.
     pub subject: String,
 }
 

@@ -1,7 +1,7 @@
-//! Accounts of people who sign on through the provider, and how their tokens follow what the provider says.
+//! SSO accounts, and keeping their tokens in sync with the identity provider.
 //!
-//! The user name of an account is unique across tenants, because a change of groups can move its owner to any tenant.
-//! So every token with that name belongs to the account, and ends with its access.
+//! An account's user name is unique across tenants, because a group change can move the user to any tenant. Every token
+//! with that name therefore belongs to the account and is revoked when the account loses access.
 
 use super::commands::{LinkAccount, RenewAccount, SetSso, SsoLogin};
 use super::types::{Account, Profile};
@@ -12,21 +12,21 @@ use platform_spec::{Role, SignOnSettings, TenantName, UserName, without_tenant};
 use std::collections::{BTreeMap, BTreeSet};
 
 const DAY_US: u64 = 24 * 3_600 * 1_000_000;
-/// After this a person signs on again, so that a token on a forgotten machine does not live for ever.
+/// Maximum session lifetime, so that a token on a forgotten machine eventually expires.
 const SESSION_TTL_US: u64 = 30 * DAY_US;
-/// How long schedules and runs keep the role of an owner whom the provider has neither confirmed nor refused. Other users'
-/// tokens last as long by default.
+/// How long schedules and runs keep their owner's role while the provider neither confirms nor rejects the owner.
+/// Matches the default lifetime of non-SSO tokens.
 const UNCONFIRMED_TTL_US: u64 = 90 * DAY_US;
-/// Tokens from sign-ons that one person holds at a time. A further sign-on removes the oldest.
+/// Maximum SSO sessions per user. A further login evicts the oldest.
 const MAX_SESSIONS: usize = 50;
 const MAX_GROUP_RULES: usize = 1_000;
-/// OpenID Connect allows no longer subject, and no provider has longer names of groups or claims.
+/// The OpenID Connect limit for subjects. Also sufficient for group and claim names.
 const MAX_NAME_BYTES: usize = 255;
 const MIN_TOKEN_TTL_MS: u64 = 2_000;
 const MAX_TOKEN_TTL_MS: u64 = 24 * 3_600 * 1000;
 
 impl Account {
-    /// Whether the person's access includes what this token allows.
+    /// Returns whether the account has all permissions that the token grants.
     fn covers(&self, token: &Token) -> bool {
         let in_tenant = self.tenant == token.tenant || self.role == Role::PlatformAdmin;
         let required = match token.role {
@@ -57,7 +57,7 @@ fn conflict(message: String) -> Rejection {
 }
 
 impl State {
-    /// Everybody who has signed on, by user name.
+    /// Iterates over all SSO accounts, ordered by user name.
     pub fn accounts(&self) -> impl Iterator<Item = &Account> {
         self.directory.accounts.values()
     }
@@ -73,7 +73,7 @@ impl State {
         })
     }
 
-    /// The settings of sign-on, unless it is off.
+    /// Returns the SSO settings, or a rejection if SSO is disabled.
     pub fn sso_settings(&self) -> Result<&SignOnSettings, Rejection> {
         self.directory.settings.as_ref().ok_or_else(|| {
             conflict("single sign-on is not configured".to_owned())
@@ -81,22 +81,22 @@ impl State {
         })
     }
 
-    /// The client secret, sealed.
+    /// Returns the encrypted OIDC client secret.
     pub fn encrypted_client_secret(&self) -> Option<&[u8]> {
         self.directory.sealed_secret.as_deref()
     }
 
-    /// When the token with this id was last used, as far as the log knows.
+    /// Returns the last use of the token with this id that was recorded in the log.
     pub fn last_use_us(&self, token: &str) -> Option<u64> {
         self.token_uses.get(token).copied()
     }
 
-    /// The role of a user in a tenant, for what acts in their name while they are absent: runs and schedules.
+    /// Returns a user's role in a tenant, for runs and schedules that act on the user's behalf.
     pub fn role_of(&self, user: &UserName, tenant: &TenantName, now_us: u64) -> Option<Role> {
         self.role_with_filter(user, tenant, now_us, &|token| self.is_valid(token, now_us))
     }
 
-    /// The role of a user by their account, or else by those of their tokens that `counts` accepts.
+    /// Returns the role of the user's SSO account, or else the highest role among the tokens that pass `accept`.
     pub(crate) fn role_with_filter(
         &self,
         user: &UserName,
@@ -104,7 +104,7 @@ impl State {
         now_us: u64,
         accept: &dyn Fn(&Token) -> bool,
     ) -> Option<Role> {
-        // The account decides and not its tokens, which are short and expire while the provider is unreachable.
+        // Use the account, not its tokens: they are short-lived and expire while the provider is unreachable.
         if let Some(account) = self.directory.accounts.get(user) {
             let is_current = now_us < account.confirmed_us.saturating_add(UNCONFIRMED_TTL_US);
             let in_tenant = account.tenant == *tenant || account.role == Role::PlatformAdmin;
@@ -131,10 +131,10 @@ impl State {
         tokens.filter(move |token| token.user == *user && token.role.is_user_role())
     }
 
-    /// Refuses a token in the name of an account that would allow more than the provider's groups do.
+    /// Rejects a token for an SSO user that grants more than the user's groups do.
     pub(crate) fn check_account_token(&self, token: &Token) -> Result<(), Rejection> {
         let user = &token.user;
-        // The token in the coordinator's own folder has no end. It is the way in when sign-on is broken.
+        // The token in the coordinator's data folder never expires. It provides access when SSO is broken.
         if !token.role.is_user_role() || token.expires_us.is_none() {
             return Ok(());
         }
@@ -150,7 +150,7 @@ impl State {
         })
     }
 
-    /// Whether the settings may be changed like this. A dry run uses the same check.
+    /// Validates a change to the SSO settings. Also used for dry runs.
     pub fn check_sso(&self, change: &SetSso) -> Result<(), Rejection> {
         ensure(change.policy_version == self.policy.version, || {
             conflict(format!(
@@ -213,7 +213,7 @@ impl State {
         Ok(vec![Event::SettingsChanged])
     }
 
-    /// The user name for a subject: the one that they have, or else the one that the provider suggests, if it is free.
+    /// Returns the subject's existing user name, or the suggested name if it is available.
     pub(super) fn sso_user_name(
         &self,
         subject: &str,
@@ -279,7 +279,7 @@ impl State {
         if login.sealed_refresh.is_some() {
             account.sealed_refresh.clone_from(&login.sealed_refresh);
         }
-        // Remove ended tokens, or the state would grow with every sign-on.
+        // Remove expired and revoked tokens, or the state would grow with every login.
         let oldest = account.sessions.iter().min_by_key(|(_, end_us)| **end_us);
         let evicted = oldest.filter(|_| account.sessions.len() >= MAX_SESSIONS);
         let evicted = evicted.map(|(hash, _)| hash.clone());
@@ -309,7 +309,7 @@ impl State {
         Ok(vec![Event::SettingsChanged])
     }
 
-    /// The account, unless it has changed since the leader read it to ask the provider.
+    /// Returns the account if it has not changed since the leader read it for the refresh.
     fn account_if_unchanged(
         &mut self,
         user: &UserName,
@@ -344,7 +344,7 @@ impl State {
         Ok(vec![Event::SettingsChanged])
     }
 
-    /// Whether a name may be assigned to a subject. A dry run uses the same check.
+    /// Validates linking a user name to a subject. Also used for dry runs.
     pub fn check_link(&self, link: &LinkAccount) -> Result<(), Rejection> {
         let LinkAccount { user, subject } = link;
         self.sso_settings()?;
@@ -380,7 +380,7 @@ impl State {
         Ok(vec![Event::SettingsChanged])
     }
 
-    /// Derives tenant and role of an account from its groups, and brings its tokens and invitations in line with them.
+    /// Derives an account's tenant and role from its groups, and updates its tokens and invitations to match.
     fn sync_tokens(&mut self, user: &UserName) {
         let Some(account) = self.directory.accounts.get_mut(user) else {
             return;
@@ -398,7 +398,8 @@ impl State {
                 (token.tenant, token.role) = (account.tenant.clone(), account.role);
                 token.expires_us = Some(valid_until_us.min(*end_us));
             } else if token.role == Role::Invitation {
-                // Whoever made an invitation could come back by it. A tenant's administrator invites to tenants below, too.
+                // A user could regain access through their own invitation. Tenant admins may also invite to
+                // subtenants.
                 let is_creator = token.created_by.as_deref().map(without_tenant) == Some(&actor);
                 let below = || self.tenants.descendants(&account.tenant);
                 let administers = account.active && account.role == Role::TenantAdmin;

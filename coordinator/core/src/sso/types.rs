@@ -1,13 +1,13 @@
-//! Sign-on through an OpenID Connect provider: its settings, and the accounts of the people who have used it.
+//! Settings and accounts for single sign-on with an OpenID Connect provider.
 
 use platform_spec::{Role, SignOnSettings, TenantName, UserName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What the provider says about a person.
+/// User attributes reported by the identity provider.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Profile {
-    /// The provider's permanent id of the person.
+    /// The user's stable id at the provider.
     pub subject: String,
     /// E-mail address.
     pub email: Option<String>,
@@ -17,14 +17,14 @@ pub struct Profile {
     pub groups: BTreeSet<String>,
 }
 
-/// A person who has signed on. An account is never removed, so that its user name is never given to somebody else.
+/// An SSO user. Accounts are never removed, so that user names are never reused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
-    /// User name. Nobody else has it, in any tenant.
+    /// User name, unique across all tenants.
     pub user: UserName,
-    /// The provider that knows the person.
+    /// Issuer URL of the user's identity provider.
     pub issuer: String,
-    /// The provider's permanent id of the person.
+    /// The user's stable id at the provider.
     pub subject: String,
     /// E-mail address.
     pub email: Option<String>,
@@ -36,22 +36,22 @@ pub struct Account {
     pub tenant: TenantName,
     /// Current role, or the last one of an inactive account.
     pub role: Role,
-    /// First sign-on.
+    /// Time of the first login.
     pub first_us: u64,
-    /// Latest sign-on. Renewals do not count.
+    /// Time of the latest login, excluding renewals.
     pub last_us: u64,
-    /// When the provider last confirmed the person, by a sign-on or a renewal.
+    /// Time when the provider last confirmed the user, at login or renewal.
     pub confirmed_us: u64,
-    /// Whether the person has access. It ends when the provider refuses them, or no group of theirs is mapped.
+    /// Whether the user has access. Cleared when the provider rejects them or none of their groups is mapped.
     pub active: bool,
-    /// The newest refresh token, sealed.
+    /// Latest refresh token, encrypted.
     pub sealed_refresh: Option<Vec<u8>>,
-    /// For each token that a sign-on has created, by the hash of its secret: the time beyond which it is not renewed.
+    /// Renewal deadline of each login token, keyed by the hash of its secret.
     pub sessions: BTreeMap<String, u64>,
 }
 
 impl Account {
-    /// Takes tenant and role from the mapping, or ends the access if the settings give none.
+    /// Sets the tenant and role from the group mapping, or deactivates the account if no rule matches.
     pub fn apply_mapping(&mut self, settings: Option<&SignOnSettings>) {
         let settings = settings.filter(|settings| settings.issuer == self.issuer);
         match settings.and_then(|settings| settings.rule_for(&self.groups)) {
@@ -63,13 +63,13 @@ impl Account {
     }
 }
 
-/// What the state stores for sign-on.
+/// Stored SSO state.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(crate) struct SsoDirectory {
     pub(super) settings: Option<SignOnSettings>,
     pub(super) sealed_secret: Option<Vec<u8>>,
     pub(super) accounts: BTreeMap<UserName, Account>,
-    /// Names that an administrator has reserved for subjects who have not signed on yet.
+    /// User names that an administrator has reserved for subjects that have not logged in yet.
     pub(super) links: BTreeMap<UserName, String>,
 }
 

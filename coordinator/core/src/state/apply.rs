@@ -6,8 +6,7 @@ use crate::audit::{self, legacy};
 use crate::commands::Entry;
 use platform_spec::without_tenant;
 
-/// How long a repeated idempotency key gives the first answer: a client retries for minutes, an
-/// offline one for hours.
+/// How long responses are cached by idempotency key. An offline client may retry for hours.
 pub const IDEMPOTENCY_WINDOW_US: u64 = 24 * 3_600 * 1_000_000;
 
 impl State {
@@ -25,7 +24,7 @@ impl State {
             Some(format!("{actor}\n{key}"))
         };
         let key = key_of(&entry.actor);
-        // What was asked first before actors named their tenant was answered under the shorter name.
+        // Responses cached before actors included their tenant are keyed by the actor without it.
         let mut keys = [key.clone(), key_of(without_tenant(&entry.actor))]
             .into_iter()
             .flatten();

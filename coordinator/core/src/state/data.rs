@@ -28,27 +28,24 @@ use platform_spec::{
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Everything whose loss or doubling would cost a GPU, money or an audit entry.
+/// The replicated state: all data whose loss or duplication would corrupt GPU allocation, billing or auditing.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct State {
     /// Log index of the last entry applied.
     pub(crate) index: u64,
-    /// Time of the last entry applied; it never goes back.
+    /// Time of the last applied entry. Monotonic.
     pub(crate) time_us: u64,
-    /// Id that the next run gets.
     pub(crate) next_run: u64,
-    /// Epoch that the next attempt gets.
     pub(crate) next_epoch: u64,
-    /// Feature level by whose rules entries are applied.
+    /// Feature level that determines how entries are applied.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) rules: u32,
-    /// Settings of the whole platform.
     pub(crate) policy: Policy,
     pub(crate) pools: BTreeMap<PoolName, Pool>,
     pub(crate) tenants: TenantTree,
     pub(crate) nodes: BTreeMap<NodeName, Node>,
-    /// Every run, ended ones too.
+    /// All runs, including ended ones.
     pub(crate) runs: BTreeMap<RunId, Run>,
     /// Runs that have not ended.
     pub(crate) live: BTreeSet<RunId>,
@@ -56,10 +53,10 @@ pub struct State {
     pub(crate) budgets: Budgets,
     #[serde(default, skip_serializing_if = "FinanceHistory::is_empty")]
     pub(crate) finance_history: FinanceHistory,
-    /// How long ended runs took, by which the duration of others is estimated.
+    /// Durations of ended runs, used to predict the duration of new ones.
     #[serde(default, skip_serializing_if = "RunHistory::is_empty")]
     pub(crate) history: RunHistory,
-    /// What each tenant used lately, which counts for its place beyond quota.
+    /// Recent usage per tenant, which determines the fair-share order beyond quota.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) recent: fair_share::RecentUseByPool,
     #[serde(default)]
@@ -74,16 +71,14 @@ pub struct State {
     pub(crate) notifications: Notifications,
     /// Tokens by the hash of their secret.
     pub(crate) tokens: BTreeMap<String, Token>,
-    /// When each token was last used, by its id.
+    /// Time of last use, by token id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) token_uses: BTreeMap<String, u64>,
-    /// The sign-on provider, and the people who have signed on.
     #[serde(default, skip_serializing_if = "SsoDirectory::is_empty")]
     pub(crate) directory: SsoDirectory,
-    /// Sealed secrets of tenants.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) secrets: Secrets,
-    /// Coordinators, join tokens and the credentials of both.
+    /// Coordinators, join tokens and credentials.
     #[serde(default)]
     pub(crate) cluster: Cluster,
     /// The agent to which each node's name is bound.
@@ -91,7 +86,7 @@ pub struct State {
     pub(crate) agents: BTreeMap<NodeName, BoundAgent>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) deployments: BTreeMap<ModelName, Deployment>,
-    /// The last version number that each model has got.
+    /// Latest version number assigned to each model.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) models: BTreeMap<ModelName, ModelVersionCounter>,
     /// Log index at which the routes of served models last changed.
@@ -102,15 +97,15 @@ pub struct State {
     pub(crate) roster: Roster,
     /// Records that the tracking store has not acknowledged yet, oldest first.
     pub(crate) outbox: VecDeque<OutboxRecord>,
-    /// Number of the newest outbox record.
+    /// Sequence number of the newest outbox record.
     pub(crate) outbox_sequence: u64,
-    /// Number of the newest audit entry.
+    /// Sequence number of the newest audit entry.
     pub(crate) audit_sequence: u64,
-    /// Hash of the newest audit entry, which the next one continues.
+    /// Head of the audit hash chain.
     pub(crate) audit_head: String,
-    /// Answers to commands with an idempotency key.
+    /// Cached responses by actor and idempotency key.
     pub(crate) answered: BTreeMap<String, Vec<Event>>,
-    /// When each answer was given, oldest first.
+    /// Insertion time and key of each cached response, oldest first.
     pub(crate) answered_order: VecDeque<(u64, String)>,
     /// Not stored: computed from the fields above.
     #[serde(skip)]
@@ -173,7 +168,7 @@ impl Serialize for State {
 }
 
 impl<'de> Deserialize<'de> for State {
-    /// Reads what is stored, then computes what is derived from it.
+    /// Decodes the stored fields, then rebuilds the derived indexes.
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut state = Self::deserialize(deserializer)?;
         state.reindex();
@@ -191,12 +186,12 @@ impl State {
         self.index
     }
 
-    /// Time of the last entry applied: never goes back.
+    /// Time of the last applied entry. Monotonic.
     pub fn time_us(&self) -> u64 {
         self.time_us
     }
 
-    /// Policy in force.
+    /// Current policy.
     pub fn policy(&self) -> &Policy {
         &self.policy
     }
@@ -216,7 +211,7 @@ impl State {
         &self.nodes
     }
 
-    /// Every run, ended ones too.
+    /// All runs, including ended ones.
     pub fn runs(&self) -> &BTreeMap<RunId, Run> {
         &self.runs
     }
@@ -226,12 +221,12 @@ impl State {
         &self.live
     }
 
-    /// The runs that wait, by pool and tenant.
+    /// Queued runs by pool and tenant.
     pub fn queues(&self) -> &Queues {
         &self.derived.queues
     }
 
-    /// What ended runs took.
+    /// Durations of ended runs.
     pub fn history(&self) -> &RunHistory {
         &self.history
     }
@@ -244,7 +239,7 @@ impl State {
             .filter_map(|id| self.runs.get(id))
     }
 
-    /// Waiting runs for which others were stopped, first submitted first.
+    /// Queued runs that have preempted other runs, in submission order.
     pub fn preemptors(&self) -> impl Iterator<Item = &Run> {
         self.derived
             .preemptors
@@ -252,7 +247,7 @@ impl State {
             .filter_map(|id| self.runs.get(id))
     }
 
-    /// Runs whose last attempt is alive and told to stop.
+    /// Active runs that have been asked to stop.
     pub fn stopping_runs(&self) -> impl Iterator<Item = &Run> {
         self.derived
             .stopping
@@ -260,7 +255,7 @@ impl State {
             .filter_map(|id| self.runs.get(id))
     }
 
-    /// Runs of a pool that may be preempted and that nobody has told to stop.
+    /// Preemptible runs in a pool that are not already stopping.
     pub fn preemptible_runs(
         &self,
         pool: &PoolName,
@@ -268,8 +263,7 @@ impl State {
         self.derived.preemptible.get(pool)
     }
 
-    /// A copy to try things on: without what is over, what is answered and what is on its way to the
-    /// books, so that it is as small as what can still change.
+    /// Returns a small copy for simulations. It omits ended runs, cached responses and the outbox.
     pub fn live_copy(&self) -> Self {
         Self {
             runs: self
@@ -319,7 +313,7 @@ impl State {
         &self.outbox
     }
 
-    /// Sequence of the newest outbox record ever made.
+    /// Sequence number of the newest outbox record, acknowledged or not.
     pub fn outbox_sequence(&self) -> u64 {
         self.outbox_sequence
     }
@@ -334,7 +328,7 @@ impl State {
         Epoch(self.next_epoch - 1)
     }
 
-    /// What admission may look at, for a tenant.
+    /// Returns the inputs for admitting a tenant's runs, or a rejection if the tenant does not exist.
     pub fn admission_context(
         &self,
         tenant: &TenantName,
@@ -363,9 +357,9 @@ impl State {
         })
     }
 
-    /// BLAKE3 of the whole state: equal on every replica at the same index (I11).
+    /// Returns the BLAKE3 hash of the state, which is equal on all replicas at the same index (invariant I11).
     pub fn digest(&self) -> [u8; 32] {
-        // Gathered first: the encoder writes a few bytes at a time, for each of which the hasher has a price.
+        // Buffer the encoder's many small writes, because each hasher update has a fixed cost.
         let mut writer = std::io::BufWriter::with_capacity(64 * 1024, blake3::Hasher::new());
         self.write(&mut writer)
             .expect("the state is always serializable");
@@ -384,11 +378,11 @@ impl State {
         rmp_serde::encode::write_named(writer, self)
     }
 
-    /// Reads what [`State::write`] wrote.
+    /// Decodes a state written by [`State::write`].
     ///
     /// # Errors
     ///
-    /// The input is not a state, or is truncated.
+    /// Fails if the input is invalid or truncated.
     #[inline(never)]
     pub fn read(reader: &mut dyn std::io::Read) -> Result<Self, rmp_serde::decode::Error> {
         rmp_serde::from_read(reader)

@@ -1,6 +1,4 @@
-//! What is derived from the runs (and from the nodes) and kept beside them, so that a plan
-//! never scans: the queues, which runs are active, stopping or owed a place, what each tenant holds, and who
-//! ran what last. Not stored in a snapshot.
+//! Indexes derived from runs and nodes, so that scheduling needs no full scan. Not stored in snapshots.
 
 use crate::arrays::ArrayProgress;
 use crate::dependencies::Dependents;
@@ -12,11 +10,10 @@ use crate::runs::Run;
 use platform_spec::{ArrayId, PoolName, RunId, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Runs that may be preempted and that nobody has told to stop, by pool and tenant, each with its
-/// priority before its id: the lowest first.
+/// Preemptible runs that are not already stopping, by pool and tenant, sorted by ascending priority and id.
 pub type PreemptibleRuns = BTreeMap<PoolName, BTreeMap<TenantName, BTreeSet<(i32, RunId)>>>;
 
-/// A run has started, or has been told to stop or ended.
+/// Adds a run to the index when it starts, or removes it when it begins stopping or ends.
 pub(crate) fn index_preemptible(preemptible: &mut PreemptibleRuns, run: &Run, is_added: bool) {
     let Some(pool) = run.last_pool().filter(|_| run.spec.preemptible) else {
         return;
@@ -41,36 +38,36 @@ pub(crate) fn index_preemptible(preemptible: &mut PreemptibleRuns, run: &Run, is
     }
 }
 
-/// What [`State`] computes from its facts and updates with every entry, so that admission and plans need no scan.
-/// [`super::State::violations`] compares it with a fresh computation.
+/// Indexes that [`State`] updates with every entry, so that admission and scheduling need no full scan.
+/// [`super::State::violations`] compares them with a rebuilt copy.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct DerivedIndexes {
-    /// What there is and what is free, by pool.
+    /// Total and free resources by pool.
     pub capacity: Capacity,
-    /// Runs that wait, by pool and tenant.
+    /// Queued runs by pool and tenant.
     pub queues: Queues,
-    /// Runs to which something happens at a known time.
+    /// Pending run timers, such as retry backoffs and start deadlines.
     pub timers: Timers,
     /// Runs whose last attempt is alive.
     pub active: BTreeSet<RunId>,
-    /// Runs that may be preempted and have not been told to stop.
+    /// Preemptible runs that are not already stopping.
     pub preemptible: PreemptibleRuns,
-    /// Runs whose last attempt is alive and has been told to stop.
+    /// Active runs that have been asked to stop.
     pub stopping: BTreeSet<RunId>,
-    /// Waiting runs for which others were stopped.
+    /// Queued runs that have preempted other runs.
     pub preemptors: BTreeSet<RunId>,
-    /// Which nodes hold an image, and where each package ran last.
+    /// Nodes that have each image cached, and the node on which each package last ran.
     pub locality: Locality,
-    /// Thousandths of devices that each tenant holds, by pool, with those of the tenants below it.
+    /// Milli-GPUs allocated to each tenant and its descendants, by pool.
     pub used_milli: BTreeMap<TenantName, BTreeMap<PoolName, u64>>,
-    /// The part of it that runs hold which have been told to stop.
+    /// Portion of `used_milli` allocated to stopping runs.
     pub stopping_milli: BTreeMap<TenantName, BTreeMap<PoolName, u64>>,
-    /// The same by device model, in pools where a quota names a model.
+    /// Usage by GPU model, for pools that have per-model quotas.
     pub model_use: ModelUse,
-    /// Runs that start only after others have ended.
+    /// Runs that wait for dependencies.
     pub dependents: Dependents,
-    /// GPU memory that the runs of each model hold, where the policy caps the sum.
+    /// Total GPU memory allocated to each model's runs, where the policy caps that total.
     pub memory_sums_mib: BTreeMap<String, u64>,
-    /// Elements of each array, by what they are doing.
+    /// Elements of each array, grouped by phase.
     pub array_progress: BTreeMap<ArrayId, ArrayProgress>,
 }

@@ -1,54 +1,54 @@
-//! What happened when a command was applied.
+//! Events produced by applying commands.
 
 use coordinator_admission::Rejection;
 use platform_spec::{ArrayId, ModelName, NodeName, RankKey, RunId};
 use serde::{Deserialize, Serialize};
 
-/// What happened.
+/// An effect of applying a command.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Event {
-    /// Nothing was changed, and why.
+    /// The command was rejected and changed nothing.
     Rejected {
-        /// Why.
+        /// Reason for the rejection.
         refusal: Rejection,
     },
-    /// A run waits for others to end before it is queued.
+    /// A run is held until its dependencies end.
     RunHeld {
         /// Run.
         run: RunId,
-        /// Guardrails that warn.
+        /// Admission warnings.
         warnings: Vec<String>,
     },
-    /// A run waits in the queue.
+    /// A run was queued.
     RunQueued {
         /// Run.
         run: RunId,
-        /// It has waited before: its last attempt did not end it.
+        /// Whether the run was requeued after an earlier attempt.
         again: bool,
-        /// Guardrails that warn.
+        /// Admission warnings.
         warnings: Vec<String>,
     },
-    /// The elements of an array are queued, or held.
+    /// An array was submitted. Its elements are queued or held.
     ArraySubmitted {
         /// Array.
         array: ArrayId,
-        /// Guardrails that warn.
+        /// Admission warnings.
         warnings: Vec<String>,
     },
-    /// Elements of an array were queued, or ended, all at once.
+    /// Elements of an array were queued or ended in bulk.
     ArrayChanged {
         /// Array.
         array: ArrayId,
     },
-    /// A pipeline has the run of a step.
+    /// A pipeline step was resolved to a new or cached run.
     StepTaken {
         /// The step's run.
         run: RunId,
-        /// Whether the pipeline did not have it before.
+        /// Whether the step is new to this pipeline.
         is_new: bool,
     },
-    /// A pipeline has recorded what became of a model.
+    /// A pipeline recorded its deployment decision for a model.
     ModelDecided {
         /// The pipeline's run.
         pipeline: RunId,
@@ -62,42 +62,42 @@ pub enum Event {
     ChangeAudited,
     /// A schedule was changed or triggered.
     ScheduleChanged,
-    /// A channel of notifications, its queue or their settings changed.
+    /// A notification channel, its queue or the notification settings changed.
     NotificationsChanged,
-    /// A run holds devices.
+    /// A run was allocated devices.
     RunPlaced {
         /// Run.
         run: RunId,
     },
-    /// A proposed placement no longer held.
+    /// A proposed placement was no longer valid.
     PlacementRefused {
         /// Run.
         run: RunId,
-        /// Why.
+        /// Reason for the rejection.
         reason: String,
     },
-    /// A proposed preemption no longer held.
+    /// A proposed preemption was no longer valid.
     PreemptionRefused {
-        /// The run that goes on.
+        /// Proposed victim, which keeps running.
         run: RunId,
-        /// Why.
+        /// Reason for the rejection.
         reason: String,
     },
-    /// A member moved on.
+    /// A rank's status changed.
     MemberChanged {
-        /// Member.
+        /// Rank.
         key: RankKey,
-        /// Where it runs.
+        /// The rank's node.
         node: NodeName,
     },
-    /// A member of an older epoch reported; nothing was written.
+    /// A report from a rank with a stale epoch was ignored.
     StaleReport {
-        /// Member.
+        /// Rank.
         key: RankKey,
-        /// Who reported.
+        /// Node that sent the report.
         node: NodeName,
     },
-    /// The members of a run's attempt are to be stopped.
+    /// The ranks of a run's current attempt must be stopped.
     RunStopping {
         /// Run.
         run: RunId,
@@ -109,17 +109,17 @@ pub enum Event {
     },
     /// A user has logged in.
     LoggedIn,
-    /// Somebody may go into a run.
+    /// An exec session in a run was authorized.
     RunEntered {
         /// Run.
         run: RunId,
     },
-    /// Somebody said why the devices of a run may idle.
+    /// A user justified a run's idle GPUs.
     RunJustified {
         /// Run.
         run: RunId,
     },
-    /// A run is over.
+    /// A run ended.
     RunEnded {
         /// Run.
         run: RunId,
@@ -129,46 +129,45 @@ pub enum Event {
         /// Node.
         node: NodeName,
     },
-    /// A newcomer belongs to the cluster.
+    /// A coordinator or agent joined the cluster.
     Joined {
-        /// Id of its credential.
+        /// Id of the issued credential.
         credential: String,
-        /// Its id, when it is a coordinator.
+        /// Coordinator id, if a coordinator joined.
         coordinator: Option<u64>,
     },
     /// Join tokens, coordinators or credentials changed.
     ClusterChanged,
     /// A tenant, quota, pool, token or the policy changed.
     SettingsChanged,
-    /// A release of a model moved on, or its replicas did.
+    /// A model's release or its replicas changed.
     DeploymentChanged {
         /// Model.
         model: ModelName,
-        /// Guardrails that warn.
+        /// Guardrail warnings.
         warnings: Vec<String>,
     },
-    /// A new version of a model has its number.
+    /// A model version number was assigned.
     ModelNumbered {
         /// Model.
         model: ModelName,
-        /// The number.
+        /// Assigned version.
         version: u64,
     },
-    /// A note for the adoption report has its number.
+    /// A note was added to the adoption report.
     NoteAdded {
-        /// The number.
+        /// Number of the new note.
         number: u64,
     },
     /// Outbox records were dropped.
     OutboxAcknowledged {
-        /// Up to here.
+        /// Highest acknowledged sequence number.
         through: u64,
     },
 }
 
 impl Event {
-    /// Whether it tells of a change that the audit must name. Refusals, stale reports and what has
-    /// left the outbox are not.
+    /// Returns whether the event must be audited. Rejections, stale reports and outbox acknowledgements are not.
     pub fn is_change(&self) -> bool {
         !matches!(
             self,

@@ -5,25 +5,25 @@ use super::event::Event;
 use crate::audit::Record;
 use coordinator_admission::Rejection;
 
-/// What each command is, beside what it carries.
+/// Applies a command to the state and describes it for the audit log.
 pub(crate) trait CommandHandler {
-    /// What every coordinator has to support before the command may stand in their log.
+    /// Returns the feature level that all coordinators must support before the command can be proposed.
     fn feature_level(&self) -> u32 {
         1
     }
 
-    /// Checks the command against the state, and changes the state unless the command is refused.
+    /// Validates and applies the command. A rejected command leaves the state unchanged.
     fn apply(&self, state: &mut State, actor: &str) -> ApplyResult;
 
-    /// What an audit entry is about: `run-17`.
+    /// Returns the subject of the audit entry, such as `run-17`.
     fn subject(&self, events: &[Event]) -> String;
 
-    /// What an auditor wants to know beside actor, action and subject, read before the command is applied. Never a
-    /// secret: of a run's environment only the names.
+    /// Returns the details for the audit entry. Called before the command is applied. Must not include secrets: record
+    /// only the names of environment variables.
     fn record(&self, _before: &State) -> Record {
         Record::default()
     }
 }
 
-/// The outcome of one command's handler: events, or nothing changed and why.
+/// Events of an applied command, or its rejection.
 pub(crate) type ApplyResult = Result<Vec<Event>, Rejection>;

@@ -1,15 +1,15 @@
-//! What must always hold, as functions. Tests and simulations check them after every event.
+//! State invariants. Tests and simulations check them after every event.
 
 use super::data::State;
 use crate::runs::RunPhase;
 use platform_spec::{RankPhase, WHOLE_DEVICE_MILLI};
 
-/// An invariant that does not hold: its number in the design, and what was seen.
+/// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// `I1` …
+    /// Identifier of the invariant, such as `I1`.
     pub invariant: &'static str,
-    /// What was seen.
+    /// Description of the violation.
     pub detail: String,
 }
 
@@ -18,7 +18,7 @@ fn violation(invariant: &'static str, detail: String) -> Violation {
 }
 
 impl State {
-    /// Every invariant that can be read off one state.
+    /// Checks all invariants that can be evaluated on a single state.
     pub fn violations(&self) -> Vec<Violation> {
         let mut violations = self.verify_capacity();
         violations.extend(self.verify_grants());
@@ -72,8 +72,8 @@ impl State {
                     violations.push(violation("I1", detail));
                 }
             }
-            // Not compared with capacity: a node may come back smaller than what it holds, and then
-            // takes nothing more until that has ended.
+            // Not compared with capacity: a node may re-register with less than is allocated on it. It then accepts no
+            // new runs until resources are released.
             let reserved = node
                 .members
                 .iter()
@@ -93,7 +93,7 @@ impl State {
         violations
     }
 
-    /// I2, I3: shares are held by live members of last attempts, and by nobody else.
+    /// I2, I3: only live ranks of a run's latest attempt hold GPU shares.
     fn verify_grants(&self) -> Vec<Violation> {
         let mut violations = Vec::new();
         for (name, node) in &self.nodes {
@@ -170,8 +170,7 @@ impl State {
         violations
     }
 
-    /// I9: what is counted of tenants is what is granted to them and those below, what is counted of
-    /// nodes is what they have and have free, and what is borrowed is recorded.
+    /// I9: usage and capacity counters match the grants, and only preemptible runs borrow.
     fn verify_usage(&self, fresh: &Self) -> Vec<Violation> {
         let mut violations = Vec::new();
         if self.derived.capacity != fresh.derived.capacity {
@@ -236,7 +235,7 @@ impl State {
         violations
     }
 
-    /// I13: what is spent of a budget is what its runs were charged, and one that is spent says so.
+    /// I13: a budget's spend equals the charges of its runs, and `reached` is set exactly when it is exhausted.
     fn verify_budgets(&self) -> Vec<Violation> {
         let mut violations = Vec::new();
         for account in self.budgets() {

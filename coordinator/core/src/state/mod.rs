@@ -1,8 +1,8 @@
-//! The replicated state and the one function that changes it.
+//! The replicated state machine.
 //!
-//! [`State::apply`] is pure and total: the same entries give the same state on every replica, a
-//! refused command gives [`Event::Rejected`], and asserts guard only our own invariants. Plans made
-//! outside are rechecked here item by item, so a stale or wrong plan can never give a device twice.
+//! [`State::apply`] is pure and total: the same entries produce the same state on every replica, an invalid command
+//! produces [`Event::Rejected`], and assertions guard only internal invariants. Each item of a scheduler plan is
+//! revalidated here, so a stale or wrong plan can never allocate a device twice.
 
 mod apply;
 mod data;

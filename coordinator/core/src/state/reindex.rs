@@ -8,7 +8,6 @@ use crate::runs::{DeviceGrant, RunPhase};
 use platform_spec::{PoolName, RunId, Submission, TenantName};
 
 impl State {
-    /// Makes everything derived anew, as after reading a snapshot.
     pub(crate) fn reindex(&mut self) {
         self.recount_nodes();
         self.budgets.reindex();
@@ -33,7 +32,7 @@ impl State {
             match run.phase {
                 RunPhase::Held => {
                     self.arm_start_deadline(id);
-                    // Elements of an array are filed with it.
+                    // The dependencies of array elements are indexed under the array.
                     if run.element.is_none() {
                         self.register_dependent(Submission::Run(id), &run.spec);
                     }
@@ -63,7 +62,7 @@ impl State {
         self.recount_memory();
     }
 
-    /// A live attempt has been told to stop: what it holds is as good as given back.
+    /// Marks a run as stopping, so that the scheduler treats its GPUs as about to be released.
     pub(crate) fn mark_stopping(
         &mut self,
         id: RunId,

@@ -1,6 +1,6 @@
-//! What the platform team arranges to support its users: buddies, the calendar, and requests for help.
+//! User support commands: onboarding buddies, the calendar and help requests.
 //!
-//! The text of a request and the counts of friction are in the tracking store. The state only numbers and audits requests.
+//! Request texts and friction counts are in the tracking store. The state only numbers and audits requests.
 
 use super::types::Support;
 use crate::audit::Record;
@@ -9,37 +9,36 @@ use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{CalendarEntry, PEOPLE_LEVEL, RunId, UserName};
 use serde::{Deserialize, Serialize};
 
-/// Most entries of the calendar.
 const MAX_EVENTS: usize = 200;
 
 impl State {
-    /// Buddies and the calendar.
+    /// Returns the onboarding buddies and the support calendar.
     pub fn support(&self) -> &Support {
         &self.support
     }
 }
 
-/// A change of [`Support`].
+/// A change to [`Support`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeSupport {
     /// A user volunteers as a buddy.
     Volunteer(UserName),
-    /// A user stops being a volunteer, and anybody's buddy.
+    /// Removes a user from the volunteers and ends their buddy assignments.
     Withdraw(UserName),
-    /// Gives the first user the second as a buddy.
+    /// Makes the second user the buddy of the first.
     SetBuddy(UserName, UserName),
-    /// The same as the leader's proposal: void if the user has got a buddy since, or the volunteer has withdrawn.
+    /// Automatic `SetBuddy` by the leader. A no-op if the user already has a buddy or the volunteer has withdrawn.
     AssignBuddy(UserName, UserName),
     /// Adds an entry to the calendar.
     AddEntry(Box<CalendarEntry>),
     /// Removes the entry with this number.
     RemoveEntry(u64),
-    /// Numbers a request for help, which may be about a run.
+    /// Assigns a number to a help request, which may refer to a run.
     OpenRequest(Option<RunId>),
-    /// Audits that the request with this number is closed.
+    /// Records in the audit log that a help request was closed.
     CloseRequest(u64),
-    /// Switches the counting of friction on or off.
+    /// Enables or disables the collection of friction statistics.
     Count(bool),
 }
 
@@ -150,7 +149,7 @@ impl CommandHandler for ChangeSupport {
             Self::SetBuddy(_, buddy) | Self::AssignBuddy(_, buddy) => {
                 record.with("buddy", buddy.as_str())
             }
-            // The place is left out: the link to a meeting may hold its password.
+            // Omit the location: a meeting link may contain a password.
             Self::AddEntry(entry) => record
                 .with("kind", entry.kind.as_str())
                 .with("title", entry.title.as_str())

@@ -3,19 +3,19 @@
 use platform_spec::{Buddy, CalendarEntry, UserName};
 use serde::{Deserialize, Serialize};
 
-/// Buddies and the calendar. The lists are short and rarely change, so they are searched.
+/// Onboarding buddies and the support calendar. The lists are short, so lookups use linear search.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Support {
-    /// Users who are given newcomers, in the order in which they volunteered.
+    /// Users who can be assigned to new users as buddies, in sign-up order.
     pub volunteers: Vec<UserName>,
-    /// At most one for each user.
+    /// Buddy assignments, at most one per user.
     pub buddies: Vec<Buddy>,
-    /// Entries with their numbers, oldest first.
+    /// Calendar entries with their ids, oldest first.
     pub calendar: Vec<(u64, CalendarEntry)>,
-    /// Whether friction is not counted.
+    /// Whether friction statistics are disabled.
     pub counting_off: bool,
-    /// When counting was last switched on. Nothing earlier is counted.
+    /// Time when friction statistics were last enabled. Earlier events are not counted.
     pub counting_since_us: u64,
     pub(super) last_entry: u64,
     pub(super) last_request: u64,

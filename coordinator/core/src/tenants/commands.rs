@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 pub struct CreateTenant {
     /// Tenant.
     pub tenant: TenantName,
-    /// The tenant above it; absent: at the top.
+    /// Parent tenant, or `None` for a top-level tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<TenantName>,
-    /// Its part beside its siblings; absent: 1.
+    /// Fair-share weight relative to sibling tenants. Defaults to 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weight: Option<u32>,
 }
@@ -39,9 +39,9 @@ impl CommandHandler for CreateTenant {
 pub struct SetTenant {
     /// Tenant.
     pub tenant: TenantName,
-    /// Where it goes.
+    /// New position in the hierarchy.
     pub parent: ParentChange,
-    /// Its part beside its siblings; absent: as it is.
+    /// Fair-share weight relative to sibling tenants. `None` leaves it unchanged.
     pub weight: Option<u32>,
 }
 
@@ -61,14 +61,14 @@ impl CommandHandler for SetTenant {
     }
 }
 
-/// Allow the containers of a tenant something that others may not do, or take it back.
+/// Grants or revokes a tenant's exception to the container restrictions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SetException {
     /// Tenant.
     pub tenant: TenantName,
-    /// What.
+    /// Exception to grant or revoke.
     pub exception: Exception,
-    /// Why; absent: no more.
+    /// Justification for the exception, or `None` to revoke it.
     pub reason: Option<String>,
 }
 
@@ -95,14 +95,14 @@ impl CommandHandler for SetException {
     }
 }
 
-/// Where a tenant goes in the tree.
+/// A change to a tenant's parent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ParentChange {
-    /// It stays.
+    /// Keeps the current parent.
     Keep,
-    /// To the top.
+    /// Moves the tenant to the top level.
     Top,
-    /// Under this tenant.
+    /// Moves the tenant under the given parent.
     Under(TenantName),
 }

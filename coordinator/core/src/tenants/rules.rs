@@ -56,7 +56,7 @@ impl State {
         if let Some(parent) = parent {
             self.reparent_recent_use(name, parent.as_ref());
             self.tenants.update(name, |tenant| tenant.parent = parent);
-            // What it holds leaves those above it and counts for those it comes under.
+            // Move the tenant's usage from its old ancestors to its new ones.
             self.reindex();
             self.recount_tenant_budgets();
             if !self.policy.finance.discounts.is_empty() {
@@ -69,7 +69,7 @@ impl State {
         Ok(vec![Event::SettingsChanged])
     }
 
-    /// Whether a tenant may be moved or weighed so; the same check answers a dry run.
+    /// Validates a change to a tenant's parent or weight. Also used for dry runs.
     pub fn check_tenant_change(
         &self,
         name: &TenantName,
@@ -120,7 +120,7 @@ impl State {
         check_depth(name, parent, above.len() + self.subtree_height(name))
     }
 
-    /// Levels of the tree from this tenant down, itself included.
+    /// Returns the number of levels in a tenant's subtree, including the tenant.
     fn subtree_height(&self, name: &TenantName) -> usize {
         self.tenants
             .keys()
@@ -132,8 +132,7 @@ impl State {
             + 1
     }
 
-    /// Lets the containers of a tenant do what others' may not, with a reason, or lets them no more. Those that live
-    /// stay as they were started.
+    /// Grants a container exception, or revokes it if `reason` is `None`. Running containers are unaffected.
     pub(super) fn set_exception(
         &mut self,
         name: &TenantName,

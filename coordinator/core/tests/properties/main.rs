@@ -1,5 +1,5 @@
-//! Random histories, valid and not: whatever is asked in whatever order, the invariants hold, the
-//! ledger is the integral of allocation, replay gives the same state, and everything comes to an end.
+//! Property tests over random sequences of valid and invalid commands: the invariants hold, the ledger equals the
+//! integral of allocation, replay is deterministic, and every run terminates.
 
 mod steps;
 
@@ -26,32 +26,32 @@ const NODES: [(&str, &str, &str); 4] = [
     ("node-3", "default", "T4-16G"),
     ("node-4", "gold", "2xH100-80G"),
 ];
-/// What those nodes have, as they report it.
+/// GPU models in the default pool, as the nodes report them.
 const MODELS: [&str; 2] = ["A100-80G", "T4-16G"];
 const TENANTS: [&str; 3] = ["default", "nlp", "vision"];
 
-/// A history under way: the world, its members seen so far, and the test's own books.
+/// The state under test, with an independent model of its accounting.
 struct History {
     world: World,
-    /// Integral of allocation in thousandths times microseconds, kept by the test alone.
+    /// Expected integral of allocation, in milli-GPU microseconds.
     integral: u128,
-    /// The same, each moment at its price.
+    /// `integral` weighted by the price at each point in time.
     charged: u128,
-    /// Every stretch of time so far, with the policy that had its prices.
+    /// Start, end and pricing policy of each elapsed interval.
     prices: Vec<(u64, u64, Policy)>,
-    /// Ledger rows that have left by the outbox.
+    /// Total usage in the ledger rows read from the outbox.
     exported: u128,
-    /// The same at their prices.
+    /// Total charge of the ledger rows read from the outbox.
     exported_charge: u128,
     next_sequence: u64,
-    /// Kept from the first step to the last, while the world plans with a new one each time.
+    /// Planner reused across all steps. `World` creates a new one for each plan.
     planner: Planner,
 }
 
 impl History {
     fn new() -> Self {
         let mut world = World::new();
-        // A fifth of a second before the first week of 1970 ends: periods end while runs run.
+        // Start 200 ms before the first week of 1970 ends, so that budget periods roll over during runs.
         world.now_us = 4 * DAY_US - 200_000;
         for (name, pool, devices) in NODES {
             world.join(describe(name, pool, devices));
@@ -63,8 +63,8 @@ impl History {
                 weight: None,
             }));
         }
-        // Steps are milliseconds apart: some attempts are old enough to be preempted, some are not, and
-        // some runs have waited for long enough to have devices kept.
+        // Steps are milliseconds apart. With these thresholds, only some attempts are old enough to be preempted, and
+        // some runs wait long enough to get a reservation.
         world.set_policy(|policy| {
             policy.minimum_run_ms = 5;
             policy.reservation_after_ms = 20;
@@ -85,7 +85,7 @@ impl History {
         }
     }
 
-    /// Lets time pass, and counts what every device has granted meanwhile.
+    /// Advances the clock and accumulates the expected usage.
     fn advance(&mut self, elapsed_us: u64) {
         let granted: u128 = self
             .world
@@ -105,13 +105,13 @@ impl History {
             }
         }
         self.charge_until(until_us);
-        // As the leader does where nothing else happens.
+        // The leader proposes a tick when a timer is due.
         if self.world.state.has_due_cost_event(until_us) {
             self.apply(Command::Tick);
         }
     }
 
-    /// What everything granted costs until then, by the prices of the policy as the state has it.
+    /// Accumulates the cost of all grants up to `until_us` at the current prices.
     fn charge_until(&mut self, until_us: u64) {
         let state = &self.world.state;
         let rate: u128 = state
@@ -150,8 +150,8 @@ impl History {
         events
     }
 
-    /// Of a device of which a run was just given a part, what the policy keeps for the driver is free:
-    /// of those that were shared before the reserve grew it need not be.
+    /// Asserts that the driver reserve is free on each device that the run was just given a share of. Other devices may
+    /// have been shared before the reserve was raised.
     fn assert_reserve_free(&self, run: RunId) {
         let state = &self.world.state;
         for member in &self.world.attempt(run).members {
@@ -172,7 +172,7 @@ impl History {
         }
     }
 
-    /// A member is over since a moment, which becomes known only now.
+    /// Corrects the expected usage for a rank whose end at `ended_us` is reported late.
     fn backdate_end(&mut self, run: RunId, member: u32, ended_us: u64) {
         let member = &self.world.attempt(run).members[member as usize];
         if member.phase == RankPhase::Ended {
@@ -237,7 +237,7 @@ impl History {
         self.world.state.runs().keys().nth(position).copied()
     }
 
-    /// A run, or the array that it is an element of.
+    /// Picks a run or its array.
     fn pick_submission(&self, pick: u8) -> Option<Submission> {
         let run = self.world.run(self.pick_run(pick)?);
         Some(match &run.element {
@@ -246,7 +246,7 @@ impl History {
         })
     }
 
-    /// A member of a last attempt, ended or not.
+    /// Picks a live or ended rank from the latest attempt of a recent run.
     fn pick_rank(&self, pick: u8) -> Option<(RunId, u32)> {
         let members: Vec<(RunId, u32)> = self
             .world
@@ -266,8 +266,7 @@ impl History {
         members.get(position).copied()
     }
 
-    /// A planner that was kept proposes what a new one does, whether or not what it proposed before
-    /// came to be.
+    /// Plans, and asserts that the reused planner matches a new one even if its earlier plans were not applied.
     fn plan(&mut self) -> Plan {
         let reused = self.planner.plan(&self.world.state, self.world.now_us);
         let fresh = plan(&self.world.state, self.world.now_us);
@@ -291,7 +290,7 @@ impl History {
             .collect()
     }
 
-    /// Nothing of a fresh plan may be refused, and no plan both gives a run devices and stops it.
+    /// Applies a fresh plan and asserts that all its placements and preemptions are accepted.
     fn place_planned(&mut self) {
         let Plan {
             placements,
@@ -531,8 +530,7 @@ impl History {
         self.apply(command);
     }
 
-    /// Everything is well again: every node is back as it was, no quota, no cap, no budget stands in the
-    /// way.
+    /// Restores all nodes and removes the quotas, caps and budgets that could block a run.
     fn heal(&mut self) {
         let budgets: Vec<String> = self
             .world
@@ -545,7 +543,7 @@ impl History {
         }
         let mut policy = self.world.state.policy().clone();
         policy.gpu_memory_cap_sums_mib.clear();
-        // One that grew after a run was admitted may leave no device that is large enough for it.
+        // A reserve raised after a run was admitted may leave no device large enough for the run.
         policy.gpu_memory_reserve_mib = 0;
         self.apply(Command::SetPolicy(commands::SetPolicy {
             policy: Box::new(policy),
@@ -589,7 +587,7 @@ impl History {
     }
 }
 
-/// One of a few budgets of tenants and of the tag that every run carries.
+/// Builds a budget scoped to a tenant or to the tag that every run has.
 fn budget(pick: u8, amount: u16, stop: bool) -> Budget {
     let scope = match TENANTS.get(usize::from(pick) % 4) {
         Some(tenant) => BudgetScope::Tenant(tenant_name(tenant)),
@@ -613,13 +611,12 @@ fn budget(pick: u8, amount: u16, stop: bool) -> Budget {
     }
 }
 
-/// What a row costs, exactly: millionths of the currency, times thousandths of a device, times
-/// microseconds, for each hour.
+/// Returns a row's exact charge: milli-GPU microseconds times the hourly price in currency micro-units.
 fn charge(row: &LedgerRow) -> u128 {
     row.gpu_milli_us() * u128::from(row.price_per_gpu_hour_micro)
 }
 
-/// Every member of every live attempt ends well, or as it was told to.
+/// Ends every live rank: as stopped if its attempt is stopping, otherwise successfully.
 fn end_all(history: &mut History) {
     let live: Vec<(RunId, u32, bool)> = history
         .world
@@ -671,7 +668,7 @@ proptest! {
             history.plan();
         }
 
-        // Replay, and a snapshot with the tail behind it, give the same state (I11).
+        // Full replay and a snapshot plus the log tail produce the same state (invariant I11).
         let entries = history.world.entries.clone();
         let cut = cut.index(entries.len() + 1);
         let mut replayed = State::default();
@@ -692,15 +689,15 @@ proptest! {
             prop_assert_eq!(&state, &history.world.state, "derived indexes differ");
         }
 
-        // After everything has healed every run reaches an end (I6): each round ends all that is
-        // placed, so the number of rounds is bounded by the number of runs, and one retry each.
+        // After healing, every run terminates (invariant I6). Each round ends all placed runs, so the number of rounds
+        // is bounded by the number of runs plus one retry each.
         history.heal();
         let max_rounds = 2 * history.world.state.runs().len() + 2;
         for _ in 0..max_rounds {
             if history.world.state.live().is_empty() {
                 break;
             }
-            // As long as the longest wait before a retry.
+            // Wait out the maximum retry backoff.
             history.advance(10_000);
             history.apply(Command::Tick);
             end_all(&mut history);

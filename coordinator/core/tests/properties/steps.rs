@@ -1,4 +1,4 @@
-//! The steps of which random histories are made, and how they are drawn.
+//! Steps of random histories and their proptest strategies.
 
 use crate::TENANTS;
 use coordinator_core::runs::EndKind;
@@ -6,14 +6,14 @@ use coordinator_fixtures::*;
 use platform_spec::{OnDisconnect, RankPhase, WorkloadSpec};
 use proptest::prelude::*;
 
-/// One step of a history. Numbers choose among what is there when the step is taken.
+/// One step of a history. Integers select among the objects that exist when the step runs.
 #[derive(Debug, Clone)]
 pub enum Step {
     Submit(Box<WorkloadSpec>, Option<u8>),
-    /// So many elements, so many at once; one may say none.
+    /// Spec, size, concurrency limit and dependencies. The size and the limit may be zero.
     Array(Box<WorkloadSpec>, u8, Option<u8>, Vec<(u8, bool)>),
     CancelArray(u8),
-    /// Each is to follow some runs, with success or however they end.
+    /// Spec and dependencies. The flag selects the `any` condition instead of `ok`.
     SubmitAfter(Box<WorkloadSpec>, Vec<(u8, bool)>),
     Plan,
     PlaceAnywhere(u8, u8, u8),
@@ -28,25 +28,25 @@ pub enum Step {
     Uncordon(u8),
     Drain(u8, u16),
     Evict(u8),
-    /// Which node; for two of its devices and itself, whether they are at fault, and how.
+    /// Node, then optional faults for two of its devices and for the node itself.
     Fault(u8, [Option<bool>; 3]),
     Release(u8, u8),
-    /// For which model, if for one; guarantee, limit and what is lent.
+    /// Tenant, optional GPU model, then guarantee, limit and lending limit.
     Quota(u8, Option<bool>, Option<(u16, Option<u16>, Option<u16>)>),
-    /// A tenant goes under another, or to the top.
+    /// Tenant and its new parent, or `None` for the top level.
     Parent(u8, Option<u8>),
     Cap(Option<u32>),
-    /// What is kept of shared devices, MiB.
+    /// Driver reserve on shared devices, in MiB.
     Reserve(u16),
-    /// Which model, what it costs, and in how many microseconds; absent: from now on.
+    /// GPU model, price, and an optional delay in microseconds before the price takes effect.
     Price(bool, u32, Option<u16>),
-    /// Which budget: its amount, and whether it stops; absent: removed.
+    /// Budget, then its amount and whether it blocks runs. `None` removes the budget.
     Budget(u8, Option<(u16, bool)>),
     Acknowledge(u8),
     PassTime,
 }
 
-/// What is different when a node registers again.
+/// Change in a node's description when it re-registers.
 #[derive(Debug, Clone)]
 pub enum NodeChange {
     Nothing,

@@ -1,4 +1,4 @@
-//! Arrays: many runs of one specification, so many at once.
+//! Arrays: many runs from one spec, with a concurrency limit.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command};
@@ -56,7 +56,7 @@ fn array_elements_are_separate_runs_sharing_one_spec() {
         runs.iter()
             .all(|run| std::sync::Arc::ptr_eq(&world.run(*run).spec, first))
     );
-    // They share it again when read back.
+    // The spec is still shared after a snapshot round trip.
     let bytes = rmp_serde::to_vec_named(&world.state).expect("encode state");
     let decoded: State = rmp_serde::from_slice(&bytes).expect("decode state");
     assert_eq!(decoded, world.state);
@@ -75,14 +75,14 @@ fn enforces_array_concurrency_limit() {
     assert_eq!(phases(&world, array), (4, 3, 0, 0));
     assert_eq!(world.plan_and_place(), runs[..3]);
     assert!(plan(&world.state, world.now_us).is_empty());
-    // Whatever a planner proposes.
+    // The state enforces the limit even if a planner ignores it.
     assert_eq!(
         world.try_place(placement(runs[3], 1, &[("node-1", &[5])])),
         Err("the run is not queued".to_owned())
     );
     world.end(runs[1], 0, DONE);
     assert_eq!(world.plan_and_place(), [runs[3]]);
-    // One that failed makes way too, and one that is tried again does not.
+    // A failed element frees its slot; a retried element does not.
     world.end(runs[0], 0, EndKind::Exited { code: 1 });
     world.end(runs[2], 0, EndKind::Lost);
     assert_eq!(phases(&world, array), (2, 2, 1, 2));

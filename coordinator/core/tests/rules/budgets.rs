@@ -1,4 +1,4 @@
-//! Budgets: what is counted, when they warn, whom they stop, and what a new period changes.
+//! Budgets: spend tracking, warnings, blocking and period rollover.
 
 use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope};
 use coordinator_core::commands::{self, Command, ParentChange};
@@ -9,7 +9,7 @@ use coordinator_fixtures::*;
 use coordinator_scheduler::explain::{WaitKind, explain};
 use platform_spec::{Date, HOUR_US, RunId, ScheduledPrice, TenantName, WorkloadSpec};
 
-/// An hour of an A100-80G costs 2.50: so many hours of one, each month, for the default tenant.
+/// Builds a monthly budget for the default tenant worth `count` A100-80G hours at 2.50 each.
 fn hours(count: u64) -> Budget {
     Budget {
         name: "all".to_owned(),
@@ -47,7 +47,7 @@ fn spent_micro(world: &World, name: &str) -> u64 {
         .spent_micro
 }
 
-/// What the audit has of budgets, in order.
+/// Returns the action and subject of each budget audit entry, in order.
 fn audited(world: &World) -> Vec<(String, String)> {
     world
         .audit()
@@ -146,7 +146,7 @@ fn threshold_is_audited_once_per_period_and_warns_submitters() {
         1,
         "should warn without blocking"
     );
-    // The platform was down over two ends of weeks: each crossing of the week that is now is told.
+    // After an outage spanning two periods, only the current period's threshold crossings are audited.
     advance(&mut world, 14 * 24 * HOUR_US);
     assert_eq!(
         audited(&world),
@@ -202,7 +202,7 @@ fn run_is_charged_to_tag_and_ancestor_budgets() {
         explain(&world.state, world.run(late)).tier,
         WaitKind::OverBudget
     );
-    // What it spent goes with a tenant that moves.
+    // A tenant's spend moves with it to its new parent.
     world.accept(Command::SetTenant(commands::SetTenant {
         tenant: tenant_name("nlp"),
         parent: ParentChange::Top,
@@ -282,7 +282,7 @@ fn scheduled_price_affects_spend_from_its_start_time() {
             price_per_gpu_hour_micro: 5_000_000,
         });
     });
-    // Late, as when the coordinator was down.
+    // The tick arrives late, as after a coordinator outage.
     advance(&mut world, 3 * HOUR_US);
     assert_eq!(spent_micro(&world, "all"), 2_500_000 + 2 * 5_000_000);
 }

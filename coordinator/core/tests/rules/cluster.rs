@@ -1,4 +1,4 @@
-//! Joining and leaving: a token lets in one party, of its kind, in time.
+//! Cluster membership. Join tokens are single-use, role-specific and time-limited.
 
 use coordinator_core::cluster::{CredentialHolder, JoinToken, Joiner};
 use coordinator_core::commands::{self, Command, Entry};
@@ -38,7 +38,7 @@ fn bootstrap() -> Cluster {
     cluster
 }
 
-/// A state with the log index and time that its next entry gets.
+/// A state with a manually advanced clock.
 #[derive(Default)]
 struct Cluster {
     state: State,
@@ -221,7 +221,7 @@ fn ids_and_epochs_are_not_reused_after_log_loss() {
     world.now_us = restore_us;
     world.state.reset_after_restore(restore_us);
     assert!(world.state.violations().is_empty());
-    // Nobody has heard either node yet.
+    // Neither node has re-registered yet.
     let run = world.submit(gpus(1));
     assert_eq!(run.0, 10_000);
     assert_eq!(world.plan_and_place(), []);
@@ -230,7 +230,7 @@ fn ids_and_epochs_are_not_reused_after_log_loss() {
     let attempt = world.attempt(run);
     assert_eq!(attempt.members[0].node, node_name("node-2"));
     assert!(attempt.epoch.0 >= restore_us && attempt.epoch > epoch);
-    // Whoever comes back goes on with what it has.
+    // A node that re-registers keeps its running attempts.
     world.join(describe("node-1", "default", "2xA100-80G"));
     assert_eq!(world.attempt(before).epoch, epoch);
     assert!(world.state.nodes()["node-1"].is_ready());

@@ -1,4 +1,4 @@
-//! The time zone of budgets, discounts, and what the state records for finance.
+//! Budget time zones, discounts and the finance history.
 
 use coordinator_admission::discount_percent;
 use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope, charge_micro};

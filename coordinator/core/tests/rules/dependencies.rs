@@ -1,4 +1,4 @@
-//! Runs that follow others.
+//! Dependencies between runs.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command, Entry};
@@ -91,7 +91,7 @@ fn dependents_stay_held_during_retries() {
     let second = world.submit(after(&[&ok(first)], gpus(1)));
     place_and_end(&mut world, first, EndKind::Exited { code: 1 });
     assert_eq!(world.run(second).phase, RunPhase::Held);
-    // It waits before it is tried again.
+    // Wait out the retry backoff.
     world.now_us += 3_600_000_000;
     world.apply(Command::Tick);
     place_and_end(&mut world, first, EndKind::Exited { code: 0 });
@@ -157,7 +157,7 @@ fn other_tenants_run_is_reported_as_not_found() {
 fn rejects_dependency_on_self_or_future_run() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let first = world.submit(gpus(1));
-    // The id it will have itself, and the one after it.
+    // Try the new run's own id and the next id.
     for ahead in 1..=2 {
         let rejection = world.reject(submit(after(&[&any(RunId(first.0 + ahead))], gpus(1))));
         assert_eq!(rejection.kind, RejectionKind::NotFound);
@@ -214,7 +214,7 @@ fn cancellation_propagates_through_long_chain_in_one_entry() {
     for before in 1..=10_000 {
         apply(&mut state, submit(after(&[&ok(RunId(before))], gpus(1))));
     }
-    // None of them costs a plan anything: there is one run to look at.
+    // Held runs are not queued, so the planner sees only one run.
     assert_eq!(plan(&state, 1).placements.len(), 1);
     assert_eq!(state.queues().waiting(&pool_name("default")), 1);
     let ended = apply(

@@ -1,4 +1,4 @@
-//! Faults of devices and nodes: who stops for them, who is placed elsewhere, and what ends them.
+//! Device and node faults: eviction, placement and recovery.
 
 use coordinator_admission::{NodeDescription, RejectionKind};
 use coordinator_core::commands::{self, Command};
@@ -48,13 +48,13 @@ fn device_fault_requeues_run_without_counting_failure() {
         Some(StopReason::Quarantined { why }) => assert_eq!(why, "node-1-gpu-0: it broke"),
         other => panic!("{other:?}"),
     }
-    // Its share is its own until the node says that it is gone.
+    // The run keeps its allocation until the node reports that it has ended.
     assert_eq!(world.run(run).phase, RunPhase::Active);
     world.end(run, 0, EndKind::Exited { code: 1 });
     assert_eq!((world.run(run).failures, world.run(run).losses), (0, 1));
     assert_eq!(world.plan_and_place(), [run]);
     assert_eq!(nodes_of(&world, run), ["node-2"]);
-    // Said again it is no news, and writes nothing.
+    // A duplicate fault report is a no-op.
     assert_eq!(report_faults(&mut world, &[fault(Some(0), "xid-79")]), []);
 }
 
@@ -83,7 +83,7 @@ fn run_causing_repeated_device_faults_eventually_fails() {
 fn quarantined_device_is_unschedulable_until_released() {
     let mut world = world();
     report_faults(&mut world, &[fault(Some(0), "remap-failed")]);
-    // The agent has started again, and knows of nothing.
+    // A restarted agent reports no faults.
     assert_eq!(report_faults(&mut world, &[]), []);
     let rejection = {
         let run = world.submit(gpus(1));
@@ -150,7 +150,7 @@ fn fault_policy_cordons_node_only_once() {
     let condition = |world: &World| world.state.nodes()["node-1"].condition.clone();
     let reason = "it broke".to_owned();
     assert_eq!(condition(&world), NodeCondition::Cordoned { reason });
-    // An operator's word stands though the fault is still there.
+    // A manual uncordon holds even though the fault persists.
     let node = node_name("node-1");
     world.accept(Command::Uncordon(commands::Uncordon { node }));
     assert_eq!(report_faults(&mut world, &[fault(None, "disk-full")]), []);
@@ -175,11 +175,11 @@ fn reboot_clears_fault_but_not_manual_quarantine() {
         let devices = world.state.nodes()["node-1"].devices.iter();
         devices.map(|grants| grants.is_withheld).collect()
     };
-    // Until the agent has looked, nobody knows.
+    // Both devices stay withheld until the agent's first health report.
     assert_eq!(withheld(&world), [true, true]);
     report_faults(&mut world, &[]);
     assert_eq!(withheld(&world), [false, true]);
-    // The device is taken out, and the operator's word with it.
+    // A manual quarantine can be released after its device has been removed.
     world.join(NodeDescription {
         devices: description.devices[..1].to_vec(),
         ..NodeDescription::clone(&description)

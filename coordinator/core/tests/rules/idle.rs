@@ -1,4 +1,4 @@
-//! Warnings, justifications and stops of runs whose devices idle, as the log tells of them.
+//! Warnings, justifications and stops for runs with idle GPUs.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command, DeviceUse, IdleInterval};
@@ -10,7 +10,7 @@ use platform_spec::{IdlePolicy, RankPhase, RunId};
 const SECOND_US: u64 = 1_000_000;
 const MINUTE_US: u64 = 60 * SECOND_US;
 
-/// A world whose one run has held an A100 since now; at 2.50 USD an hour.
+/// Creates a world with one run that has just started on an A100 at 2.50 USD per hour.
 fn world() -> (World, RunId) {
     let mut world = World::with_nodes(&[("node-1", "1xA100-80G")]);
     let run = world.submit(gpus(1));
@@ -106,7 +106,7 @@ fn gpu_activity_clears_idle_warning() {
     world.accept(used(run));
     assert_eq!(world.attempt(run).idle, None);
     assert_eq!(world.accept(used(run)), [], "a duplicate report is a no-op");
-    // Idle again: its time begins anew.
+    // The idle timer restarts when the run becomes idle again.
     let since_us = world.now_us;
     world.now_us += 10 * MINUTE_US;
     world.accept(idle(run, since_us, world.now_us));

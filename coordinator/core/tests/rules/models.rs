@@ -1,4 +1,4 @@
-//! Numbers of the versions of models.
+//! Model version numbering.
 
 use coordinator_core::commands;
 use coordinator_core::commands::Command;
@@ -17,7 +17,7 @@ fn version_numbers_are_never_reused() {
             last_known,
         })
     };
-    // The third database is empty, and the fourth one older than the platform's numbers.
+    // In the third case the database is empty; in the fourth it has versions that predate the state's counter.
     for (last_known, expected) in [(0, 1), (1, 2), (0, 3), (9, 10), (0, 11)] {
         let events = world.accept(command("nlp", last_known));
         let is_expected =

@@ -1,4 +1,4 @@
-//! Notifications: which channel gets which notice. The leader's tests cover the delivery of queues.
+//! Routing of notifications to channels. The leader's tests cover delivery.
 
 use super::pipelines::{FAILURE, SUCCESS, finish, pipeline_spec, step, submit_step};
 use crate::deployments::rollout::{deploy, model, request, start_replicas, validate};
@@ -36,7 +36,7 @@ pub fn set(owner: &ChannelOwner, name: &str, topics: &[Topic], replace: bool) ->
     })
 }
 
-/// The tenant `default` lies below `company`, and `other` beside it. The team and each user have a channel with all topics.
+/// Creates tenants `company/default` and `other`. Each user and the platform team subscribe to all topics.
 fn world() -> World {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "")]);
     world.tenant("company");
@@ -75,7 +75,7 @@ fn world() -> World {
     world
 }
 
-/// The owners whose channels hold a notice of this topic.
+/// Returns the owners of the channels that have a queued notification on this topic.
 fn recipients(world: &World, topic: Topic) -> String {
     let channels = world.state.notifications().channels.iter();
     let matching = channels.filter(|one| {
@@ -90,7 +90,7 @@ fn recipients(world: &World, topic: Topic) -> String {
         .join(" ")
 }
 
-/// What the team's channel holds.
+/// Returns the notifications queued for the platform team.
 fn notices(world: &World) -> Vec<&Notice> {
     let team = world.state.notifications().channels.last().unwrap();
     team.queue.waiting().iter().collect()

@@ -91,7 +91,7 @@ fn run_charged_to_other_tenant_keeps_its_owner() {
         };
         let run = world.run(*run);
         assert_eq!(run.tenant, tenant_name("nlp"));
-        // An entry of an older version is applied as it was then.
+        // A legacy entry, whose actor has no tenant, keeps its original behaviour.
         assert_eq!(*run.submitter_tenant(), tenant_name(tenant), "{actor}");
     }
 }
@@ -187,7 +187,7 @@ fn gang_ledger_with_retries_is_exact_to_the_microsecond() {
     assert_eq!(from_run, from_outbox, "run and outbox ledgers differ");
 }
 
-/// Ends a run's only member as a node does that has held it for so long.
+/// Reports that a run's only rank ended after holding its devices for `held_us`.
 fn end_after(world: &mut World, run: RunId, held_us: u64) {
     let (node, mut report) = world.build_report(run, 0, RankPhase::Ended);
     report.end = Some(end(EndKind::Exited { code: 0 }));
@@ -212,7 +212,7 @@ fn run_is_charged_until_actual_end_not_report_time() {
     }));
     let run = world.submit(gpus(1));
     world.plan_and_place();
-    // The coordinator is down, and comes back with its clock set wrong. Prices change before the node is heard.
+    // The coordinator restarts with a wrong clock, and prices change before the node reports.
     world.now_us += YEAR_US;
     world.set_policy(|policy| {
         policy
@@ -246,7 +246,7 @@ fn run_is_charged_until_actual_end_not_report_time() {
         !account.blocks_runs() && !account.meter.warned,
         "the budget should no longer block or warn"
     );
-    // An agent of an older release measures nothing, and none holds a run for longer than it was placed.
+    // Older agents report no duration. A reported duration is capped at the time since placement.
     for held_us in [None, Some(u64::MAX)] {
         let run = world.submit(gpus(1));
         world.plan_and_place();
@@ -411,7 +411,7 @@ fn ledger_rows_split_at_price_changes() {
                 .insert("A100-80G".to_owned(), micro);
         });
     };
-    // In the moment of the grant itself nothing has been charged yet: there is nothing to cut.
+    // A price change at the instant of the grant does not split the row.
     price(&mut world, 3_000_000);
     world.now_us += HOUR_US;
     price(&mut world, 4_000_000);
@@ -423,7 +423,7 @@ fn ledger_rows_split_at_price_changes() {
             price_per_gpu_hour_micro: 1_000_000,
         });
     });
-    // The entry that follows comes an hour late, and the price is in effect from its own moment.
+    // The next entry arrives an hour late, but the price still applies from its scheduled time.
     world.now_us += 2 * HOUR_US;
     assert!(world.state.has_due_cost_event(world.now_us));
     let version = world.state.policy().version;
@@ -505,7 +505,7 @@ fn busy() -> World {
     world
 }
 
-/// Whether a chain holds from its first entry to this head.
+/// Returns whether the hash chain is intact from its first entry to `head`.
 fn is_intact(chain: &[AuditEntry], head: &str) -> bool {
     let mut previous = String::new();
     (1_u64..).zip(chain).all(|(sequence, entry)| {
@@ -534,7 +534,7 @@ fn audit_chain_detects_tampering() {
         |chain| chain.swap(2, 3),
         |chain| chain.truncate(3),
         |chain| {
-            // Text moved from one field to the next, rehashed nowhere else.
+            // Move text across a field boundary, which leaves the concatenation unchanged.
             let moved = chain[1].subject.split_off(1);
             chain[1].detail.insert_str(0, &moved);
         },
@@ -570,7 +570,7 @@ fn tracks_audit_head_of_exported_records() {
         count += usize::from(is_audit);
         let head = world.state.audit_head_through(through);
         assert_eq!(head, (count as u64, chain[count - 1].hash.as_str()));
-        // What is acknowledged is known by what comes after it, or by the head itself.
+        // After acknowledgement, the hash comes from the next entry or from the chain head.
         world.accept(Command::AcknowledgeOutbox(commands::AcknowledgeOutbox {
             through,
         }));

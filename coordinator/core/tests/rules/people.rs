@@ -1,4 +1,4 @@
-//! The list of engineers and the notes of the adoption report.
+//! The engineer roster and notes for the adoption report.
 
 use coordinator_core::commands::{
     AddNote, AdoptRules, Command, ImportPeople, ListedPerson, RemoveNote, RemovePerson,

@@ -1,4 +1,4 @@
-//! Pipelines: which run answers a request for a step, and what ends with a pipeline.
+//! Pipeline steps: submission, caching and cancellation.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{Command, DecideModel, SubmitStep};
@@ -16,7 +16,7 @@ pub fn pipeline_spec(name: &str) -> WorkloadSpec {
     spec
 }
 
-/// Starts a run that waits, and ends it so.
+/// Places a queued run and ends it with `kind`.
 pub fn finish(world: &mut World, run: RunId, kind: EndKind) {
     world.plan_and_place();
     world.end(run, 0, kind);

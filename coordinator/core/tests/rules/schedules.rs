@@ -1,4 +1,4 @@
-//! Schedules: what starts their runs, and what keeps them from it.
+//! Schedule triggers, overlap policies and pausing.
 
 use super::pipelines::{FAILURE, SUCCESS, finish, pipeline_spec};
 use crate::deployments::rollout::{deploy, model, request};
@@ -72,7 +72,7 @@ fn set(name: &str, change: impl FnOnce(&mut Triggers)) -> Command {
     })
 }
 
-/// A world with the schedule `nightly` of ana, whose token ends after a day.
+/// Creates a world with the schedule `nightly`, owned by `ana`, whose token expires after a day.
 fn world(change: impl FnOnce(&mut Triggers)) -> World {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     create_token(&mut world, "ana", Some(86_400 * SECOND));
@@ -91,7 +91,7 @@ fn change(change: ScheduleChange) -> Command {
     })
 }
 
-/// Lets times pass, and proposes them twice, as two leaders might.
+/// Advances past cron times and proposes them twice, as two leaders might.
 fn advance(world: &mut World, missed: u64, on_time: bool) {
     let after_us = nightly(world).handled_us;
     let missed_us = (1..=missed)
@@ -109,7 +109,7 @@ fn advance(world: &mut World, missed: u64, on_time: bool) {
     assert_eq!(world.accept(times), []);
 }
 
-/// Proposes the next start twice. Answers with the run that is under way then.
+/// Proposes the next start twice and returns the schedule's current run.
 fn start(world: &mut World) -> Option<RunId> {
     if let Some(due) = nightly(world).due.front().cloned() {
         let local_time = "2027-03-28T03:00:00+02:00".to_owned();
@@ -163,7 +163,7 @@ fn runs_times_that_become_due_during_catch_up() {
         advance(&mut world, 2, false);
         let mut finished = 0;
         while let Some(run) = start(&mut world) {
-            // During the last missed time, and during the time that this delays.
+            // A cron time becomes due during the last catch-up run, and another during the run that it delayed.
             if [1, 2].contains(&finished) {
                 advance(&mut world, 0, true);
                 assert_eq!(start(&mut world), Some(run), "{overlap:?}");
@@ -271,7 +271,7 @@ fn schedule_of_owner_without_access_pauses_until_takeover() {
         user: user("eve"),
         users_tenant: home.clone(),
     }));
-    // The leader has looked before the take-over.
+    // A pause that the leader decided on before the takeover is rejected.
     world.reject(change(ScheduleChange::PauseIfUnable));
     world.accept(change(ScheduleChange::Start));
     let run = start(&mut world).unwrap();

@@ -1,4 +1,4 @@
-//! Secrets and exceptions of tenants: who has them, who may ask for them, what the audit keeps.
+//! Access control and auditing for tenant secrets and container exceptions.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command};
@@ -37,7 +37,7 @@ fn allow(exception: Exception, reason: Option<&str>) -> Command {
     })
 }
 
-/// What the audit keeps of everything that was asked.
+/// Returns the audit entries as text lines.
 fn audit(world: &World) -> Vec<String> {
     let records = world.state.outbox().iter();
     let entries = records.filter_map(|record| match &record.body {
@@ -49,7 +49,7 @@ fn audit(world: &World) -> Vec<String> {
         .collect()
 }
 
-/// What the one member of a run is given under this epoch.
+/// Returns the secrets delivered to the run's only rank in this epoch.
 fn delivered(world: &World, run: RunId, epoch: Epoch) -> Option<Vec<(String, Option<Vec<u8>>)>> {
     let key = RankKey {
         run,

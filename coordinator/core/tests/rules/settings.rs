@@ -1,4 +1,4 @@
-//! What platform engineers set: pools, tenants, quotas, the policy, tokens.
+//! Administrative settings: pools, tenants, quotas, the policy and tokens.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::access::Token;
@@ -233,7 +233,7 @@ fn invitation_issues_member_tokens_until_expiry() {
         Command::AcceptInvitation(commands::AcceptInvitation {
             invitation: invitation.to_owned(),
             hash: format!("hash of {id}"),
-            // Whatever a newcomer asks, the invitation says what they may.
+            // The invitation determines the role, regardless of the requested one.
             token: token(id, user, Role::PlatformAdmin, None),
         })
     };
@@ -241,7 +241,7 @@ fn invitation_issues_member_tokens_until_expiry() {
     assert_eq!(world.state.tokens()["hash of t-2"].role, Role::Member);
     let taken = world.reject(redeem("t-1", "t-3", "ana"));
     assert_eq!(taken.kind, RejectionKind::Conflict);
-    // A member's own token invites nobody.
+    // A member token cannot be used as an invitation.
     let rejection = world.reject(redeem("t-2", "t-3", "ben"));
     assert_eq!(rejection.kind, RejectionKind::NotFound);
     world.accept(redeem("t-1", "t-3", "ben"));

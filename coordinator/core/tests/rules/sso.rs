@@ -1,4 +1,4 @@
-//! Sign-on: who gets which name, tenant and role, and what ends with a person's access.
+//! SSO: assignment of user names, tenants and roles, and access revocation.
 
 use coordinator_core::access::{Grantor, Token};
 use coordinator_core::commands::{
@@ -62,7 +62,7 @@ fn profile(subject: &str, groups: &[&str]) -> Box<Profile> {
     })
 }
 
-/// The token gets `id` as its id and its hash.
+/// Builds a login command that uses `id` as both the token id and its hash.
 fn log_in(id: &str, subject: &str, name: &str, groups: &[&str]) -> Command {
     Command::SignOn(SsoLogin {
         issuer: ISSUER.to_owned(),
@@ -117,7 +117,7 @@ fn create(id: &str, name: &str, tenant: &str, role: Role) -> Command {
     Command::CreateToken(CreateToken { hash, token })
 }
 
-/// Whom a token speaks for now: `ana nlp member`, or `-`.
+/// Returns the token's current identity, such as `ana nlp member`, or `-` if the token is invalid.
 fn identity(world: &World, id: &str) -> String {
     let token = world.state.tokens().get(id);
     let token = token.filter(|token| token.is_active(world.now_us));
@@ -359,7 +359,7 @@ fn expired_grantor_suspends_delegated_tokens_and_invitations() {
         })
     };
     world.accept(create("own", "ana", "nlp", Role::TenantAdmin));
-    // As earlier releases stored it: without a grantor.
+    // Earlier releases stored invitations without a grantor.
     world.accept(create("link", "invitation", "nlp", Role::Invitation));
     world.accept(delegate("script", "ana"));
     world.accept(renew(DAY_US));

@@ -1,4 +1,4 @@
-//! To the other coordinators: a queue and a task for each.
+//! Outbound connections to the other coordinators, with one queue and one task per peer.
 
 use super::protocol::{MAX_MESSAGE_BYTES, SNAPSHOT_CHUNK_BYTES};
 use crate::DriverHandle;
@@ -20,24 +20,21 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-/// Messages waiting for one peer. Raft has at most 256 appends under way to each; what does not fit is
-/// lost, and said again.
+/// Per-peer queue size. Raft has at most 256 appends in flight per peer, and resends dropped messages.
 const MAX_QUEUED_MESSAGES: usize = 1024;
-/// Batches on their way into the connection.
 const MAX_BATCHES_IN_FLIGHT: usize = 16;
-/// Messages that go together have at most so much, unless one alone has more. What is on its way beside them, a vote or a
-/// heartbeat, waits for no longer than that takes.
+/// Bounds how long a vote or heartbeat waits behind a batch. A single message may exceed it.
 const MAX_BATCH_BYTES: usize = 4 * 1024 * 1024;
-/// Between two tries to reach a peer. An election takes five to ten times as long.
+/// Delay between connection attempts. The election timeout is five to ten times as long.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// An election without a timeout takes two writes and two messages.
+/// Delay between candidates. It covers one election: two disk writes and two messages.
 const ELECTION_STAGGER: Duration = Duration::from_millis(60);
-/// A machine refuses a connection as fast as it answers at all.
+/// A reachable host refuses a connection within one round trip.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
-/// A peer that does not answer a ping within this is connected to anew.
+/// Ping interval, and the time after which an unanswered ping causes a reconnect.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
 
-/// Everybody to whom this coordinator may speak.
+/// Clients for the other coordinators.
 #[derive(Clone)]
 pub struct Peers {
     shared: Arc<Shared>,
@@ -47,15 +44,15 @@ struct Shared {
     own_id: u64,
     runtime: Handle,
     connector: Connector,
-    /// Of this member: here lie the snapshots that are sent.
+    /// This member's data folder, which contains the snapshots to send.
     directory: PathBuf,
-    /// Known from joining, before the state says more.
+    /// Addresses learned when joining, used until the replicated state has them.
     seed_addresses: BTreeMap<u64, String>,
     driver: OnceLock<DriverHandle>,
 }
 
 impl Peers {
-    /// Nobody is spoken to before [`Peers::begin`].
+    /// Creates the clients. Call [`Peers::attach`] before sending.
     pub fn new(
         own_id: u64,
         connector: Connector,
@@ -74,12 +71,12 @@ impl Peers {
         }
     }
 
-    /// The driver whose messages these are, and who is told what became of them.
+    /// Sets the driver that receives delivery reports.
     pub fn attach(&self, driver: DriverHandle) {
         let _ = self.shared.driver.set(driver);
     }
 
-    /// Every other coordinator, by id.
+    /// Returns the ids of all other coordinators.
     pub fn peer_ids(&self) -> Vec<u64> {
         let known = self.shared.driver.get().map(|driver| {
             driver.read(|state| {
@@ -90,16 +87,12 @@ impl Peers {
         known.unwrap_or_default()
     }
 
-    /// Speaks to one of them.
-    ///
-    /// # Errors
-    ///
-    /// Its address is not known.
+    /// Returns a gRPC client for a peer. Fails if the peer's address is unknown.
     pub fn client(&self, peer: u64) -> Result<PeerServiceClient<Channel>, Status> {
         self.shared.client(peer)
     }
 
-    /// What the driver sends by. It never waits.
+    /// Returns the non-blocking send function for the driver.
     pub fn sender(&self) -> Box<dyn FnMut(Vec<Message>) + Send> {
         let shared = Arc::clone(&self.shared);
         let mut queues: HashMap<u64, mpsc::Sender<Message>> = HashMap::new();
@@ -130,7 +123,6 @@ impl Peers {
 }
 
 impl Shared {
-    /// Where a peer is reached, as the state says it now.
     fn address(&self, peer: u64) -> Option<String> {
         let known = self.driver.get().and_then(|driver| {
             driver.read(|state| {
@@ -141,12 +133,12 @@ impl Shared {
         known.or_else(|| self.seed_addresses.get(&peer).cloned())
     }
 
-    /// Whether a peer's process has ended: then its machine refuses connections, which says so at once.
+    /// Reports the peer as down if its host refuses connections, which means that the process has exited.
     async fn probe(&self, peer: u64, driver: &DriverHandle) {
         let Some(address) = self.address(peer) else {
             return;
         };
-        // One after the other, or two followers would split the votes.
+        // Stagger the followers to avoid a split vote.
         let position = driver.read(|state| {
             let coordinators = state.cluster().coordinators.keys();
             coordinators
@@ -155,7 +147,7 @@ impl Shared {
         });
         let delay = ELECTION_STAGGER * u32::try_from(position).unwrap_or(u32::MAX);
         tokio::time::sleep(delay).await;
-        // A machine that says nothing may only be cut off, and is spoken to again soon.
+        // A timeout may only be a network partition, so it does not count as down.
         let connecting = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(&address));
         if let Ok(Err(error)) = connecting.await
             && error.kind() == std::io::ErrorKind::ConnectionRefused
@@ -178,14 +170,14 @@ impl Shared {
     }
 }
 
-/// Sends what waits for a peer, over one stream for as long as it holds.
+/// Streams queued messages to a peer, reconnecting after errors.
 async fn send_loop(shared: Arc<Shared>, peer: u64, mut receiver: mpsc::Receiver<Message>) {
     let mut has_warned = false;
     loop {
         match run_stream(&shared, peer, &mut receiver).await {
             Ok(()) => return,
             Err(status) => {
-                // Once for each outage, or a night of it fills the log.
+                // Warn only once, so that a long outage does not flood the log.
                 if !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!(peer, code = ?status.code(), message = status.message(), "failed to reach peer coordinator");
                 }
@@ -196,12 +188,12 @@ async fn send_loop(shared: Arc<Shared>, peer: u64, mut receiver: mpsc::Receiver<
             shared.probe(peer, driver).await;
         }
         tokio::time::sleep(RETRY_DELAY).await;
-        // What has waited meanwhile is old news to raft, and would only delay what is new.
+        // Drop stale messages, which would only delay new ones.
         while receiver.try_recv().is_ok() {}
     }
 }
 
-/// Ends well when the driver has gone.
+/// Sends messages until the stream fails. Returns `Ok` when the driver has stopped.
 async fn run_stream(
     shared: &Shared,
     peer: u64,
@@ -241,8 +233,8 @@ async fn run_stream(
     }
 }
 
-/// Messages in their order, in batches that the receiver takes. To a peer that is far behind raft has up to 256 appends
-/// of a megabyte under way; as one batch they would break the stream, and each new one again.
+/// Splits messages into ordered batches within the receiver's size limit. Raft sends a lagging peer up to 256 appends
+/// of 1 MiB, which as a single batch would fail on every retry.
 fn into_batches(messages: Vec<Vec<u8>>) -> Vec<MessageBatch> {
     let mut batches: Vec<MessageBatch> = Vec::new();
     let mut bytes = 0;
@@ -261,7 +253,7 @@ fn into_batches(messages: Vec<Vec<u8>>) -> Vec<MessageBatch> {
     batches
 }
 
-/// Sends the file of a snapshot, and tells raft what became of it.
+/// Sends a snapshot file and reports the result to Raft.
 async fn send_snapshot(shared: Arc<Shared>, message: Message) {
     let (peer, index) = (message.to, message.get_snapshot().get_metadata().index);
     let sent = stream_snapshot(&shared, message).await;
@@ -274,7 +266,7 @@ async fn send_snapshot(shared: Arc<Shared>, message: Message) {
                 message = status.message(),
                 "failed to send snapshot to peer"
             );
-            // Raft offers it again at once.
+            // Back off, because Raft retries immediately.
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
@@ -292,7 +284,7 @@ async fn stream_snapshot(shared: &Shared, message: Message) -> Result<(), Status
         .write_to_bytes()
         .map_err(|error| Status::internal(error.to_string()))?;
     let (chunks, stream) = mpsc::channel(MAX_BATCHES_IN_FLIGHT);
-    // Reading a file waits for the disk; the channel keeps it at the receiver's pace.
+    // File reads block, so they run on their own thread. The channel provides backpressure.
     let reading = tokio::task::spawn_blocking(move || -> std::io::Result<()> {
         let mut message = header;
         loop {
@@ -338,7 +330,7 @@ mod tests {
                 .collect();
             let batches = into_batches(messages.clone());
             for batch in &batches {
-                // Each has a tag and a length in front.
+                // Protobuf prefixes each message with a tag and a length.
                 let bytes: usize = batch.messages.iter().map(|one| one.len() + 6).sum();
                 assert!(bytes <= MAX_MESSAGE_BYTES);
             }

@@ -1,4 +1,4 @@
-//! Both ends of `ListBlobs`, with which coordinators compare their file stores.
+//! Client and server side of `ListBlobs`, which coordinators use to compare their blob stores.
 
 use coordinator_tracking::{DiskSpace, Inventory};
 use futures::{Stream, StreamExt as _, stream};
@@ -7,7 +7,7 @@ use platform_proto::peer::{BlobList, DiskUsage, ListBlobsRequest};
 use tonic::Status;
 use tonic::transport::Channel;
 
-/// 1 MiB, well below gRPC's limit for a message.
+/// Amounts to 1 MiB, well below the gRPC message size limit.
 const IDS_PER_MESSAGE: usize = 32_768;
 
 pub(super) fn encode(

@@ -1,8 +1,7 @@
-//! The wire between coordinators: raft's messages out by one task for each peer, in by a gRPC service.
+//! Raft transport between coordinators: one sending task per peer, and a gRPC service for incoming messages.
 //!
-//! Losing messages is allowed, waiting for a peer is not: the driver hands them over and goes on. What
-//! this module deliberately lacks: any opinion on who belongs to the group, which is raft's, and on who
-//! may speak, which is the certificate's and the state's.
+//! The transport may drop messages but never blocks the driver. Raft decides group membership. Certificates and the
+//! replicated state decide which peers are authorised.
 
 mod client;
 pub mod inventory;

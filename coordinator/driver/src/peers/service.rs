@@ -1,4 +1,4 @@
-//! From the other coordinators: what they say goes to the driver, once it is known who speaks.
+//! The gRPC service that authenticates other coordinators and passes their messages to the driver.
 
 use super::inventory;
 use super::protocol::{BLOB_SIZE_HEADER, MAX_MESSAGE_BYTES};
@@ -24,10 +24,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tonic::{Request, Response, Status, Streaming};
 
-/// A coordinator that was removed is not listened to for longer than this.
+/// Bounds how long a removed coordinator can keep sending on an open stream.
 const AUTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The service.
+/// The gRPC service for requests from other coordinators.
 pub struct PeerServer {
     driver: DriverHandle,
     blobs: BlobStore,
@@ -36,7 +36,7 @@ pub struct PeerServer {
 }
 
 impl PeerServer {
-    /// For the driver of this folder, and the blobs that lie here.
+    /// Creates the service for a driver, its data folder and the local blob store.
     pub fn service(
         driver: DriverHandle,
         blobs: BlobStore,
@@ -52,7 +52,7 @@ impl PeerServer {
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
-    /// Who speaks: a coordinator, and the id of its credential.
+    /// Returns the caller's coordinator id and credential id.
     fn authenticate<T>(&self, request: &Request<T>) -> Result<(u64, String), Status> {
         let caller = request.extensions().get::<ConnectInfo<Caller>>();
         let subject = caller.and_then(|ConnectInfo(caller)| caller.subject.as_deref());
@@ -69,13 +69,11 @@ impl PeerServer {
         Ok((*id, credential.clone()))
     }
 
-    /// Whether it still belongs to the cluster.
     fn check_membership(&self, id: u64, credential: &str) -> Result<(), Status> {
         let holder = CredentialHolder::Coordinator { id };
         let is_member = self.driver.read(|state| {
             let cluster = state.cluster();
-            // Whoever has just joined has no state yet, and only the leader speaks to it: its
-            // certificate is of the authority that it was told of.
+            // A new member has no state yet. Only the leader contacts it, with a certificate from the trusted CA.
             cluster.coordinators.is_empty() || cluster.is_credential_of(credential, &holder)
         });
         if !is_member {
@@ -210,7 +208,7 @@ impl PeerService for PeerServer {
             return Err(Status::invalid_argument("expected a snapshot message"));
         }
         let (directory, disk) = (self.directory.clone(), Arc::clone(&self.disk));
-        // The disk sets the pace: the sender is not read while a chunk is written.
+        // The bounded channel slows the sender down to the speed of the disk.
         let (to_disk, mut contents) = tokio::sync::mpsc::channel::<Vec<u8>>(4);
         let writing =
             tokio::task::spawn_blocking(move || -> Result<ReceivedSnapshot, StoreError> {

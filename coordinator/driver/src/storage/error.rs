@@ -4,45 +4,45 @@ use coordinator_replica::CodecError;
 use std::io;
 use std::path::Path;
 
-/// Why the disk could not serve.
+/// An error from the Raft store.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// No space left; nothing of the write remains, and it may be tried again when space returns.
+    /// The disk is full. Nothing was written, and the write can be retried.
     #[error("disk full: {0}")]
     Full(String),
-    /// What was once durable is not there any more, or not readable.
+    /// Previously synced data is missing or unreadable.
     #[error(
         "the raft log at {path} is damaged: {reason}; stopping to avoid losing acknowledged commands: \
          restore this member's folder from a backup, or rebuild it from the other members"
     )]
     Damaged {
-        /// Folder.
+        /// Path of the corrupt file or folder.
         path: String,
-        /// What is wrong.
+        /// Description of the corruption.
         reason: String,
     },
-    /// A record of another version, or undecodable.
+    /// A record has an unsupported version or cannot be decoded.
     #[error("{path}: {source}")]
     Codec {
-        /// File or folder.
+        /// Location of the record.
         path: String,
-        /// Why.
+        /// Underlying codec error.
         source: CodecError,
     },
     /// Reading or writing failed.
     #[error("{path}: {source}")]
     Io {
-        /// File or folder.
+        /// Path of the file or folder.
         path: String,
-        /// Why.
+        /// Underlying I/O error.
         source: io::Error,
     },
-    /// The log library's own refusal.
+    /// An error from raft-engine.
     #[error("raft log at {path}: {reason}")]
     Log {
-        /// Folder.
+        /// Path of the log folder.
         path: String,
-        /// Why.
+        /// Error message from raft-engine.
         reason: String,
     },
 }

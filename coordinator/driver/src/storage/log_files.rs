@@ -1,15 +1,13 @@
-//! The files beneath raft-engine. They add three things to the library's own:
+//! The file system layer for raft-engine. It adds three things to the default one:
 //!
-//! - **A mark of what is surely synced.** The library cuts the newest log file at the first record it
-//!   cannot read. That is right for a write torn by a crash and wrong for a sector gone bad, which would
-//!   silently cost every acknowledged command behind it. After each fdatasync the file's name and length
-//!   go to `synced` (not itself synced, so it costs a microsecond: it is a lower bound, exact after
-//!   `kill -9`, up to half a minute old after a power cut). Recovery refuses to cut below it.
-//! - **A full disk stays an error.** Space is allocated ahead; where that fails the write is refused
-//!   before it begins, so fdatasync never meets ENOSPC.
-//! - **The [`Disk`] seam** for fault tests.
+//! - **A synced-length marker.** raft-engine truncates the newest file at the first unreadable record. That is right
+//!   for a torn write, but after a bad sector it would silently drop acknowledged commands. So each fdatasync records
+//!   the file's name and length in `synced`, and recovery refuses to truncate below that. The marker is not synced, so
+//!   it is a cheap lower bound: exact after `kill -9`, up to 30 s old after power loss.
+//! - **Recoverable disk-full errors.** Space is preallocated, so a write fails early and fdatasync never sees ENOSPC.
+//! - **The [`Disk`] hooks** for fault injection.
 //!
-//! An fdatasync error panics with the reason; the driver ends the process by it.
+//! An fdatasync error panics, and the driver then terminates the process.
 
 use super::disk::Disk;
 use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
@@ -23,10 +21,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 const MARK_NAME_BYTES: usize = 40;
 const CHECKSUM_BYTES: usize = 8;
 const MARK_BYTES: usize = MARK_NAME_BYTES + 8 + CHECKSUM_BYTES;
-/// Zeros written ahead at a time.
+/// Buffer for preallocating file space.
 static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
 
-/// How far the append log and the rewrite log surely reach on disk.
+/// Lower bounds on the synced length of the append log and the rewrite log.
 pub(super) struct SyncMarker {
     file: File,
     marks: Mutex<[Option<(String, u64)>; 2]>,
@@ -37,7 +35,7 @@ fn queue_of(name: &str) -> usize {
 }
 
 impl SyncMarker {
-    /// Reads the marks, and checks that what they promise is there.
+    /// Reads the markers and checks that the log files are at least that long.
     pub(super) fn open(path: &Path, log_folder: &Path) -> std::result::Result<Self, String> {
         let file = OpenOptions::new()
             .read(true)
@@ -107,7 +105,7 @@ impl SyncMarker {
         bytes[MARK_BYTES - CHECKSUM_BYTES..]
             .copy_from_slice(&checksum.as_bytes()[..CHECKSUM_BYTES]);
         let mut marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
-        // A mark that cannot be written leaves an older, lower one: weaker, never wrong.
+        // If this write fails, the previous marker remains a valid lower bound.
         if self
             .file
             .write_all_at(&bytes, (queue * MARK_BYTES) as u64)
@@ -140,7 +138,7 @@ impl LogFiles {
         }
     }
 
-    /// From here on truncation is the library's own tidying, not recovery.
+    /// Ends recovery. Later truncations are routine cleanup and are not checked against the marker.
     pub(super) fn finish_recovery(&self) {
         self.shared.recovering.store(false, Ordering::Release);
     }
@@ -189,8 +187,7 @@ impl FileSystem for LogFiles {
     fn delete<P: AsRef<Path>>(&self, path: P) -> Result<()> {
         let path = path.as_ref();
         std::fs::remove_file(path)?;
-        // Each by itself: what a hundred files held, freed at once, keeps the log from being synced for
-        // seconds.
+        // Sync after each deletion: freeing a hundred files at once stalls log syncs for seconds.
         path.parent()
             .map_or(Ok(()), |folder| File::open(folder)?.sync_all())
     }
@@ -216,7 +213,6 @@ impl FileSystem for LogFiles {
     }
 }
 
-/// One log file.
 pub(super) struct LogFile {
     shared: Arc<Shared>,
     file: File,
@@ -256,7 +252,7 @@ impl Handle for LogFile {
             .before_sync()
             .and_then(|()| self.file.sync_data())
         {
-            // After a failed fsync the kernel may have dropped the very pages: a second call would lie.
+            // Never retry: the kernel may have dropped the dirty pages, so a second fsync could falsely succeed.
             panic!(
                 "fsync of raft log file {} failed: {error}; its contents are now unknown",
                 self.name
@@ -267,7 +263,6 @@ impl Handle for LogFile {
     }
 }
 
-/// A position in a log file.
 pub(super) struct Cursor {
     file: Arc<LogFile>,
     position: u64,
@@ -327,8 +322,8 @@ impl WriteExt for Cursor {
     }
 
     fn allocate(&mut self, offset: usize, size: usize) -> Result<()> {
-        // Zeros rather than fallocate: a write into unwritten extents makes each fdatasync commit the
-        // file system's journal too.
+        // Write zeros instead of using fallocate: with unwritten extents, each fdatasync also commits the file system
+        // journal.
         let mut position = offset as u64;
         let mut remaining = size;
         while remaining > 0 {

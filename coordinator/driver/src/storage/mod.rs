@@ -1,9 +1,8 @@
-//! What a member keeps on disk: the raft log and hard state (raft-engine), and snapshots in files.
+//! A member's persistent storage: the Raft log and hard state (in raft-engine), and snapshot files.
 //!
-//! Layout of the folder: `log/` is raft-engine's, `synced` says how far it surely reaches (see
-//! [`log_files`]), `snapshots/<index>.snap` holds the newest snapshot. What this module deliberately
-//! lacks: any retry of a failed fsync (that ends the process), and any repair of a corrupt middle
-//! (that refuses to start; the other members, or a backup, hold the truth).
+//! `log/` belongs to raft-engine, `synced` records the log's synced length (see [`log_files`]), and
+//! `snapshots/<index>.snap` is the newest snapshot. A failed fsync terminates the process and is never retried.
+//! Corruption in the middle of the log prevents start-up: recover from the other members or from a backup.
 
 mod disk;
 mod error;
@@ -27,12 +26,11 @@ use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, R
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// raft-engine keeps many groups; we have one.
+/// raft-engine supports many Raft groups, but only one is used.
 const GROUP: u64 = 1;
 const HARD_STATE_KEY: &[u8] = b"hard_state";
-/// Small files let the space behind a snapshot return soon.
+/// Small files allow disk space to be reclaimed soon after a snapshot.
 const LOG_FILE_BYTES: u64 = 16 * 1024 * 1024;
-/// Entries read at a time when a snapshot is made.
 const REPLAY_CHUNK_ENTRIES: u64 = 1024;
 
 struct RaftEntries;
@@ -45,29 +43,21 @@ impl MessageExt for RaftEntries {
     }
 }
 
-/// How a member begins whose folder is empty.
+/// How to initialise a member whose data folder is empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StartMode {
-    /// As the first of its group.
+    /// Start a new group with this member as the only voter.
     Bootstrap,
-    /// As one more: it knows nothing until the leader sends a snapshot.
+    /// Join an existing group and wait for a snapshot from the leader.
     Join,
 }
 
-/// Reads a snapshot's file, wherever it lies.
-///
-/// # Errors
-///
-/// Its bytes are not those that were written, or of an unknown version.
+/// Reads a snapshot file. Fails if it is corrupt or has an unknown version.
 pub fn load_snapshot(path: &Path) -> Result<(SnapshotMetadata, State), StoreError> {
     snapshots::load(path)
 }
 
-/// Lets an empty folder begin with this state, and one member as the only voter.
-///
-/// # Errors
-///
-/// What the disk says.
+/// Initialises an empty data folder with `state`, and with `voter` as the only voter.
 pub fn save_first_snapshot(
     directory: &Path,
     voter: u64,
@@ -83,19 +73,19 @@ pub fn save_first_snapshot(
     Ok(())
 }
 
-/// The open store. One thread writes; [`Store::snapshotter`] may read beside it.
+/// The Raft store. It has a single writer, and [`Store::snapshotter`] may read concurrently.
 pub struct Store {
     directory: PathBuf,
     engine: Arc<Engine<LogFiles>>,
     disk: Arc<dyn Disk>,
     unsaved_hard_state: Option<HardState>,
     last_snapshot_bytes: u64,
-    /// A snapshot from the leader that raft has been told of.
+    /// A snapshot from the leader that Raft has accepted but that is not installed yet.
     received: Option<PathBuf>,
 }
 
 impl Store {
-    /// Opens the folder; an empty one begins as told.
+    /// Opens the store, initialising an empty folder according to `mode`.
     pub fn open(
         directory: &Path,
         member: u64,
@@ -156,7 +146,7 @@ impl Store {
             last_snapshot_bytes,
             received: None,
         };
-        // A snapshot from the leader was put in place, and the end came before the log was let go.
+        // Handle a crash between installing the leader's snapshot and compacting the log.
         if store
             .engine
             .last_index(GROUP)
@@ -206,8 +196,7 @@ impl Store {
         fetch_entries(&self.engine, &self.directory, begin, end, entries)
     }
 
-    /// Makes effects durable: at most one fdatasync for however many entries. After
-    /// [`StoreError::Full`] nothing of them remains and the same call may be made again.
+    /// Persists effects with at most one fdatasync. [`StoreError::Full`] leaves no partial write and can be retried.
     pub fn persist(&mut self, effects: &Effects) -> Result<(), StoreError> {
         let mut batch = LogBatch::default();
         let hard_state = effects
@@ -215,7 +204,7 @@ impl Store {
             .clone()
             .or_else(|| self.unsaved_hard_state.clone());
         if !effects.must_sync && effects.entries.is_empty() && effects.snapshot.is_none() {
-            // Only the commit index moved on, which raft finds again by itself: the next write takes it along.
+            // Only the commit index changed. Raft can recover it, so defer it to the next write.
             self.unsaved_hard_state = hard_state;
             return Ok(());
         }
@@ -224,7 +213,7 @@ impl Store {
         if let Some(snapshot) = &effects.snapshot {
             let folder = self.directory.join("snapshots");
             let index = snapshot.get_metadata().index;
-            // Taken once: when the disk is full below, the file is in place already.
+            // `None` on a retry after a full disk, because the first call already installed the file.
             if let Some(received) = received {
                 snapshots::install(&folder, index, &received)?;
             }
@@ -250,12 +239,12 @@ impl Store {
         Ok(())
     }
 
-    /// Keeps the file of a snapshot until [`Store::persist`] puts it in place.
+    /// Stages a received snapshot file for [`Store::persist`] to install.
     pub fn stage_snapshot(&mut self, path: PathBuf) {
         self.received = Some(path);
     }
 
-    /// What can make a snapshot on another thread while this one goes on writing.
+    /// Returns a handle that creates snapshots on another thread while writes continue.
     pub fn snapshotter(&self) -> Snapshotter {
         Snapshotter {
             directory: self.directory.clone(),
@@ -269,12 +258,12 @@ impl Store {
         self.last_snapshot_bytes
     }
 
-    /// Takes note of a finished snapshot, for [`Store::last_snapshot_bytes`].
+    /// Records the size of a new snapshot for [`Store::last_snapshot_bytes`].
     pub fn record_snapshot(&mut self, bytes: u64) {
         self.last_snapshot_bytes = bytes;
     }
 
-    /// Free bytes where the log is.
+    /// Returns the free space on the log's file system.
     pub fn free_bytes(&self) -> Result<u64, StoreError> {
         self.disk
             .free_bytes(&self.directory)
@@ -282,9 +271,8 @@ impl Store {
     }
 }
 
-/// Makes snapshots beside the driver: it replays the log onto the previous snapshot. The state that
-/// serves is neither copied nor locked, so applies never wait, at the price of a second state in memory
-/// meanwhile and of applying each command twice; and every snapshot is a rehearsal of recovery.
+/// Creates snapshots in the background by replaying the log onto the previous snapshot, which also exercises recovery.
+/// The live state is never copied or locked. The cost is a second state in memory and applying each command twice.
 pub struct Snapshotter {
     directory: PathBuf,
     engine: Arc<Engine<LogFiles>>,
@@ -292,8 +280,7 @@ pub struct Snapshotter {
 }
 
 impl Snapshotter {
-    /// Saves a snapshot as of `metadata`, drops older ones, and lets the log go up to `compact_to`.
-    /// Answers its size.
+    /// Saves a snapshot at `metadata`, deletes older ones and compacts the log to `compact_to`. Returns its size.
     pub fn create(&self, metadata: &SnapshotMetadata, compact_to: u64) -> Result<u64, StoreError> {
         let folder = self.directory.join("snapshots");
         let Some((from, path)) = snapshots::newest(&folder)? else {
@@ -303,7 +290,7 @@ impl Snapshotter {
             });
         };
         if from >= metadata.index {
-            // The leader has sent a newer one meanwhile.
+            // A newer snapshot has arrived from the leader.
             return Ok(std::fs::metadata(&path).map_or(0, |metadata| metadata.len()));
         }
         let (_, mut state) = snapshots::load(&path)?;
@@ -330,7 +317,7 @@ impl Snapshotter {
         self.engine
             .compact_to(GROUP, compact_to.min(metadata.index) + 1);
         snapshots::remove_older(&folder, metadata.index)?;
-        // It writes what is to stay of the old files into new ones.
+        // Purging rewrites the live entries of old files into new files.
         self.engine
             .purge_expired_files()
             .map_err(|error| log_error(&self.directory, error))?;
@@ -338,7 +325,7 @@ impl Snapshotter {
     }
 }
 
-/// A full disk is told apart: it ends no member.
+/// Converts a raft-engine error, distinguishing a full disk because that is not fatal.
 fn log_error(directory: &Path, error: raft_engine::Error) -> StoreError {
     let path = directory.join("log");
     match error {
@@ -369,12 +356,12 @@ fn fetch_entries(
 fn engine_config(log_folder: &Path) -> Config {
     Config {
         dir: log_folder.display().to_string(),
-        // A torn tail goes; LogFiles refuses the truncation when it would cost anything once synced.
+        // Truncate a torn tail. `LogFiles` rejects any truncation of synced data.
         recovery_mode: RecoveryMode::TolerateTailCorruption,
         recovery_threads: 2,
         target_file_size: ReadableSize(LOG_FILE_BYTES),
         purge_threshold: ReadableSize(2 * LOG_FILE_BYTES),
-        // Recycled files would hold old records behind the new ones, where a tail should be zeros.
+        // Recycled files would end in stale records instead of zeros.
         enable_log_recycle: false,
         ..Config::default()
     }

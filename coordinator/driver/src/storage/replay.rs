@@ -1,5 +1,4 @@
-//! The state as it was at a log index, from the newest snapshot and the log behind it: what a decision
-//! was made on, without a copy of it kept. What lies before the snapshot is gone, and that is said.
+//! Reconstructs a past state from the newest snapshot and the log, to show what a decision was based on.
 
 use super::{REPLAY_CHUNK_ENTRIES, Snapshotter, StoreError, fetch_entries, snapshots};
 use coordinator_core::commands::Entry;
@@ -7,28 +6,24 @@ use coordinator_core::state::State;
 use coordinator_replica::decode_entry;
 use raft::eraftpb::EntryType;
 
-/// A state of before.
+/// The result of reconstructing the state at a past log index.
 pub enum PastState {
-    /// As it was, and the command that came next.
+    /// The state was reconstructed.
     Available {
         /// The state at the index.
         state: Box<State>,
         /// The next entry of the log, if it is a command.
         next: Option<Box<Entry>>,
     },
-    /// It lies before what is kept.
+    /// The index precedes the newest snapshot.
     Compacted {
-        /// The first index that is kept.
+        /// The oldest index that is still available.
         first_index: u64,
     },
 }
 
 impl Snapshotter {
-    /// The state at `index`, which must have been applied.
-    ///
-    /// # Errors
-    ///
-    /// What the disk says, also when a new snapshot has taken the old one's place meanwhile.
+    /// Returns the state at an applied `index`. Fails on I/O errors, or if the snapshot is replaced concurrently.
     pub fn state_at(&self, index: u64) -> Result<PastState, StoreError> {
         let folder = self.directory.join("snapshots");
         let Some((first_index, path)) = snapshots::newest(&folder)? else {
@@ -41,7 +36,7 @@ impl Snapshotter {
         let last = self.engine.last_index(super::GROUP).unwrap_or(index);
         let mut begin = first_index + 1;
         let mut entries = Vec::new();
-        // One more than asked for, where there is one.
+        // Also read the entry after `index`, if there is one.
         while begin <= (index + 1).min(last) {
             let end = (begin + REPLAY_CHUNK_ENTRIES).min((index + 1).min(last) + 1);
             entries.clear();

@@ -1,5 +1,5 @@
-//! Snapshots in files: the replica's bytes, then their BLAKE3. Written beside, synced, renamed, and the
-//! folder synced; read twice, first to verify.
+//! Snapshot files: the encoded state followed by its BLAKE3 hash. They are written atomically (temporary file, fsync,
+//! rename, folder fsync) and verified before decoding.
 
 use super::StoreError;
 use super::disk::Disk;
@@ -15,10 +15,9 @@ use std::sync::Arc;
 const CHECKSUM_BYTES: u64 = 32;
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// Freed while the log waits: some milliseconds.
+/// Freeing this much stalls log syncs for only a few milliseconds.
 const TRUNCATE_STEP_BYTES: u64 = 4 * 1024 * 1024;
 
-/// The snapshot with the highest index.
 pub(super) fn newest(folder: &Path) -> Result<Option<(u64, PathBuf)>, StoreError> {
     Ok(list(folder)?.into_iter().max())
 }
@@ -41,12 +40,12 @@ fn list(folder: &Path) -> Result<Vec<(u64, PathBuf)>, StoreError> {
     Ok(found)
 }
 
-/// Removes what was being received when the process ended.
+/// Removes partially received snapshots left by a previous process.
 pub(super) fn remove_received(folder: &Path) -> Result<(), StoreError> {
     remove_with_extension(folder, "part")
 }
 
-/// Removes snapshots before `index`, and what an interrupted save left.
+/// Removes snapshots before `index`, and temporary files of interrupted saves.
 pub(super) fn remove_older(folder: &Path, index: u64) -> Result<(), StoreError> {
     for (older, path) in list(folder)? {
         if older < index {
@@ -56,11 +55,10 @@ pub(super) fn remove_older(folder: &Path, index: u64) -> Result<(), StoreError> 
     remove_with_extension(folder, "new")
 }
 
-/// Taken away piece by piece: a file system frees a gigabyte in half a second, in which no other file can
-/// be synced, the log's among them.
+/// Deletes a file by truncating it in steps. Freeing 1 GB at once blocks all fsyncs for about half a second.
 fn remove_in_steps(path: &Path) -> std::io::Result<()> {
     let file = File::options().write(true).open(path)?;
-    // Whoever reads it still has a lock, and reads on when only its name is gone.
+    // Readers hold a shared lock. In that case only unlink the file, so that they can finish.
     if file.try_lock().is_ok() {
         let mut length = file.metadata()?.len();
         while let Some(shorter) = length.checked_sub(TRUNCATE_STEP_BYTES) {
@@ -88,11 +86,10 @@ fn remove_with_extension(folder: &Path, extension: &str) -> Result<(), StoreErro
     Ok(())
 }
 
-/// Written back before more is written. The log's own fdatasync waits for whatever of the file system
-/// is on its way to the disk, so a large file must never be.
+/// Limits dirty data, because the log's fdatasync waits for all pending write-back on the file system.
 const MAX_UNSYNCED_BYTES: usize = 4 * 1024 * 1024;
 
-/// A large file that leaves the disk to others while it is written.
+/// A file writer that syncs periodically, so that a large file does not stall other syncs.
 pub(super) struct SyncingWriter {
     file: File,
     unsynced_bytes: usize,
@@ -146,7 +143,7 @@ impl Write for HashingWriter {
     }
 }
 
-/// Saves a snapshot; answers its size.
+/// Saves a snapshot and returns its size in bytes.
 pub(super) fn save(
     folder: &Path,
     metadata: &SnapshotMetadata,
@@ -158,7 +155,7 @@ pub(super) fn save(
     })
 }
 
-/// Puts a snapshot that the leader sent in its place. It is durable and checked already.
+/// Renames a received snapshot into place. The file is already synced and verified.
 pub(super) fn install(folder: &Path, index: u64, received: &Path) -> Result<(), StoreError> {
     let path = path_of(folder, index);
     std::fs::rename(received, &path)
@@ -166,7 +163,6 @@ pub(super) fn install(folder: &Path, index: u64, received: &Path) -> Result<(), 
         .map_err(|error| StoreError::io(&path, error))
 }
 
-/// Where the snapshot of an index lies.
 pub(super) fn path_of(folder: &Path, index: u64) -> PathBuf {
     folder.join(format!("{index:020}.snap"))
 }
@@ -217,10 +213,10 @@ fn save_with(
     result
 }
 
-/// Opens a snapshot to be read, also while a newer one takes its place.
+/// Opens a snapshot so that it stays readable even if a newer one replaces it.
 pub(super) fn open(path: &Path) -> std::io::Result<File> {
     let file = File::open(path)?;
-    // Refused while it is being removed: then there is a newer one.
+    // Locking fails if the snapshot has been superseded and is being deleted.
     file.try_lock_shared()?;
     if file.metadata()?.nlink() == 0 {
         return Err(std::io::ErrorKind::NotFound.into());
@@ -228,7 +224,7 @@ pub(super) fn open(path: &Path) -> std::io::Result<File> {
     Ok(file)
 }
 
-/// Reads a snapshot, refusing one whose bytes are not what was written.
+/// Reads a snapshot and verifies its checksum.
 pub(super) fn load(path: &Path) -> Result<(SnapshotMetadata, State), StoreError> {
     let io = |error| StoreError::io(path, error);
     let damaged = |reason: &str| StoreError::Damaged {

@@ -1,5 +1,4 @@
-//! A snapshot on its way from the leader's file to this member's: the same bytes, in chunks, checked
-//! before raft hears of it.
+//! Chunked transfer of a snapshot file from the leader. The file is verified before it is passed to Raft.
 
 use super::snapshots::SyncingWriter;
 use super::{Disk, StoreError, snapshots};
@@ -10,29 +9,25 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A snapshot of which a part is here.
+/// A partially received snapshot.
 pub struct IncomingSnapshot {
     path: PathBuf,
     file: SyncingWriter,
     disk: Arc<dyn Disk>,
 }
 
-/// A whole one, durable, and the state that it holds.
+/// A snapshot that has been received, synced and verified.
 pub struct ReceivedSnapshot {
-    /// The state.
+    /// The decoded state.
     pub state: Box<State>,
-    /// Its file, until the store puts it in place.
+    /// Temporary path of the file until the store installs it.
     pub path: PathBuf,
 }
 
 impl IncomingSnapshot {
-    /// Begins beside the snapshots of a member's folder.
-    ///
-    /// # Errors
-    ///
-    /// What the disk says.
+    /// Creates a temporary file in the member's snapshot folder.
     pub fn create(directory: &Path, disk: Arc<dyn Disk>) -> Result<Self, StoreError> {
-        // One that was taken and is not in place yet must not be written over.
+        // Unique names avoid overwriting a received snapshot that is not installed yet.
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         let number = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         let path = directory
@@ -43,11 +38,7 @@ impl IncomingSnapshot {
         Ok(Self { path, file, disk })
     }
 
-    /// Adds the next bytes.
-    ///
-    /// # Errors
-    ///
-    /// What the disk says.
+    /// Appends a chunk.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         self.disk
             .before_write(bytes.len())
@@ -55,18 +46,14 @@ impl IncomingSnapshot {
             .map_err(|error| StoreError::io(&self.path, error))
     }
 
-    /// Makes it durable and reads it.
-    ///
-    /// # Errors
-    ///
-    /// What the disk says, or that the bytes are not those that the leader wrote.
+    /// Syncs and decodes the snapshot. Fails on I/O errors or a checksum mismatch.
     pub fn finish(self) -> Result<ReceivedSnapshot, StoreError> {
         self.disk
             .before_sync()
             .and_then(|()| self.file.file().sync_all())
             .map_err(|error| StoreError::io(&self.path, error))?;
         let (_, state) = snapshots::load(&self.path).inspect_err(|_| {
-            // Broken off, or not what was sent; the leader sends it again.
+            // The file is truncated or corrupt. The leader will resend it.
             let _ = std::fs::remove_file(&self.path);
         })?;
         Ok(ReceivedSnapshot {
@@ -76,11 +63,7 @@ impl IncomingSnapshot {
     }
 }
 
-/// The file of a member's own snapshot, to be sent as it is; gone when a newer one has replaced it.
-///
-/// # Errors
-///
-/// What the disk says.
+/// Opens a local snapshot file for sending. Fails if a newer snapshot has replaced it.
 pub fn open_snapshot(directory: &Path, index: u64) -> Result<File, StoreError> {
     let path = snapshots::path_of(&directory.join("snapshots"), index);
     snapshots::open(&path).map_err(|error| StoreError::io(&path, error))

@@ -1,4 +1,4 @@
-//! Disks beneath the driver that fill, fail or damage its log: nothing acknowledged is lost without a word.
+//! Tests that a full, failing or corrupting disk never silently loses acknowledged commands.
 
 use super::{
     assert_all_applied, crash_copy, create, has_tenant, log_file, open, propose, run_load,
@@ -15,7 +15,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// A disk with so many free bytes, that may fill or fail.
 #[derive(Default)]
 struct FaultyDisk {
     free: AtomicU64,
@@ -50,7 +49,6 @@ impl Disk for FaultyDisk {
     }
 }
 
-/// A driver on a disk that a test may fill and break.
 fn on_faulty_disk(
     configure: impl FnOnce(&mut DriverConfig),
 ) -> (TempDir, Arc<FaultyDisk>, DriverHandle, DriverThread) {
@@ -136,7 +134,7 @@ async fn retries_write_after_disk_full_and_applies_it_once() {
     assert_eq!(reopened.read(|state| state.digest()), digest);
 }
 
-/// What happens to the disk while commands come in.
+/// A disk fault to inject under load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
     Full,
@@ -200,7 +198,7 @@ async fn disk_faults_never_silently_lose_acknowledged_commands() {
     }
 }
 
-/// Damages the middle of what a log file holds, while it is in use.
+/// Corrupts the middle of the written part of an open log file.
 fn corrupt(path: &Path, fault: Fault) {
     let middle = written_end(&std::fs::read(path).expect("read log file")) as u64 / 2;
     let file = File::options()

@@ -1,4 +1,4 @@
-//! What the driver and its store promise across crashes, damage and full disks, on real files.
+//! Durability tests of the driver and its store on real files: crashes, corruption and full disks.
 
 mod disks;
 
@@ -44,7 +44,7 @@ async fn propose(handle: &DriverHandle, name: &str) -> u64 {
     applied.index
 }
 
-/// Creates tenants without end while `fault` breaks the store: `t3-17` is the 17th of the fourth proposer.
+/// Creates tenants continuously while `fault` runs. Tenant `t3-17` is request 17 of proposer 3.
 async fn run_load(handle: &DriverHandle, fault: impl AsyncFnOnce(&Load)) -> Load {
     let create = async |proposer, number| {
         let name = format!("t{proposer}-{number}");
@@ -61,7 +61,7 @@ async fn run_load(handle: &DriverHandle, fault: impl AsyncFnOnce(&Load)) -> Load
     Load::during(8, create, fault).await
 }
 
-/// Compares what was acknowledged to each proposer with a state.
+/// Asserts that the state contains every tenant that was acknowledged to a proposer.
 fn assert_all_applied(acked: &[u64], handle: &DriverHandle) {
     for (proposer, acked) in acked.iter().enumerate() {
         for number in 1..=*acked {
@@ -74,8 +74,7 @@ fn assert_all_applied(acked: &[u64], handle: &DriverHandle) {
     }
 }
 
-/// What `kill -9` leaves: the files as they are, with nothing closed. A kill is one moment and a copy is
-/// not, so it is made again when a snapshot under way has written something meanwhile.
+/// Copies the folder as `kill -9` would leave it. Retries if a background snapshot writes during the copy.
 fn crash_copy(folder: &Path) -> tempfile::TempDir {
     loop {
         let before = file_stats(folder);
@@ -87,11 +86,11 @@ fn crash_copy(folder: &Path) -> tempfile::TempDir {
     }
 }
 
-/// Every file below a folder, with its length and when it was written last.
+/// Returns the size and modification time of every file under `folder`.
 fn file_stats(folder: &Path) -> BTreeMap<PathBuf, (u64, SystemTime)> {
     let mut files = BTreeMap::new();
     for entry in std::fs::read_dir(folder).expect("read test data").flatten() {
-        // One that has gone since is told by its absence.
+        // Skip files that were deleted concurrently.
         let Ok(metadata) = entry.metadata() else {
             continue;
         };
@@ -113,7 +112,7 @@ fn copy_folder(from: &Path, to: &Path) {
         if entry.path().is_dir() {
             copy_folder(&entry.path(), &target);
         } else {
-            // One that has gone since makes the copy void: its maker looks again.
+            // The caller detects concurrently deleted files and retries.
             match std::fs::copy(entry.path(), target) {
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 copied => drop(copied.expect("copy file")),
@@ -135,7 +134,7 @@ fn log_file(folder: &Path) -> PathBuf {
     files.pop().expect("log file exists")
 }
 
-/// Where the written part of a log file ends: the rest is zeros allocated ahead.
+/// Returns the offset at which a log file's data ends and its preallocated zeros start.
 fn written_end(bytes: &[u8]) -> usize {
     bytes
         .iter()
@@ -191,8 +190,8 @@ async fn crash_under_load_loses_no_acknowledged_commands() {
     assert_eq!(load.await.failures(), [] as [&str; 0]);
 }
 
-/// A copy taken file by file is no instant of one disk: only the log alone may be copied while it grows, so the
-/// snapshots are taken along first. `None` where one was made meanwhile.
+/// Copies the folder during writes. Only the log is safe to copy while it grows, so snapshots are copied first. Returns
+/// `None` if a snapshot was created during the copy.
 fn crash_copy_under_load(folder: &Path) -> Option<tempfile::TempDir> {
     let list_snapshots = || {
         let mut names: Vec<_> = std::fs::read_dir(folder.join("snapshots"))
@@ -227,7 +226,7 @@ async fn restores_same_state_from_snapshot_and_log_tail() {
         propose(&handle, &format!("t{number}")).await;
     }
     let digest = handle.read(|state| state.digest());
-    // Joins the loop; a snapshot under way finishes on its own and is waited for by the listing below.
+    // Dropping joins the event loop. A snapshot in progress finishes in the background.
     drop(thread);
     let snapshots = || {
         std::fs::read_dir(folder.path().join("snapshots"))
@@ -243,7 +242,7 @@ async fn restores_same_state_from_snapshot_and_log_tail() {
     let copy = crash_copy(folder.path());
     let (reopened, _thread) = open(copy.path());
     assert_eq!(reopened.read(|state| state.digest()), digest);
-    // The same key gives the same answer, from before the snapshot too.
+    // Idempotency keys from before the snapshot still return the original result.
     let repeated = reopened
         .propose("user:ana", Some("key-t1".to_owned()), create("t1"))
         .await
@@ -267,7 +266,7 @@ async fn truncates_torn_tail_but_refuses_to_start_on_corruption() {
     let clean = std::fs::read(&file).expect("read test data");
     let end = written_end(&clean);
 
-    // Half of a write that was never acknowledged.
+    // Simulate a torn, unacknowledged write.
     let mut torn = clean.clone();
     let garbage: Vec<u8> = (0..300u32).map(|number| (number * 7 + 13) as u8).collect();
     torn[end..end + garbage.len()].copy_from_slice(&garbage);
@@ -280,7 +279,7 @@ async fn truncates_torn_tail_but_refuses_to_start_on_corruption() {
     assert!(has_tenant(&reopened, "later"));
     drop((reopened, thread));
 
-    // One bit gone bad amid acknowledged commands, wherever it is behind the header of the file.
+    // Flip one bit in acknowledged data, at several offsets after the file header.
     for position in (96..end).step_by(end / 12) {
         let copy = crash_copy(folder.path());
         let file = log_file(copy.path());
@@ -297,7 +296,7 @@ async fn truncates_torn_tail_but_refuses_to_start_on_corruption() {
             "recovery must not truncate written data"
         );
     }
-    // Cut short, or gone.
+    // Truncate or delete the log file.
     for cut in [Some(end / 2), None] {
         let copy = crash_copy(folder.path());
         let file = log_file(copy.path());
@@ -310,7 +309,7 @@ async fn truncates_torn_tail_but_refuses_to_start_on_corruption() {
             Err(StoreError::Damaged { .. })
         ));
     }
-    // The snapshot has rotted.
+    // Corrupt the snapshot.
     let copy = crash_copy(folder.path());
     let snapshot = copy
         .path()

@@ -1,4 +1,4 @@
-//! The numerators and denominators of one period.
+//! Raw counts behind the adoption metrics of one period.
 
 use super::facts::{Action, ManualEntry, ReportInput};
 use super::period::Period;
@@ -7,28 +7,28 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// What was counted in one week or quarter.
+/// Adoption counts for one week or quarter.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AdoptionCounts {
     /// The period: `2026-W51` or `2026-Q4`.
     pub period: String,
     /// Engineers in the directory during the last week of the period.
     pub engineers: u64,
-    /// Those of them who used the platform in the four weeks up to the end of the period.
+    /// Engineers who used the platform in the four weeks up to the end of the period.
     pub active_engineers: u64,
-    /// Model versions that first answered requests on the platform.
+    /// Model versions that started serving requests on the platform.
     pub platform_deployments: u64,
     /// Processes on the GPUs outside the platform that became long-lived.
     pub outside_deployments: u64,
-    /// Deployments outside the platform that were entered by hand.
+    /// Manually recorded deployments outside the platform.
     pub noted_deployments: u64,
-    /// Long-lived processes that ran outside the platform, with those that began earlier.
+    /// Long-lived processes outside the platform, including those started before the period.
     pub outside_services: u64,
     /// People who deployed for the first time in the period, or in the four weeks up to its end.
     pub first_deployments: u64,
-    /// Median of their times from first login to first deployment. Absent: there is nobody.
+    /// Median time from first login to first deployment. Absent if there were no first deployments.
     pub median_first_deployment_us: Option<u64>,
-    /// Longest of those times.
+    /// Longest time from first login to first deployment.
     pub worst_first_deployment_us: Option<u64>,
     /// Experiments that were logged, wherever they ran.
     pub logged_experiments: u64,
@@ -36,11 +36,11 @@ pub struct AdoptionCounts {
     pub unlogged_runs: u64,
     /// Experiments on the GPUs outside the platform that were not logged.
     pub outside_experiments: u64,
-    /// Unlogged experiments that were entered by hand.
+    /// Manually recorded unlogged experiments.
     pub noted_experiments: u64,
     /// Requests for help through the platform.
     pub help_requests: u64,
-    /// Requests for help that were entered by hand.
+    /// Manually recorded help requests.
     pub noted_help_requests: u64,
     /// People who used the platform, summed over the weeks of the period.
     pub active_person_weeks: u64,
@@ -51,7 +51,7 @@ fn count(items: impl Iterator) -> u64 {
 }
 
 impl AdoptionCounts {
-    /// Counts one period.
+    /// Computes the counts for `period`.
     pub fn of(facts: &ReportInput, period: &Period) -> Self {
         let range = period.range();
         let within = |at_us: &u64| range.contains(at_us);
@@ -106,31 +106,30 @@ impl AdoptionCounts {
         }
     }
 
-    /// Deployments on the platform and outside it.
+    /// Returns the total number of deployments, on and off the platform.
     pub fn all_deployments(&self) -> u64 {
         self.platform_deployments + self.outside_deployments + self.noted_deployments
     }
 
-    /// Experiments, logged or not.
+    /// Returns the total number of experiments, logged or not.
     pub fn all_experiments(&self) -> u64 {
         let unlogged = self.unlogged_runs + self.outside_experiments + self.noted_experiments;
         self.logged_experiments + unlogged
     }
 
-    /// Requests for help by any way.
+    /// Returns the total number of help requests, including manual entries.
     pub fn all_help_requests(&self) -> u64 {
         self.help_requests + self.noted_help_requests
     }
 }
 
-/// Who used the platform within a range.
 pub(super) fn active_users<'a>(facts: &'a ReportInput, range: &Range<u64>) -> BTreeSet<&'a str> {
     let uses = facts.activity.iter();
     let uses = uses.filter(|one| one.action.is_use() && range.contains(&one.at_us));
     uses.map(|one| one.user.as_str()).collect()
 }
 
-/// Times from first login to first deployment, shortest first. Who deployed without an earlier login has none.
+/// Returns the sorted times from first login to first deployment, skipping users without an earlier login.
 fn first_deployments(facts: &ReportInput, range: &Range<u64>) -> Vec<u64> {
     let logins = facts.first_times(Action::Login);
     let deployed = facts.first_times(Action::Deployed).into_iter();
@@ -147,7 +146,7 @@ fn median(sorted: &[u64]) -> Option<u64> {
     Some(upper.midpoint(sorted[(sorted.len() - 1) / 2]))
 }
 
-/// A script that logs to the platform from a GPU node is also seen on the GPU. It counts once, as logged.
+/// Counts unlogged off-platform experiments. GPU use during which the user logged a run already counts as logged.
 fn outside_experiments(facts: &ReportInput, range: &Range<u64>) -> u64 {
     let owners = facts.owners();
     let mut logged: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();

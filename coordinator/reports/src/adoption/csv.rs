@@ -1,4 +1,4 @@
-//! The report as a table for spreadsheets: a row for each week. It has no text of users and no names.
+//! Renders the adoption report as CSV, one row per week. Contains no names or user-supplied text.
 
 use super::counts::AdoptionCounts;
 use super::figures::AdoptionFigure;
@@ -11,7 +11,7 @@ const HEADING: &str = "period,user_adoption_percent,active_engineers,engineers,\
     median_first_deployment_hours,worst_first_deployment_hours,first_deployments,\
     help_per_person_week,help_requests,active_person_weeks";
 
-/// The weeks of the trend, and after them the quarter if it is the report of one. A figure without a value is empty.
+/// Renders one row per trend week, plus a total row in a quarterly report. Missing values are empty fields.
 pub fn csv(report: &PeriodReport) -> String {
     let quarter = Some(&report.counts).filter(|counts| !report.trend.contains(counts));
     let rows: String = report.trend.iter().chain(quarter).map(row).collect();

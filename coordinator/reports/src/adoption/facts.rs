@@ -1,23 +1,23 @@
-//! What the report is computed from.
+//! Input data of the adoption report.
 
 use super::outside::GpuSession;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Everything that happened, as far as a report needs it. No list has to be in order.
+/// The events that an adoption report is computed from. The lists need not be sorted.
 #[derive(Debug, Clone, Default)]
 pub struct ReportInput {
-    /// The present.
+    /// Current time, in Unix microseconds.
     pub now_us: u64,
-    /// The directory, with those who have left.
+    /// The engineer directory, including people who have left.
     pub engineers: Vec<Engineer>,
-    /// What people did. Logins and deployments reach back to the beginning, and so does each person's last use.
+    /// User actions. Includes all logins and deployments, and each user's latest use, regardless of age.
     pub activity: Vec<Activity>,
     /// Experiments that the platform ran or recorded.
     pub experiments: Vec<Experiment>,
     /// GPU use outside the platform.
     pub outside: Vec<GpuSession>,
-    /// When people asked for help through the platform.
+    /// Times of help requests made through the platform.
     pub help_us: Vec<u64>,
     /// Manual entries of deployments outside the platform.
     pub manual_deployments: Vec<ManualEntry>,
@@ -27,23 +27,23 @@ pub struct ReportInput {
     pub manual_help: Vec<ManualEntry>,
 }
 
-/// A person of the directory.
+/// An entry of the engineer directory.
 #[derive(Debug, Clone, Default)]
 pub struct Engineer {
     /// User name on the platform.
     pub user: String,
     /// Full name.
     pub name: Option<String>,
-    /// Team.
+    /// Team name.
     pub team: Option<String>,
-    /// User names on the GPU nodes, beside `user` itself.
+    /// OS user names on the GPU nodes, in addition to `user`.
     pub os_users: Vec<String>,
-    /// When the person counts.
+    /// Time ranges during which the engineer was in the directory.
     pub tenures: Vec<Range<u64>>,
 }
 
 impl Engineer {
-    /// Whether the person counts at any instant of a range.
+    /// Returns whether the engineer was in the directory at any time in `range`.
     pub fn is_listed_in(&self, range: &Range<u64>) -> bool {
         let overlaps =
             |tenure: &Range<u64>| tenure.start.max(range.start) < tenure.end.min(range.end);
@@ -51,18 +51,18 @@ impl Engineer {
     }
 }
 
-/// One thing that a user did.
+/// One action by a user.
 #[derive(Debug, Clone)]
 pub struct Activity {
-    /// Who.
+    /// User name.
     pub user: String,
-    /// When.
+    /// Time of the action, in Unix microseconds.
     pub at_us: u64,
-    /// What.
+    /// Kind of action.
     pub action: Action,
 }
 
-/// What a user did.
+/// The kind of a user action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     /// Logged in.
@@ -71,39 +71,39 @@ pub enum Action {
     Run,
     /// Logged an experiment that the platform did not start.
     Log,
-    /// Asked for a deployment.
+    /// Requested a deployment.
     Deploy,
-    /// A model version that the user asked for answered requests for the first time.
+    /// A model version that the user deployed started serving requests.
     Deployed,
 }
 
 impl Action {
-    /// Whether it makes a person a user of the platform.
+    /// Returns whether the action counts as active use of the platform.
     pub fn is_use(self) -> bool {
         matches!(self, Self::Run | Self::Log | Self::Deploy)
     }
 }
 
-/// An experiment that the platform knows of.
+/// An experiment that the platform ran or recorded.
 #[derive(Debug, Clone, Copy)]
 pub struct Experiment {
-    /// When it started.
+    /// Start time, in Unix microseconds.
     pub at_us: u64,
-    /// Whether it was tracked.
+    /// Whether the experiment was tracked.
     pub is_logged: bool,
 }
 
-/// A manual entry.
+/// A manually recorded count of events.
 #[derive(Debug, Clone, Copy)]
 pub struct ManualEntry {
-    /// When it happened.
+    /// Time of the events, in Unix microseconds.
     pub at_us: u64,
-    /// How many.
+    /// Number of events.
     pub count: u64,
 }
 
 impl ReportInput {
-    /// The engineer behind each operating-system user. A listed name goes before an equal user name on the platform.
+    /// Maps OS users to engineers. An `os_users` entry takes precedence over a matching platform user name.
     pub fn owners(&self) -> BTreeMap<&str, &str> {
         let users = self.engineers.iter().map(|one| (&one.user, &one.user));
         let listed = self.engineers.iter().flat_map(|one| {
@@ -117,7 +117,7 @@ impl ReportInput {
         owners
     }
 
-    /// When each user first did something.
+    /// Returns when each user first performed `action`.
     pub fn first_times(&self, action: Action) -> BTreeMap<&str, u64> {
         let mut first = BTreeMap::new();
         for one in self.activity.iter().filter(|one| one.action == action) {

@@ -1,4 +1,4 @@
-//! The five figures: value, target, change, and how each is counted.
+//! The five adoption metrics: their values, targets, changes and methodology.
 
 use super::counts::AdoptionCounts;
 use super::outside::{EXPERIMENT_MINUTES, SERVICE_HOURS};
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 const USERS_TARGET_PERCENT: f64 = 80.0;
 const FIRST_DEPLOYMENT_TARGET_HOURS: f64 = 2.0;
 
-/// One of the five figures of the adoption report.
+/// A metric of the adoption report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AdoptionFigure {
@@ -26,20 +26,20 @@ pub enum AdoptionFigure {
     Help,
 }
 
-/// A figure of the reported period.
+/// One adoption metric for the reported period.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct FigureSummary {
-    /// Which figure.
+    /// The metric.
     pub figure: AdoptionFigure,
-    /// Its value. Absent: it has no denominator in this period.
+    /// Value of the metric. Absent if its denominator is zero in this period.
     pub value: Option<f64>,
-    /// Difference from the period before, in the unit of the value. Absent: one of the two has no value.
+    /// Change from the previous period, in the unit of the value. Absent if either period has no value.
     pub change: Option<f64>,
-    /// The target, in words.
+    /// Description of the target.
     pub target: String,
-    /// Whether the target is met. Absent: not known.
+    /// Whether the target is met. Absent if unknown.
     pub met: Option<bool>,
-    /// How the figure was counted.
+    /// How the metric is calculated.
     pub method: String,
 }
 
@@ -48,7 +48,7 @@ fn ratio(part: u64, total: u64) -> Option<f64> {
 }
 
 impl AdoptionFigure {
-    /// In the order of the report.
+    /// All metrics, in report order.
     pub const ALL: [Self; 5] = [
         Self::Users,
         Self::Deployments,
@@ -71,7 +71,7 @@ impl AdoptionFigure {
         matches!(self, Self::Users | Self::Deployments | Self::Experiments)
     }
 
-    /// The value that the target names, if it is a fixed one.
+    /// Returns the numeric target, or `None` if the target is a trend.
     pub(super) fn target_value(self) -> Option<f64> {
         match self {
             Self::Users => Some(USERS_TARGET_PERCENT),
@@ -90,7 +90,7 @@ impl AdoptionFigure {
         }
     }
 
-    /// The value alone: `77%`.
+    /// Formats the value, such as `77%`.
     pub(super) fn format_value(self, counts: &AdoptionCounts) -> Option<String> {
         let value = self.value(counts)?;
         match self {
@@ -100,7 +100,7 @@ impl AdoptionFigure {
         }
     }
 
-    /// What follows the value: its counts, or why there is none.
+    /// Formats the counts behind the value, or the reason why it is missing.
     pub(super) fn detail(self, counts: &AdoptionCounts) -> String {
         let help = pluralize(counts.all_help_requests(), "request");
         if self.value(counts).is_none() {
@@ -192,7 +192,7 @@ impl AdoptionFigure {
                 format!("median under {FIRST_DEPLOYMENT_TARGET_HOURS}h"),
                 value.map(|hours| hours < FIRST_DEPLOYMENT_TARGET_HOURS),
             ),
-            // A figure that cannot get any better meets its target.
+            // A metric at its best possible value meets its target.
             Self::Deployments | Self::Experiments if value == Some(100.0) => {
                 ("rising".to_owned(), Some(true))
             }
@@ -214,7 +214,7 @@ impl AdoptionFigure {
 }
 
 impl FigureSummary {
-    /// `target: 80%, not met`.
+    /// Formats the target status, such as `target: 80%, not met`.
     pub(super) fn target_status(&self) -> String {
         let met = self
             .met
@@ -222,14 +222,14 @@ impl FigureSummary {
         format!("target: {}{met}", self.target)
     }
 
-    /// The change with its sign and one decimal: `+3.3 percentage points`.
+    /// Formats the signed change with one decimal, such as `+3.3 percentage points`.
     pub(super) fn change_text(&self) -> String {
         let Some(change) = self.change else {
             return "no comparison".to_owned();
         };
         let (change, unit) = match self.figure {
             AdoptionFigure::FirstDeployment => (change, "hours"),
-            // One decimal of the figure itself would hide most changes.
+            // Scale by 100, or rounding to one decimal would hide most changes.
             AdoptionFigure::Help => (change * 100.0, "per 100 active people"),
             _ => (change, "percentage points"),
         };

@@ -1,4 +1,4 @@
-//! The engineers who are not on the platform yet, and what each last tried.
+//! Lists inactive engineers and their last action on the platform.
 
 use super::counts::active_users;
 use super::facts::{Action, Activity, ReportInput};
@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Whom the platform team should talk to.
+/// Inactive engineers for the platform team to contact.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FollowUp {
-    /// Number of engineers who are there at the end of the period and have not used the platform for four weeks.
+    /// Number of engineers in the directory at the end of the period who have been inactive for four weeks.
     pub count: u64,
-    /// Those engineers, most GPU time outside the platform first. Absent: the report is without names.
+    /// The inactive engineers, by descending off-platform GPU time. Absent in an anonymous report.
     pub people: Option<Vec<AbsentPerson>>,
-    /// GPU use outside the platform that belongs to nobody in the directory. Empty in a report without names.
+    /// Off-platform GPU use by OS users who are not in the directory. Empty in an anonymous report.
     pub unlinked: Vec<UnlinkedUse>,
 }
 
@@ -27,26 +27,26 @@ pub struct AbsentPerson {
     pub user: String,
     /// Full name.
     pub name: Option<String>,
-    /// Team.
+    /// Team name.
     pub team: Option<String>,
-    /// The last thing that the person did on the platform up to the end of the period. Absent: nothing.
+    /// The person's last action on the platform up to the end of the period, if any.
     pub last_tried: Option<LastTried>,
     /// GPU time outside the platform in those four weeks, in microseconds.
     pub off_platform_gpu_us: u64,
 }
 
-/// The last thing that a person did on the platform.
+/// A person's last action on the platform.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LastTried {
-    /// When it happened.
+    /// Time of the action.
     pub at_us: u64,
-    /// The day of it, in the platform's time zone.
+    /// Date of the action, in the platform's time zone.
     pub date: String,
-    /// What it was, in words.
+    /// Description of the action.
     pub what: String,
 }
 
-/// GPU use outside the platform by an operating-system user who belongs to nobody in the directory.
+/// Off-platform GPU use by an OS user who is not linked to anyone in the directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UnlinkedUse {
     /// Operating-system user.
@@ -130,7 +130,7 @@ impl FollowUp {
         }
     }
 
-    /// The sentence above the names.
+    /// Returns the sentence that introduces the list of names.
     pub(super) fn intro(&self, engineers: u64) -> String {
         match self.count {
             0 if engineers == 0 => "The directory has no engineers for this period.".to_owned(),
@@ -146,7 +146,7 @@ impl FollowUp {
         }
     }
 
-    /// The sentence about operating-system users without a person, if there are any.
+    /// Describes GPU use by OS users who are not in the directory, if there is any.
     pub(super) fn unlinked_text(&self) -> Option<String> {
         let text =
             |one: &UnlinkedUse| format!("{} ({:.1} GPU hours)", one.os_user, hours(one.gpu_us));
@@ -159,7 +159,7 @@ impl FollowUp {
 }
 
 impl AbsentPerson {
-    /// Takes this as the last try, unless a later one is known or it was after the period.
+    /// Records the person's last action, unless a later one is known or it happened after the period.
     pub fn record_action(&mut self, at_us: u64, what: &str, period: &Period) {
         let is_latest = self
             .last_tried
@@ -174,7 +174,7 @@ impl AbsentPerson {
         }
     }
 
-    /// `eng-07 (Name, team)`.
+    /// Formats the person as `eng-07 (Name, team)`.
     pub(super) fn label(&self) -> String {
         let known: Vec<&str> = self
             .name

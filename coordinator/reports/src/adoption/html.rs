@@ -1,4 +1,4 @@
-//! The report as one page without scripts or other files, so that it can be mailed and printed.
+//! Renders the adoption report as a self-contained HTML page without scripts, for email and print.
 
 use super::counts::AdoptionCounts;
 use super::figures::{AdoptionFigure, FigureSummary};
@@ -25,7 +25,7 @@ fn list<'a>(items: impl IntoIterator<Item = (&'a str, String)>) -> String {
     format!("<ul>\n{items}</ul>\n")
 }
 
-/// The whole report.
+/// Renders the report as HTML.
 pub fn html(report: &PeriodReport) -> String {
     let (title, subtitle) = (escape(&report.title()), escape(&report.subtitle()));
     let figures = || report.figures.iter();
@@ -84,7 +84,7 @@ fn people(follow_up: &FollowUp, engineers: u64) -> String {
     text
 }
 
-/// A line from zero, with the target dashed. A week without a value is a gap.
+/// Draws a zero-based SVG line chart with a dashed target line. Weeks without a value leave a gap.
 fn chart(figure: AdoptionFigure, weeks: &[AdoptionCounts]) -> String {
     let values: Vec<Option<f64>> = weeks.iter().map(|week| figure.value(week)).collect();
     let highest = values

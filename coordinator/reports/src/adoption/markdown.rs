@@ -1,4 +1,4 @@
-//! The report as Markdown that also reads well as plain text, in a terminal or a chat.
+//! Renders the adoption report as Markdown that is also readable as plain text.
 
 use super::figures::AdoptionFigure;
 use super::follow_up::FollowUp;
@@ -13,7 +13,7 @@ const TREND_HEADING: [&str; 6] = [
     "Help",
 ];
 
-/// Text that stays text in Markdown, on one line.
+/// Escapes Markdown syntax and replaces control characters with spaces.
 fn escape(text: &str) -> String {
     let mut safe = String::new();
     for ch in text.chars() {
@@ -30,7 +30,7 @@ fn section(heading: &str, lines: impl IntoIterator<Item = String>) -> String {
     format!("\n### {heading}\n\n{}\n", lines.join("\n"))
 }
 
-/// The whole report.
+/// Renders the report as Markdown.
 pub fn markdown(report: &PeriodReport) -> String {
     let mut text = format!("## {}\n\n{}\n", report.title(), report.subtitle());
     let figures = || report.figures.iter();

@@ -1,7 +1,7 @@
-//! The adoption report: five figures for a week or a quarter, from facts that the coordinator has gathered.
+//! The adoption report: five metrics for a week or a quarter, from events that the coordinator collects.
 //!
-//! [`Facts`] go in, a [`PeriodReport`] comes out, and [`markdown`], [`html`] and [`csv`] write it. Every fact counts at
-//! one instant that later events do not move, so the figures of a past week are the same in every later report.
+//! A [`PeriodReport`] is computed from a [`ReportInput`] and rendered by [`markdown`], [`html`] or [`csv`]. Each event
+//! is attributed to a fixed instant, so a past week's metrics are the same in every later report.
 
 mod counts;
 mod csv;
@@ -36,7 +36,6 @@ fn hours(us: u64) -> f64 {
     us as f64 / HOUR_US as f64
 }
 
-/// `1 deployment`, `2 deployments`.
 fn pluralize(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

@@ -1,15 +1,15 @@
-//! Tells experiments from services in the GPU use outside the platform.
+//! Classifies off-platform GPU use as experiments or services.
 //!
-//! Agents count that use by node, user, command and hour, without process ids. So the unit here is a stretch of
-//! consecutive hours, and its length decides what it was.
+//! Agents aggregate this use by node, user, command and hour, without process IDs. Consecutive hours therefore form a
+//! session, which is classified by its length.
 
 use super::{HOUR_US, MINUTE_US};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// A stretch of this many hours is a service: longer than training over a weekend.
+/// Minimum session length for a service. Longer than a training job that runs over a weekend.
 pub(super) const SERVICE_HOURS: u64 = 72;
-/// A stretch with fewer GPU minutes is a trial, not an experiment.
+/// Minimum GPU minutes for a session to count as an experiment.
 pub(super) const EXPERIMENT_MINUTES: u64 = 10;
 
 /// Consecutive hours in which one user ran one command on the GPUs of one node.
@@ -23,7 +23,7 @@ pub struct GpuSession {
     gpu_us: Vec<u64>,
 }
 
-/// Splits the GPU time of one user, command and node, by the start of its hour, wherever an hour is missing.
+/// Splits the GPU time of one user, command and node into sessions at each gap. `hours` is keyed by start time.
 pub fn sessions(os_user: &str, hours: &BTreeMap<u64, u64>) -> Vec<GpuSession> {
     let mut sessions: Vec<GpuSession> = Vec::new();
     for (hour_us, gpu_us) in hours {
@@ -44,20 +44,20 @@ impl GpuSession {
         self.since_us..self.since_us + self.gpu_us.len() as u64 * HOUR_US
     }
 
-    /// GPU time of the hours that start within a range.
+    /// Returns the GPU time of the hours that start within `range`.
     pub fn gpu_us_in(&self, range: &Range<u64>) -> u64 {
         let hours = self.range().step_by(HOUR_US as usize).zip(&self.gpu_us);
         let within = hours.filter(|(hour_us, _)| range.contains(hour_us));
         within.map(|(_, gpu_us)| gpu_us).sum()
     }
 
-    /// From the start of the hour that made it a service, to its end.
+    /// Returns the range from the hour in which the session qualified as a service to its end.
     pub(super) fn as_service(&self) -> Option<Range<u64>> {
         let range = self.since_us + (SERVICE_HOURS - 1) * HOUR_US..self.range().end;
         (!range.is_empty()).then_some(range)
     }
 
-    /// The start of its last hour, if it is an experiment. That is known only after a whole hour without it.
+    /// Returns the start of the last hour if the session is an experiment, which is known one hour after it ends.
     pub(super) fn as_experiment(&self, now_us: u64) -> Option<u64> {
         let range = self.range();
         let has_ended = range.end + HOUR_US <= now_us;

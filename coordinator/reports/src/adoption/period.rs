@@ -5,21 +5,21 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan as _};
 use std::ops::Range;
 
-/// Weeks in which a person must have used the platform to count as a user.
+/// A person counts as active if they used the platform within this many weeks.
 const RECENT_WEEKS: i64 = 4;
 /// Weeks in the trend of a weekly report.
 const TREND_WEEKS: i64 = 12;
 /// Earliest year of a report, which keeps all arithmetic on dates in range.
 const MIN_YEAR: i16 = 2000;
 
-/// The day of an instant.
+/// Returns the date of a timestamp in `zone`.
 pub fn date_of(at_us: u64, zone: &TimeZone) -> Date {
     let at = i64::try_from(at_us).ok();
     let at = at.and_then(|us| Timestamp::from_microsecond(us).ok());
     zone.to_datetime(at.unwrap_or(Timestamp::MAX)).date()
 }
 
-/// The first instant of a day; 0 for a day before 1970.
+/// Returns the start of `day` in Unix microseconds, or 0 for a day before 1970.
 pub fn start_us(day: Date, zone: &TimeZone) -> u64 {
     match day.to_zoned_datetime(zone.clone()) {
         Ok(start) => u64::try_from(start.timestamp().as_microsecond()).unwrap_or(0),
@@ -32,12 +32,12 @@ fn monday_of(day: Date) -> Date {
     day.saturating_sub(i64::from(day.weekday().to_monday_zero_offset()).days())
 }
 
-/// A period that cannot be reported.
+/// An invalid or future report period.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeriodError {
-    /// What is wrong.
+    /// Error message.
     pub message: String,
-    /// What is accepted.
+    /// Description of the accepted values.
     pub allowed: &'static str,
 }
 
@@ -52,7 +52,7 @@ pub struct Period {
 }
 
 impl Period {
-    /// The week of an instant.
+    /// Returns the week that contains `at_us`.
     pub fn week_at(at_us: u64, zone: &TimeZone) -> Self {
         Self::week_of(date_of(at_us, zone), zone)
     }
@@ -78,7 +78,7 @@ impl Period {
         }
     }
 
-    /// Reads `2026-W51`, a date within the week, `this` or `last`.
+    /// Parses `2026-W51`, a date within the week, `this` or `last`.
     pub fn week(text: &str, now_us: u64, zone: &TimeZone) -> Result<Self, PeriodError> {
         const ALLOWED: &str =
             "a current or past week: 2026-W51, a date such as 2026-12-16, this or last";
@@ -97,7 +97,7 @@ impl Period {
         })
     }
 
-    /// Reads `2026-Q4`, a date within the quarter, `this` or `last`.
+    /// Parses `2026-Q4`, a date within the quarter, `this` or `last`.
     pub fn quarter(text: &str, now_us: u64, zone: &TimeZone) -> Result<Self, PeriodError> {
         const ALLOWED: &str =
             "a current or past quarter: 2026-Q4, a date such as 2026-12-16, this or last";
@@ -134,7 +134,7 @@ impl Period {
         (period.first <= today).then_some(period)
     }
 
-    /// The week or quarter before.
+    /// Returns the previous week or quarter.
     pub fn previous(&self) -> Self {
         let day = self.first.saturating_sub(1.day());
         match self.is_quarter {
@@ -143,7 +143,7 @@ impl Period {
         }
     }
 
-    /// `2026-W51` or `2026-Q4`.
+    /// Returns a label such as `2026-W51` or `2026-Q4`.
     pub fn label(&self) -> String {
         if self.is_quarter {
             return format!("{}-Q{}", self.first.year(), (self.first.month() + 2) / 3);
@@ -152,37 +152,36 @@ impl Period {
         format!("{}-W{:02}", week.year(), week.week())
     }
 
-    /// Whether it is a quarter.
+    /// Returns whether the period is a quarter.
     pub fn is_quarter(&self) -> bool {
         self.is_quarter
     }
 
-    /// Its time zone.
+    /// Returns the period's time zone.
     pub fn zone(&self) -> &TimeZone {
         &self.zone
     }
 
-    /// Its instants.
+    /// Returns the period's time range, in Unix microseconds.
     pub fn range(&self) -> Range<u64> {
         self.since(self.first)
     }
 
-    /// The last four weeks up to its end.
+    /// Returns the four weeks up to the end of the period.
     pub fn recent(&self) -> Range<u64> {
         self.since(self.end.saturating_sub(RECENT_WEEKS.weeks()))
     }
 
-    /// Its last seven days.
     pub(super) fn last_week(&self) -> Range<u64> {
         self.since(self.end.saturating_sub(1.week()))
     }
 
-    /// The weeks that overlap it.
+    /// Returns the weeks that overlap the period.
     pub(super) fn weeks(&self) -> Vec<Self> {
         self.weeks_since(self.first)
     }
 
-    /// The weeks of its trend, oldest first.
+    /// Returns the weeks shown in the trend, oldest first.
     pub(super) fn trend(&self) -> Vec<Self> {
         self.weeks_since(self.first.min(self.end.saturating_sub(TREND_WEEKS.weeks())))
     }

@@ -1,4 +1,4 @@
-//! The report of one period, as the API returns it and the renderers take it.
+//! The adoption report of one period, shared by the API and the renderers.
 
 use super::HOUR_US;
 use super::counts::AdoptionCounts;
@@ -16,41 +16,41 @@ use serde::{Deserialize, Serialize};
 pub struct PeriodReport {
     /// The period: `2026-W51` or `2026-Q4`.
     pub period: String,
-    /// Its first day.
+    /// First day of the period.
     pub first_day: String,
-    /// Its last day, or today while it is in progress.
+    /// Last day of the period, or today if it is in progress.
     pub last_day: String,
     /// Time zone of days and weeks.
     pub time_zone: String,
     /// Whether the period has not ended yet.
     pub in_progress: bool,
-    /// The five figures.
+    /// The five adoption metrics.
     pub figures: Vec<FigureSummary>,
-    /// What was counted in the period.
+    /// Counts for this period.
     pub counts: AdoptionCounts,
-    /// What was counted in the period before.
+    /// Counts for the previous period.
     pub previous: AdoptionCounts,
     /// The last 12 weeks, or all weeks of the quarter, oldest first.
     pub trend: Vec<AdoptionCounts>,
-    /// Engineers who are not on the platform. Absent in the report of a quarter.
+    /// Inactive engineers. Absent in a quarterly report.
     pub follow_up: Option<FollowUp>,
-    /// Cost that the platform avoided. Absent in the report of a week.
+    /// Cost that the platform avoided. Absent in a weekly report.
     pub cost_avoided: Option<CostAvoided>,
-    /// Whether the database lacks records of the reported time, so that the figures may be wrong.
+    /// Whether records for the period are missing from the database, so the metrics may be wrong.
     pub incomplete: bool,
 }
 
-/// The time from which the report of a period needs runs and GPU use.
+/// Returns how far back runs and GPU use must be loaded to report on `period`.
 pub fn input_since_us(period: &Period) -> u64 {
     let periods = period.trend().into_iter().chain([period.previous()]);
     let starts = periods.map(|one| one.range().start.min(one.recent().start));
-    // A stretch that is cut off here is a service before any reported week begins, as the whole one is.
+    // Go back far enough that a truncated session still qualifies as a service before the first reported week.
     let start_us = starts.min().unwrap_or(0);
     start_us.saturating_sub(SERVICE_HOURS * HOUR_US)
 }
 
 impl PeriodReport {
-    /// Computes the report. The caller adds `cost_avoided` and `incomplete`, which other sources have.
+    /// Computes the report. The caller fills in `cost_avoided` and `incomplete` from other sources.
     pub fn of(facts: &ReportInput, period: &Period, with_names: bool) -> Self {
         let (range, zone) = (period.range(), period.zone());
         let count = |period: &Period| AdoptionCounts::of(facts, period);
@@ -73,12 +73,11 @@ impl PeriodReport {
         }
     }
 
-    /// `Platform Adoption Report - 2026-W51`.
+    /// Returns a title such as `Platform Adoption Report - 2026-W51`.
     pub fn title(&self) -> String {
         format!("Platform Adoption Report - {}", self.period)
     }
 
-    /// The line below the title.
     pub(super) fn subtitle(&self) -> String {
         let mut text = format!(
             "{} to {}, {}.",

@@ -1,4 +1,4 @@
-//! The cost that the platform avoided in a quarter. The measured part and the assumed part stay apart.
+//! Cost that the platform avoided in a quarter. Measured and assumed savings are reported separately.
 
 use super::{hours, pluralize};
 use schemars::JsonSchema;
@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 pub struct CostAvoided {
     /// Currency of the prices.
     pub currency: String,
-    /// GPU time that runs with a fraction of a GPU left to others, in microseconds.
+    /// GPU time saved by runs that used a fraction of a GPU, in microseconds.
     pub shared_gpu_us: u64,
-    /// That time at the prices which the runs were charged.
+    /// Value of the saved GPU time, at the prices charged to those runs.
     pub sharing_micro: u64,
     /// Deployments by the platform.
     pub deployments: u64,
-    /// What one deployment by hand is assumed to cost more. Absent: no amount was given, and deployments are not valued.
+    /// Assumed extra cost of one manual deployment. If absent, deployments add no savings.
     pub per_deployment_micro: Option<u64>,
 }
 
@@ -34,7 +34,7 @@ impl CostAvoided {
         self.money(self.sharing_micro.saturating_add(self.deployments_micro()))
     }
 
-    /// Each part with its name, and its amount and method.
+    /// Returns the name of each kind of saving, and a text with its amount and method.
     pub(super) fn parts(&self) -> [(&'static str, String); 2] {
         let sharing = format!(
             "{}. Runs that held a fraction of a GPU left {:.1} GPU hours to others, valued at the prices that \

@@ -1,4 +1,4 @@
-//! The wording of the report. The figures are checked by the coordinator's test of a whole company.
+//! Tests report rendering. The coordinator's company-wide test checks the metrics themselves.
 
 use super::*;
 use jiff::civil::date;

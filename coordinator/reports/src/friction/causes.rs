@@ -1,22 +1,22 @@
-//! The closed list of causes, and which cause an error has.
+//! The fixed list of friction causes, and the mapping from errors to causes.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 macro_rules! causes {
     ($($name:ident = $words:literal,)*) => {
-        /// What got in somebody's way.
+        /// The kind of problem that a user ran into.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
         #[serde(rename_all = "kebab-case")]
         pub enum FrictionCause {
             $(#[doc = $words] $name,)*
-            /// met another error; also stands for a cause that this version does not know
+            /// hit another error; also used for causes unknown to this version
             #[serde(other)]
             Other,
         }
 
         impl FrictionCause {
-            /// The rest of a sentence that begins with "15 people".
+            /// Returns a phrase that completes a sentence such as "15 people ...".
             pub fn words(self) -> &'static str {
                 match self {
                     $(Self::$name => $words,)*
@@ -27,7 +27,7 @@ macro_rules! causes {
     };
 }
 
-// The names are stored: never change one.
+// Variant names are persisted. Never rename one.
 causes! {
     UnknownCommand = "typed a command that does not exist",
     UnknownFlag = "used a flag or argument that the command does not have",
@@ -73,10 +73,10 @@ causes! {
 
 use FrictionCause as Cause;
 
-/// Fixed parts of the platform's error messages, with their cause. The first match counts.
+/// Maps fixed substrings of error messages to causes. The first match wins.
 ///
-/// Errors carry only a coarse code, and this table also works for those of older servers. A test of the command line
-/// checks that each phrase is still in a message.
+/// Error codes are too coarse for this, and substrings also work with older servers. A CLI test checks that each phrase
+/// still occurs in a message.
 pub const PHRASES: &[(&str, FrictionCause)] = &[
     (" is not served: ", Cause::DeploymentFailed),
     (
@@ -117,7 +117,7 @@ pub const PHRASES: &[(&str, FrictionCause)] = &[
 ];
 
 impl FrictionCause {
-    /// The cause of an error, from its code and message. Nothing of the message is kept.
+    /// Classifies an error by its code and message. No part of the message is stored.
     pub fn from_error(code: &str, message: &str) -> Self {
         let found = PHRASES.iter().find(|(phrase, _)| message.contains(phrase));
         match (found, code) {

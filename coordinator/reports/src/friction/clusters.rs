@@ -1,4 +1,4 @@
-//! Events grouped by cause, with what people did next.
+//! Groups friction events by cause, with each user's next action.
 
 use super::{FrictionCause, FrictionEvent};
 use schemars::JsonSchema;
@@ -6,16 +6,16 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// What got in people's way in a period.
+/// Problems that users ran into during a period.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct FrictionReport {
     /// Start of the period.
     pub since_us: u64,
     /// End of the period.
     pub until_us: u64,
-    /// Whether friction is being counted.
+    /// Whether friction tracking is enabled.
     pub counting: bool,
-    /// One for each cause, those that most people met first.
+    /// One cluster per cause, by descending number of affected users.
     pub clusters: Vec<FrictionCluster>,
 }
 
@@ -24,22 +24,22 @@ pub struct FrictionReport {
 pub struct FrictionCluster {
     /// The cause.
     pub cause: FrictionCause,
-    /// The cause in words, for example `could not name a team tag`.
+    /// Description of the cause, such as `had a missing or invalid team tag`.
     pub words: String,
-    /// Who met it.
+    /// Affected users.
     pub people: Vec<String>,
-    /// How often they did.
+    /// Number of events.
     pub times: u64,
-    /// Commands, with the number of events of each.
+    /// Number of events per command.
     pub commands: Vec<FrictionCount>,
-    /// Actions of the audit log, with the number of people for whom it was the next after they first met the cause.
+    /// Each user's next audited action after first hitting the cause, with the number of users per action.
     pub next: Vec<FrictionCount>,
-    /// People who changed nothing in the 7 days after that, or have not yet.
+    /// Users with no audited action in the 7 days after first hitting the cause, or none so far.
     pub stuck: Vec<String>,
-    /// Median time to that next action. Absent: nobody has made one.
+    /// Median time to the next action. Absent if no user has taken one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub median_us: Option<u64>,
-    /// Longest time to that next action.
+    /// Longest time to the next action.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub longest_us: Option<u64>,
 }
@@ -49,20 +49,20 @@ pub struct FrictionCluster {
 pub struct FrictionCount {
     /// The command or action.
     pub name: String,
-    /// How often.
+    /// Number of occurrences.
     pub count: u64,
 }
 
 /// The first change that a user made after an event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NextStep {
-    /// Its action in the audit log.
+    /// Action name in the audit log.
     pub action: String,
-    /// Time from the event to it.
+    /// Time from the event to the action, in microseconds.
     pub after_us: u64,
 }
 
-/// When each user first met each cause.
+/// Returns when each user first hit each cause.
 pub fn first_occurrences(
     events: &[(String, FrictionEvent)],
 ) -> BTreeMap<(FrictionCause, &str), u64> {
@@ -76,7 +76,7 @@ pub fn first_occurrences(
     firsts
 }
 
-/// Groups the events of users by cause. `next` has the step that followed each of [`firsts`], if any did.
+/// Groups events by cause. `next` holds the action, if any, that followed each of [`first_occurrences`].
 pub fn clusters(
     events: &[(String, FrictionEvent)],
     next: &BTreeMap<(FrictionCause, &str), NextStep>,
@@ -115,7 +115,7 @@ pub fn clusters(
     clusters
 }
 
-/// The most frequent first.
+/// Counts each name, most frequent first.
 fn count_by_name<'a>(names: impl Iterator<Item = &'a str>) -> Vec<FrictionCount> {
     let mut counts = BTreeMap::<&str, u64>::new();
     for name in names {

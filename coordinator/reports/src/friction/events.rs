@@ -1,24 +1,24 @@
-//! One event of friction, and how many of a user's events are kept.
+//! Friction events and their retention limits.
 
 use super::FrictionCause;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// How long an event is kept: a quarter can be compared with the one before.
+/// Event retention time, long enough to compare a quarter with the previous one.
 pub const RETENTION_US: u64 = 190 * 86_400 * 1_000_000;
-/// Most events that are kept of one user.
+/// Maximum number of stored events per user.
 pub const MAX_EVENTS_PER_USER: usize = 500;
 
-/// One time that something got in a user's way.
+/// One occurrence of a problem that a user ran into.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FrictionEvent {
-    /// When it happened.
+    /// Time of the event.
     pub at_us: u64,
     /// Name of the command without its arguments, such as `platform runs list`, or the route, such as `POST /v1/runs`.
     pub command: String,
-    /// What got in the way.
+    /// Kind of problem.
     pub cause: FrictionCause,
 }
 
@@ -31,7 +31,7 @@ pub struct FrictionBatch {
 }
 
 impl FrictionEvent {
-    /// Whether its command has the form of a command's name. Flags, paths and sentences do not.
+    /// Returns whether `command` looks like a bare command name, without flags, paths or free text.
     pub fn has_valid_command(&self) -> bool {
         let is_word = |word: &str| {
             word.starts_with(|ch: char| ch.is_ascii_lowercase())
@@ -45,7 +45,7 @@ impl FrictionEvent {
     }
 }
 
-/// A user's events after new ones have come, oldest first. An event that comes twice counts once.
+/// Merges new events into a user's stored events, oldest first, dropping duplicates and expired events.
 pub fn merge(
     mut stored: Vec<FrictionEvent>,
     new: Vec<FrictionEvent>,
@@ -59,7 +59,7 @@ pub fn merge(
     for event in &stored {
         *counts.entry(event.cause).or_default() += 1;
     }
-    // The most frequent cause loses its oldest events, so that a script in a loop does not displace the others.
+    // Evict the oldest events of the most frequent cause, so that a looping script cannot displace other causes.
     while stored.len() > MAX_EVENTS_PER_USER
         && let Some((cause, count)) = counts.iter_mut().max_by_key(|(_, count)| **count)
         && let Some(oldest) = stored.iter().position(|event| event.cause == *cause)

@@ -1,4 +1,4 @@
-//! Friction: what got in people's way, counted by cause and without any text of theirs.
+//! Friction tracking: counts the problems that users run into by cause, without storing user input.
 
 mod causes;
 mod clusters;

@@ -1,8 +1,8 @@
-//! Moves small runs to idle devices elsewhere, so that a larger one fits where they ran.
+//! Defragmentation: moves small runs to idle devices on other nodes so that a larger run fits.
 //!
-//! A busy pool can have enough idle devices for a run and no node with enough of them. A run that moves is stopped and
-//! queued like one that gives way, and the next plan starts it again. So only pools that share time move anything, and
-//! only runs that have saved a checkpoint or allow a restart.
+//! A busy pool can have enough idle devices for a run but no single node with enough. A moved run is stopped and
+//! requeued like a preempted one, and the next plan restarts it. Moves are therefore limited to time-sharing pools, and
+//! to runs that have a checkpoint or allow restarts.
 
 use crate::candidates::make_room;
 use crate::fit::fits_empty;
@@ -17,13 +17,13 @@ use coordinator_core::state::State;
 use platform_spec::{NodeName, PoolName, RankDemand, TenantName};
 use std::cmp::Reverse;
 
-/// Thousandths of devices that move for one run at most: more would lose more work than the start gains.
+/// Maximum milli-GPUs moved for one run. Moving more would lose more work than the earlier start gains.
 const MAX_MOVED_MILLI: u64 = 8_000;
-/// Nodes that are looked at for one run, the emptiest first: what these cannot give, fuller ones rarely can.
+/// Maximum extra nodes considered per run, emptiest first. Fuller nodes rarely succeed where these fail.
 const MAX_NODES: usize = 64;
 
-/// Whether a plan may move runs in this pool. While runs are moving no others do: both would count on the same devices. Nor
-/// while a run leaves for nobody: its devices may be all that is needed.
+/// Returns whether a plan may move runs in this pool. Moves wait for earlier moves, which could target the same
+/// devices, and for runs that are stopping without a preemptor, which may free enough capacity.
 pub fn is_allowed(state: &State, pool: &PoolName) -> bool {
     let blocks_moves = |run: &Run| {
         let is_moving = matches!(run.stop_reason(), Some(StopReason::Moved { .. }));
@@ -34,19 +34,19 @@ pub fn is_allowed(state: &State, pool: &PoolName) -> bool {
         && !state.stopping_runs().any(blocks_moves)
 }
 
-/// A waiting run that may start, and has found no room.
+/// Searches for moves that make room for a run blocked only by capacity.
 pub struct MoveSearch<'a> {
     pub state: &'a State,
     pub pool: &'a PoolName,
     pub run: &'a Run,
     pub demand: &'a RankDemand,
     pub now_us: u64,
-    /// The earliest time at which a run that was too young to move is old enough.
+    /// Earliest time at which a run that is exempt from preemption becomes movable.
     pub replan_at_us: Option<u64>,
 }
 
 impl<'a> MoveSearch<'a> {
-    /// The moves after which it fits. `room` is what the plan has left free, and is the same afterwards.
+    /// Returns moves that let the run fit. Leaves `inventory`, the plan's remaining capacity, unchanged.
     pub fn moves(&mut self, inventory: &mut Inventory) -> Option<Vec<Preemption>> {
         if self.state.idle_milli(self.pool) < self.run.spec.gpu_milli() || self.is_capped(self.run)
         {
@@ -70,7 +70,7 @@ impl<'a> MoveSearch<'a> {
         self.simulate(nodes.get(..ranks)?.concat(), inventory)
     }
 
-    /// The runs that have to leave a node so that a member fits, the smallest first.
+    /// Returns the runs that must leave `node` for one rank to fit, smallest first.
     fn movers_on(&mut self, node: &Node) -> Option<Vec<&'a Run>> {
         fits_empty(node, self.demand).ok()?;
         let runs = self.state.runs();
@@ -92,13 +92,13 @@ impl<'a> MoveSearch<'a> {
         from_us <= self.now_us
     }
 
-    /// Whether a cap on the GPU memory of a model may keep a run from starting where it has room.
+    /// Returns whether a per-model GPU memory cap could block the run despite free capacity.
     fn is_capped(&self, run: &Run) -> bool {
         let mut caps = total_memory_caps(self.state.policy(), &run.spec);
         caps.next().is_some()
     }
 
-    /// Whether quotas and budgets will let a run start again beside the one that it moves for.
+    /// Returns whether quotas and budgets will let `mover` restart once the waiting run has started.
     fn can_restart(&self, mover: &Run) -> bool {
         let (state, tenants) = (self.state, self.state.tenants());
         let share = |run: &Run, name: &TenantName| {
@@ -118,7 +118,7 @@ impl<'a> MoveSearch<'a> {
             }
     }
 
-    /// Places the run without these, then each of these, as later plans will, and undoes all of it.
+    /// Simulates removing `movers`, placing the waiting run and placing the movers again, then rolls back.
     fn simulate(
         &self,
         mut movers: Vec<&'a Run>,
@@ -151,7 +151,7 @@ impl<'a> MoveSearch<'a> {
         }
         let is_vacated = |node: &NodeName| ranks().any(|rank| rank.node == *node);
         let moves = movers.iter().zip(&taken[1..]).map(|(run, (_, placed))| {
-            // `apply` checks that the run fits there as things are.
+            // `apply` checks that the moved run fits its destination in the current state.
             let to = Some(&placed.first()?.node).filter(|node| !is_vacated(node))?;
             Some(Preemption {
                 run: run.id,

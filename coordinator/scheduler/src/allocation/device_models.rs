@@ -1,5 +1,4 @@
-//! What a plan counts of single device models, in a pool where anybody has a line for one. In all others
-//! it is empty, and asked once for each look at a run.
+//! Tracks planned usage per device model. Empty in pools without per-model quotas.
 
 use super::fair_share::PlannedUsage;
 use coordinator_admission::quotas::QuotaDimension;
@@ -9,7 +8,7 @@ use coordinator_core::state::State;
 use platform_spec::{PoolName, RankDemand, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The models of a pool, and what tenants hold of those with lines.
+/// A pool's device models, with tenant usage for those that have a quota.
 #[derive(Default)]
 pub struct ModelQuotas<'a> {
     present: BTreeSet<&'a str>,
@@ -19,12 +18,12 @@ pub struct ModelQuotas<'a> {
 struct ModelUsage<'a> {
     dimension: QuotaDimension<'a>,
     planned: PlannedUsage<'a>,
-    /// Thousandths that the plan has placed.
+    /// Milli-GPUs placed by the current plan.
     planned_milli: u64,
 }
 
 impl<'a> ModelQuotas<'a> {
-    /// As the state has it; empty where no line of the pool is for a single model.
+    /// Loads the current usage of each device model that has a quota in `pool`.
     pub fn of(state: &'a State, pool: &'a PoolName) -> Self {
         if !state.tenants().has_model_quotas(pool) {
             return Self::default();
@@ -44,12 +43,12 @@ impl<'a> ModelQuotas<'a> {
         }
     }
 
-    /// Whether any line is for a single model.
+    /// Returns whether the pool has any per-model quota.
     pub fn has_quotas(&self) -> bool {
         !self.usage.is_empty()
     }
 
-    /// What a demand is tried as, one after another.
+    /// Returns the demands to try in order: one per acceptable device model if the pool has per-model quotas.
     pub fn variants(&self, demand: RankDemand) -> Vec<RankDemand> {
         if self.has_quotas() && demand.devices > 0 {
             demands_per_model(&self.present, demand)
@@ -58,8 +57,7 @@ impl<'a> ModelQuotas<'a> {
         }
     }
 
-    /// The meter of the model to which a demand is narrowed, if anybody has a line there; what is
-    /// held by it, and how much the plan has placed.
+    /// Returns the quota dimension, usage and planned milli-GPUs of the demand's model, if that model has a quota.
     pub fn dimension_of(
         &self,
         demand: &RankDemand,
@@ -68,7 +66,7 @@ impl<'a> ModelQuotas<'a> {
         Some((usage.dimension, &usage.planned, usage.planned_milli))
     }
 
-    /// Counts a proposal.
+    /// Records a proposed placement.
     pub fn add(&mut self, tenant: &TenantName, demand: &RankDemand, milli: u64) {
         let model = demand.only_model.as_deref();
         if let Some(usage) = model.and_then(|model| self.usage.get_mut(model)) {
@@ -77,8 +75,7 @@ impl<'a> ModelQuotas<'a> {
         }
     }
 
-    /// Counts what is kept for a run until others have left: on the model on which it will be, and where
-    /// that is not known on every one that it may come to hold.
+    /// Counts a nominated run against its device model, or against every model it accepts if none is chosen yet.
     pub fn add_nominated(&mut self, run: &Run, demand: &RankDemand) {
         for (model, usage) in &mut self.usage {
             if demand.accepts(model) {

@@ -1,8 +1,8 @@
-//! Whose turn it is: tenants by how much they hold, and held of late, beside what is theirs, from the top
-//! of the tree down, so that a department with many teams gets no more turns than one with few.
+//! Hierarchical fair share: orders tenants by current and recent usage relative to their entitlement. Comparison starts
+//! at the root, so a department gains nothing from having more teams.
 //!
-//! The past counts with a half-life, as in the fair share of Kay and Lauder (Communications of the ACM,
-//! 1988). A guarantee knows no past: within its quota a tenant goes by what it holds now.
+//! Past usage decays with a half-life, as in Kay and Lauder's fair share scheduler (Communications of the ACM, 1988).
+//! Within its quota, a tenant is ordered by current usage only.
 
 use coordinator_admission::quotas::{
     MAX_TENANT_DEPTH, QuotaDimension, Tenant, Tenants, tenant_and_ancestors,
@@ -11,13 +11,13 @@ use coordinator_core::state::State;
 use platform_spec::TenantName;
 use std::collections::BTreeMap;
 
-/// How much more what a tenant held of late counts than what it holds now. The present alone is a matter
-/// of whole devices: of four, three tenants of weights 2, 2 and 1 would have 1 each and the last of them
-/// more than its part for ever. The past evens that out to within this part of a device.
+/// Weight of recent usage relative to current usage. Current usage comes in whole devices, so with 4 devices and tenant
+/// weights 2, 2 and 1, the last tenant would permanently exceed its share. Counting recent usage evens this out to
+/// within `1 / RECENT_USAGE_WEIGHT` of a device.
 const RECENT_USAGE_WEIGHT: u64 = 8;
 
-/// What tenants hold in a pool, or of one model in it, with what a plan has proposed so far. Asked several times for every
-/// decision, so what it needs of a tenant is read once, when the tenant is first met.
+/// Tenant usage in one quota dimension, including the plan's proposals so far. Every decision queries it several times,
+/// so each tenant is loaded once and cached.
 pub struct PlannedUsage<'a> {
     state: &'a State,
     dimension: QuotaDimension<'a>,
@@ -25,30 +25,29 @@ pub struct PlannedUsage<'a> {
     cached: Vec<TenantUsage<'a>>,
 }
 
-/// A tenant that a plan has to do with.
 struct TenantUsage<'a> {
     tenant: &'a Tenant,
     parent: Option<usize>,
-    /// Thousandths held by it and all below it, with what is proposed and awaited.
+    /// Milli-GPUs used by the tenant's subtree, including proposed and nominated runs.
     used_milli: u64,
-    /// Of that, what runs ask for which others were stopped and that have not got it yet.
+    /// The part of `used_milli` requested by preemptors that have not started yet.
     nominated_milli: u64,
-    /// What it and all below it held of late.
+    /// Decayed recent usage of the tenant's subtree.
     recent_milli: u64,
     quota_milli: u64,
 }
 
-/// How far along its turn a tenant is: the part of its own that it holds and held of late, top of the
-/// tree first, in millionths and one more; nothing where its branch has no more levels. Smaller goes first.
+/// A tenant's fair-share sort key; smaller goes first. Each element is the usage ratio at one tree level, root first,
+/// in millionths plus one. Unused levels are zero.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ShareKey([u64; MAX_TENANT_DEPTH]);
 
-/// What is measured against.
+/// The scheduling phase, which determines how usage is normalized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// Guarantees: what is held beside the quota; beside the weight where nobody has one.
+    /// Within quota: usage divided by quota, or by weight if the tenant has no quota.
     Guaranteed,
-    /// What is above them, beside the weight.
+    /// Above quota: borrowed usage divided by weight.
     Borrowing,
 }
 
@@ -66,7 +65,7 @@ impl<'a> PlannedUsage<'a> {
         self.state.tenants()
     }
 
-    /// The position of a tenant, and of those above it, met now or before. `None`: there is no such.
+    /// Caches a tenant and its ancestors. Returns the tenant's index, or `None` if it does not exist.
     pub fn load(&mut self, name: &TenantName) -> Option<usize> {
         let mut missing: Vec<&'a Tenant> = Vec::new();
         let mut parent = None;
@@ -94,7 +93,7 @@ impl<'a> PlannedUsage<'a> {
         parent
     }
 
-    /// What a tenant and all below it would hold, with what is awaited.
+    /// Returns the usage of a tenant's subtree, including proposed and nominated runs.
     pub fn used_milli(&self, tenant: &TenantName) -> u64 {
         match self.positions.get(tenant) {
             Some(position) => self.cached[*position].used_milli,
@@ -102,7 +101,7 @@ impl<'a> PlannedUsage<'a> {
         }
     }
 
-    /// Counts a proposal for a tenant and all above it.
+    /// Adds a proposed placement to a tenant and its ancestors.
     pub fn add(&mut self, tenant: &TenantName, milli: u64) {
         let mut next = self.load(tenant);
         while let Some(position) = next {
@@ -112,8 +111,7 @@ impl<'a> PlannedUsage<'a> {
         }
     }
 
-    /// Counts what is kept for a run until others have left: it has a place in the turns already, and
-    /// holds nothing yet.
+    /// Adds a nominated run, which counts towards fair share although it holds no devices yet.
     pub fn add_nominated(&mut self, tenant: &TenantName, milli: u64) {
         self.add(tenant, milli);
         let mut next = self.load(tenant);
@@ -124,7 +122,7 @@ impl<'a> PlannedUsage<'a> {
         }
     }
 
-    /// What a tenant and all below it would hold once the proposals are applied.
+    /// Returns the usage of a tenant's subtree once the plan is applied, excluding nominated runs.
     pub fn granted_milli(&self, tenant: &TenantName) -> u64 {
         let nominated = self
             .positions
@@ -133,7 +131,7 @@ impl<'a> PlannedUsage<'a> {
         self.used_milli(tenant).saturating_sub(nominated)
     }
 
-    /// How far along its turn a tenant is, met or not.
+    /// Computes a tenant's sort key, whether or not the tenant is cached.
     pub fn share_key(&self, tenant: &TenantName, phase: Phase) -> ShareKey {
         let mut scratch = Self::new(self.state, self.dimension);
         let mut next = scratch.load(tenant);
@@ -147,28 +145,28 @@ impl<'a> PlannedUsage<'a> {
         key
     }
 
-    /// How many tenants have been met.
+    /// Returns the number of cached tenants.
     pub fn tenant_count(&self) -> usize {
         self.cached.len()
     }
 
-    /// The position of the tenant above a met one.
+    /// Returns the index of a cached tenant's parent.
     pub fn parent(&self, position: usize) -> Option<usize> {
         self.cached[position].parent
     }
 
-    /// How much of its own a met tenant holds, in millionths.
+    /// Returns a cached tenant's usage relative to its entitlement, in millionths.
     pub fn usage_ratio(&self, position: usize, phase: Phase) -> u64 {
         self.cached[position].usage_ratio(phase)
     }
 }
 
 impl ShareKey {
-    /// The same below a tenant that holds such a part of its own.
+    /// Prepends the usage ratio of the parent level.
     pub fn prepend(self, usage_ratio: u64) -> Self {
         let mut key = [0; MAX_TENANT_DEPTH];
         key[0] = usage_ratio.saturating_add(1);
-        // No tree is deeper; what would be below counts no more.
+        // The tree depth is limited, so the dropped last element is unused.
         key[1..].copy_from_slice(&self.0[..MAX_TENANT_DEPTH - 1]);
         Self(key)
     }
@@ -190,7 +188,7 @@ impl TenantUsage<'_> {
                 weight_milli(self.tenant),
             ),
         };
-        // Divided as wide as it must be, which is hardly ever more than this.
+        // Use the slower 128-bit division only on overflow.
         match held.checked_mul(1_000_000) {
             Some(millionths) => millionths / entitlement,
             None => u64::try_from(u128::from(held) * 1_000_000 / u128::from(entitlement))
@@ -199,7 +197,6 @@ impl TenantUsage<'_> {
     }
 }
 
-/// What counts in a turn of what is held now and was held of late.
 fn weighted_usage(now_milli: u64, recent_milli: u64) -> u64 {
     now_milli.saturating_add(recent_milli.saturating_mul(RECENT_USAGE_WEIGHT))
 }

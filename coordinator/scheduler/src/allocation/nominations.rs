@@ -1,31 +1,31 @@
-//! Where runs that await others' end will start.
+//! Nominates the nodes on which preemptors will start once their victims have exited.
 //!
-//! Each chooses in its turn, beside those before it. One of those may have chosen the only node on which a later one
-//! fits, whose victims would then have been stopped in vain. So a run that finds no seat chooses again before all others,
-//! and that stands if they all find seats too.
+//! Preemptors choose in order. An earlier one may take the only node that fits a later one, whose victims would then
+//! have been preempted for nothing. A preemptor that finds no node therefore retries ahead of all others, and the new
+//! assignment is used if all of them still fit.
 
 use crate::placement::{Gang, Inventory};
 use coordinator_core::placement::RankPlacement;
 use coordinator_core::runs::Run;
 use platform_spec::{RankDemand, RunId};
 
-/// What a run will have once others have left.
+/// The placement that a preemptor will get once its victims have exited.
 pub struct Nomination {
-    /// As what it is tried.
+    /// The demand variant that was nominated.
     pub demand: RankDemand,
-    /// Where; nowhere if what was stopped for it is of no use any more.
+    /// The nominated nodes and devices. Empty if the freed capacity is no longer usable.
     pub ranks: Vec<RankPlacement>,
 }
 
-/// A waiting run, and those that are stopping for it.
+/// A waiting run and the runs being preempted for it.
 pub struct Preemptor<'a> {
     pub run: &'a Run,
     pub victims: Vec<&'a Run>,
 }
 
-/// The seats of one pool. Each is taken out of the room that is passed in.
+/// The nominations of one pool. Each is subtracted from the caller's inventory.
 pub struct Nominations<'a> {
-    /// Runs that leave for nobody.
+    /// Runs that are stopping without a preemptor.
     leaving: Vec<&'a Run>,
     taken: Vec<(Preemptor<'a>, Nomination)>,
 }
@@ -38,7 +38,7 @@ impl<'a> Nominations<'a> {
         }
     }
 
-    /// Seats a run in the first of these ways that has room, and says in which.
+    /// Nominates a placement for the first demand variant that fits, and returns that variant.
     pub fn nominate(
         &mut self,
         inventory: &mut Inventory,
@@ -53,14 +53,14 @@ impl<'a> Nominations<'a> {
         Some(demand)
     }
 
-    /// Every run that has a seat.
+    /// Returns each nominated run with its placement.
     pub fn into_entries(self) -> impl Iterator<Item = (RunId, Nomination)> {
         self.taken
             .into_iter()
             .map(|(preemptor, nominated)| (preemptor.run.id, nominated))
     }
 
-    /// Takes what a run will have once these have left: its victims, and if they are not enough those who leave for nobody.
+    /// Takes the capacity that the run's victims will free, and that of other stopping runs if needed.
     fn take(
         &self,
         inventory: &mut Inventory,
@@ -82,7 +82,7 @@ impl<'a> Nominations<'a> {
                 let demand = variant.clone();
                 Some(Nomination { demand, ranks })
             });
-            // They have not left yet.
+            // The stopping runs still hold their resources.
             ranks().for_each(|rank| inventory.undo_release(rank));
             nominated
         })?;
@@ -90,7 +90,7 @@ impl<'a> Nominations<'a> {
         Some(nominated)
     }
 
-    /// Lets a run choose before all that are seated. Nothing changes unless they all find seats again.
+    /// Retries with this run choosing first. Rolls back unless all previously nominated runs still fit.
     fn take_first(
         &mut self,
         inventory: &mut Inventory,
@@ -103,7 +103,7 @@ impl<'a> Nominations<'a> {
         for (_, nominated) in &self.taken {
             inventory.deallocate(&nominated.demand, &nominated.ranks);
         }
-        // The others keep their ways, by which quotas have counted them.
+        // The other runs keep their demand variants, which are already counted against quotas.
         let others = self
             .taken
             .iter()

@@ -1,11 +1,9 @@
-//! One look at a pool: waiting runs get what is free, tenant by tenant in turn.
+//! One scheduling pass over a pool: places waiting runs on free capacity in fair-share order.
 //!
-//! Capacity only shrinks and use only grows while a pass is made. So a demand that found no room
-//! finds none later in it, and a line that met a ceiling meets it again: equal runs behind are passed
-//! over without a look. Where devices are kept for others until a time, the room of a run is what they
-//! leave before then, and what finds none is remembered for each such room. The pass is bounded by
-//! [`crate::MAX_BLOCKED_QUEUES`], which counts distinct lines and not runs, so that nobody's long queue
-//! can hide another tenant's run that fits.
+//! During a pass, capacity only shrinks and usage only grows. Once a run does not fit or hits a limit, the identical
+//! runs queued behind it are skipped. Available capacity depends on which reservations a run may backfill, so failures
+//! are cached per number of such reservations. `MAX_BLOCKED_QUEUES` bounds the pass. It counts queues of identical runs
+//! per tenant, so one tenant's backlog cannot hide another tenant's run that fits.
 
 use super::defragmentation::{self, MoveSearch};
 use super::device_models::ModelQuotas;
@@ -25,8 +23,7 @@ use platform_spec::{NodeName, PoolName, RankDemand, RunId, TenantName};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, btree_set};
 
-/// Runs of which a pass asks whether others borrow what is guaranteed to them: each is a look at the
-/// tenants, and few have anything kept.
+/// Maximum runs per pass checked for reclaimable quota. Each check scans the tenants, and few lead to a reservation.
 const MAX_RECLAIM_CHECKS: usize = 32;
 
 pub struct Pass<'a> {
@@ -35,56 +32,53 @@ pub struct Pass<'a> {
     now_us: u64,
     inventory: &'a mut Inventory,
     planned: PlannedUsage<'a>,
-    /// What is counted of single models, in a pool where anybody has a line for one.
+    /// Usage per device model, if the pool has per-model quotas.
     models: ModelQuotas<'a>,
-    /// The fewest members that found no room, by what each member asks; by how many reservations
-    /// stood open to it.
+    /// Smallest gang size that did not fit, per demand. Indexed by the number of reservations open to backfill.
     blocked: [BTreeMap<RankDemand, u32>; MAX_RESERVATIONS + 1],
-    /// Runs that wait for others to leave: what they need is kept already.
+    /// Preemptors waiting for their victims to exit. Their capacity is already set aside.
     nominated: BTreeMap<RunId, Nomination>,
     reserved: Vec<Reservation>,
     reserver: Reserver<'a>,
-    /// The first run of each line that found no room or met a ceiling, in the order met.
+    /// The head of each queue that did not fit or hit a limit, in scheduling order.
     blocked_heads: Vec<RunId>,
-    /// Of those, the runs that lack nothing but room, each with the phase in which it was tried.
+    /// The queue heads blocked only by capacity, with the phase in which each was tried.
     without_room: Vec<(RunId, Phase)>,
     planned_milli: u64,
-    /// MiB placed so far, by the model or `prefix*` of each cap in sum.
+    /// GPU memory placed so far in MiB, by the model name or `prefix*` of each aggregate cap.
     planned_sums_mib: Option<BTreeMap<String, u64>>,
     placed: BTreeSet<RunId>,
     searches: usize,
-    /// Whether those are being placed for whom others were stopped. Nothing is kept for them until it is
-    /// known where they will fit as those end: what is kept is not there to be found.
+    /// Disables reservations while preemptors are placed, because they would hide capacity from nomination.
     is_placing_preemptors: bool,
-    /// How often it was asked whether a run is owed anything.
+    /// Number of runs checked for reclaimable quota so far.
     reclaim_checks: usize,
-    /// Whether those are being placed who name other pools before this one. They take what is left, and
-    /// nothing is kept for them or taken back: that they have in their first pool.
+    /// Set while placing runs that fall back to this pool. They reserve and preempt only in their first pool.
     is_placing_fallbacks: bool,
 }
 
-/// One tenant's lines of equal runs, the first of each in order.
+/// Merges one tenant's queues of identical runs in scheduling order.
 struct TenantCursor<'a> {
-    /// Where the tenant was met.
+    /// The tenant's index in [`PlannedUsage`].
     tenant: usize,
     heads: BinaryHeap<Reverse<(QueuePosition, usize)>>,
     queues: Vec<btree_set::Iter<'a, QueuePosition>>,
-    /// Lines that would borrow.
+    /// Queues deferred to the borrowing phase.
     borrowing: Vec<Reverse<(QueuePosition, usize)>>,
-    /// Lines that found no room or met a ceiling.
+    /// Number of queues that did not fit or hit a limit.
     blocked: usize,
 }
 
-/// What became of one run in a pass.
+/// The result of trying to place one run.
 enum Outcome {
     Placed,
-    /// Neither it nor its equals can start in this phase; they may in the next.
+    /// The run's queue must wait for the borrowing phase.
     WouldBorrow,
-    /// Neither it nor its equals can start.
+    /// The run's queue is blocked by capacity or quota.
     Blocked,
-    /// Neither it nor its equals can start, and no room that others give would change that.
+    /// The run's queue is blocked by a GPU memory cap, so freeing capacity would not help.
     Capped,
-    /// It cannot, and others of its line may.
+    /// This run cannot start, but others in its queue may.
     Skipped,
 }
 
@@ -127,21 +121,21 @@ impl<'a> Pass<'a> {
         &self.blocked_heads
     }
 
-    /// Runs that wait for others to leave, and what they will have then.
+    /// Returns the nominated placements of preemptors whose victims are still stopping.
     pub fn nominated(&self) -> &BTreeMap<RunId, Nomination> {
         &self.nominated
     }
 
-    /// What is kept for runs that found no room.
+    /// Returns the reservations made in this pass.
     pub fn reservations(&self) -> &[Reservation] {
         &self.reserved
     }
 
-    /// Has small runs move for the first run that fits by that, in a pass that has placed nobody.
+    /// Moves small runs for the first blocked run that then fits. Call only if the pass placed nothing.
     ///
-    /// The plan's preemptions from `first` on are this pool's for fair share and time slices. They come before
-    /// moves, except that a move for a run within quota replaces them if any is for a borrower: the borrower
-    /// could take the very node that the move frees.
+    /// `plan.preemptions[first..]` are this pool's fair-share and time-slice preemptions, which take precedence over
+    /// moves. However, a move for a run within quota replaces them if any benefits a borrower, because the borrower
+    /// could take the node that the move frees.
     pub fn defragment(&mut self, first: usize, plan: &mut Plan) {
         let mut waiting = std::mem::take(&mut self.without_room);
         let preemptions = &plan.preemptions[first..];
@@ -164,7 +158,6 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// The moves after which a run fits.
     fn moves_for(&mut self, id: RunId, phase: Phase, plan: &mut Plan) -> Option<Vec<Preemption>> {
         let run = self.state.runs().get(&id);
         let run = run.filter(|_| !self.nominated.contains_key(&id))?;
@@ -194,11 +187,11 @@ impl<'a> Pass<'a> {
         moves
     }
 
-    /// Runs for which others were stopped go before all others. Where those have not ended yet, the
-    /// nodes are kept where they will fit: nobody else starts there for the short while of a grace.
+    /// Places preemptors before all other runs. While their victims are still stopping, the nominated nodes are closed
+    /// to other runs, which lasts at most a grace period.
     pub fn place_preemptors(&mut self, plan: &mut Plan) {
         let mut stopping: BTreeMap<RunId, Vec<&Run>> = BTreeMap::new();
-        // Who is cancelled or evicted makes room too: claims have counted on it.
+        // Cancelled and evicted runs also free capacity, which victim selection has counted on.
         let mut leaving: Vec<&Run> = Vec::new();
         for run in self.state.stopping_runs() {
             let reason = run.stop_reason();
@@ -217,15 +210,15 @@ impl<'a> Pass<'a> {
             }
             let victims = stopping.remove(&run.id).unwrap_or_default();
             match self.try_place(run, Phase::Borrowing, plan) {
-                // It needs them no more: what they leave is there for the others.
+                // The preemptor started elsewhere, so its victims' capacity is available to other preemptors.
                 Outcome::Placed => leaving.extend(victims),
-                // Room is not what it lacks.
+                // The run is blocked by a memory cap, not by capacity.
                 Outcome::Capped if victims.is_empty() => {}
                 _ => waiting.push(Preemptor { run, victims }),
             }
         }
         self.is_placing_preemptors = false;
-        // A demand that finds no room now is looked at again beside what is kept.
+        // Clear the failure cache so that demands are retried after nomination.
         self.blocked = Default::default();
         self.nominate(waiting, leaving);
         for rank in self.nominated.values().flat_map(|later| &later.ranks) {
@@ -233,8 +226,7 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Keeps for each what it will have once others have left. Nothing is kept where the lines would not let it start even
-    /// then.
+    /// Nominates a placement for each preemptor that quotas will allow to start once its victims have exited.
     fn nominate(&mut self, waiting: Vec<Preemptor<'a>>, leaving: Vec<&'a Run>) {
         let mut nominations = Nominations::new(leaving);
         for preemptor in waiting {
@@ -247,8 +239,8 @@ impl<'a> Pass<'a> {
             } else {
                 nominations.nominate(self.inventory, preemptor, &variants)
             };
-            // One whose victims have gone awaits whoever else is leaving, if that is what it lacks: else
-            // it would stand in the way of its own tenant for as long as it waits.
+            // Skip a preemptor with neither victims nor a nomination, or it would use up its tenant's quota while it
+            // waits.
             let Some(demand) = nominated_as.or(has_victims.then_some(demand)) else {
                 continue;
             };
@@ -261,7 +253,7 @@ impl<'a> Pass<'a> {
         self.nominated.extend(nominations.into_entries());
     }
 
-    /// Whether the lines will let a run start like this once all who are told to stop have gone.
+    /// Returns whether quotas will allow this demand once all stopping runs have exited.
     fn will_pass_quotas(&self, run: &Run, demand: &RankDemand) -> bool {
         let requested = run.spec.gpu_milli();
         self.dimensions(demand)
@@ -297,7 +289,7 @@ impl<'a> Pass<'a> {
             })
     }
 
-    /// Thousandths of devices of ready nodes that those leave who are told to stop.
+    /// Returns the milli-GPUs that stopping runs will free on ready nodes.
     fn freed_milli(&self, dimension: QuotaDimension<'_>) -> u64 {
         let node = |rank: &Rank| {
             let node = self.state.nodes().get(&rank.node);
@@ -316,8 +308,7 @@ impl<'a> Pass<'a> {
             .sum()
     }
 
-    /// What binds a run that is tried like this: each meter, what is held by it, and how much of that the
-    /// plan has placed.
+    /// Returns each quota dimension that applies to `demand`, with its usage and the milli-GPUs placed by this plan.
     fn dimensions(
         &self,
         demand: &RankDemand,
@@ -330,7 +321,7 @@ impl<'a> Pass<'a> {
         std::iter::once(of_pool).chain(self.models.dimension_of(demand))
     }
 
-    /// Every waiting run: first within guarantees, then borrowing, each tenant in its turn.
+    /// Places waiting runs in fair-share order: first those within quota, then those that borrow.
     pub fn place_waiting(
         &mut self,
         tenants: &'a BTreeMap<TenantName, ShapeQueues>,
@@ -354,22 +345,20 @@ impl<'a> Pass<'a> {
         self.run_phase(&mut cursors, Phase::Borrowing, plan);
     }
 
-    /// Those that name other pools before this one and have found no room there. To be asked when every
-    /// pool has been looked at for those that name it sooner.
+    /// Places runs that fall back to this pool. Call after their more preferred pools have been scheduled.
     pub fn place_fallbacks(
         &mut self,
         tenants: &'a BTreeMap<TenantName, ShapeQueues>,
         plan: &mut Plan,
     ) {
         self.is_placing_fallbacks = true;
-        // Other pools have had their turn since.
+        // The cached totals are stale, because other pools have been scheduled since.
         self.planned_sums_mib = None;
         self.place_waiting(tenants, plan);
         self.is_placing_fallbacks = false;
     }
 
-    /// Whether a run of a line may be tried: it has no place yet, and nobody is stopping for it in the
-    /// first of its pools if this is a later one.
+    /// Returns whether the run is unplaced and, in a fallback pool, is not waiting for victims in its first pool.
     fn is_eligible(&self, run: &Run, plan: &Plan) -> bool {
         if !self.is_placing_fallbacks {
             return !self.placed.contains(&run.id);
@@ -389,7 +378,7 @@ impl<'a> Pass<'a> {
             }
             let cursor = &mut cursors[position];
             let Some(Reverse((place, queue))) = cursor.heads.pop() else {
-                // Whose turn it is has a run left; were it not so, this ends it.
+                // Should be unreachable. Remove the tenant so that the loop terminates.
                 order.set(&self.planned, phase, cursor.tenant, position, None);
                 continue;
             };
@@ -421,7 +410,7 @@ impl<'a> Pass<'a> {
     }
 
     fn try_place(&mut self, run: &Run, phase: Phase, plan: &mut Plan) -> Outcome {
-        // Of a line only some may carry a cost tag whose budget is spent.
+        // Check budgets per run, because runs in one queue can have different cost tags.
         if self.state.is_budget_blocked(&run.tenant, &run.spec) {
             return Outcome::Skipped;
         }
@@ -439,15 +428,14 @@ impl<'a> Pass<'a> {
                 if !self.is_placing_preemptors && !self.is_placing_fallbacks {
                     self.without_room.push((run.id, phase));
                 }
-                // A phase lets nobody of the one before be kept from.
+                // A reservation made in the borrowing phase never blocks runs within quota.
                 self.maybe_reserve(run, &demand, phase == Phase::Guaranteed, plan);
                 Outcome::Blocked
             }
         }
     }
 
-    /// Tries one model after another: first those on which it is within its guarantees. It borrows a
-    /// model only when none of its own has room, and devices are kept for it on one alone.
+    /// Tries each acceptable device model, those within quota first. Reserves devices of at most one model.
     fn try_each_model(
         &mut self,
         run: &Run,
@@ -487,8 +475,7 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Whether the lines let a run start like this in this phase, and if they do, whether it is within
-    /// its guarantees.
+    /// Checks whether quotas allow `demand` in this phase. On success, returns whether the run is within quota.
     fn check_quotas(&self, run: &Run, demand: &RankDemand, phase: Phase) -> Result<bool, Outcome> {
         let requested = run.spec.gpu_milli();
         let mut would_borrow = false;
@@ -505,7 +492,8 @@ impl<'a> Pass<'a> {
                     if phase == Phase::Guaranteed {
                         continue;
                     }
-                    // As `apply` will count it: an owner that awaits its devices still keeps them.
+                    // Match `apply`: a nominated run does not yet reduce the quota that its tenant withholds from
+                    // lending.
                     let granted = |name: &TenantName| planned.granted_milli(name);
                     let idle_milli = || self.state.idle_on(dimension).saturating_sub(planned_milli);
                     if !can_borrow(planned.tenants(), dimension, run, granted, idle_milli) {
@@ -520,7 +508,7 @@ impl<'a> Pass<'a> {
         Ok(!would_borrow)
     }
 
-    /// Takes room for a run; `None`: there is none.
+    /// Allocates capacity for the run. Returns `None` if it does not fit.
     fn allocate(&mut self, run: &Run, demand: &RankDemand, plan: &mut Plan) -> Option<Outcome> {
         let requested = run.spec.gpu_milli();
         let placed = self.take(run, demand.clone(), plan)?;
@@ -540,7 +528,7 @@ impl<'a> Pass<'a> {
         Some(Outcome::Placed)
     }
 
-    /// Counts what a run takes against the caps in sum that bind it, unless it would pass one.
+    /// Counts the run against its aggregate GPU memory caps. Returns `false` if it would exceed one.
     fn charge_memory_caps(
         &mut self,
         run: &Run,
@@ -553,7 +541,7 @@ impl<'a> Pass<'a> {
             return true;
         }
         let state = self.state;
-        // The caps know no pools: what the plan has placed in others counts.
+        // The caps are cluster-wide, so include the plan's placements in other pools.
         let planned = self
             .planned_sums_mib
             .get_or_insert_with(|| planned_sums_mib(state, plan));
@@ -571,7 +559,7 @@ impl<'a> Pass<'a> {
         true
     }
 
-    /// Room for a run, beside what is kept for others beyond its end.
+    /// Takes capacity for the run, including reserved devices that it may backfill.
     fn take(&mut self, run: &Run, demand: RankDemand, plan: &Plan) -> Option<Vec<RankPlacement>> {
         let ranks = run.spec.nodes;
         let open: Vec<usize> = (0..self.reserved.len())
@@ -585,7 +573,7 @@ impl<'a> Pass<'a> {
         for index in &open {
             self.set_reserved(*index, false);
         }
-        // Looked at for a gang of one alone.
+        // Data locality applies only to single-node runs.
         let near = match ranks {
             1 => self.state.warm_nodes(run),
             _ => Vec::new(),
@@ -604,8 +592,8 @@ impl<'a> Pass<'a> {
         taken
     }
 
-    /// Keeps devices for a run that has found no room for too long, or that others borrow from: of each
-    /// tenant for the first, as those behind it wait for it anyway, and for few at once.
+    /// Reserves devices for a run that has waited too long or can reclaim quota. A pool has few reservations, and a
+    /// tenant gets at most one, because its later runs wait behind the first anyway.
     fn maybe_reserve(&mut self, run: &Run, demand: &RankDemand, guaranteed: bool, plan: &Plan) {
         let is_full = self.reserved.len() >= MAX_RESERVATIONS;
         let is_disabled = self.is_placing_preemptors || self.is_placing_fallbacks;
@@ -631,7 +619,7 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Whether others borrow what is guaranteed to a run.
+    /// Returns whether other tenants are borrowing quota that the run is entitled to.
     fn can_reclaim(&mut self, run: &Run, demand: &RankDemand) -> bool {
         if self.reclaim_checks >= MAX_RECLAIM_CHECKS
             || !(quotas::has_quotas(self.state.tenants(), self.pool) || self.models.has_quotas())
@@ -659,7 +647,7 @@ impl<'a> Pass<'a> {
                 .any(|reserved| is_of_tenant(&reserved.run))
     }
 
-    /// Takes what a reservation keeps out of the room, or puts it back.
+    /// Removes a reservation's devices from the inventory, or returns them.
     fn set_reserved(&mut self, index: usize, is_reserved: bool) {
         let reservation = &self.reserved[index];
         let Some(run) = self.state.runs().get(&reservation.run) else {
@@ -675,7 +663,7 @@ impl<'a> Pass<'a> {
     }
 }
 
-/// Whether what is idle suffices for a run that borrows beside what owners keep of it.
+/// Returns whether enough devices are idle for a borrowing run, excluding those that owners do not lend.
 fn can_borrow(
     tenants: &Tenants,
     dimension: QuotaDimension<'_>,
@@ -687,7 +675,7 @@ fn can_borrow(
     reserved == 0 || run.spec.gpu_milli().saturating_add(reserved) <= idle_milli()
 }
 
-/// Memory of devices that placed members take, MiB.
+/// Returns the GPU memory that the placed ranks use, in MiB.
 fn taken_mib(state: &State, demand: &RankDemand, ranks: &[RankPlacement]) -> u64 {
     ranks
         .iter()
@@ -702,7 +690,7 @@ fn taken_mib(state: &State, demand: &RankDemand, ranks: &[RankPlacement]) -> u64
         .sum()
 }
 
-/// What a plan takes of each cap in sum, MiB.
+/// Returns the plan's usage of each aggregate GPU memory cap, in MiB.
 fn planned_sums_mib(state: &State, plan: &Plan) -> BTreeMap<String, u64> {
     let mut sums = BTreeMap::new();
     for placement in &plan.placements {
@@ -719,7 +707,7 @@ fn planned_sums_mib(state: &State, plan: &Plan) -> BTreeMap<String, u64> {
 }
 
 impl<'a> TenantCursor<'a> {
-    /// Where a budget is spent, only the lines of runs that cost nothing.
+    /// If the tenant's budget is exhausted, includes only the queues of runs without GPUs, which cost nothing.
     fn new(tenant: usize, queues: &'a ShapeQueues, is_stopped: bool) -> Self {
         let mut heads = BinaryHeap::new();
         let queues = queues
@@ -743,7 +731,6 @@ impl<'a> TenantCursor<'a> {
         }
     }
 
-    /// The run to be looked at next.
     fn next(&self) -> Option<QueuePosition> {
         self.heads.peek().map(|Reverse((place, _))| *place)
     }

@@ -1,38 +1,37 @@
-//! Who comes next, kept as a tree: in each branch the next run of it, so that a grant moves one branch
-//! along at each level and never its siblings.
+//! A tournament tree of tenants in fair-share order. A placement updates only the path from its tenant to the root.
 
 use super::fair_share::{Phase, PlannedUsage, ShareKey};
 use coordinator_core::queues::QueuePosition;
 use std::collections::BTreeSet;
 
-/// How far along a branch is below where it stands, its next run, and whose that is.
+/// A subtree's sort key, its next run, and the index of that run's tenant cursor.
 type Head = (ShareKey, QueuePosition, usize);
 
-/// The tenants that have runs left to be looked at, in their turns.
+/// The tenants that still have runs to try, in fair-share order.
 #[derive(Default)]
 pub struct TenantOrder {
-    /// By the position at which the tenant was met.
+    /// Indexed like the tenants in [`PlannedUsage`].
     branches: Vec<Branch>,
     roots: BTreeSet<Head>,
 }
 
 #[derive(Default)]
 struct Branch {
-    /// The next run of each tenant right below.
+    /// The next run of each child tenant.
     heads: BTreeSet<Head>,
-    /// That of the tenant itself.
+    /// The tenant's own next run.
     own: Option<Head>,
-    /// The first of them, as it stands among the heads of the tenant above.
+    /// The minimum of `own` and `heads`, as stored in the parent's `heads`.
     first: Option<Head>,
 }
 
 impl TenantOrder {
-    /// Whose turn it is: the number given for the tenant.
+    /// Returns the cursor index of the tenant to schedule next.
     pub fn first(&self) -> Option<usize> {
         self.roots.first().map(|(_, _, cursor)| *cursor)
     }
 
-    /// The next run of a met tenant is this, and what it and those above hold may have grown.
+    /// Sets a tenant's next run and updates the sort keys of the tenant and its ancestors.
     pub fn set(
         &mut self,
         planned: &PlannedUsage<'_>,

@@ -1,14 +1,9 @@
-//! What reservations ask of a pool's nodes, kept between plans: who holds what of each, and for each
-//! demand the nodes in the order in which they come free for it.
+//! Caches each node's allocations and, per demand, the order in which nodes become available.
 //!
-//! Ends move with the time where somebody has been told to stop or has not begun. So a node's place in
-//! an order is said without the time: at once, at a time, or so long after it is asked. Each of the three is
-//! ordered alone and they are merged when asked; and each node says from when its place may be another if
-//! nothing happens to it. Then it is looked at again, as is every node that an entry has changed. So a
-//! plan costs what has changed since the last that asked, and the nodes that it keeps.
-//!
-//! The order is the one that a scan of every node would give, whatever was kept for how long: a test holds
-//! it to that.
+//! The end time of a stopping or not yet started run moves with the clock. Availability is therefore stored as
+//! immediate, absolute or relative, in three sorted sets that are merged on read. A node is re-evaluated when a log
+//! entry changes it or its cached availability expires. The cost of a plan is thus proportional to the nodes changed
+//! and reserved. A test checks that the cached order always matches a full scan.
 
 use super::holders::{Allocation, Moment};
 use super::offers::{earliest_slot, next_change_us};
@@ -18,37 +13,36 @@ use coordinator_core::state::State;
 use platform_spec::{NodeName, PoolName, RankDemand};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Demands for which the nodes stay in order, those asked for last. Each takes about 150 bytes of
-/// memory for each node; few reservations are made at once, and people ask for a few dozen shapes.
+/// Size of the LRU cache of node orders. Each takes about 150 bytes per node. Users request a few dozen shapes, but
+/// only a few have reservations at once.
 const MAX_CACHED_ORDERS: usize = 16;
 
-/// Of one pool.
+/// Cached node availability for one pool.
 #[derive(Debug)]
 pub struct AvailabilityCache {
     pool: PoolName,
-    /// Log index of the state whose holders these are; absent: none were read yet.
+    /// Log index of the last refresh, if any.
     index: Option<u64>,
-    /// Of every ready node.
+    /// Allocations on each ready node.
     allocations: BTreeMap<NodeName, Vec<Allocation>>,
-    /// The one asked for last stands last.
+    /// LRU cache, most recently used last.
     orders: Vec<NodeOrder>,
 }
 
-/// The nodes that could ever hold a demand, in the order in which they come free for it.
+/// The nodes that could fit a demand when empty, ordered by when they become available.
 #[derive(Debug)]
 pub struct NodeOrder {
     demand: RankDemand,
-    /// Log index of the state that it was followed on last; absent: on none yet.
+    /// Log index of the last refresh, if any.
     index: Option<u64>,
     now_us: u64,
     entries: BTreeMap<NodeName, OrderEntry>,
-    /// By the kind of moment: at once, at a time, so long after it is asked.
+    /// One sorted set per [`Moment`] variant.
     sorted: [BTreeSet<(u64, u64, NodeName)>; 3],
-    /// When nodes are to be looked at again.
+    /// Times at which nodes must be re-evaluated.
     expiries: BTreeSet<(u64, NodeName)>,
 }
 
-/// Where a node stands in an order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct OrderEntry {
     moment: Moment,
@@ -56,11 +50,11 @@ struct OrderEntry {
     expires_us: Option<u64>,
 }
 
-/// A node, and when it is free: the start, then what waits for it in thousandths of devices.
+/// Start time, milli-GPUs that must be freed first, and node name.
 pub type Candidate<'a> = (u64, u64, &'a NodeName);
 
 impl AvailabilityCache {
-    /// Of this pool, with nothing read yet.
+    /// Creates an empty cache for `pool`.
     pub fn new(pool: &PoolName) -> Self {
         Self {
             pool: pool.clone(),
@@ -70,7 +64,7 @@ impl AvailabilityCache {
         }
     }
 
-    /// Reads what changed, and has the nodes in order for this demand.
+    /// Reloads changed nodes and updates the node order for `demand`.
     pub fn refresh(&mut self, state: &State, demand: &RankDemand, now_us: u64) {
         self.refresh_allocations(state);
         let known = self.orders.iter().position(|order| order.demand == *demand);
@@ -98,7 +92,7 @@ impl AvailabilityCache {
         order.check(state);
     }
 
-    /// The order of the demand that was followed last, and the holders of each of its nodes.
+    /// Returns the most recently refreshed node order and the allocations on each node.
     pub fn last(&self) -> Option<(&NodeOrder, &BTreeMap<NodeName, Vec<Allocation>>)> {
         Some((self.orders.last()?, &self.allocations))
     }
@@ -131,7 +125,6 @@ impl AvailabilityCache {
 }
 
 impl NodeOrder {
-    /// With nothing in it yet.
     fn new(demand: RankDemand) -> Self {
         Self {
             demand,
@@ -143,13 +136,12 @@ impl NodeOrder {
         }
     }
 
-    /// How many nodes could ever hold the demand.
+    /// Returns the number of nodes that could fit the demand when empty.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Every node, the one that comes free first before all others; of equal ones the one with the least to
-    /// wait for, and then the one whose name comes first.
+    /// Iterates over the nodes by start time, then by milli-GPUs that must be freed, then by name.
     pub fn soonest(&self) -> impl Iterator<Item = Candidate<'_>> {
         let now_us = self.now_us;
         let mut sets = self.sorted.each_ref().map(|set| set.iter().peekable());
@@ -194,7 +186,7 @@ impl NodeOrder {
         }
     }
 
-    /// Gives a node the place that it has now; without holders it is not one to be kept.
+    /// Recomputes a node's position, or removes the node if `allocations` is `None`.
     fn update_node(
         &mut self,
         state: &State,
@@ -219,7 +211,7 @@ impl NodeOrder {
             None => self.entries.remove(name),
         };
         if before == current {
-            // Its change may have been what brought it here.
+            // The caller may have popped the node's expiry, so insert it again.
             if let Some(at_us) = current.and_then(|current| current.expires_us) {
                 self.expiries.insert((at_us, name.clone()));
             }
@@ -244,7 +236,7 @@ impl NodeOrder {
     }
 }
 
-/// The line in which a moment stands, and its place there.
+/// Returns the index of the sorted set for `moment`, and its sort key in that set.
 fn encode_moment(moment: Moment) -> (usize, u64) {
     match moment {
         Moment::Now => (0, 0),
@@ -263,7 +255,7 @@ fn decode_moment(set: usize, amount_us: u64) -> Moment {
 
 #[cfg(test)]
 impl NodeOrder {
-    /// That the nodes stand in the order that a scan of all of them gives.
+    /// Asserts that the cached order matches a full scan.
     fn check(&self, state: &State) {
         let pool = self.entries.keys().next();
         let pool = pool.and_then(|name| Some(&state.nodes().get(name)?.description.pool));

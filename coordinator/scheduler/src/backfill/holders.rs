@@ -1,4 +1,4 @@
-//! Who holds what of a node, and when each will have left at the latest.
+//! The allocations on a node, with an upper bound on when each ends.
 
 use coordinator_core::nodes::Node;
 use coordinator_core::placement::RankPlacement;
@@ -6,63 +6,61 @@ use coordinator_core::runs::{Attempt, Run};
 use coordinator_core::state::State;
 use platform_spec::{Grant, RankDemand, RankKey};
 
-/// What a run takes beyond its time limit: to be fetched and installed before it begins, and to save
-/// what it has after it is told to stop (the agents' grace is 30 s).
+/// Time that a run may hold devices beyond its time limit, for setup and for the 30 s stop grace period.
 pub const LIMIT_OVERHEAD_US: u64 = 60_000_000;
 
-/// The end of what has no time limit.
+/// End time of a run without a time limit.
 pub const UNKNOWN_US: u64 = u64::MAX;
 
-/// Ends as far away as this are as good as not known. Sums of two nearer ones stay below
-/// [`UNKNOWN_US`], so that adding to them keeps their order.
+/// End times from this value on count as unknown. The sum of two smaller values stays below [`UNKNOWN_US`].
 const HORIZON_US: u64 = 1 << 61;
 
-/// When something comes to be, said without the time at which it is asked.
+/// An absolute time, or a time relative to the query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Moment {
-    /// At once.
+    /// The time of the query.
     Now,
-    /// At this time, in microseconds.
+    /// Unix time in microseconds.
     At(u64),
-    /// So many microseconds after it is asked.
+    /// Microseconds after the time of the query.
     After(u64),
 }
 
-/// When a holder will have left at the latest.
+/// Upper bound on when an allocation ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EndTime {
-    /// At this time, in microseconds.
+    /// Unix time in microseconds.
     At(u64),
-    /// So long after it begins, which it will by then, or else at any moment.
+    /// The run ends `limit_us` after `by_us`, or after the current time if that is later.
     NotStarted {
-        /// By when it is taken to begin, microseconds.
+        /// Expected latest start, in Unix microseconds.
         by_us: u64,
-        /// How long it may then run, microseconds.
+        /// The run's time limit, in microseconds.
         limit_us: u64,
     },
-    /// It has been told to stop.
+    /// The run is in its stop grace period.
     Stopping,
 }
 
-/// Something that holds a part of a node.
+/// The resources that one rank holds on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Allocation {
-    /// When it will have left.
+    /// Latest end time.
     pub end: EndTime,
-    /// Thousandths of devices.
+    /// Total milli-GPUs.
     pub milli: u64,
-    /// Since when.
+    /// Placement time, in Unix microseconds.
     pub placed_us: u64,
-    /// CPU, in thousandths.
+    /// CPU, in millicores.
     pub cpu_milli: u64,
-    /// Memory, MiB.
+    /// Host memory, in MiB.
     pub memory_mib: u64,
-    /// Positions on the node, with what it holds there.
+    /// Index and grant of each allocated device.
     pub devices: Vec<(usize, Grant)>,
 }
 
 impl Moment {
-    /// The time of it, asked now.
+    /// Resolves to an absolute time.
     pub fn at_us(self, now_us: u64) -> u64 {
         match self {
             Self::Now => now_us,
@@ -73,7 +71,7 @@ impl Moment {
 }
 
 impl EndTime {
-    /// As it looks now.
+    /// Returns the end time as of `now_us`.
     pub fn moment(self, now_us: u64) -> Moment {
         match self {
             Self::At(at_us) => Moment::At(at_us),
@@ -83,7 +81,7 @@ impl EndTime {
         }
     }
 
-    /// When [`Self::moment`] will say something else, if nothing happens.
+    /// Returns when the result of [`Self::moment`] next changes through the passage of time.
     pub fn next_change_us(self, now_us: u64) -> Option<u64> {
         match self {
             Self::NotStarted { by_us, .. } if now_us <= by_us => Some(by_us + 1),
@@ -99,7 +97,6 @@ impl EndTime {
         })
     }
 
-    /// The end of a live attempt.
     fn of(run: &Run, attempt: &Attempt) -> Self {
         let limit_us = run
             .spec
@@ -128,7 +125,7 @@ impl EndTime {
 }
 
 impl Allocation {
-    /// Those who hold something of a node.
+    /// Returns all allocations on `node`.
     pub fn on(state: &State, node: &Node) -> Vec<Self> {
         node.members
             .iter()
@@ -136,7 +133,7 @@ impl Allocation {
             .collect()
     }
 
-    /// What one member holds of a node.
+    /// Returns the allocation of the rank `key` on `node`.
     pub fn of(state: &State, node: &Node, key: RankKey) -> Option<Self> {
         let run = state.runs().get(&key.run)?;
         let attempt = run.attempt(key.attempt)?;
@@ -157,7 +154,7 @@ impl Allocation {
         })
     }
 
-    /// What a member will hold that a plan places on a node.
+    /// Returns the allocation that a proposed placement will create.
     pub fn planned(
         node: &Node,
         demand: &RankDemand,

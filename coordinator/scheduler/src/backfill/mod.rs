@@ -1,15 +1,13 @@
-//! Nodes kept for a run whose turn came and that found no room for too long, so that what is small
-//! cannot pass it for ever.
+//! Reserves devices for runs that have waited too long, so that smaller runs cannot starve them.
 //!
-//! It is backfill with reservations (Lifka, "The ANL/IBM SP scheduling system", JSSPP 1995; Mu'alem and
-//! Feitelson, IEEE TPDS 12(6), 2001): a waiting run of the front keeps the devices that it will have soonest
-//! by the time limits of what runs there, and whoever ends before then may use them meanwhile. What
-//! has no time limit has no known end: such nodes are kept last, and those with the least to wait for first.
+//! This is backfill with reservations (Lifka, "The ANL/IBM SP scheduling system", JSSPP 1995; Mu'alem and Feitelson,
+//! IEEE TPDS 12(6), 2001). A run at the head of a queue reserves the devices that time limits will free first, and runs
+//! that finish before then may use them. Nodes that run something without a time limit are reserved last, ordered by
+//! how many GPUs must be freed.
 //!
-//! No reservation is remembered, and yet it neither wavers nor slips. Nodes are kept by what they wait for, and
-//! nobody comes to one who would make it wait for longer. Who may use it meanwhile is judged by
-//! those alone who were there when the wait grew too long: their ends do not move, so a row of guests, each a
-//! little late, ends all the same.
+//! Every plan recomputes the reservations. They are stable because no run that would delay one is placed on its nodes.
+//! The backfill deadline depends only on runs placed before the reservation became due, so a series of slightly late
+//! backfill runs cannot postpone it indefinitely.
 
 mod availability;
 mod holders;

@@ -1,29 +1,29 @@
-//! When one member fits a node, as those who hold something of it leave one after the other.
+//! Computes when a rank first fits a node as the node's allocations end.
 
 use super::holders::{Allocation, Moment, UNKNOWN_US};
 use coordinator_admission::runs::fits;
 use coordinator_core::nodes::Node;
 use platform_spec::{RankDemand, WHOLE_DEVICE_MILLI};
 
-/// What a node offers a member.
+/// The earliest time and devices at which a rank fits a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Slot {
-    /// When it fits.
+    /// Earliest start time.
     pub moment: Moment,
-    /// What has to end before, in thousandths of devices.
+    /// Milli-GPUs that must be freed first.
     pub blocking_milli: u64,
-    /// Positions of the devices, the first that come free.
+    /// Indices of the devices that become free first.
     pub devices: Vec<usize>,
 }
 
 impl Slot {
-    /// When it fits, asked now.
+    /// Returns the absolute start time as of `now_us`.
     pub fn start_us(&self, now_us: u64) -> u64 {
         self.moment.at_us(now_us)
     }
 }
 
-/// When one member fits a node beside these; `None`: it never does.
+/// Returns the earliest slot for one rank given `allocations`, or `None` if the rank never fits.
 pub fn earliest_slot<'a>(
     node: &Node,
     demand: &RankDemand,
@@ -66,7 +66,7 @@ pub fn earliest_slot<'a>(
                     <= demand.allocatable_memory(described[position].memory_mib)
         })
     };
-    // The first device that comes free is the first to be taken: the order of coming free.
+    // Devices are taken in the order in which they become free.
     let mut free: Vec<usize> = Vec::new();
     let collect_free = |granted: &[(u32, u64)], free: &mut Vec<usize>| {
         for position in 0..described.len() {
@@ -79,7 +79,7 @@ pub fn earliest_slot<'a>(
     allocations.sort_by_key(|(end_us, _, allocation)| (*end_us, allocation.milli));
     let (mut moment, mut blocking_milli) = (Moment::Now, 0_u64);
     let mut leaving = allocations.into_iter();
-    // Whether it fits is only asked where enough is free: it asks every device for its model.
+    // Check the count first, because `fits` compares the model of every device.
     while free.len() < demand.devices as usize
         || fits(
             &node.description,
@@ -112,8 +112,7 @@ pub fn earliest_slot<'a>(
     })
 }
 
-/// From when the offer of a node may be another, if nothing happens; `None`: never. Until then its
-/// moment and what it waits for stay as they are.
+/// Returns when a node's slot may next change through the passage of time, or `None` if it never does.
 pub fn next_change_us(slot: &Slot, allocations: &[Allocation], now_us: u64) -> Option<u64> {
     let mut soonest: Option<u64> = None;
     let mut may_change = |at_us: u64| {
@@ -121,7 +120,7 @@ pub fn next_change_us(slot: &Slot, allocations: &[Allocation], now_us: u64) -> O
             soonest = Some(at_us);
         }
     };
-    // What it waits for has passed.
+    // The slot's start time is reached.
     if let Moment::At(at_us) = slot.moment
         && at_us != UNKNOWN_US
     {
@@ -131,7 +130,7 @@ pub fn next_change_us(slot: &Slot, allocations: &[Allocation], now_us: u64) -> O
         if let Some(at_us) = allocation.end.next_change_us(now_us) {
             may_change(at_us);
         }
-        // An end that moves with the time comes level with one that stands, and then passes it.
+        // A relative end time first equals and then overtakes an absolute one, which changes their order.
         let Moment::After(after_us) = allocation.end.moment(now_us) else {
             continue;
         };

@@ -1,8 +1,7 @@
-//! Devices kept for a run that is owed what others borrow, while those are left alone for their first
-//! while. Each that came meanwhile would be left alone for a while of its own, and short ones come without
-//! end: so what comes free where it will start soonest is kept for it at once.
+//! Reserves devices for a run that is reclaiming quota from borrowers still within their minimum run time. Otherwise a
+//! stream of new borrowers, each briefly exempt from preemption, could starve the run.
 //!
-//! Only nodes are looked at that a claim would ask, and for a minute at most: no order is kept for it.
+//! Node order is not cached: only preemption candidates are scanned, and only during the minimum run time.
 
 use super::holders::{Allocation, EndTime, UNKNOWN_US};
 use super::offers::earliest_slot;
@@ -15,12 +14,11 @@ use coordinator_core::runs::Run;
 use platform_spec::{NodeName, RankDemand, RankKey, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// When a member fits, what waits for it, and where.
+/// Start time, milli-GPUs that must be freed first, node name and device indices.
 type ReclaimSlot<'a> = (u64, u64, &'a NodeName, Vec<usize>);
 
 impl Reserver<'_> {
-    /// Keeps devices for a run where it starts soonest as those who borrow from it give way. `None`:
-    /// they do not make room for all its members.
+    /// Reserves the devices that preempting borrowers frees soonest. Returns `None` if not all ranks would fit.
     pub fn reserve_for_reclaim(
         &mut self,
         run: &Run,
@@ -53,7 +51,7 @@ impl Reserver<'_> {
             if other.tenant == run.tenant {
                 return other.spec.priority < run.spec.priority && has_right();
             }
-            // Only where quota is stated by model do the runs of one tenant differ in what they owe.
+            // Reclaim rights differ between one tenant's runs only under per-model quotas.
             borrowers.contains(&other.tenant)
                 && other.can_be_preempted()
                 && (demand.only_model.is_none() || has_right())
@@ -116,7 +114,7 @@ impl Reserver<'_> {
         Some((start_us, slot.blocking_milli, name, slot.devices))
     }
 
-    /// What a member holds, and until when: sooner than it would end where that is owed to the run.
+    /// Returns a rank's allocation, with its end time brought forward if the rank can be preempted.
     fn allocation_until_preempted(
         &self,
         node: &Node,

@@ -9,34 +9,34 @@ use coordinator_core::state::State;
 use platform_spec::{NodeName, RankDemand, RunId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Reservations in one pool at most: each keeps devices from all behind it in the order.
+/// Maximum reservations per pool. Each withholds devices from all runs later in the scheduling order.
 pub const MAX_RESERVATIONS: usize = 4;
 
-/// Devices kept for a run that waits.
+/// Devices reserved for a waiting run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Reservation {
-    /// Who they are kept for.
+    /// The waiting run.
     pub run: RunId,
-    /// Whether it is within a guarantee: kept from everybody behind it, else from those who borrow.
+    /// Whether the run is within quota. If so, the reservation blocks all later runs; otherwise only borrowers.
     pub guaranteed: bool,
-    /// The device model to which it is narrowed, where quota is stated by model.
+    /// The chosen device model, if the pool has per-model quotas.
     pub model: Option<String>,
-    /// Where it will start, by rank.
+    /// The reserved node and devices of each rank.
     pub ranks: Vec<RankPlacement>,
-    /// When at the latest; `None`: something there has no time limit.
+    /// Latest start time, or `None` if a blocking run has no time limit.
     pub start_us: Option<u64>,
-    /// Who will have ended by then may start there meanwhile.
+    /// Runs that end by this time may backfill the reserved devices.
     pub backfill_until_us: u64,
 }
 
 impl Reservation {
-    /// Whether a run that is placed now would be gone in time.
+    /// Returns whether `run`, if placed now, would end before the backfill deadline.
     pub fn allows_backfill(&self, run: &Run, now_us: u64) -> bool {
         run.spec.time_limit_ms.is_some() && end_if_placed_us(run, now_us) <= self.backfill_until_us
     }
 
-    /// Whether it is kept for what a run is owed, and whoever borrows there can be asked now: the run
-    /// asks wherever that costs least, and does not need these devices in particular.
+    /// Returns whether this reservation reclaims quota from borrowers that can be preempted now. The run then picks the
+    /// cheapest victims anywhere and does not need these particular devices.
     pub fn can_reclaim_now(&self, state: &State, now_us: u64) -> bool {
         let is_due = |run: &Run| due_us(state, run) <= now_us;
         let grace_end_us = now_us.saturating_add(GRACE_US);
@@ -46,7 +46,7 @@ impl Reservation {
                 .is_some_and(|start_us| start_us <= grace_end_us)
     }
 
-    /// The longest time limit with which a run would be gone in time, in milliseconds.
+    /// Returns the longest time limit that allows backfill, in milliseconds.
     pub fn max_backfill_ms(&self, now_us: u64) -> Option<u64> {
         self.backfill_until_us
             .checked_sub(now_us.saturating_add(LIMIT_OVERHEAD_US))
@@ -60,14 +60,14 @@ pub struct Reserver<'a> {
     pub(crate) state: &'a State,
     pub(crate) now_us: u64,
     availability: &'a mut AvailabilityCache,
-    /// What the plan has placed and kept so far, by node.
+    /// The plan's placements and reservations so far, by node.
     pub(crate) planned: BTreeMap<NodeName, Vec<Allocation>>,
-    /// How many placements and reservations of the plan are counted there.
+    /// Number of placements and reservations already recorded in `planned`.
     counted: (usize, usize),
 }
 
-/// From when devices are kept for a run that finds no room. Where time is shared, none are kept for a run that is past the
-/// first level: others are meant to pass it until the age bound, and devices would idle for nothing.
+/// Returns when a blocked run becomes eligible for a reservation. In a time-sharing pool, runs past the first level are
+/// not eligible: others should overtake them until the age bound, so reserved devices would sit idle.
 pub fn due_us(state: &State, run: &Run) -> u64 {
     let place = state.queues().position(run.id);
     if place.is_some_and(|place| place.level() > 1) {
@@ -78,7 +78,7 @@ pub fn due_us(state: &State, run: &Run) -> u64 {
 }
 
 impl<'a> Reserver<'a> {
-    /// Of a plan that has placed and kept nothing yet.
+    /// Creates a reserver for an empty plan.
     pub fn new(state: &'a State, now_us: u64, availability: &'a mut AvailabilityCache) -> Self {
         Self {
             state,
@@ -89,9 +89,8 @@ impl<'a> Reserver<'a> {
         }
     }
 
-    /// Keeps devices for a run that found no room when tried like this: where all its members start
-    /// soonest, beside what the plan has placed and what is kept already. `None`: there are not as many
-    /// nodes that could ever hold one.
+    /// Reserves the nodes on which all ranks can start soonest, given the plan's placements and reservations. Returns
+    /// `None` if too few nodes could ever fit a rank.
     pub fn reserve(
         &mut self,
         run: &Run,
@@ -117,7 +116,7 @@ impl<'a> Reserver<'a> {
         })
     }
 
-    /// Adds what the plan has placed and kept since the last look.
+    /// Records the placements and reservations added since the last call.
     pub(crate) fn record_plan(&mut self, placed: &[Placement], reserved: &[Reservation]) {
         let (placed_before, reserved_before) = self.counted;
         self.counted = (placed.len(), reserved.len());
@@ -127,8 +126,7 @@ impl<'a> Reserver<'a> {
                 self.record_ranks(run, &placement.members, end_us);
             }
         }
-        // Who has a reservation before holds its devices from its start to its own end: until then they
-        // are no use to anybody who wants them for good.
+        // An earlier reservation blocks later ones on its devices until its run ends.
         for reserved in reserved.iter().skip(reserved_before) {
             if let Some(run) = self.state.runs().get(&reserved.run) {
                 let end_us = reserved
@@ -150,7 +148,7 @@ impl<'a> Reserver<'a> {
         }
     }
 
-    /// The nodes on which so many members start soonest, in that order.
+    /// Returns the first `ranks` nodes to become available, in order.
     fn soonest(
         &self,
         demand: &RankDemand,
@@ -162,8 +160,7 @@ impl<'a> Reserver<'a> {
             return None;
         }
         let mut cached = order.soonest().peekable();
-        // Nodes that the plan has changed: they come free no sooner than without it, and are looked at
-        // when it is their turn without it.
+        // The plan can only delay a node, so re-evaluate changed nodes lazily when the cached order reaches them.
         let mut changed: BTreeSet<Candidate<'_>> = BTreeSet::new();
         let mut chosen = Vec::with_capacity(ranks);
         while chosen.len() < ranks {
@@ -192,7 +189,7 @@ impl<'a> Reserver<'a> {
         Some(chosen)
     }
 
-    /// What a node offers beside what the plan has placed and kept there.
+    /// Returns a node's earliest slot, given the plan's placements and reservations.
     fn slot_on(&self, demand: &RankDemand, name: &NodeName) -> Option<Slot> {
         let node = self.state.nodes().get(name)?;
         let (_, allocations) = self.availability.last()?;
@@ -218,9 +215,8 @@ impl<'a> Reserver<'a> {
         }
     }
 
-    /// Until when others may use what is kept: as if only those were there who were when the wait
-    /// grew too long. Where one of them has no known end, as long as anybody may wait before
-    /// devices are kept.
+    /// Returns the backfill deadline, considering only runs placed before the reservation became due. If one of them
+    /// has no time limit, the deadline is `reservation_after_ms` from now.
     fn backfill_until_us(&self, run: &Run, demand: &RankDemand, chosen: &[Candidate<'_>]) -> u64 {
         let due_us = due_us(self.state, run);
         let mut until_us = self.now_us;
@@ -249,7 +245,7 @@ impl<'a> Reserver<'a> {
     }
 }
 
-/// When a run that is placed now will have left at the latest.
+/// Returns the latest end time of a run placed at `now_us`.
 fn end_if_placed_us(run: &Run, now_us: u64) -> u64 {
     run.spec.time_limit_ms.map_or(UNKNOWN_US, |limit_ms| {
         now_us
@@ -258,5 +254,5 @@ fn end_if_placed_us(run: &Run, now_us: u64) -> u64 {
     })
 }
 
-/// How long who gives way has to save what it has, as the agents grant it.
+/// Grace period that agents give a preempted run to save its work.
 pub const GRACE_US: u64 = 30_000_000;

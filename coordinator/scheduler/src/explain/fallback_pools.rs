@@ -1,11 +1,9 @@
-//! What a run that names several pools has to say of those after the first: that there is room in one, or
-//! why it starts in none.
+//! Explains the wait of a run that has fallback pools.
 
 use super::waiting::{WaitKind, WaitReason};
 use platform_spec::PoolName;
 
-/// Why a run waits that has been looked at in its first pool and in each that it falls back on, in
-/// their order.
+/// Combines the explanation for a run's first pool with those for its fallback pools, in order of preference.
 pub fn combine<'a>(
     first: WaitReason,
     others: impl Iterator<Item = (&'a PoolName, WaitReason)>,
@@ -41,14 +39,14 @@ pub fn combine<'a>(
     }
 }
 
-/// Why it does not start there, in one line.
+/// Summarizes in one line why the run cannot start in `pool`.
 fn describe(pool: &PoolName, reason: &WaitReason) -> String {
     match reason.tier {
         WaitKind::WaitingForCapacity if !reason.reasons.is_empty() => {
             format!("pool {pool}: {}", reason.reasons.join(", "))
         }
         WaitKind::WaitingForGang => format!("pool {pool}: {}", reason.summary),
-        // What quota and readiness say names the pool.
+        // Quota and readiness summaries already name the pool.
         _ => reason.summary.clone(),
     }
 }

@@ -1,4 +1,4 @@
-//! Why a run is held: what it waits for that is no matter of devices.
+//! Explains why a run is held by a dependency or by its array's concurrency limit.
 
 use super::waiting::{WaitKind, WaitReason};
 use coordinator_core::arrays::Array;
@@ -6,10 +6,10 @@ use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
 use platform_spec::{Dependency, DependencyCondition, Submission, WorkloadSpec};
 
-/// Named in the one sentence at most; the reasons name every one.
+/// Maximum dependencies named in the summary. The detailed reasons list all of them.
 const MAX_LISTED: usize = 3;
 
-/// What a held run waits for: its turn in its array, or what it follows.
+/// Explains the array limit or the dependencies that hold `run`.
 pub fn explain(state: &State, run: &Run) -> Option<WaitReason> {
     let limited = run
         .element
@@ -44,7 +44,7 @@ fn explain_array_limit(state: &State, array: &Array, run: &Run) -> Option<WaitRe
     })
 }
 
-/// What a run with this spec follows and waits for, when it does.
+/// Describes the unmet dependencies of `spec`, if any.
 pub fn explain_spec(state: &State, spec: &WorkloadSpec) -> Option<WaitReason> {
     let unmet: Vec<Dependency> = state.unmet_dependencies(spec).collect();
     let first = unmet.first()?;
@@ -83,7 +83,6 @@ pub fn explain_spec(state: &State, spec: &WorkloadSpec) -> Option<WaitReason> {
     })
 }
 
-/// How far it is, in words.
 fn describe_progress(state: &State, before: Submission) -> String {
     match before {
         Submission::Run(run) => state.runs().get(&run).map_or_else(String::new, |run| {

@@ -1,12 +1,12 @@
-//! Why a run waits for nodes that have yet to join: there is none at all, or none that could ever hold it.
+//! Explains waits that only adding a node can resolve.
 
 use super::waiting::{WaitKind, WaitReason};
 use coordinator_admission::{Rejection, runs};
 use coordinator_core::state::State;
 use platform_spec::{TenantName, WorkloadSpec};
 
-/// What a waiting run with this resolved spec lacks that no end of another run will bring. Looks at makes of nodes and
-/// not at each node, so that a list of runs can say it of every one.
+/// Explains why no node could fit the resolved `spec` even when empty. Checks node types rather than individual nodes,
+/// so it is cheap enough to call for every run in a list.
 pub fn explain(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> Option<WaitReason> {
     if state.nodes().is_empty() {
         return Some(WaitReason {
@@ -25,7 +25,7 @@ pub fn explain(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> Optio
     let rejections = spec
         .pools()
         .map(|pool| runs::never_fits(context, &spec.in_pool(pool)));
-    // One pool that could hold it is enough.
+    // Return `None` if any pool could fit the run.
     let rejections: Vec<Rejection> = rejections.collect::<Option<_>>()?;
     let rejection = rejections.into_iter().next()?;
     let advice = match (rejection.allowed, rejection.hint) {

@@ -1,5 +1,4 @@
-//! Why a run stands where it does among its tenant's, in a pool that does not take them as they were
-//! submitted.
+//! Explains a run's position among its tenant's runs in a non-FIFO pool.
 
 use coordinator_core::queues::{LAST_LEVEL, OVERDUE, level_of};
 use coordinator_core::runs::Run;
@@ -8,8 +7,7 @@ use platform_spec::{PoolOrder, decision_duration_ms};
 
 const US_PER_GPU_HOUR_MILLI: u128 = 1000 * 3_600 * 1_000_000;
 
-/// The order of its pool and this run's standing in it, in one sentence; absent where runs go as they
-/// were submitted, for then their number is all there is to say.
+/// Describes the pool's queue order and its effect on `run`. Returns `None` for FIFO pools.
 pub fn describe(state: &State, run: &Run) -> Option<String> {
     let pool = state.pools().get(run.spec.pool.as_ref()?)?;
     let place = state.queues().position(run.id)?;

@@ -1,4 +1,4 @@
-//! Why a run waits: its tier, the counts of nodes by what they lack, and what would help.
+//! Builds a wait explanation: its category, node counts by missing resource, and a hint.
 
 use super::waiting::{WaitKind, WaitReason};
 use super::{fallback_pools, missing_nodes, order, reserved};
@@ -12,7 +12,7 @@ use coordinator_core::state::State;
 use platform_spec::{PoolName, RankDemand, TenantName, WorkloadSpec};
 use std::collections::BTreeMap;
 
-/// Why this run waits.
+/// Explains why `run` is waiting.
 pub fn explain(state: &State, run: &Run) -> WaitReason {
     if run.phase == RunPhase::Held
         && let Some(held) = super::held::explain(state, run)
@@ -75,7 +75,7 @@ pub fn explain(state: &State, run: &Run) -> WaitReason {
     reserved::explain(state, run, waiting)
 }
 
-/// That a live run is on a node which is cut off, where it was told to go on, and what would help.
+/// Returns a summary and hint if the run is continuing on an unreachable node.
 fn explain_unreachable(state: &State, run: &Run) -> Option<(String, String)> {
     let node = state.lost_nodes_of(run).next()?;
     let summary = format!(
@@ -85,8 +85,7 @@ fn explain_unreachable(state: &State, run: &Run) -> Option<(String, String)> {
     Some((summary, hint))
 }
 
-/// What a run is held for, as of a time that the state may not have seen yet; `None` when it is not
-/// held.
+/// Explains why a run is held at `now_us`, which may be later than the state's time. `None` if it is not held.
 pub fn held(state: &State, run: &Run, now_us: u64) -> Option<WaitReason> {
     let reason = run.describe_hold(now_us).filter(|_| state.is_held(run))?;
     let hint = match run.awaited_nodes().first() {
@@ -104,7 +103,7 @@ pub fn held(state: &State, run: &Run, now_us: u64) -> Option<WaitReason> {
     })
 }
 
-/// Who holds what this run may take, named until a few.
+/// Lists the first few runs that `run` may preempt.
 fn describe_victims(state: &State, run: &Run) -> Option<String> {
     const MAX_LISTED: usize = 5;
     let holders: Vec<&Run> = state
@@ -130,8 +129,7 @@ fn describe_victims(state: &State, run: &Run) -> Option<String> {
     ))
 }
 
-/// The ways in which the lines let a run start now; where none does, which line keeps it from the first
-/// that it was to be tried in.
+/// Returns the demand variants that quotas allow now, or the quota that blocks the first if none is allowed.
 fn allowed_variants(
     state: &State,
     spec: &WorkloadSpec,
@@ -232,8 +230,7 @@ fn quota_wait(
     })
 }
 
-/// Whether a node has room in one of these ways, and counts it for each in which it has; if in none, what
-/// the one that comes closest lacks.
+/// Increments `fitting` for each demand variant that fits the node. If none fits, returns the closest shortfall.
 fn fits_any_variant(
     node: &Node,
     variants: &[RankDemand],
@@ -256,7 +253,7 @@ fn fits_any_variant(
     }
 }
 
-/// Why a run with this resolved spec would wait if it were queued now.
+/// Explains why a run with this resolved spec would wait if it were queued now.
 pub fn explain_spec(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> WaitReason {
     if let Some(held) = super::held::explain_spec(state, spec) {
         return held;
@@ -283,7 +280,7 @@ pub fn explain_spec(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> 
     }
 }
 
-/// The first of its pools that has room for a run with this resolved spec now, whoever is ahead.
+/// Returns the first pool of the resolved `spec` that has capacity for it now, ignoring queue order.
 pub fn pool_with_room<'a>(
     state: &State,
     spec: &'a WorkloadSpec,
@@ -293,7 +290,7 @@ pub fn pool_with_room<'a>(
         .find(|pool| explain_in_pool(state, &spec.in_pool(pool), tenant).tier == WaitKind::NextPlan)
 }
 
-/// The same of the first of its pools alone, where nothing but quota and room can hold it up.
+/// Explains quota and capacity waits in the spec's first pool.
 fn explain_in_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> WaitReason {
     let pool = spec.pool.clone().unwrap_or_else(PoolName::default_pool);
     let variants = match allowed_variants(state, spec, tenant, &pool) {
@@ -321,7 +318,7 @@ fn explain_in_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> W
         };
     }
     let mut counts: BTreeMap<Shortfall, usize> = BTreeMap::new();
-    // Members of a gang are all on one model where quota is stated by model: the best of them counts.
+    // With per-model quotas all ranks must use one device model, so count fitting nodes per model.
     let mut fitting_by_variant = vec![0_usize; variants.len()];
     let mut total = 0_usize;
     for node in state
@@ -402,7 +399,7 @@ fn explain_in_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> W
         && spec.image.is_none()
         && spec.serving.is_none()
     {
-        // They took it when it was admitted.
+        // The nodes still accepted plain processes when the run was admitted.
         format!("nodes of pool {pool} now run only containers: resubmit with --image IMAGE")
     } else {
         format!(

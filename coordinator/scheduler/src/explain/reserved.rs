@@ -1,5 +1,4 @@
-//! What a wait has to do with devices that are kept: those kept for the run itself, or room that is
-//! there and kept for another.
+//! Explains how reservations affect a waiting run.
 
 use super::waiting::{WaitKind, WaitReason};
 use crate::backfill::{self, Reservation};
@@ -8,10 +7,10 @@ use coordinator_core::nodes::fits_now;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 
-/// Names of nodes in one sentence at most.
+/// Maximum node names listed in one message.
 const MAX_LISTED: usize = 5;
 
-/// Adds to why a run waits what the plan made now keeps, and for whom.
+/// Adds the run's own reservation, or one that blocks it, to the explanation.
 pub fn explain(state: &State, run: &Run, mut waiting: WaitReason) -> WaitReason {
     if !matches!(
         waiting.tier,
@@ -76,7 +75,7 @@ pub fn explain(state: &State, run: &Run, mut waiting: WaitReason) -> WaitReason 
     waiting
 }
 
-/// Whether devices are kept for a run before it has waited for long: it is owed what others borrow.
+/// Returns whether the run's reservation is for reclaiming quota rather than for a long wait.
 fn is_reclaim(state: &State, run: &Run, now_us: u64) -> bool {
     backfill::due_us(state, run) > now_us
 }
@@ -98,7 +97,7 @@ fn describe_own(own: &Reservation, is_reclaim: bool, now_us: u64) -> String {
     }
 }
 
-/// `2 nodes (node-1, node-2) are`.
+/// Formats a sentence prefix such as `devices of 2 nodes (node-1, node-2) are`.
 fn nodes(reserved: &Reservation) -> String {
     let named: Vec<&str> = reserved
         .ranks
@@ -121,7 +120,7 @@ fn waited_s(state: &State, reserved: &Reservation, now_us: u64) -> u64 {
     })
 }
 
-/// Whether a run would fit on a node of which devices are kept, were it not for that.
+/// Returns whether `run` would fit one of the reserved nodes without the reservation.
 fn blocks(state: &State, reserved: &Reservation, run: &Run) -> bool {
     let demand = state.policy().demand(&run.spec);
     reserved

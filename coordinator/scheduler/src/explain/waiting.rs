@@ -1,36 +1,36 @@
 //! The explanation of a wait, and its category.
 
-/// What kind of thing a run waits for.
+/// The category of a wait reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WaitKind {
-    /// It does not wait.
+    /// The run is active or has ended.
     NotWaiting,
-    /// It waits for other runs or for a later time, not for devices.
+    /// The run is waiting for other runs or for a later time, not for devices.
     Held,
-    /// It would borrow: it may not be preempted, or what is idle is not lent.
+    /// The run needs to borrow, but is not preemptible or is blocked by lending limits.
     OverQuota,
-    /// Its tenant, or one above it, holds all that its limit allows.
+    /// The run would exceed the limit of its tenant or an ancestor.
     OverLimit,
-    /// A budget that it draws on is spent, and starts no run.
+    /// A budget that applies to the run is exhausted and blocks new runs.
     OverBudget,
-    /// Runs of its model hold all the GPU memory that the policy gives them in sum.
+    /// The run's model has reached its aggregate GPU memory cap.
     OverCap,
-    /// Others are being stopped for it.
+    /// Other runs are being preempted for this run.
     WaitingForPreempted,
-    /// No node has joined yet, or none that has could ever hold it.
+    /// No node has joined yet, or none could fit the run even when empty.
     WaitingForNodes,
-    /// No set of nodes has room now.
+    /// No node has enough free capacity.
     WaitingForCapacity,
-    /// Some, but too few, nodes have room for its members.
+    /// Some nodes have capacity, but too few for all ranks.
     WaitingForGang,
-    /// Room is there, and kept for a run that has waited for longer.
+    /// The free capacity is reserved for a run that has waited longer.
     WaitingForReserved,
-    /// Room is there: the next plan takes it.
+    /// Capacity is available, and the next plan will place the run.
     NextPlan,
 }
 
 impl WaitKind {
-    /// As the API says it.
+    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::NotWaiting => "not-waiting",
@@ -49,21 +49,21 @@ impl WaitKind {
     }
 }
 
-/// Why a run waits.
+/// An explanation of why a run is waiting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WaitReason {
-    /// What kind of thing it waits for.
+    /// Category of the wait.
     pub tier: WaitKind,
-    /// In one sentence.
+    /// One-sentence summary.
     pub summary: String,
-    /// `3 of 4 nodes: model mismatch`.
+    /// Details, such as `3 of 4 nodes: model mismatch`.
     pub reasons: Vec<String>,
-    /// What to do next.
+    /// Suggested next step.
     pub hint: Option<String>,
 }
 
 impl WaitReason {
-    /// The same, for a run that the next plans are known to leave waiting.
+    /// Adjusts the explanation for a run that the next plans are known not to place.
     pub(crate) fn unplaced(mut self) -> Self {
         if self.tier == WaitKind::NextPlan {
             self.tier = WaitKind::WaitingForCapacity;

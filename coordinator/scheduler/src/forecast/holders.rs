@@ -1,4 +1,4 @@
-//! Who holds what a waiting run needs, and until when at the latest.
+//! Finds the runs that block a waiting run, and their latest end times.
 
 use coordinator_admission::quotas::{self, QuotaDimension, QuotaStatus, tenant_and_ancestors};
 use coordinator_core::runs::Run;
@@ -6,44 +6,43 @@ use coordinator_core::state::State;
 use platform_spec::TenantName;
 use platform_spec::estimates::BlockingRun;
 
-/// Holders named at most: the first to end are those that matter.
+/// Maximum blocking runs listed, earliest end first.
 const MAX_HOLDERS: usize = 5;
 
-/// Until when a run holds its devices. Ordered by who leaves first.
+/// Upper bound on when a run releases its devices. Sorts earliest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EndBound {
-    /// It has been told to stop.
+    /// The run is in its stop grace period.
     Stopping,
-    /// Its time limit ends it then.
+    /// The run reaches its time limit at `at_us`.
     Latest {
-        /// When.
+        /// Deadline, in Unix microseconds.
         at_us: u64,
     },
-    /// Its time limit begins to count when it has started.
+    /// The run has not started, so its time limit is not counting yet.
     AfterStart {
-        /// How long from its start.
+        /// Time limit, in microseconds.
         limit_us: u64,
     },
-    /// It has no time limit.
+    /// The run has no time limit.
     NoLimit,
 }
 
-/// Whose use keeps a run from starting.
+/// The resource that a waiting run is blocked on.
 enum Bottleneck<'a> {
-    /// Devices that it accepts, whoever holds them.
+    /// Acceptable devices, held by any tenant.
     Devices,
-    /// What this tenant and those below it hold: a ceiling or a guarantee is used up.
-    /// Of one model, where the line is for one.
+    /// The quota or limit of this tenant's subtree, optionally for one device model.
     Quota(&'a TenantName, Option<&'a str>),
 }
 
-/// The first few holders of what a run needs, and how many more there are.
+/// Returns the first few runs that block `run`, and the number omitted.
 pub fn of(state: &State, run: &Run) -> (Vec<BlockingRun>, u64) {
     let Some(pool) = run.spec.pool.as_ref().filter(|_| run.spec.gpu_milli() > 0) else {
         return (Vec::new(), 0);
     };
     let variants = state.demand_variants(&run.spec);
-    // Where it may start in one way, devices are what it lacks.
+    // If quotas allow any demand variant, the run is blocked on devices.
     let mut limits = variants.iter().map(|variant| {
         state
             .dimensions(pool, variant)
@@ -100,7 +99,7 @@ pub fn of(state: &State, run: &Run) -> (Vec<BlockingRun>, u64) {
     (first.collect(), more as u64)
 }
 
-/// Until when a live run holds what it holds.
+/// Returns the latest time at which an active run releases its devices.
 pub fn end_bound(run: &Run) -> EndBound {
     let Some(attempt) = run.last_attempt() else {
         return EndBound::NoLimit;
@@ -119,7 +118,7 @@ pub fn end_bound(run: &Run) -> EndBound {
     }
 }
 
-/// The tenant whose line is used up, when that is what keeps the run waiting.
+/// Returns the tenant whose quota or limit blocks the run, if any.
 fn limiting_tenant(state: &State, run: &Run, dimension: QuotaDimension<'_>) -> Option<TenantName> {
     let requested = run.spec.gpu_milli();
     let used = |name: &TenantName| state.used_on(name, dimension);

@@ -1,4 +1,4 @@
-//! Where a run stands in the order in which a plan looks at those that wait.
+//! Computes a waiting run's position in the scheduling order.
 
 use crate::allocation::{Phase, PlannedUsage, ShareKey};
 use coordinator_admission::gpus;
@@ -11,7 +11,7 @@ use coordinator_core::state::State;
 use platform_spec::estimates::Position;
 use platform_spec::{PoolName, TenantName};
 
-/// The position of a run that waits; `None` when it is in no queue.
+/// Returns the run's queue position, or `None` if it is not queued.
 pub fn of(state: &State, run: &Run) -> Option<Position> {
     let ahead = state.queues().ahead(run)?;
     let pool = run.spec.pool.as_ref()?;
@@ -50,7 +50,7 @@ pub fn of(state: &State, run: &Run) -> Option<Position> {
 
 type OrderKey = (QuotaTier, ShareKey, QueuePosition);
 
-/// In which phase of a plan a tenant's first run would start.
+/// Quota status of a tenant's first run, which determines its scheduling phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum QuotaTier {
     Guaranteed,
@@ -67,8 +67,7 @@ impl QuotaTier {
     }
 }
 
-/// Why one tenant goes before another, in one sentence: by what it is owed, or by what the branches of
-/// both hold, and held of late, where they part.
+/// Explains why tenant `first` precedes `own`: by quota status, or by usage where their tree paths diverge.
 fn explain_order(
     state: &State,
     pool: &PoolName,
@@ -109,8 +108,7 @@ fn explain_order(
     )
 }
 
-/// What decides the order of one branch of the tenant tree: within guarantees its use relative to its quota,
-/// otherwise its present and recent use, with the quota that is subtracted and the weight that divides it.
+/// Describes the inputs to a subtree's fair share: usage and quota, plus recent usage and weight when borrowing.
 fn describe_usage(state: &State, pool: &PoolName, branch: &Tenant, phase: Phase) -> String {
     let quota_milli = branch.quotas.get(pool).map_or(0, |quota| quota.quota_milli);
     let held = state.used_milli(&branch.name, pool);
@@ -133,8 +131,7 @@ fn describe_usage(state: &State, pool: &PoolName, branch: &Tenant, phase: Phase)
     text
 }
 
-/// What tenants are ordered by: the phase in which their first run would start, their turn in it, and
-/// the run itself.
+/// Returns a tenant's sort key: its first run's quota status, its fair share, and that run's queue position.
 fn order_key(
     state: &State,
     planned: &PlannedUsage<'_>,
@@ -153,7 +150,7 @@ fn order_key(
             QuotaStatus::OverLimit { .. } => QuotaTier::OverLimit,
         }
     };
-    // The way in which it stands best, and of that the line that binds most.
+    // Take the most restrictive quota of each demand variant, then the best variant.
     let variants = state.demand_variants(spec);
     let statuses = variants
         .iter()

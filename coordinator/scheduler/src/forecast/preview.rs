@@ -1,4 +1,4 @@
-//! What a change would do, found by doing it to a copy: the same commands, the same plans.
+//! Previews a change by applying it to a copy of the state and planning on the result.
 
 use crate::dry_run::DryRun;
 use crate::explain::{WaitReason, explain};
@@ -8,21 +8,20 @@ use coordinator_core::runs::{EndKind, RunPhase};
 use coordinator_core::state::{Event, State};
 use platform_spec::{PoolName, RunId};
 
-/// Plans looked ahead at most. A plan that stops anybody is followed by one that places who waited for
-/// it; a reader of a dry run wants the first rounds, not the week.
+/// Maximum plans simulated per preview, which covers only near-term effects. Each preemption round takes two.
 const MAX_PLANS: usize = 64;
 
-/// What the next plans do with a queued run.
+/// The predicted outcome for a queued run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Start {
-    /// They place it in this pool.
+    /// The run starts in this pool.
     Now(PoolName),
-    /// They leave it waiting.
+    /// The run keeps waiting.
     Later(WaitReason),
 }
 
-/// Plans until a run is placed or nothing more is; `None` if the run does not exist. Free devices do not
-/// answer this: they may be reserved, or go to runs ahead of it.
+/// Plans until the run is placed or no more runs can be. Returns `None` if the run does not exist. Counting free
+/// devices is not enough, because they may be reserved or go to runs ahead in the queue.
 pub fn predict_start(mut dry_run: DryRun, id: RunId) -> Option<Start> {
     for _ in 0..MAX_BASELINE_PLANS {
         let plan = dry_run.place();
@@ -37,13 +36,12 @@ pub fn predict_start(mut dry_run: DryRun, id: RunId) -> Option<Start> {
     })
 }
 
-/// The runs that would be stopped for others if `command` were applied now and every run that is told
-/// to stop did so at once. Empty when the command would be refused.
+/// Returns the preemptions that `command` would cause if victims exited immediately, or none if it is rejected.
 ///
-/// Takes a copy, best a [`State::live_copy`], for it takes many plans to find out.
+/// Consumes a copy of the state, preferably a [`State::live_copy`], because it applies many plans.
 pub fn preempted_by(state: State, now_us: u64, command: &Command) -> Vec<Preemption> {
     let mut dry_run = DryRun::new(state, now_us);
-    // What would be stopped without the change is not of its making.
+    // Exclude preemptions that would also happen without the command.
     let baseline = settle(dry_run.clone());
     if dry_run
         .apply(command.clone())
@@ -61,7 +59,7 @@ pub fn preempted_by(state: State, now_us: u64, command: &Command) -> Vec<Preempt
     caused
 }
 
-/// Plans until a plan has nothing to say, and who was stopped on the way.
+/// Applies plans until one is empty, and returns all their preemptions.
 fn settle(mut dry_run: DryRun) -> Vec<Preemption> {
     let mut stopped = Vec::new();
     for _ in 0..MAX_PLANS {
@@ -79,5 +77,5 @@ fn settle(mut dry_run: DryRun) -> Vec<Preemption> {
     stopped
 }
 
-/// Plans made to find out what would be placed anyway, before anything is changed.
+/// Maximum plans applied to establish the baseline before a change is evaluated.
 pub(super) const MAX_BASELINE_PLANS: usize = 8;

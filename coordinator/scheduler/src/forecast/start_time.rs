@@ -1,9 +1,8 @@
-//! When a waiting run starts: an interval, from how long runs like those that hold have lasted and from
-//! their time limits, played forward through real plans. Where nothing is known it says nothing.
+//! Estimates when a waiting run will start by simulating real plans, using time limits and the durations of similar
+//! past runs. Gives no estimate without such data.
 //!
-//! Two futures are played: one in which every run ends as early as one in ten like it did, one in which
-//! it ends as late as nine in ten. The truth mixes early and late ends, so the interval errs on the wide
-//! side. How many starts fall within theirs has not been measured, so nobody is told a probability.
+//! Two scenarios bound the interval: every run ends at the 10th percentile of similar runs, or at the 90th. Reality
+//! mixes both, so the interval tends to be wide. Its coverage is unmeasured, so no probability is reported.
 
 use super::holders::{EndBound, end_bound};
 use crate::dry_run::DryRun;
@@ -13,23 +12,20 @@ use platform_spec::estimates::StartInterval;
 use platform_spec::{RunId, UserName};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Ended runs looked at, newest first: weeks of a team's work, and a scan that takes no time.
+/// Maximum recent finished runs sampled. Covers weeks of a team's work and is cheap to scan.
 const MAX_SAMPLED_RUNS: usize = 4096;
-/// Fewer say nothing about the next.
 const MIN_SAMPLES: usize = 3;
-/// Plans made for each future. Where more runs end, several end at once.
+/// Maximum plans per scenario. Run completions are batched to stay within this limit.
 const MAX_PLANS: usize = 24;
-/// What a run that is told to stop is given to save what it has.
 const STOP_GRACE_US: u64 = 30_000_000;
 
-/// How long ended runs held their devices, by who submitted them and for what.
+/// Durations of finished runs, grouped by user and by model or run name.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Durations {
     by_workload: BTreeMap<(UserName, String), Vec<u64>>,
     by_user: BTreeMap<UserName, Vec<u64>>,
 }
 
-/// Which future is played.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Scenario {
     Early,
@@ -37,8 +33,7 @@ enum Scenario {
 }
 
 impl Durations {
-    /// What the newest ended runs of a state have to say: of the whole state, for a live copy has
-    /// forgotten them.
+    /// Samples the most recent finished runs. Requires the full state, because a live copy omits them.
     pub fn of(state: &State) -> Self {
         let mut durations = Self::default();
         let ended = state.runs().values().rev().filter(|run| run.is_ended());
@@ -72,8 +67,7 @@ impl Durations {
             .push(held_us);
     }
 
-    /// Of runs like this one, how long those lasted that lasted longer than `held_us`; `None` when too
-    /// few are known.
+    /// Returns the durations of similar runs that exceed `held_us`, or `None` if there are too few samples.
     fn samples_above(&self, run: &Run, held_us: u64) -> Option<&[u64]> {
         let samples = self
             .by_workload
@@ -85,8 +79,7 @@ impl Durations {
         Some(&samples[first..]).filter(|beyond| !beyond.is_empty())
     }
 
-    /// When a run that was placed then ends, if its time limit ends it at `limit_us` at the latest;
-    /// `None`: for all that is known it never does.
+    /// Predicts a run's end time, capped at the deadline `limit_us`. Returns `None` if it is unbounded.
     fn end_us(
         &self,
         run: &Run,
@@ -117,8 +110,7 @@ fn workload_key(run: &Run) -> (UserName, String) {
     (run.user.clone(), name.clone())
 }
 
-/// When a waiting run starts. Takes a copy of the state, best a [`State::live_copy`]; `None` when too
-/// little is known, or the run does not wait.
+/// Estimates a run's start on a copy of the state. Returns `None` if data is lacking or the run is not waiting.
 pub fn estimate(
     state: State,
     durations: &Durations,
@@ -133,7 +125,6 @@ pub fn estimate(
     })
 }
 
-/// When the run starts in this future.
 fn simulate_start(
     state: State,
     durations: &Durations,
@@ -167,7 +158,7 @@ fn simulate_start(
         if !plan.is_empty() {
             continue;
         }
-        // What is left is spread over the plans that are left; the last sees them all.
+        // Spread the remaining completions over the remaining plans, so that the last plan sees all of them.
         let batch_size = ends.len().div_ceil((MAX_PLANS - 1 - plans_made).max(1));
         let replan_us = plan.replan_at_us.filter(|at_us| *at_us > dry_run.now_us());
         match (ends.first(), replan_us) {
@@ -202,7 +193,7 @@ fn end_if_active(dry_run: &mut DryRun, id: RunId, attempt: u32) {
     }
 }
 
-/// When a live run ends in this future.
+/// Predicts an active run's end time in `scenario`.
 fn end_us(run: &Run, durations: &Durations, now_us: u64, scenario: Scenario) -> Option<u64> {
     let placed_us = run.last_attempt()?.placed_us;
     let limit_us = match end_bound(run) {

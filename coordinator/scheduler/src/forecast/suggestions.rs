@@ -1,8 +1,7 @@
-//! The smallest changes to what a run asks that would start it now.
+//! Suggests the smallest changes to a run's request that would let it start now.
 //!
-//! Each kind of change offers its own smallest step that looks as if there were room; the real plan,
-//! with the run asking for that at its old place, has the last word. What gives nothing up comes first,
-//! then what gives up least.
+//! Each kind of change proposes its smallest step that passes a capacity check. A real plan, with the run at its
+//! current queue position, then confirms it. Suggestions are ordered by how much of the request they give up.
 
 use crate::backfill::Reservation;
 use crate::dry_run::DryRun;
@@ -15,29 +14,27 @@ use platform_spec::estimates::Change;
 use platform_spec::{PoolName, RankDemand, Role, RunId, WorkloadSpec};
 use std::collections::BTreeSet;
 
-/// Changes told at most.
 const MAX_SUGGESTIONS: usize = 3;
-/// Plans made to find them.
+/// Maximum plans computed to confirm suggestions.
 const MAX_PLANS: usize = 12;
-/// Pools and models looked at besides its own: a platform has a handful.
+/// Maximum alternative pools or device models considered.
 const MAX_ALTERNATIVES: usize = 8;
-/// Parts of a GPU that people ask for.
+/// Commonly requested GPU fractions.
 const FRACTIONS_MILLI: [u32; 8] = [900, 800, 750, 600, 500, 400, 250, 100];
 const MIB_IN_GIB: u64 = 1024;
 const MAX_PRIORITY: i32 = 100;
 
-/// A change that has not been tried.
 struct Candidate {
-    /// What it gives up of what was asked, in thousandths.
+    /// Fraction of the original request given up, in thousandths.
     lost_milli: u64,
-    /// Changes of one kind are tried in turn until one starts the run.
+    /// At most one change of each kind is suggested.
     kind: Kind,
     flags: String,
     description: String,
     spec: WorkloadSpec,
 }
 
-/// Kinds of change; those that give up equally much are told in this order.
+/// Declaration order breaks ties between changes of equal cost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Borrow,
@@ -53,8 +50,8 @@ enum Kind {
     Priority,
 }
 
-/// The changes that would start the run now, smallest first. `trial` holds what would be placed anyway,
-/// and is given back as it was.
+/// Returns the changes that would start the run now, smallest first. `dry_run` must already contain the baseline
+/// placements, and is returned unchanged.
 pub fn suggest(mut dry_run: DryRun, run: &Run, reserved: &[Reservation]) -> (DryRun, Vec<Change>) {
     let mut candidates = candidates(dry_run.state(), run);
     candidates.extend(time_limits(dry_run.now_us(), run, reserved));
@@ -92,7 +89,7 @@ pub fn suggest(mut dry_run: DryRun, run: &Run, reserved: &[Reservation]) -> (Dry
             words: candidate.description,
             gives_way,
         };
-        // What stops somebody else is no small change.
+        // Changes that require preemption are listed last.
         if placed {
             found.push(change);
         } else {
@@ -104,7 +101,6 @@ pub fn suggest(mut dry_run: DryRun, run: &Run, reserved: &[Reservation]) -> (Dry
     (dry_run.with_spec(run.id, (*run.spec).clone()), found)
 }
 
-/// What may be tried, in no order.
 fn candidates(state: &State, run: &Run) -> Vec<Candidate> {
     let suggester = Suggester {
         state,
@@ -121,7 +117,7 @@ fn candidates(state: &State, run: &Run) -> Vec<Candidate> {
     candidates
 }
 
-/// What will be gone before a run for which devices are kept starts may use them meanwhile.
+/// Proposes time limits short enough to backfill other runs' reservations.
 fn time_limits(now_us: u64, run: &Run, reserved: &[Reservation]) -> Vec<Candidate> {
     reserved
         .iter()
@@ -136,7 +132,7 @@ fn time_limits(now_us: u64, run: &Run, reserved: &[Reservation]) -> Vec<Candidat
                     .is_none_or(|requested_ms| limit_s * 1000 < requested_ms)
         })
         .map(|(other, limit_s)| Candidate {
-            // Whatever it would have taken: nobody knows.
+            // The run's real duration is unknown, so assume a minimal cost.
             lost_milli: 1,
             kind: Kind::TimeLimit,
             flags: format!("--time-limit {limit_s}s"),
@@ -160,7 +156,7 @@ impl Suggester<'_> {
         (*self.run.spec).clone()
     }
 
-    /// The spec as admission would take it.
+    /// Resolves `spec` as admission would, or returns `None` if it would be rejected.
     fn admitted(&self, spec: WorkloadSpec) -> Option<WorkloadSpec> {
         self.admitted_for(None, spec)
     }
@@ -172,7 +168,7 @@ impl Suggester<'_> {
             .map(|admitted| admitted.spec)
     }
 
-    /// Whether there is room for it, whoever is ahead: a look without a plan.
+    /// Checks capacity without planning, ignoring queue order.
     fn has_room(&self, spec: &WorkloadSpec) -> bool {
         explain_spec(self.state, spec, &self.run.tenant).tier == WaitKind::NextPlan
     }
@@ -267,8 +263,7 @@ impl Suggester<'_> {
         }
     }
 
-    /// Less of one amount: the most of it for which there is room, and half of that, for others may be
-    /// ahead of it.
+    /// Proposes the largest amount of each resource that fits, and half of that in case other runs are ahead.
     fn reductions(&self, candidates: &mut Vec<Candidate>) {
         let spec = &self.run.spec;
         let devices = spec
@@ -366,7 +361,6 @@ impl Suggester<'_> {
         }
     }
 
-    /// A part of a GPU, or a smaller one.
     fn fractions(&self, candidates: &mut Vec<Candidate>) {
         let spec = &self.run.spec;
         let requested = match (spec.gpu_share_milli, spec.gpus) {
@@ -393,8 +387,7 @@ impl Suggester<'_> {
         }
     }
 
-    /// Just above those of its own tenant that are ahead of it, and just above those that run: only a
-    /// plan can say what either comes to.
+    /// Proposes priorities just above the tenant's first queued run and its lowest-priority running run.
     fn priority(&self, candidates: &mut Vec<Candidate>) {
         let own = self.run.spec.priority;
         let of_tenant = |run: &&Run| {
@@ -428,10 +421,10 @@ impl Suggester<'_> {
                 priority_class: None,
                 ..self.spec()
             };
-            // Who will ask is not known here: only what is open to every member is named.
+            // The caller's role is unknown here, so suggest only priorities that any member may use.
             if let Some(spec) = self.admitted_for(Some(Role::Member), spec) {
                 candidates.push(Candidate {
-                    // It gives up nothing of its own, and takes from its colleagues: the last resort.
+                    // Suggest this last, because it delays the tenant's other runs.
                     lost_milli: 1000,
                     kind: Kind::Priority,
                     flags: format!("--priority {priority}"),
@@ -443,14 +436,13 @@ impl Suggester<'_> {
     }
 }
 
-/// A spec that asks for less, and how to say it.
 struct Reduction {
     flags: String,
     description: String,
     spec: WorkloadSpec,
 }
 
-/// A kind of amount, how much of it was asked for, and the spec that asks for another.
+/// A resource kind, its requested amount, and a function that builds the spec for another amount.
 type Amount<'a> = (Kind, Option<u64>, &'a dyn Fn(u64) -> Reduction);
 
 fn in_gib(mib: Option<u64>) -> String {
@@ -461,7 +453,7 @@ fn in_gib(mib: Option<u64>) -> String {
     }
 }
 
-/// The largest of 1 to `most` that is allowed, where all below an allowed one are allowed too.
+/// Binary-searches `1..=max` for the largest allowed value. `allowed` must be monotonic.
 fn max_allowed(max: u64, allowed: impl Fn(u64) -> bool) -> Option<u64> {
     let (mut low, mut high) = (0, max);
     while low < high {
@@ -475,7 +467,7 @@ fn max_allowed(max: u64, allowed: impl Fn(u64) -> bool) -> Option<u64> {
     (low > 0).then_some(low)
 }
 
-/// The runs that a plan stops for this one.
+/// Returns the runs that `plan` preempts for `preemptor`.
 pub(super) fn victims(plan: &Plan, preemptor: RunId) -> Vec<String> {
     plan.preemptions
         .iter()

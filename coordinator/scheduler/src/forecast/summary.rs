@@ -1,8 +1,6 @@
-//! What a waiting run has before it: its position, who holds what it needs and until when, who will
-//! give way to it, and the smallest changes that would start it now.
+//! Builds a waiting run's start estimate: queue position, blocking runs, expected victims and suggested changes.
 //!
-//! Takes a copy of the state and real plans on it, so that it never says what the planner would not
-//! do. Everything is bounded: a reader wants a few lines, and wants them soon.
+//! Uses real plans on a copy of the state, so the result agrees with the planner. Work and output are bounded.
 
 use super::preview::MAX_BASELINE_PLANS;
 use super::start_time::{Durations, estimate};
@@ -16,12 +14,11 @@ use coordinator_core::state::State;
 use platform_spec::RunId;
 use platform_spec::estimates::{PlannedPreemption, StartEstimate};
 
-/// Times at which a plan says to look again that are followed to find who gives way.
+/// Maximum replan times followed when searching for future victims.
 const MAX_REPLANS: usize = 3;
 
-/// The outlook of a waiting run. Takes a copy of the state, best a [`State::live_copy`], for it takes
-/// many plans to find out; `None` when the run does not wait, or waits for the first node. `durations` are of the whole
-/// state.
+/// Computes the start estimate, or `None` if the run is not queued or no node has joined. Consumes a copy of the state,
+/// preferably a [`State::live_copy`]. `durations` must come from the full state.
 pub fn start_estimate(
     state: State,
     durations: &Durations,
@@ -34,7 +31,7 @@ pub fn start_estimate(
     }
     let position = position::of(&state, &run);
     let (holders, more_holders) = holders::of(&state, &run);
-    // What is free for anybody else is theirs: changes are judged on what is left then.
+    // Place every run that can already start, then evaluate changes against the remaining capacity.
     let mut dry_run = DryRun::new(state, now_us);
     let mut gives_way = None;
     let mut reserved = Vec::new();
@@ -69,7 +66,7 @@ pub fn start_estimate(
     })
 }
 
-/// Who is to give way to this run, now or once those that hold have run for their first while.
+/// Returns the runs that will be preempted for this run, now or after their minimum run time.
 fn expected_victims(dry_run: &mut DryRun, mut plan: Plan, id: RunId) -> Option<PlannedPreemption> {
     let mut at_us = dry_run.now_us();
     for _ in 0..MAX_REPLANS {
@@ -84,7 +81,7 @@ fn expected_victims(dry_run: &mut DryRun, mut plan: Plan, id: RunId) -> Option<P
 }
 
 impl WaitReason {
-    /// The same, knowing what plans would do: room that others will take is no room.
+    /// Corrects the explanation if the estimate shows that other runs will take the free capacity.
     pub fn with_estimate(self, forecast: &StartEstimate) -> Self {
         if forecast.starts_now {
             self

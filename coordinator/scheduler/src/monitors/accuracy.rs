@@ -1,4 +1,4 @@
-//! Whether a served model is less accurate than it was in training, judged by the true labels that its users send.
+//! Detects when a served model is less accurate than in training, using ground-truth labels from its users.
 
 use coordinator_admission::releases::Score;
 use coordinator_admission::releases::scores::is_accuracy;
@@ -6,28 +6,27 @@ use coordinator_core::deployments::AccuracyDrop;
 
 /// With fewer labelled rows, a difference of ten points can be chance.
 const MIN_ROWS: f64 = 100.0;
-/// A smaller loss is not worth a training, however certain it is.
+/// A smaller accuracy drop does not justify retraining, even if it is statistically significant.
 const MIN_DROP: f64 = 0.05;
-/// Standard errors by which the loss has to exceed chance. The figure is judged again with every batch of labels, so
-/// the usual two would raise false alerts.
+/// Significance threshold. The test is repeated for every batch of labels, so the usual 2 would raise false alerts.
 const STANDARD_ERRORS: f64 = 3.0;
 
 /// The accuracy that one replica has measured.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct AccuracySample {
-    /// Part of the rows that it answered correctly.
+    /// Fraction of rows predicted correctly.
     pub accuracy: f64,
     /// Number of labelled rows.
     pub rows: f64,
 }
 
-/// What to expect of a model: its accuracy in training, or else the least that the policy accepts.
+/// Returns the baseline accuracy: the training accuracy if known, otherwise the policy's minimum.
 pub fn expected(score: Option<&Score>, min_accuracy: f64) -> f64 {
     let trained = score.filter(|score| is_accuracy(&score.metric) && score.value <= 1.0);
     trained.map_or(min_accuracy, |score| score.value)
 }
 
-/// Compares what the replicas have measured with what is expected. `None`: there are too few labels to tell.
+/// Compares the replicas' measured accuracy with `expected`. Returns `None` if there are too few labels.
 pub fn evaluate(replicas: &[AccuracySample], expected: f64) -> Option<Option<AccuracyDrop>> {
     let rows: f64 = replicas.iter().map(|one| one.rows).sum();
     let correct: f64 = replicas.iter().map(|one| one.accuracy * one.rows).sum();

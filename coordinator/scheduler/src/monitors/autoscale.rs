@@ -1,64 +1,63 @@
-//! How many replicas a release needs for the requests that it has under way.
+//! Computes a release's replica count from its in-flight requests.
 //!
-//! A replica that is busy for a part `u` of the time has `u / (1 - u)` requests on average, those that wait for it
-//! included (M/M/1: Kleinrock, Queueing Systems, volume 1, 1975, section 3.2). So the requests under way say how busy
-//! replicas are, whatever an answer takes. Where their GPUs are busier than that, as with long batches of few requests,
-//! the GPUs count. What follows is the rule of Kubernetes' horizontal autoscaler: as many replicas as make them as busy
-//! as they should be, sooner up than down.
+//! A replica with utilization `u` has on average `u / (1 - u)` requests in flight, including queued ones (M/M/1:
+//! Kleinrock, Queueing Systems, volume 1, 1975, section 3.2). This gives utilization independently of latency. GPU
+//! utilization is used instead when it is higher, as with a few long batches. Like the Kubernetes horizontal
+//! autoscaler, the scaler aims for a target utilization and scales up faster than down.
 
 use std::collections::VecDeque;
 
 const SECOND_US: u64 = 1_000_000;
-/// Requests under way at one moment say little: so many of them are averaged.
+/// Averaging window for load samples, which are noisy.
 const AVERAGE_WINDOW_US: u64 = 15 * SECOND_US;
-/// More replicas are started when they were wanted for so long.
+/// Stabilization window for scaling up.
 const UP_AFTER_US: u64 = 30 * SECOND_US;
-/// Fewer are kept when no more were wanted for so long: the next crowd may come soon, and a model takes time to load.
+/// Stabilization window for scaling down. It is long because load may return and models are slow to load.
 const DOWN_AFTER_US: u64 = 300 * SECOND_US;
-/// Closer to the target than this, in percent of it, nothing is changed.
+/// Deviation from the target utilization that is ignored, in percent of the target.
 const TOLERANCE_PERCENT: f64 = 10.0;
 
-/// What was seen of a release.
+/// One load sample of a release.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Load {
-    /// Replicas that take requests.
+    /// Number of ready replicas.
     pub ready: u32,
-    /// Requests under way at all of them, and those that wait for a first one.
+    /// In-flight requests across all replicas, including those waiting for a cold start.
     pub in_flight: u64,
-    /// Requests answered since it was first looked at.
+    /// Cumulative number of completed requests.
     pub completed: u64,
-    /// How busy their GPUs are, in percent on average; absent: they have none, or nobody can say.
+    /// Mean GPU utilization in percent, or `None` if unknown or the replicas have no GPUs.
     pub gpu_percent: Option<f64>,
 }
 
-/// Within what a release is scaled.
+/// Autoscaling settings of a release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
-    /// What somebody asked for.
+    /// Minimum replicas, as requested by the user.
     pub min: u32,
-    /// What the policy allows.
+    /// Maximum replicas allowed by the policy.
     pub max: u32,
-    /// How busy replicas should be.
+    /// Target utilization, in percent.
     pub target_percent: u32,
-    /// After so long without a request it needs no replica at all; absent: it always does.
+    /// Idle time after which the release scales to zero, or `None` if it never does.
     pub idle_timeout_us: Option<u64>,
 }
 
-/// What is remembered of one release.
+/// Autoscaler state for one release.
 #[derive(Debug, Clone, Default)]
 pub struct Scaler {
-    /// Requests under way for each ready replica, with the moments.
+    /// Timestamped samples of in-flight requests per ready replica.
     samples: VecDeque<(u64, f64)>,
-    /// How busy their GPUs were, in percent, with the moments.
+    /// Timestamped samples of GPU utilization, in percent.
     gpus: VecDeque<(u64, f64)>,
-    /// Replicas that were wanted, with the moments.
+    /// Timestamped desired replica counts.
     desired: VecDeque<(u64, u32)>,
     completed: u64,
     quiet_since_us: Option<u64>,
 }
 
 impl Scaler {
-    /// Takes one more look at a release of so many replicas. Answers how many it should have instead.
+    /// Records a load sample and returns the new replica count, or `None` to keep the current one.
     pub fn observe(
         &mut self,
         now_us: u64,
@@ -82,7 +81,7 @@ impl Scaler {
             return Some(0);
         }
         if load.ready == 0 {
-            // They start: what waits for them says nothing of how many there should be.
+            // The backlog that builds up while replicas start does not reflect steady-state load.
             self.samples.clear();
             self.gpus.clear();
             return None;
@@ -121,7 +120,7 @@ impl Scaler {
     }
 }
 
-/// Forgets what lies further back, but for one that says how it was then.
+/// Drops samples older than the window, except the one that covers its start.
 fn trim_window<T>(samples: &mut VecDeque<(u64, T)>, now_us: u64, within_us: u64) {
     while samples
         .get(1)
@@ -131,12 +130,12 @@ fn trim_window<T>(samples: &mut VecDeque<(u64, T)>, now_us: u64, within_us: u64)
     }
 }
 
-/// 0 of nothing.
+/// Returns the mean, or 0 if there are no samples.
 fn average(samples: &VecDeque<(u64, f64)>) -> f64 {
     samples.iter().map(|(_, value)| value).sum::<f64>() / samples.len().max(1) as f64
 }
 
-/// Replicas that are as busy as they should be with what keeps so many of them this busy.
+/// Returns the replica count that brings utilization to the target.
 fn desired_replicas(ready: u32, busy_percent: f64, bounds: Bounds) -> u32 {
     let target_percent = f64::from(bounds.target_percent.clamp(1, 99));
     let ratio = busy_percent / target_percent;
@@ -145,7 +144,7 @@ fn desired_replicas(ready: u32, busy_percent: f64, bounds: Bounds) -> u32 {
     } else {
         f64::from(ready) * ratio
     };
-    // A hair above a whole number is no reason for one more.
+    // The epsilon keeps floating-point error from adding a replica.
     let desired = (exact - 1e-9).ceil().max(0.0) as u32;
     desired.clamp(bounds.min, bounds.max.max(bounds.min))
 }
@@ -161,8 +160,8 @@ mod tests {
         idle_timeout_us: None,
     };
 
-    /// Looks each second for so long at a release that is asked as much as keeps so many replicas busy all the time.
-    /// Answers how many there were at the end of each minute, when each start takes ten seconds.
+    /// Simulates a load that would saturate `busy` replicas, with one sample per second and a 10 s replica start-up.
+    /// Returns the replica count at the end of each minute.
     fn simulate(
         scaler: &mut Scaler,
         from_s: u64,
@@ -177,7 +176,7 @@ mod tests {
                 ready = *replicas;
             }
             let per_replica = busy / f64::from(ready);
-            // Where more is asked than they can do, it heaps up.
+            // Requests queue up under overload.
             let in_flight = if per_replica < 0.98 {
                 per_replica / (1.0 - per_replica)
             } else {
@@ -236,7 +235,7 @@ mod tests {
             .filter_map(|second| observe(second, Some(99.0)))
             .collect();
         assert_eq!(busy.first(), Some(&3));
-        // A device that says nothing is not an idle one, and not a busy one either.
+        // A missing GPU reading counts as neither idle nor busy.
         let mut scaler = Scaler::default();
         let load = Load {
             ready: 2,

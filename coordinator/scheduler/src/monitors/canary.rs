@@ -1,51 +1,45 @@
-//! Whether a new version does as well as the one that it is to replace, by the requests that both have answered.
+//! Compares a canary's error rate and latency with those of the production version.
 //!
-//! Too few requests say nothing: the release stays where it is until there are enough, or until waiting longer would
-//! say no more. It has answered its own checks by then.
+//! The rollout waits for enough requests or for a timeout. The canary has already passed validation by then.
 
 use std::collections::BTreeMap;
 
-/// Requests that each of the two has answered before they are compared: a 99th percentile of fewer is one
-/// request, and the slowest.
+/// Minimum requests per version for a comparison. With fewer, the p99 is just the slowest request.
 pub const MIN_REQUESTS: u64 = 100;
-/// Where nobody asks either version, the gateway asks both for their examples. That takes seconds; without examples
-/// there is nothing to wait for.
+/// Timeout without user traffic. The gateway then probes both versions with any examples, which takes seconds.
 pub const NO_TRAFFIC_TIMEOUT_S: u64 = 30;
-/// Where some ask, but too few to compare, more would come only in hours.
+/// Timeout with too little user traffic for a comparison, which could otherwise take hours.
 pub const MAX_DURATION_S: u64 = 15 * 60;
-/// A bad impression has to last for so many requests: one pause of a machine is no fault of a model.
+/// Minimum requests to fail a canary for latency, so that one host pause is not blamed on the model.
 const MIN_LATENCY_SAMPLES: u64 = 300;
-/// Errors that may be bad luck.
 const TOLERATED_ERRORS: u64 = 2;
-/// The new version may fail so much more often, as a part of its requests.
+/// Amount by which the canary's error rate may exceed that of production.
 const ERROR_RATE_MARGIN: f64 = 0.01;
-/// A request is slow when it takes so many times as long as 99 % do in production, and so much longer: what
-/// nobody notices is no reason.
+/// A request is slow if it takes longer than the production p99 times this ratio, plus `LATENCY_MARGIN_MS`.
 const LATENCY_RATIO: f64 = 1.5;
 const LATENCY_MARGIN_MS: f64 = 20.0;
-/// So many of a thousand may be slow. In production ten are by its own 99th percentile, and one pause of a busy
-/// machine is shared by all that are under way.
+/// Slow requests allowed per thousand. Ten exceed the p99 by definition, and a host pause delays all in flight.
 const SLOW_PERMILLE: u64 = 50;
 
-/// What was seen of one version since its rival and it have their parts of the requests.
+/// Request statistics of one version since the current traffic split began.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct RequestStats {
-    /// Requests.
+    /// Total number of requests.
     pub requests: u64,
-    /// Of those that failed by the model's fault.
+    /// Requests that failed because of the model.
     pub errors: u64,
-    /// How many the gateway asked itself.
+    /// Probe requests sent by the gateway.
     pub probes: u64,
-    /// How many took how long, by the end of their bucket in whole microseconds.
+    /// Latency histogram, keyed by each bucket's upper bound in microseconds.
     pub latencies_us: BTreeMap<u64, u64>,
 }
 
-/// A verdict with what it rests on.
+/// The result of a canary analysis.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CanaryVerdict {
-    /// Whether it may have more of the requests.
+    /// Whether the canary may receive more traffic.
     pub passed: bool,
-    /// In words that follow "with 10 % of the requests".
+    /// Supporting figures, phrased to follow "with 10 % of the requests".
     pub evidence: String,
 }
 
@@ -54,7 +48,7 @@ impl RequestStats {
         self.errors as f64 / self.requests.max(1) as f64
     }
 
-    /// The time within which so many of a thousand requests were answered, in milliseconds.
+    /// Returns the latency at the quantile `permille / 1000`, in milliseconds.
     pub fn percentile_ms(&self, permille: u64) -> f64 {
         let total: u64 = self.latencies_us.values().sum();
         let wanted = (total * permille).div_ceil(1000);
@@ -68,7 +62,7 @@ impl RequestStats {
         0.0
     }
 
-    /// What was answered after an earlier look.
+    /// Returns the difference from an earlier snapshot.
     pub fn since(&self, before: &Self) -> Self {
         let latencies = self.latencies_us.iter().map(|(end_us, count)| {
             let earlier = before.latencies_us.get(end_us).copied().unwrap_or(0);
@@ -90,11 +84,11 @@ impl RequestStats {
     }
 }
 
-/// Compares a version on trial with the one in production; `None`: it is too early to say.
+/// Compares the canary with the production version. Returns `None` if more requests are needed.
 pub fn evaluate(canary: &RequestStats, baseline: &RequestStats) -> Option<CanaryVerdict> {
     let fails_more = canary.errors > TOLERATED_ERRORS
         && canary.error_rate() > baseline.error_rate() + ERROR_RATE_MARGIN;
-    // Whoever fails most requests needs no hundred of them.
+    // Fail early if most requests fail.
     if fails_more && (canary.requests >= MIN_REQUESTS || canary.error_rate() > 0.5) {
         return Some(CanaryVerdict {
             passed: false,
@@ -127,8 +121,8 @@ pub fn evaluate(canary: &RequestStats, baseline: &RequestStats) -> Option<Canary
     })
 }
 
-/// The verdict once a trial has lasted for so long without requests enough to compare; `None`: it may go on. Gateways
-/// that are not heard may know of requests.
+/// Returns a verdict for a canary that timed out with too few requests, or `None` before the timeout. Uses the longer
+/// timeout if gateways are not reporting, because they may have seen traffic.
 pub fn evaluate_timeout(
     canary: &RequestStats,
     baseline: &RequestStats,
@@ -157,7 +151,7 @@ pub fn evaluate_timeout(
 mod tests {
     use super::*;
 
-    /// So many requests, of which some failed, and one in ten took so long.
+    /// Builds statistics in which one request in ten took `slowest_ms`.
     fn stats(requests: u64, errors: u64, slowest_ms: u64) -> RequestStats {
         let slow = requests / 10;
         RequestStats {

@@ -1,14 +1,12 @@
-//! Which runs leave their devices idle, from readings of the devices.
+//! Detects runs that leave their devices idle. Takes readings stamped with the leader's clock and does no I/O.
 //!
-//! Pure: readings come in with the leader's time, and what is to be said in the log comes out. What was
-//! not read is never idle: a reading that a device does not support, an agent that is away, a leader that
-//! has just begun and a clock that stands still all begin the stretch anew or do not lengthen it.
+//! Missing data never counts as idle. An unsupported metric, a disconnected agent, a new leader or a stalled clock
+//! either resets the idle period or does not extend it.
 //!
-//! A device is idle while its compute is used less than the policy says on average over a window; it is
-//! in use again at twice that, so that a reading around the line writes nothing into the log. Memory that
-//! is at least half full counts as use whatever the compute does: a model that is held ready is not called
-//! idle. Drivers tell of a device and not of a run, so one that is shared is idle when all its holders
-//! leave it so.
+//! A device becomes idle when its average utilization over a window is below the policy's threshold, and busy again at
+//! twice the threshold. This hysteresis avoids needless log entries. A device with at least half its memory in use is
+//! busy, so a loaded model is not idle. Drivers report per device, so a shared device is idle only if all of its runs
+//! are.
 
 use coordinator_core::commands::{DeviceUse, IdleInterval};
 use coordinator_core::runs::Run;
@@ -16,38 +14,37 @@ use coordinator_core::state::State;
 use platform_spec::{DeviceId, IdlePolicy, RunId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// A device unread for so long is not known to idle. Agents read theirs every ten seconds; a few may go
-/// astray.
+/// Age at which a reading expires. Agents sample every 10 s, so this tolerates a few lost readings.
 pub const READING_TTL_US: u64 = 45_000_000;
 
-/// The longest window of the average: long enough to see a step of training between its pauses.
+/// Maximum averaging window, long enough to span the pauses between training steps.
 const MAX_WINDOW_US: u64 = 5 * 60 * 1_000_000;
 
-/// Readings of all devices that a stretch begins with at the least.
+/// Minimum samples before an idle period can start.
 const MIN_SAMPLES: usize = 3;
 
-/// Uses in one command at most, so that one log entry stays small.
+/// Maximum updates per command, to keep log entries small.
 const MAX_UPDATES: usize = 1_024;
 
-/// What a node said of one device, and when the leader heard it.
+/// A utilization reading of one device.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Reading {
-    /// By the leader's clock.
+    /// Time of receipt, by the leader's clock.
     pub at_us: u64,
-    /// Of its compute; absent: the device does not tell.
+    /// Compute utilization, if the device reports it.
     pub used_percent: Option<f64>,
-    /// Of its memory; absent: the device does not tell.
+    /// Memory in use, if the device reports it.
     pub memory_used_mib: Option<u64>,
 }
 
-/// What is kept between looks: the newest reading of each device, and the stretch of each live run.
+/// Tracks the latest reading of each device and a sample window for each active run.
 #[derive(Debug, Default)]
 pub struct IdleMonitor {
     readings: BTreeMap<DeviceId, Reading>,
     windows: BTreeMap<RunId, SampleWindow>,
 }
 
-/// Looks at one attempt without a gap, within the window.
+/// A sliding window of consecutive samples for one attempt.
 #[derive(Debug, Default)]
 struct SampleWindow {
     attempt: u32,
@@ -55,37 +52,37 @@ struct SampleWindow {
     idle: Option<IdleInterval>,
 }
 
-/// All devices of an attempt, as read since the look before.
+/// One new reading from each device of an attempt.
 #[derive(Debug)]
 struct Sample {
     at_us: u64,
     used_percent: Vec<f64>,
 }
 
-/// What the newest readings of all devices of an attempt say together.
+/// The combined latest readings of an attempt's devices.
 enum Observation {
-    /// Some device has not been read, or not since the look before, or does not tell.
+    /// A reading is missing, stale or unsupported.
     Unknown,
-    /// Memory is in use.
+    /// A device uses at least half of its granted memory.
     InUse,
-    /// The compute of each device.
+    /// Compute utilization of each device, in percent.
     Compute(Vec<f64>),
 }
 
 impl IdleMonitor {
-    /// Takes what was heard of a device.
+    /// Records a device's latest reading.
     pub fn record(&mut self, device: DeviceId, reading: Reading) {
         self.readings.insert(device, reading);
     }
 
-    /// Looks at every live run and says what the state does not know yet, or is to act on.
+    /// Samples all active runs and returns the idle updates that are new or require action.
     pub fn poll(&mut self, state: &State, now_us: u64) -> Vec<DeviceUse> {
         self.readings
             .retain(|_, reading| now_us.saturating_sub(reading.at_us) <= READING_TTL_US);
         let policy = &state.policy().idle;
         let mut live = BTreeSet::new();
         let mut updates = Vec::new();
-        // A replica waits for requests: that its devices idle is no reason to stop it.
+        // Replicas are exempt, because they are expected to idle between requests.
         for run in state.active_runs().filter(|run| run.spec.serving.is_none()) {
             let Some(attempt) = run
                 .last_attempt()
@@ -131,7 +128,7 @@ impl SampleWindow {
         if last_us.is_some_and(|at_us| at_us > now_us || now_us - at_us > READING_TTL_US) {
             self.reset();
         }
-        // What was read before the attempt had started tells nothing of it.
+        // Ignore readings taken before the attempt started.
         let started_us = run.last_attempt().and_then(|attempt| attempt.started_us);
         match observe(run, readings, last_us.max(started_us)) {
             Observation::Unknown => {}
@@ -147,7 +144,7 @@ impl SampleWindow {
 
     fn add(&mut self, used_percent: Vec<f64>, policy: &IdlePolicy, now_us: u64) {
         let threshold = f64::from(policy.below_percent);
-        // A member of the gang has ended and its devices are read no more.
+        // The device count changes when a rank of the gang exits.
         if self
             .samples
             .back()
@@ -160,7 +157,7 @@ impl SampleWindow {
             at_us: now_us,
             used_percent,
         });
-        // Half of the wait for the warning where that is short, so that the window is over before it.
+        // Limit the window to half the warning delay, so that it fills before the warning is due.
         let window_us = policy
             .warn_after_ms
             .map_or(MAX_WINDOW_US, |ms| ms.saturating_mul(500))
@@ -173,7 +170,7 @@ impl SampleWindow {
         let busiest = self.max_mean_percent();
         match &mut self.idle {
             Some(_) if busiest >= 2.0 * threshold => self.reset(),
-            // Nothing comes due by a reading that shows use, whatever the average says.
+            // Only an idle reading extends the period, so a busy reading never triggers an action.
             Some(idle) if is_idle_now => idle.until_us = now_us,
             Some(_) => {}
             None => {
@@ -190,7 +187,7 @@ impl SampleWindow {
         }
     }
 
-    /// The average of the device that is used most.
+    /// Returns the mean utilization of the busiest device.
     fn max_mean_percent(&self) -> f64 {
         let devices = self
             .samples
@@ -208,7 +205,7 @@ impl SampleWindow {
             .fold(0.0, f64::max)
     }
 
-    /// What the state is to be told; `None` when it knows.
+    /// Returns the idle status to record, or `None` if the state is up to date.
     fn pending_update(&self, state: &State, run: &Run) -> Option<Option<IdleInterval>> {
         let known = state.idleness(run);
         match (known, self.idle) {
@@ -229,7 +226,7 @@ impl SampleWindow {
     }
 }
 
-/// What the devices of a run's live members show, when all of them were read after `last_us`.
+/// Combines the readings of a run's devices, all of which must be newer than `last_us`.
 fn observe(run: &Run, readings: &BTreeMap<DeviceId, Reading>, last_us: Option<u64>) -> Observation {
     let grants = run.live_ranks().flat_map(|member| &member.devices);
     let mut compute = Vec::new();
@@ -253,7 +250,7 @@ fn observe(run: &Run, readings: &BTreeMap<DeviceId, Reading>, last_us: Option<u6
         compute.push(used_percent.max(0.0));
     }
     match compute.is_empty() {
-        // A run without devices leaves none idle.
+        // A run without devices is never idle.
         true => Observation::Unknown,
         false => Observation::Compute(compute),
     }

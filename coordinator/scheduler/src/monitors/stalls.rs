@@ -9,13 +9,13 @@ use platform_spec::{RankKey, RankPhase};
 
 /// A run is stalled after this multiple of its longest pause.
 const PACE_FACTOR: u64 = 10;
-/// Polls with activity, and the minimum quiet time that they justify: a few lines at start-up say little about the pace.
+/// Pairs of active polls and the quiet time required for a stall. Runs with little history get more time.
 const MIN_QUIET_US: [(u32, u64); 2] = [(10, 120_000_000), (3, 600_000_000)];
 
 /// When a run last logged, reported or saved on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Activity {
-    /// Time since then.
+    /// Time since the last activity, in microseconds.
     pub quiet_us: u64,
     /// Longest pause that was followed by activity.
     pub longest_pause_us: u64,
@@ -23,7 +23,7 @@ pub struct Activity {
     pub active_polls: u32,
 }
 
-/// The command that brings the state up to date with the current reports, if it is not.
+/// Returns a command that updates the run's stall status, or `None` if the status is current.
 pub fn check(run: &Run, activity: impl Fn(RankKey) -> Option<Activity>) -> Option<NoteStall> {
     let attempt = run
         .last_attempt()
@@ -58,7 +58,7 @@ pub fn check(run: &Run, activity: impl Fn(RankKey) -> Option<Activity>) -> Optio
     match attempt.stalled_since_us {
         _ if run.exceeds_stall_timeout(quiet_us) => note(Some(quiet_us)),
         None if is_stalled => note(Some(quiet_us)),
-        // A restarted agent counts from zero, which is no sign of recovery.
+        // A restarted agent resets its quiet time, so recovery also requires a poll that found activity.
         Some(_)
             if !is_stalled
                 && reports

@@ -1,30 +1,29 @@
-//! What nodes have in common: layouts that never change, and states that many nodes share.
+//! Node layouts and free-capacity states, used to group equivalent nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A model of device with its memory, by number within one inventory.
+/// Index into [`Catalogue::kinds`].
 pub(super) type KindId = u16;
-/// A layout, by number within one inventory.
+/// Index into [`Catalogue::layouts`].
 pub(super) type LayoutId = u32;
 
-/// A model of device with its memory.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct DeviceKind {
     pub model: String,
     pub memory_mib: u64,
 }
 
-/// What a node offers when it is empty.
+/// The total capacity of a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Layout {
     pub cpu_milli: u64,
     pub memory_mib: u64,
-    /// Kinds of its devices, sorted: where on the node they sit is the node's own matter.
+    /// Device kinds, sorted so that slot order does not affect equality.
     pub devices: Vec<KindId>,
     pub runtimes: BTreeSet<String>,
 }
 
-/// What is free of one device. Less than nothing where a device holds more than it now has.
+/// Free capacity of one device. Negative if the device is overcommitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct FreeDevice {
     pub kind: KindId,
@@ -32,19 +31,19 @@ pub(super) struct FreeDevice {
     pub memory_mib: i64,
 }
 
-/// What is free on a node, wherever on it: nodes in equal state are one to the ranking.
+/// A node's free capacity in canonical form. Nodes with equal states are ranked together.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct NodeState {
     pub layout: LayoutId,
     pub cpu_milli: i64,
     pub memory_mib: i64,
-    /// Sorted.
+    /// Sorted so that slot order does not affect equality.
     pub devices: Vec<FreeDevice>,
-    /// The same devices with what they share; empty where nothing of it is known. Sorted.
+    /// The devices with their topology groups, sorted. Empty if the topology is unknown.
     pub topology: Vec<(FreeDevice, Location)>,
 }
 
-/// Kinds and layouts seen so far.
+/// Interned device kinds and node layouts.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Catalogue {
     pub kinds: Vec<DeviceKind>,
@@ -54,7 +53,7 @@ pub(super) struct Catalogue {
 }
 
 impl Catalogue {
-    /// The number of a kind. `None` once there are more kinds than numbers.
+    /// Interns a device kind. Returns `None` if IDs are exhausted.
     pub fn kind(&mut self, kind: DeviceKind) -> Option<KindId> {
         if let Some(id) = self.kind_ids.get(&kind) {
             return Some(*id);
@@ -65,7 +64,7 @@ impl Catalogue {
         Some(id)
     }
 
-    /// The number of a layout. `None` once there are more layouts than numbers.
+    /// Interns a layout. Returns `None` if IDs are exhausted.
     pub fn layout(&mut self, layout: Layout) -> Option<LayoutId> {
         if let Some(id) = self.layout_ids.get(&layout) {
             return Some(*id);
@@ -77,11 +76,10 @@ impl Catalogue {
     }
 }
 
-/// An amount as a number that may go below zero. What is larger than any machine stays as large.
+/// Converts to `i64`, saturating on overflow.
 pub(super) fn signed(amount: u64) -> i64 {
     i64::try_from(amount).unwrap_or(i64::MAX)
 }
 
-/// How a free device stands in its node's state: what it shares, fastest first, renumbered so that nodes
-/// wired alike are alike.
+/// A device's NVLink island, PCIe switch and NUMA node, renumbered so that equal topologies compare equal.
 pub(super) type Location = [Option<u8>; 3];

@@ -1,4 +1,4 @@
-//! What each node is worth to a known mix.
+//! Values a node's free capacity for a known workload mix.
 
 use super::class::{Catalogue, FreeDevice, Layout, LayoutId, NodeState};
 use super::mix::Mix;
@@ -6,11 +6,10 @@ use super::prices::{TEMPERATURE_MILLI, rounded, solve_prices, solver_params, wei
 use super::table::{Grid, PricedShape, Table, parts_free};
 use std::collections::BTreeMap;
 
-/// Layouts whose CPU and memory agree to so many binary digits are valued as one.
+/// Layouts whose CPU and memory agree in this many leading bits share a value table.
 const SIGNIFICANT_BITS: u32 = 5;
 
-/// Values a node by what the mix would still fill there, at prices settled on the whole cluster. See
-/// [`super::Inventory::learn`].
+/// Values a node by how much of the workload mix still fits it, at cluster-wide shadow prices.
 pub struct MixValues {
     shapes: Vec<PricedShape>,
     grids: Vec<(Grid, Table)>,
@@ -19,8 +18,7 @@ pub struct MixValues {
 }
 
 impl MixValues {
-    /// Settles prices on nodes of these layouts, so many of each. Takes up to about half a second:
-    /// it is for start-up or beside the planner's loop, never for each decision.
+    /// Computes prices from the node count of each layout. Takes up to about 0.5 s, so keep it off the planning path.
     pub(super) fn compute(
         mix: &Mix,
         nodes: &BTreeMap<LayoutId, usize>,
@@ -43,7 +41,7 @@ impl MixValues {
         }
     }
 
-    /// What a node in this state is worth, in thousandths of a device.
+    /// Returns the value of a node's free capacity, in milli-GPUs.
     pub(super) fn value_milli(&mut self, catalogue: &Catalogue, state: &NodeState) -> i64 {
         self.value_of(
             catalogue,
@@ -54,7 +52,7 @@ impl MixValues {
         )
     }
 
-    /// The same, of a state in parts.
+    /// Like [`Self::value_milli`], but takes the fields of the state separately.
     pub(super) fn value_of(
         &mut self,
         catalogue: &Catalogue,

@@ -18,50 +18,48 @@ use platform_spec::{DeviceId, NodeName, PoolName, WHOLE_DEVICE_MILLI};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Classes and entries of the log beyond twice what the nodes need, before both are tidied.
+/// Compaction starts when the classes or `populated` entries exceed twice the node count by this much.
 const COMPACTION_SLACK: usize = 4_096;
-/// What lies between the places of two nodes that came in order: room for as many again to come
-/// between, halving it each time, before all get new places.
+/// Gap between the sort keys of adjacent nodes. Insertions halve the gap until all nodes must be renumbered.
 const ORDER_STEP: u64 = 1 << 32;
 
-/// Free capacity of a pool's ready nodes: taken, given back, and refreshed node by node.
+/// Free capacity of a pool's ready nodes, updated incrementally.
 ///
-/// Lives as long as one likes: [`Self::refresh_node`] and [`Self::remove_node`] follow the state. One
-/// that was kept chooses as one made anew would: nodes are ordered by name, and what a plan tries on it
-/// lies between [`Self::begin_trial`] and [`Self::end_trial`].
+/// [`Self::refresh_node`] and [`Self::remove_node`] keep it in sync with the state. A reused inventory makes the same
+/// choices as a new one, because nodes are ordered by name and a plan's tentative changes are tracked between
+/// [`Self::begin_dry_run`] and [`Self::end_dry_run`].
 pub struct Inventory {
     pool: PoolName,
     pub(super) catalogue: Catalogue,
     pub(super) nodes: Vec<NodeEntry>,
     pub(super) positions: BTreeMap<NodeName, u32>,
-    /// Positions of removed nodes, for the next ones.
+    /// Reusable slots of removed nodes.
     vacant: Vec<u32>,
     pub(super) classes: Vec<NodeClass>,
     class_ids: BTreeMap<Arc<NodeState>, ClassId>,
-    /// Classes in the order in which a first node came to them: what rankings have yet to look at.
+    /// Log of classes that became non-empty. Rankings consume it incrementally.
     pub(super) populated: Vec<ClassId>,
-    /// Classes whose nodes are not those by which ties were settled.
+    /// Classes whose nodes changed since their tie-breakers were last updated.
     dirty: Vec<ClassId>,
-    /// Nodes that the trial under way has changed.
+    /// Nodes changed by the current dry run.
     touched: Option<Vec<NodeName>>,
     pub(super) rankings: Vec<Ranking>,
     pub(super) ranking_ids: BTreeMap<Shape, usize>,
     pub(super) valuation: Valuation,
-    /// Racks seen so far, by number.
+    /// Interned rack names.
     pub(super) racks: BTreeMap<String, u32>,
 }
 
-/// One node.
 pub(super) struct NodeEntry {
     pub(super) name: NodeName,
-    /// Its place among the nodes, in the order of their names.
+    /// Sort key that follows the order of node names.
     pub(super) order: u64,
     pub(super) device_ids: Vec<DeviceId>,
-    /// In the node's own order.
+    /// Free capacity of each device, in slot order.
     pub(super) devices: Vec<FreeDevice>,
-    /// What they share, in the same order.
+    /// Topology groups of each device, in slot order.
     pub(super) locations: Vec<Location>,
-    /// As it was described: what `places` was made of.
+    /// The reported topology from which `locations` was derived.
     topology: Vec<DeviceTopology>,
     has_topology: bool,
     pub(super) rack: Option<u32>,
@@ -71,38 +69,37 @@ pub(super) struct NodeEntry {
     pub(super) class: ClassId,
 }
 
-/// Nodes in equal state.
+/// A set of nodes with identical free capacity.
 pub(crate) struct NodeClass {
     pub(super) state: Arc<NodeState>,
     pub(super) value: i64,
-    /// Each by its order, with its position.
+    /// Sort key and index of each node.
     pub(super) nodes: BTreeSet<(u64, u32)>,
-    /// Orders classes of equal loss: the last of its nodes when it was populated. Nodes are taken from
-    /// the first, so the order is one fixed order of nodes, in which those already begun come before
-    /// those that wait untouched. Any other rule (the fuller state, the older) is a bias that adds
-    /// up to points of the cluster.
+    /// Tie-breaker between classes of equal loss, based on the class's last node. Nodes are taken from the front, so
+    /// this gives one fixed order in which partly used nodes precede untouched ones. Other rules, such as fullest or
+    /// oldest first, add a bias that costs percentage points of cluster utilization.
     pub(super) tie: TieBreaker,
     is_dirty: bool,
 }
 
-/// What is free on one node. Less than nothing where more is held than the node now has.
+/// Free capacity of one node. Values are negative if the node is overcommitted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FreeNode {
-    /// CPU, in thousandths.
+    /// Free CPU, in millicores.
     pub cpu_milli: i64,
-    /// Memory, MiB.
+    /// Free memory, in MiB.
     pub memory_mib: i64,
-    /// Each device in the node's order: thousandths, memory in MiB.
+    /// Free milli-GPUs and MiB of each device, in slot order.
     pub devices: Vec<(i32, i64)>,
 }
 
 impl Inventory {
-    /// The free capacity of a pool, as the state has it.
+    /// Builds the inventory of `pool` from the state.
     pub fn of(state: &State, pool: &PoolName) -> Self {
         Self::of_nodes(pool, state.nodes().values())
     }
 
-    /// The free capacity of these nodes, of those that are ready and in the pool.
+    /// Builds an inventory from those `nodes` that are ready and in `pool`.
     pub fn of_nodes<'a>(pool: &PoolName, nodes: impl IntoIterator<Item = &'a Node>) -> Self {
         let mut inventory = Self {
             pool: pool.clone(),
@@ -128,10 +125,9 @@ impl Inventory {
         inventory
     }
 
-    /// Values nodes by what this mix would still fill there, from now on. An empty mix, or a pool
-    /// without devices, leaves them packed tightly.
+    /// Switches to valuing nodes by `mix`. Uses best fit if the mix is empty or the pool has no devices.
     ///
-    /// Settles prices on the whole pool, which may take half a second: see [`MixValues`].
+    /// Computes prices for the entire pool, which can take 0.5 s. See [`MixValues`].
     pub fn learn(&mut self, mix: &Mix) {
         let mut layouts: BTreeMap<LayoutId, usize> = BTreeMap::new();
         for position in self.positions.values() {
@@ -150,7 +146,7 @@ impl Inventory {
         self.compact();
     }
 
-    /// Takes over what the state says of a node: what it has, what it granted, whether it is ready.
+    /// Reloads a node's capacity, allocations and readiness.
     pub fn refresh_node(&mut self, node: &Node) {
         let name = &node.description.name;
         if !node.is_ready() || node.description.pool != self.pool {
@@ -187,7 +183,7 @@ impl Inventory {
         self.enter_class(position);
     }
 
-    /// Forgets a node.
+    /// Removes a node from the inventory.
     pub fn remove_node(&mut self, name: &NodeName) {
         if let Some(position) = self.positions.remove(name) {
             self.leave_class(position);
@@ -198,19 +194,18 @@ impl Inventory {
         }
     }
 
-    /// What is done from here on is only tried, until [`Self::end_trial`].
+    /// Starts tracking tentative changes, until [`Self::end_dry_run`].
     pub fn begin_dry_run(&mut self) {
         self.update_ties();
         self.touched = Some(Vec::new());
     }
 
-    /// Ends a trial and names the nodes that it changed, some of them more than once: what holds of
-    /// them is to be taken from the state again.
+    /// Returns the nodes that the dry run changed, possibly with duplicates. The caller must refresh them.
     pub fn end_dry_run(&mut self) -> Vec<NodeName> {
         self.touched.take().unwrap_or_default()
     }
 
-    /// A place among the nodes for a name that has none.
+    /// Allocates a sort key for a new node.
     fn order_of(&mut self, name: &NodeName) -> u64 {
         let order = |(_, position): (&NodeName, &u32)| self.nodes[*position as usize].order;
         let before = self
@@ -233,7 +228,7 @@ impl Inventory {
         }
     }
 
-    /// Gives every node a new place, with room between.
+    /// Reassigns evenly spaced sort keys to all nodes.
     fn renumber(&mut self) {
         for (number, position) in (1..).zip(self.positions.values()) {
             self.nodes[*position as usize].order = number * ORDER_STEP;
@@ -252,7 +247,7 @@ impl Inventory {
         self.update_ties();
     }
 
-    /// Has classes of equal loss ordered by the nodes that they have now, whatever came before.
+    /// Recomputes tie-breakers from each class's current nodes, so that they do not depend on history.
     fn update_ties(&mut self) {
         for id in std::mem::take(&mut self.dirty) {
             let class = &mut self.classes[id as usize];
@@ -267,12 +262,12 @@ impl Inventory {
         }
     }
 
-    /// Whether a node takes anything.
+    /// Returns whether the node is available for placement.
     pub fn contains(&self, name: &NodeName) -> bool {
         self.positions.contains_key(name)
     }
 
-    /// What is free on a node, `None` when it takes nothing.
+    /// Returns a node's free capacity, or `None` if it is not in the inventory.
     pub fn free_on(&self, name: &NodeName) -> Option<FreeNode> {
         let node = &self.nodes[*self.positions.get(name)? as usize];
         Some(FreeNode {
@@ -286,7 +281,7 @@ impl Inventory {
         })
     }
 
-    /// Takes room for this many members, each on a node of its own, or nothing.
+    /// Allocates a distinct node to each rank of the gang. Allocates nothing unless all ranks fit.
     pub fn take<'a>(
         &mut self,
         demand: impl Into<Shape>,
@@ -302,12 +297,12 @@ impl Inventory {
         Some(placements)
     }
 
-    /// Gives back what a member was granted: not what its run would be given by the caps of today.
+    /// Frees the resources actually granted to a rank, which may differ from its demand under the current policy.
     pub fn release(&mut self, rank: &Rank) {
         self.change_held(rank, 1);
     }
 
-    /// Takes what [`Self::release`] gave.
+    /// Undoes [`Self::release`].
     pub fn undo_release(&mut self, rank: &Rank) {
         self.change_held(rank, -1);
     }
@@ -336,13 +331,12 @@ impl Inventory {
         self.enter_class(position);
     }
 
-    /// Gives back what [`Self::take`] took for these members. Nodes and devices that are not here any
-    /// more are passed over.
+    /// Undoes [`Self::take`], skipping nodes and devices that have since been removed.
     pub fn deallocate(&mut self, demand: impl Into<Shape>, ranks: &[RankPlacement]) {
         self.change_ranks(demand, ranks, 1);
     }
 
-    /// Takes what [`Self::deallocate`] gave.
+    /// Undoes [`Self::deallocate`].
     pub fn reallocate(&mut self, demand: impl Into<Shape>, ranks: &[RankPlacement]) {
         self.change_ranks(demand, ranks, -1);
     }
@@ -363,7 +357,7 @@ impl Inventory {
         }
     }
 
-    /// Adds `sign` times the ranking's shape to what is free on these devices of a node.
+    /// Adds `sign` times the ranking's shape to the free capacity of a node and the given devices.
     fn change(&mut self, position: u32, ranking: usize, devices: &[usize], sign: i64) {
         self.leave_class(position);
         if let Some(touched) = &mut self.touched {
@@ -388,7 +382,6 @@ impl Inventory {
         self.enter_class(position);
     }
 
-    /// Takes a node out of its class.
     fn leave_class(&mut self, position: u32) {
         let node = &self.nodes[position as usize];
         let class = &mut self.classes[node.class as usize];
@@ -399,11 +392,10 @@ impl Inventory {
         }
     }
 
-    /// Puts a node into the class of its state.
     fn enter_class(&mut self, position: u32) {
         if self.classes.len().max(self.populated.len()) > 2 * self.nodes.len() + COMPACTION_SLACK {
             self.compact();
-            // A trial must not depend on when this happens.
+            // The result of a dry run must not depend on when compaction happens.
             if self.touched.is_none() {
                 self.update_ties();
             }
@@ -440,7 +432,7 @@ impl Inventory {
         id
     }
 
-    /// Forgets empty classes, and has everything valued and ranked anew. The order of classes stays.
+    /// Drops empty classes, recomputes values and resets the rankings. Preserves the order of classes.
     fn compact(&mut self) {
         let mut classes = std::mem::take(&mut self.classes);
         classes.retain(|class| !class.nodes.is_empty());
@@ -465,7 +457,6 @@ impl Inventory {
         }
     }
 
-    /// Whether a node is here as the state has it now.
     fn is_up_to_date(&self, position: u32, node: &Node) -> bool {
         let free = &self.nodes[position as usize];
         let layout = &self.catalogue.layouts[free.layout as usize];
@@ -547,7 +538,7 @@ impl Inventory {
     }
 }
 
-/// Thousandths and MiB that are free of a device. Of one that is withheld nothing is, even once it is given back.
+/// Returns a device's free milli-GPUs and MiB. A quarantined device has none, even after its grants are released.
 fn free_of(memory_mib: u64, grants: &DeviceGrants) -> (i32, i64) {
     let granted = i32::try_from(grants.share_milli).unwrap_or(i32::MAX);
     let (share_milli, memory_mib) = if grants.is_withheld {

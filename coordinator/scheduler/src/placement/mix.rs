@@ -1,25 +1,24 @@
-//! The mix: how often each shape of demand comes, learnt from a list or from arrivals so far.
+//! The workload mix: the frequency of each request shape, learned from a trace or from arrivals.
 
 use super::shape::Shape;
 use std::collections::BTreeMap;
 
-/// Shapes told apart. One more halves every count and forgets the rarest, so that a mix stays small
-/// whatever people submit, and what they ask now outweighs what they asked once.
+/// Maximum distinct shapes. On overflow all counts are halved and zeros dropped, which also favours recent requests.
 const MAX_SHAPES: usize = 4_096;
 
-/// How often each shape of demand comes.
+/// A histogram of request shapes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Mix {
     counts: BTreeMap<Shape, u64>,
 }
 
 impl Mix {
-    /// Knows nothing.
+    /// Creates an empty mix.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Counts members of one shape.
+    /// Records `ranks` requests of one shape.
     pub fn observe(&mut self, shape: &Shape, ranks: u64) {
         if let Some(count) = self.counts.get_mut(shape) {
             *count = count.saturating_add(ranks);
@@ -34,12 +33,12 @@ impl Mix {
         self.counts.insert(shape.clone(), ranks);
     }
 
-    /// Whether it knows of no demand for devices: then there is nothing to value nodes by.
+    /// Returns whether the mix has no GPU demand, in which case it cannot be used to value nodes.
     pub fn is_empty(&self) -> bool {
         self.gpu_milli() == 0.0
     }
 
-    /// Thousandths of devices that everything counted asks for together.
+    /// Returns the total milli-GPUs of all recorded requests.
     pub(crate) fn gpu_milli(&self) -> f64 {
         self.counts
             .iter()
@@ -47,7 +46,6 @@ impl Mix {
             .sum()
     }
 
-    /// Shapes with their counts.
     pub(super) fn counts(&self) -> impl Iterator<Item = (&Shape, u64)> {
         self.counts.iter().map(|(shape, count)| (shape, *count))
     }

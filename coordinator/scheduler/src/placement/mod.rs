@@ -1,18 +1,14 @@
-//! Where members go: the free capacity of a pool, and a choice that strands as little of it as it can.
+//! Chooses nodes and devices for a run's ranks while minimizing fragmentation.
 //!
-//! An [`Inventory`] holds what is free, node by node. Nodes in equal state share one class, each
-//! shape of demand keeps the classes that fit it in order of score, and only classes that came to be
-//! since the shape was last asked for are scored again: no decision scans the nodes.
+//! An [`Inventory`] groups nodes with equal free capacity into classes. Each request shape caches the classes that fit
+//! it in score order and scores only new classes, so no decision scans all nodes.
 //!
-//! The score is a loss: what the node was worth less what it is worth afterwards. Who says what a
-//! node is worth is a [`Valuation`]: without a known mix, packing ([`Valuation::BestFit`]); with one,
-//! [`MixValues`], which ask what the mix would still fill there at the [`prices`] that the
-//! whole cluster and the whole mix settle on.
+//! The score is a loss: the node's value before the placement minus its value afterwards. [`Valuation::BestFit`]
+//! applies without a known workload mix. With one, [`MixValues`] estimates how much of the mix still fits the node, at
+//! cluster-wide shadow [`prices`].
 //!
-//! Before the loss comes the wiring between devices, where it is known: a node on which they are behind
-//! one NVLink island goes before any other, and gangs keep to few racks ([`Gang`]).
-//!
-//! Deliberately lacking: any knowledge of who asks (quota, order, preemption).
+//! Known topology takes precedence over loss: a node that fits the rank in one NVLink island is preferred, and a
+//! [`Gang`] uses as few racks as possible. Quotas, queue order and preemption are handled elsewhere.
 
 mod class;
 mod filling;

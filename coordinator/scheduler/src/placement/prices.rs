@@ -1,12 +1,11 @@
-//! Prices at which what the mix offers and what the nodes would choose come out even.
+//! Computes shadow prices that balance the workload mix against cluster capacity.
 //!
-//! Filling a cluster from a known mix is a cutting-stock program: its rows are the shapes (no more of
-//! each than comes) and the nodes (one filling each), and its dual prices say how much of its GPU
-//! share a shape may keep for the node that takes it. Shapes that are plentiful keep little: nodes
-//! compete for the scarce ones that fill remainders (Gilmore and Gomory, "A Linear Programming
-//! Approach to the Cutting-Stock Problem", 1961; bid prices for arrivals in random order: Talluri
-//! and van Ryzin, "An Analysis of Bid-Price Controls", 1998). The program is solved softened by a
-//! temperature, so that its derivative is smooth and the prices follow by proportional scaling.
+//! Packing a known mix is a cutting-stock LP with one constraint per shape (its expected count) and per node (one
+//! packing each). The dual prices give each shape's value to the node that takes it. Plentiful shapes are worth little,
+//! while nodes compete for scarce shapes that fill remainders (Gilmore and Gomory, "A Linear Programming Approach to
+//! the Cutting-Stock Problem", 1961; for random arrival order, Talluri and van Ryzin, "An Analysis of Bid-Price
+//! Controls", 1998). A softmax temperature makes the objective smooth, so the prices can be found by iterative
+//! proportional scaling.
 
 use super::class::{Catalogue, Layout};
 use super::mix::Mix;
@@ -14,33 +13,30 @@ use super::shape::Shape;
 use super::table::{Grid, PricedShape, SolverParams};
 use std::collections::BTreeMap;
 
-/// Softness of the fillings, in thousandths of a device. Chosen, like the rest here, on the openb
-/// orders and on altered mixes and clusters, see docs/performance.md: less is better by a few tenths of a
-/// point on large clusters, more refuses large demand later on small ones.
+/// Softmax temperature, in milli-GPUs. Like the other constants, tuned on the openb traces and variants of them (see
+/// docs/performance.md). Lower values gain a few tenths of a percentage point on large clusters. Higher values let
+/// small clusters accept large requests for longer.
 pub(super) const TEMPERATURE_MILLI: f64 = 17.0;
-/// Softness at the first round: prices settle sooner from above.
+/// Annealing from a higher temperature speeds up convergence.
 const INITIAL_TEMPERATURE_MILLI: f64 = 100.0;
-/// Rounds of scaling. Three times as many change the figures by less than 0.1 points.
+/// Maximum scaling rounds. Tripling them changes the results by less than 0.1 percentage points.
 const MAX_ROUNDS: u64 = 100;
 const MIN_ROUNDS: u64 = 25;
-/// Multiplications for all rounds together: below a second on one core.
+/// Multiplication budget for all rounds, which takes under a second on one core.
 const MAX_WORK: u64 = 3_000_000_000;
-/// The last part of the rounds, at the last temperature.
+/// Fraction of the rounds that run at the final temperature.
 const FINAL_FRACTION: f64 = 0.2;
-/// How much of the mismatch one round makes good.
+/// Fraction of the mismatch between demand and supply that one round corrects.
 const DAMPING: f64 = 0.5;
-/// The most that one round believes of a mismatch, as a logarithm.
+/// Bound on the log ratio of demand to supply in one round.
 const MAX_MISMATCH: f64 = 2.0;
-/// What a core may cost a demand without devices at most, in thousandths of a device. Such demand is
-/// placed wherever it fits, so its price has no natural end; a device's share of a node's CPU is
-/// worth well below this.
+/// Maximum price per core for CPU-only shapes, in milli-GPUs. They are placed wherever they fit, so their price has no
+/// natural bound. One device's share of a node's CPU is worth much less than this.
 const MAX_CORE_PRICE_MILLI: f64 = 400.0;
-/// Where the price of a core begins.
 const INITIAL_CORE_PRICE_MILLI: f64 = 40.0;
-/// Shapes priced apart; see [`offers`].
+/// Maximum shapes priced individually. See [`initial_prices`].
 const MAX_PRICED_SHAPES: usize = 512;
 
-/// Weights of offers, as the tables take them.
 pub(super) fn weights(shapes: &[PricedShape], params: SolverParams) -> Vec<f64> {
     shapes
         .iter()
@@ -48,7 +44,7 @@ pub(super) fn weights(shapes: &[PricedShape], params: SolverParams) -> Vec<f64> 
         .collect()
 }
 
-/// The temperature with the going price of a core: what demand without devices pays for one.
+/// Combines the temperature with the mean price per core of CPU-only shapes.
 pub(super) fn solver_params(shapes: &[PricedShape], temperature_milli: f64) -> SolverParams {
     let (mut paid_milli, mut cores) = (0.0, 0.0);
     for priced in shapes.iter().filter(|priced| priced.shape.devices == 0) {
@@ -61,7 +57,7 @@ pub(super) fn solver_params(shapes: &[PricedShape], temperature_milli: f64) -> S
     }
 }
 
-/// The prices of a mix on a cluster: so many nodes of each layout.
+/// Computes the price of each shape in `mix`, given the node count of each layout.
 pub(super) fn solve_prices(
     mix: &Mix,
     layouts: &[(&Layout, usize)],
@@ -96,8 +92,7 @@ pub(super) fn solve_prices(
     shapes
 }
 
-/// How many of each offer come until all that fits somewhere asks for as much as there is: what fits
-/// nowhere takes no room from the others.
+/// Scales the expected counts so that total demand equals capacity, ignoring shapes that fit no node.
 fn scale_demand(shapes: &mut [PricedShape], grids: &[(Grid, f64)], capacity_milli: f64) {
     let requested_milli: f64 = (0..)
         .zip(shapes.iter())
@@ -118,8 +113,7 @@ fn capacity_milli(layouts: &[(&Layout, usize)]) -> f64 {
         .sum()
 }
 
-/// The mix as offers. Where it has more shapes than can be priced apart, CPU and memory are rounded
-/// until they are few enough, and at last the rarest are left out.
+/// Assigns each shape a starting price. With too many shapes, rounds CPU and memory, then drops the rarest.
 fn initial_prices(mix: &Mix) -> Vec<PricedShape> {
     let mut counts: BTreeMap<Shape, f64> = BTreeMap::new();
     for bits in [u32::MAX, 5, 4, 3] {
@@ -163,7 +157,7 @@ fn initial_prices(mix: &Mix) -> Vec<PricedShape> {
         .collect()
 }
 
-/// Down to so many binary digits.
+/// Rounds down to `bits` significant bits.
 pub(super) fn rounded(amount: u64, bits: u32) -> u64 {
     let drop = (u64::BITS - amount.leading_zeros()).saturating_sub(bits);
     (amount >> drop) << drop

@@ -1,30 +1,29 @@
-//! For one shape, the classes that fit it in order of loss.
+//! Ranks the node classes that fit a shape by loss.
 
 use super::class::{Catalogue, signed};
 use super::shape::Shape;
 use super::valuation::MemoryNeeds;
 use std::collections::BTreeSet;
 
-/// A class of nodes in equal state, by number within one inventory.
+/// Index of a node class within one inventory.
 pub(super) type ClassId = u32;
 
-/// Where a class stands among others of equal loss: by one of its nodes and, where one node has been the
-/// first of several classes, by when it was: the length of the inventory's log then. A node's own order
-/// first, so that it does not matter what the inventory went through before.
+/// Tie-breaker between classes of equal loss: a node's sort key, then the class's position in the `populated` log. The
+/// sort key comes first so that the order does not depend on the inventory's history.
 pub(super) type TieBreaker = (u64, usize);
 
-/// Islands beyond one that the devices stand on, loss, tie, and the class.
+/// Extra NVLink islands spanned, loss, tie-breaker and class.
 pub(super) type RankingEntry = (u8, i64, TieBreaker, ClassId);
 
-/// The classes that fit a shape, by wiring, by loss and then by tie. An entry whose tie is not its class's any
-/// more is stale: the class was empty meanwhile, and stands again under its new tie.
+/// The classes that fit a shape, ordered by topology, loss and tie-breaker. An entry is stale if its class has since
+/// been given a new tie-breaker, under which it is ranked again.
 #[derive(Debug, Clone)]
 pub(super) struct Ranking {
     pub shape: Shape,
-    /// Memory needed of each kind of device.
+    /// MiB needed on each device kind.
     needs: Vec<Option<i64>>,
     pub ranked: BTreeSet<RankingEntry>,
-    /// How much of the inventory's log of populated classes is ranked here.
+    /// Number of entries of the inventory's `populated` log already processed.
     pub seen: usize,
 }
 
@@ -38,13 +37,13 @@ impl Ranking {
         }
     }
 
-    /// Starts over, for classes have new numbers or nodes new worth.
+    /// Clears the ranking after class IDs or node values have changed.
     pub fn reset(&mut self) {
         self.ranked.clear();
         self.seen = 0;
     }
 
-    /// Memory needed of each kind of device in the catalogue.
+    /// Returns the memory that the shape needs on each device kind.
     pub fn needs(&mut self, catalogue: &Catalogue) -> &MemoryNeeds {
         for kind in &catalogue.kinds[self.needs.len()..] {
             let need = self.shape.required_mib(&kind.model, kind.memory_mib);

@@ -10,14 +10,13 @@ use coordinator_admission::NodeDescription;
 use coordinator_core::placement::RankPlacement;
 use platform_spec::NodeName;
 
-/// Shapes that keep a ranking. One more than that, and all are ranked anew as they come.
+/// Maximum cached rankings. The cache is cleared when full.
 const MAX_RANKINGS: usize = 1_024;
-/// Near nodes looked at for one choice.
+/// Maximum nodes checked for data locality per placement.
 const MAX_NEAR_NODES: usize = 64;
 
 impl Inventory {
-    /// Where this many members would go, each on a node of its own, and takes nothing. `None`: there
-    /// are not as many nodes with room.
+    /// Chooses a distinct node for each rank without allocating. Returns `None` if too few nodes fit.
     pub fn choose<'a>(
         &mut self,
         demand: impl Into<Shape>,
@@ -33,7 +32,7 @@ impl Inventory {
         )
     }
 
-    /// Up to so many nodes and their devices, the least loss first.
+    /// Picks a node and devices for each rank, lowest loss first.
     pub(super) fn pick(
         &mut self,
         ranking: usize,
@@ -41,8 +40,8 @@ impl Inventory {
     ) -> Option<Vec<(u32, Vec<usize>)>> {
         self.catch_up(ranking);
         let ranks = gang.ranks;
-        // Racks can only be chosen among all the nodes that have room; without any, the first will do.
-        // Those that were seen and are gone make no difference: all nodes are of no rack then.
+        // Rack selection needs all fitting nodes; otherwise the best few suffice. Stale entries in `racks` are
+        // harmless.
         let across_racks = ranks > 1 && !self.racks.is_empty();
         let is_replica = ranks == 1 && !gang.apart_from.is_empty();
         let candidates = if across_racks || is_replica {
@@ -95,7 +94,7 @@ impl Inventory {
         Some(picked)
     }
 
-    /// The first candidate with the fewest of `others` on its node, and then in its rack.
+    /// Returns the first candidate with the fewest of `others` on its node, then in its rack.
     fn farthest_from(
         &self,
         others: &[&NodeDescription],
@@ -110,7 +109,7 @@ impl Inventory {
         })
     }
 
-    /// The first so many nodes of a ranking, each with its class.
+    /// Returns the top `limit` nodes of a ranking, with their classes.
     fn best(&mut self, ranking: usize, limit: usize) -> Vec<(ClassId, u32)> {
         let ranking = &mut self.rankings[ranking];
         let mut found = Vec::with_capacity(limit.min(self.positions.len()));
@@ -134,7 +133,7 @@ impl Inventory {
         found
     }
 
-    /// One of these nodes, if it is as good a choice as the best.
+    /// Returns a node from `near` that scores as well as the best node, if any.
     fn best_near(&self, ranking: usize, near: &[NodeName]) -> Option<(ClassId, u32)> {
         let ranked = &self.rankings[ranking].ranked;
         let (islands, loss, _, _) = *ranked.first()?;
@@ -148,7 +147,7 @@ impl Inventory {
         })
     }
 
-    /// The ranking of a shape.
+    /// Returns the index of the shape's ranking, creating it if needed.
     pub(super) fn ranking_for(&mut self, shape: Shape) -> usize {
         if let Some(ranking) = self.ranking_ids.get(&shape) {
             return *ranking;
@@ -162,7 +161,7 @@ impl Inventory {
         self.rankings.len() - 1
     }
 
-    /// Ranks the classes that came to be since the shape was last asked for.
+    /// Ranks the classes populated since this ranking was last used.
     fn catch_up(&mut self, ranking: usize) {
         let ranking = &mut self.rankings[ranking];
         ranking.needs(&self.catalogue);
@@ -190,7 +189,7 @@ impl Inventory {
 }
 
 impl NodeEntry {
-    /// Positions of devices in these states, or of others that fit and lie closer together.
+    /// Returns the indices of devices that match `states`, or of other fitting devices that span fewer islands.
     fn closest(&self, states: &[FreeDevice], fits: impl Fn(&FreeDevice) -> bool) -> Vec<usize> {
         topology::on_fewest_islands(&self.devices, &self.locations, states, fits)
     }
@@ -206,7 +205,7 @@ impl NodeEntry {
     }
 }
 
-/// Islands beyond one that the shape's devices would have to stand on, on a node in this state.
+/// Returns how many islands beyond the first the shape would span on a node in `state`.
 fn extra_islands(shape: &Shape, needs: &MemoryNeeds, state: &NodeState) -> u8 {
     topology::extra_islands(
         &state.topology,
@@ -217,7 +216,7 @@ fn extra_islands(shape: &Shape, needs: &MemoryNeeds, state: &NodeState) -> u8 {
 
 #[cfg(test)]
 impl Inventory {
-    /// That the classes and rankings agree with a scan of the nodes.
+    /// Asserts that the classes and rankings match a full scan of the nodes.
     pub(crate) fn check(&mut self) {
         let members: usize = self.classes.iter().map(|class| class.nodes.len()).sum();
         assert_eq!(members, self.positions.len(), "each node is in one class");

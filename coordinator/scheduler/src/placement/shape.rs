@@ -1,26 +1,25 @@
-//! What one member asks of one node, as placement sees it.
+//! The resource request of one rank, as used by placement.
 
 use platform_spec::{RankDemand, matches_gpu_model};
 
-/// What one member asks of one node. Equal shapes are placed by one ranking and counted as one in a
-/// [`super::Mix`].
+/// The resources that one rank needs on one node. Equal shapes share a ranking and a [`super::Mix`] entry.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Shape {
-    /// Devices, all on one node.
+    /// Number of devices, all on one node.
     pub devices: u32,
-    /// Thousandths of each device.
+    /// Share of each device, in thousandths.
     pub share_milli: u32,
-    /// Memory on each device, MiB; absent: in proportion to the share.
+    /// Memory per device in MiB, or `None` for memory proportional to the share.
     pub gpu_memory_mib: Option<u64>,
-    /// The most memory that the policy lets it have of each device, MiB.
+    /// The policy's memory cap per device, in MiB.
     pub gpu_memory_ceiling_mib: Option<u64>,
-    /// Memory of each device that stays free for its driver, MiB; nothing for who has whole devices.
+    /// Memory per device reserved for the driver, in MiB. Zero for requests of whole devices.
     pub gpu_memory_reserve_mib: u64,
-    /// Device models that will do; none named: any.
+    /// Acceptable device models. Empty means any.
     pub gpu_models: Vec<String>,
-    /// The one model of those to which a try is narrowed, by its full name.
+    /// Full name of the one device model that this placement is restricted to, if any.
     pub only_model: Option<String>,
-    /// Reserved CPU, in thousandths.
+    /// Reserved CPU, in millicores.
     pub cpu_milli: u64,
     /// Reserved memory, MiB.
     pub memory_mib: u64,
@@ -52,7 +51,7 @@ impl From<&Shape> for Shape {
 }
 
 impl Shape {
-    /// Whether a device of this model will do.
+    /// Returns whether the shape accepts this device model.
     pub fn accepts(&self, device_model: &str) -> bool {
         let is_listed = self.gpu_models.is_empty()
             || self
@@ -66,12 +65,12 @@ impl Shape {
                 .is_none_or(|only| only == device_model)
     }
 
-    /// Memory it takes of a device with `device_memory_mib`: the rule is [`RankDemand::memory_on`]'s.
+    /// Returns the memory that the shape uses on a device with `device_memory_mib`, in MiB.
     pub fn memory_on(&self, device_memory_mib: u64) -> u64 {
         self.demand().memory_on(device_memory_mib)
     }
 
-    /// What it takes of devices, whatever their model.
+    /// Converts to a demand without device model constraints.
     fn demand(&self) -> RankDemand {
         RankDemand {
             devices: self.devices,
@@ -87,12 +86,12 @@ impl Shape {
         }
     }
 
-    /// Thousandths of devices it holds when placed.
+    /// Returns the total requested milli-GPUs.
     pub fn gpu_milli(&self) -> u64 {
         u64::from(self.devices) * u64::from(self.share_milli)
     }
 
-    /// Memory needed of a device, `None` when such a device will never do.
+    /// Returns the MiB needed on such a device, or `None` if it is the wrong model or too small.
     pub(super) fn required_mib(&self, model: &str, memory_mib: u64) -> Option<u64> {
         let demand = self.demand();
         let need_mib = demand.memory_on(memory_mib);

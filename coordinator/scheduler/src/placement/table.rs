@@ -1,87 +1,82 @@
-//! What a mix would still fill on one kind of node, for every amount of CPU left: the arithmetic.
+//! Dynamic programming tables for how much of a workload mix fits one node layout, at each amount of free CPU.
 //!
-//! A [`Frame`] is a layout on a grid: CPU in steps, each device in hundredths. For given weights of
-//! the offers, [`Frame::solve`] sums the weights of every set of offers that still fits (a
-//! partition function, by the recurrence of the knapsack with sums in place of maxima). Its logarithm
-//! times the temperature is the worth of what is free: the value of the best filling, softened by how
-//! many other fillings are nearly as good. [`Frame::supply`] is its derivative: how often each offer
-//! is expected in a filling.
+//! A [`Grid`] discretizes a layout: CPU in steps, each device in hundredths. [`Grid::solve`] sums the weights of all
+//! packings that fit. This partition function uses the knapsack recurrence with sums instead of maxima. Its logarithm
+//! times the temperature is the value of the free capacity, a soft maximum over packings. [`Grid::supply`] is its
+//! derivative: the expected count of each shape in a packing.
 //!
-//! Memory of the node is not a second axis: an offer is as large as the scarcer of CPU and memory
-//! makes it, in proportion to this layout. What fits in truth is the ranking's to check.
+//! Host memory is not a separate axis. A shape's size is its dominant share of the layout's CPU and memory, and the
+//! ranking checks the exact fit.
 
 use super::class::{Catalogue, KindId, Layout};
 use super::shape::Shape;
 use std::collections::BTreeMap;
 
-/// Parts that a device is cut into.
+/// Grid resolution per device.
 const DEVICE_PARTS: usize = 100;
-/// Thousandths of a device in each part.
+/// Milli-GPUs per grid part.
 const PART_MILLI: f64 = 10.0;
-/// Steps that a node's CPU is cut into. Half as many do as well on the openb traces, and up to two
-/// points worse on clusters where CPU is scarce; twice as many are no better.
+/// Grid resolution for a node's CPU. Halving it makes no difference on the openb traces, but loses up to two percentage
+/// points on CPU-bound clusters. Doubling it gains nothing.
 const CPU_STEPS: f64 = 128.0;
-/// A step of CPU is no smaller, so that small nodes have few.
+/// Minimum CPU step in millicores, which keeps the tables of small nodes short.
 const MIN_STEP_MILLI: f64 = 250.0;
-/// How much of a step an offer may pass a whole number by before it counts as one more: rounding up
-/// always would make ten offers that fill a node seem not to fit.
+/// Fraction of a step that is rounded down. Always rounding up would reject shapes that exactly fill a node.
 const STEP_SLACK: f64 = 0.2;
-/// Values kept of states of devices. Past it they are computed anew.
+/// Maximum cached device states. The cache is cleared when full.
 const MAX_CACHED_STATES: usize = 16_384;
-/// Keeps sums of weights within a double.
+/// Bounds that keep sums of weights within the range of `f64`.
 const MAX_SUM: f64 = 1e280;
 const MIN_SUM: f64 = 1e-300;
 
-/// One kind of device within a frame.
+/// The part of a [`Grid`] for one device kind.
 struct KindGrid {
     kind: KindId,
-    /// Distinct sizes of offers for one such device: parts, steps.
+    /// Distinct sizes of single-device shapes, as (device parts, CPU steps).
     cells: Vec<(usize, usize)>,
-    /// Which cell each offer is, if it is for one device and accepts this kind.
+    /// Index into `cells` for each single-device shape that accepts this kind.
     cell_of: Vec<Option<usize>>,
 }
 
-/// A layout on the grid, with the size of each offer there.
+/// A discretized node layout, with the size of each shape on it.
 pub(super) struct Grid {
     step_cpu_milli: f64,
     cpu_milli_per_mib: f64,
     steps: usize,
     kinds: Vec<KindGrid>,
-    /// Position in `kinds` of each device: the most frequent kind first.
+    /// Index into `kinds` for each device, most frequent kind first.
     devices: Vec<usize>,
-    /// Devices of the most frequent kind.
+    /// Number of devices of the most frequent kind.
     primary_count: usize,
-    /// Offers of several devices: offer, devices, steps.
+    /// Multi-device shapes, as (shape index, devices, CPU steps).
     multi_device: Vec<(usize, usize, usize)>,
-    /// Offers without devices: offer, steps.
+    /// CPU-only shapes, as (shape index, CPU steps).
     cpu_only: Vec<(usize, usize)>,
 }
 
-/// What the sums are taken at.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SolverParams {
-    /// Softness, in thousandths of a device.
+    /// Softmax temperature, in milli-GPUs.
     pub temperature_milli: f64,
-    /// What a core is about worth, in thousandths of a device. Sums for more CPU are divided by its
-    /// worth, so that they stay within a double however large the node; nothing else depends on it.
+    /// Approximate value of a core, in milli-GPUs. Only used to rescale sums so that they fit `f64` on large nodes.
     pub core_milli: f64,
 }
 
-/// A frame's sums for one set of weights.
+/// A grid's partition sums for one set of weights.
 pub(super) struct Table {
     params: SolverParams,
-    /// What one step of CPU divides the sums by.
+    /// Scale factor applied to the sums per CPU step.
     decay: f64,
-    /// By kind, parts free and steps free.
+    /// Sums for one device, indexed by kind, free parts and free CPU steps.
     partial: Vec<Vec<Vec<f64>>>,
-    /// By whole devices free, in the frame's order, and steps free; each divided by its last.
+    /// Sums indexed by fully free devices and free CPU steps. Each row is normalized by its last element.
     whole: Vec<Vec<f64>>,
-    /// Logarithms of what `whole` was divided by.
+    /// Logarithm of the normalization factor of each row of `whole`.
     offset: Vec<f64>,
     cache: BTreeMap<Vec<(KindId, u8)>, Vec<f64>>,
 }
 
-/// Parts of a device that are free, by share and by memory, whichever is less.
+/// Returns a device's free grid parts, limited by both share and memory.
 pub(super) fn parts_free(share_milli: i32, memory_mib: i64, total_mib: u64) -> usize {
     let share = f64::from(share_milli.max(0));
     let memory = if total_mib == 0 {
@@ -93,7 +88,7 @@ pub(super) fn parts_free(share_milli: i32, memory_mib: i64, total_mib: u64) -> u
 }
 
 impl Grid {
-    /// The layout with the offers that an empty node of it could hold.
+    /// Builds the grid for `layout`, with the shapes that fit an empty node.
     pub fn of(layout: &Layout, catalogue: &Catalogue, shapes: &[PricedShape]) -> Self {
         let cpu_milli = layout.cpu_milli as f64;
         let step_cpu_milli = (cpu_milli / CPU_STEPS).max(MIN_STEP_MILLI);
@@ -188,7 +183,7 @@ impl Grid {
         }
     }
 
-    /// Whether an empty node could hold the offer of this number.
+    /// Returns whether the shape at index `number` fits an empty node.
     pub fn fits_shape(&self, number: usize) -> bool {
         self.kinds.iter().any(|kind| kind.cell_of[number].is_some())
             || self
@@ -205,14 +200,14 @@ impl Grid {
         params.core_milli * self.step_cpu_milli / 1_000.0
     }
 
-    /// Multiplications that one [`Self::solve`] and one [`Self::supply`] take, about.
+    /// Estimates the multiplications in one [`Self::solve`] plus one [`Self::supply`].
     pub fn work(&self) -> u64 {
         let length = self.steps as u64 + 1;
         let cells: u64 = self.kinds.iter().map(|kind| kind.cells.len() as u64).sum();
         cells * DEVICE_PARTS as u64 * length + 3 * self.devices.len() as u64 * length * length
     }
 
-    /// Sums over all fillings, for these weights of the offers.
+    /// Computes the partition sums over all packings for the given shape weights.
     pub fn solve(&self, weights: &[f64], params: SolverParams) -> Table {
         let length = self.steps + 1;
         let decay = (-self.step_milli(params) / params.temperature_milli).exp();
@@ -266,7 +261,7 @@ impl Grid {
         decay: f64,
     ) -> Vec<Vec<f64>> {
         let empty = powers(decay, self.steps + 1);
-        // What stays free costs its thousandths, so that sums stay near one whatever the device.
+        // Penalize unused milli-GPUs, which keeps the sums near 1 for any device.
         let mut sums: Vec<Vec<f64>> = (0..=DEVICE_PARTS)
             .map(|parts| {
                 let idle = (-(parts as f64) * PART_MILLI / temperature_milli).exp();
@@ -285,11 +280,11 @@ impl Grid {
         sums
     }
 
-    /// Adds to `supply` how often each offer is expected on so many empty nodes.
+    /// Adds to `supply` the expected count of each shape on `nodes` empty nodes.
     pub fn supply(&self, table: &Table, weights: &[f64], nodes: f64, supply: &mut [f64]) {
         let length = self.steps + 1;
         let devices = self.devices.len();
-        // Derivatives of the logarithm of the last sum by each of `whole`, and by each kind's sums.
+        // Gradients of the log partition function with respect to `whole` and to each kind's sums.
         let mut whole_grad = vec![vec![0.0_f64; length]; devices + 1];
         whole_grad[devices][length - 1] = 1.0;
         let mut device_grad = vec![vec![0.0_f64; length]; self.kinds.len()];
@@ -384,7 +379,7 @@ impl Grid {
             .collect()
     }
 
-    /// What a node of this frame is worth with so much free, in thousandths of a device.
+    /// Returns the value of the given free capacity, in milli-GPUs.
     pub fn value(
         &self,
         table: &mut Table,
@@ -460,13 +455,13 @@ impl Table {
         self.offset.push(offset + last.ln());
     }
 
-    /// What `whole[of]` was divided by over what `whole[by]` was.
+    /// Returns the normalization factor of `whole[of]` divided by that of `whole[by]`.
     fn ratio(&self, of: usize, by: usize) -> f64 {
         (self.offset[of] - self.offset[by]).exp()
     }
 }
 
-/// The sums for two lots of devices that share the CPU.
+/// Combines the sums of two device groups that share the node's CPU.
 fn convolve(left: &[f64], right: &[f64], decay: f64) -> Vec<f64> {
     let mut sums = vec![0.0_f64; left.len()];
     for (size, step) in differences(right, decay).into_iter().enumerate() {
@@ -479,7 +474,7 @@ fn convolve(left: &[f64], right: &[f64], decay: f64) -> Vec<f64> {
     sums
 }
 
-/// The sums of fillings that take exactly so many steps, from those that take so many or fewer.
+/// Converts cumulative sums (at most n CPU steps) to exact sums (exactly n steps).
 fn differences(sums: &[f64], decay: f64) -> Vec<f64> {
     let mut before = 0.0;
     sums.iter()
@@ -491,14 +486,13 @@ fn differences(sums: &[f64], decay: f64) -> Vec<f64> {
         .collect()
 }
 
-/// One, `decay`, its square and so on.
 fn powers(decay: f64, length: usize) -> Vec<f64> {
     std::iter::successors(Some(1.0), |power| Some(power * decay))
         .take(length)
         .collect()
 }
 
-/// `weight * flow(size) + weight^2 * flow(2 size) + ...` while it fits.
+/// Sums `weight^k * flow(k * size)` over all `k >= 1` with `k * size < length`.
 fn series(size: usize, weight: f64, length: usize, flow: impl Fn(usize) -> f64) -> f64 {
     let (mut shift, mut power, mut sum) = (size, weight, 0.0);
     while shift < length {
@@ -509,17 +503,16 @@ fn series(size: usize, weight: f64, length: usize, flow: impl Fn(usize) -> f64) 
     sum
 }
 
-/// One shape with how much of it comes and what it is worth to the node that takes it.
+/// A request shape with its expected demand and shadow price.
 #[derive(Debug, Clone)]
 pub(super) struct PricedShape {
     pub shape: Shape,
-    /// How many come until as much was asked for as the cluster has.
+    /// Expected number of requests when total demand equals cluster capacity.
     pub(super) demand: f64,
-    /// Its part of all that come.
+    /// This shape's fraction of all requests.
     pub(crate) frequency: f64,
-    /// What it is worth at most: the thousandths of devices that it fills.
+    /// Upper bound on the price. For GPU shapes, the requested milli-GPUs.
     pub(super) max_milli: f64,
-    /// What it is worth.
     pub(super) price_milli: f64,
 }
 
@@ -529,7 +522,7 @@ impl PricedShape {
         (net_milli / temperature_milli).exp() * self.frequency
     }
 
-    /// Thousandths as the tables count them.
+    /// Returns the shape's milli-GPUs, rounded up to the grid.
     fn shape_milli_on_grid(&self) -> f64 {
         let parts = (f64::from(self.shape.share_milli) / PART_MILLI).ceil();
         f64::from(self.shape.devices) * parts * PART_MILLI

@@ -1,4 +1,4 @@
-//! What placement keeps: capacity, exactness, completeness, and which node and device it chooses.
+//! Tests placement invariants and the choice of nodes and devices.
 
 use super::inventory::{FreeNode, Inventory};
 use super::mix::Mix;
@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// One device's share.
+/// Returns a shape that requests a fraction of one device.
 pub(super) fn share_of(share_milli: u32, cpu_milli: u64) -> Shape {
     Shape {
         devices: 1,
@@ -54,7 +54,7 @@ fn inventory_with_mix(nodes: &[Node], mix: &[(Shape, u64)]) -> Inventory {
     inventory
 }
 
-/// Where one member went.
+/// Places one rank and returns its node and devices.
 fn placed(inventory: &mut Inventory, shape: &Shape) -> Option<(String, Vec<String>)> {
     let rank = inventory.take(shape, 1)?.remove(0);
     let devices = rank.devices.iter().map(ToString::to_string).collect();
@@ -68,7 +68,7 @@ fn free_capacity(inventory: &Inventory, nodes: &[Node]) -> Vec<Option<FreeNode>>
         .collect()
 }
 
-/// Whether one node could take the shape now, by looking at its amounts one by one.
+/// Reference implementation of the fit check for one node.
 fn could_host(node: &Node, free: &FreeNode, shape: &Shape) -> bool {
     let devices = node.description.devices.iter().zip(&free.devices);
     let fitting = devices
@@ -134,7 +134,7 @@ fn cpu_only_request_prefers_spare_cpu_with_known_mix() {
 
 #[test]
 fn fractional_request_leaves_remainder_that_mix_can_fill() {
-    // Of 700 and 600 free, 300 leaves 400 or 300: the mix has 300s and nothing of 400 or 100.
+    // With 700 and 600 free, placing 300 leaves 400 or 300. The mix has only 300s, so 400 would strand 100.
     let nodes = [node("node-1", "2xA100-80G", 64_000)];
     let mut inventory = inventory_with_mix(&nodes, &[(share_of(300, 1_000), 10)]);
     let devices = |ids: &[u32]| RankPlacement {
@@ -225,7 +225,7 @@ fn inventory_tracks_added_changed_and_removed_nodes() {
 
 #[test]
 fn placement_is_independent_of_node_join_order() {
-    // Each comes just before the last, so that places between two run out again and again.
+    // Each node sorts just before the previous one, which repeatedly exhausts the gaps between sort keys.
     let mut names: Vec<String> = (0..100).map(|number| format!("node-{number:03}")).collect();
     names.rotate_left(1);
     names[..99].reverse();
@@ -361,7 +361,7 @@ fn places_requests_when_mix_values_overflow() {
         memory_mib,
         runtime: "process",
     };
-    // A thousandth of a core at a time.
+    // A request for one millicore.
     let tiny = whole(0, 1, 0);
     let mix = [
         (whole(2, 11_101, 0), 2),

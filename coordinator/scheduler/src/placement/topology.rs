@@ -1,11 +1,8 @@
-//! Which of a node's devices belong together, and which racks a gang goes to.
+//! Topology-aware selection of devices within a node, and of racks for a gang.
 //!
-//! A member's devices are taken behind one NVLink island where one has room for all, else behind one PCIe
-//! switch, else at one NUMA node; of several that have room the one with the least left over, so that
-//! whole ones stay whole. A gang goes to as few racks as hold it, or to as many as there are where it
-//! asks for that. Both are preferences: who fits starts.
-//!
-//! Deliberately lacks bandwidths: which level two devices share decides, not how fast a level is.
+//! A rank's devices preferably share an NVLink island, otherwise a PCIe switch, otherwise a NUMA node. The best-fitting
+//! group wins, which keeps empty groups intact. A gang uses as few racks as possible, or as many as possible if it
+//! requests spreading. Both are preferences and never block a run. Link bandwidth is not modelled.
 
 use super::class::{FreeDevice, Location};
 use coordinator_admission::NodeDescription;
@@ -13,15 +10,14 @@ use coordinator_core::runs::Run;
 use platform_spec::{NodeName, WHOLE_DEVICE_MILLI};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A gang's members, and where they would rather be.
+/// A gang's size and placement preferences.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gang<'a> {
-    /// How many, each on a node of its own.
+    /// Number of ranks, each on a distinct node.
     pub ranks: usize,
-    /// To as many racks as there are, instead of to as few.
+    /// Whether to use as many racks as possible instead of as few.
     pub spread: bool,
-    /// Nodes that hold its image or its files already: taken before others that are as good. Looked
-    /// at for a gang of one alone.
+    /// Nodes that have cached the run's image or files. They win ties, for single-node runs only.
     pub near: &'a [NodeName],
     /// For a replica: the node of each other replica of its release. Avoiding these nodes, and then
     /// their racks, comes before packing and before `near`.
@@ -29,7 +25,7 @@ pub struct Gang<'a> {
 }
 
 impl<'a> Gang<'a> {
-    /// The members of a run.
+    /// Returns the size and preferences of `run`.
     pub fn of(run: &Run, near: &'a [NodeName]) -> Self {
         Self {
             ranks: run.spec.nodes as usize,
@@ -51,8 +47,7 @@ impl From<usize> for Gang<'static> {
     }
 }
 
-/// How many things beyond one the devices of a shape would have to be spread over at the fastest level
-/// that is known. 0 where nothing is known.
+/// Returns how many groups beyond the first `wanted` devices must span at the fastest known level, or 0 if unknown.
 pub(super) fn extra_islands(
     free: &[(FreeDevice, Location)],
     fits: impl Fn(&FreeDevice) -> bool,
@@ -84,7 +79,7 @@ fn fastest_known<'a>(mut locations: impl Iterator<Item = &'a Location> + Clone) 
     (0..3).find(|level| locations.any(|location| location[*level].is_some()))
 }
 
-/// Renumbers what devices share by first appearance in the node's order.
+/// Returns each device's topology groups, renumbered in order of first appearance.
 pub(super) fn locations(description: &NodeDescription) -> Vec<Location> {
     let mut numbers: [BTreeMap<u32, u8>; 3] = Default::default();
     description
@@ -100,7 +95,7 @@ pub(super) fn locations(description: &NodeDescription) -> Vec<Location> {
         .collect()
 }
 
-/// Positions of devices in these states that belong together best; of equal ones the first on the node.
+/// Returns the indices of the best-connected devices that match `states`. Ties go to the lowest index.
 fn closest(devices: &[FreeDevice], locations: &[Location], states: &[FreeDevice]) -> Vec<usize> {
     let all: Vec<usize> = (0..devices.len()).collect();
     let Some(first_level) = fastest_known(locations.iter()) else {
@@ -122,7 +117,7 @@ fn closest(devices: &[FreeDevice], locations: &[Location], states: &[FreeDevice]
             return found;
         }
     }
-    // Nothing holds them all: the largest parts first, so that they stand on as few as can be.
+    // No group fits all devices. Take the largest groups first, to span as few as possible.
     let mut groups: BTreeMap<Option<u8>, Vec<usize>> = BTreeMap::new();
     for (position, location) in locations.iter().enumerate() {
         groups
@@ -135,8 +130,8 @@ fn closest(devices: &[FreeDevice], locations: &[Location], states: &[FreeDevice]
     find(devices, &groups.concat(), states)
 }
 
-/// [`closest`], but where those devices lie apart and others that fit do not, then the others: on a node
-/// of several models the tightest packing may be one of each.
+/// Like [`closest`], but prefers other fitting devices on one island if the result would span several. On a node with
+/// mixed models, best fit may otherwise pick one device of each.
 pub(super) fn on_fewest_islands(
     devices: &[FreeDevice],
     locations: &[Location],
@@ -150,8 +145,7 @@ pub(super) fn on_fewest_islands(
     on_one_island(devices, locations, fits, found.len()).unwrap_or(found)
 }
 
-/// Positions of so many devices that fit, all on one thing at the fastest level that is known: of several the
-/// one with the least left over. `None`: nothing has room for them all.
+/// Returns `wanted` devices from the best-fitting group at the fastest known level, if any group has enough.
 fn on_one_island(
     devices: &[FreeDevice],
     locations: &[Location],
@@ -171,7 +165,7 @@ fn on_one_island(
     Some(smallest)
 }
 
-/// Over how many things at the fastest level that is known these devices lie.
+/// Counts the groups that `devices` span at the fastest known level.
 fn islands(locations: &[Location], devices: &[usize]) -> usize {
     let Some(level) = fastest_known(locations.iter()) else {
         return 1;
@@ -180,13 +174,12 @@ fn islands(locations: &[Location], devices: &[usize]) -> usize {
     distinct.len()
 }
 
-/// Devices of a group that nobody holds any part of.
 fn count_unused(devices: &[FreeDevice], group: &[usize]) -> usize {
     let is_unused = |at: &&usize| devices[**at].share_milli == WHOLE_DEVICE_MILLI as i32;
     group.iter().filter(is_unused).count()
 }
 
-/// One position for each state, the first of `among` that is in it.
+/// Matches each state to the first unused device in `among` that has it.
 fn find(devices: &[FreeDevice], among: &[usize], states: &[FreeDevice]) -> Vec<usize> {
     let mut found: Vec<usize> = Vec::with_capacity(states.len());
     for state in states {
@@ -198,8 +191,7 @@ fn find(devices: &[FreeDevice], among: &[usize], states: &[FreeDevice]) -> Vec<u
     found
 }
 
-/// Which of the candidates, the best first and each in a rack, a gang takes. As many as it has members,
-/// if there are as many.
+/// Chooses up to `ranks` candidates by rack. `candidates` must be sorted best first.
 pub(super) fn across_racks<T: Copy>(
     candidates: &[(Option<u32>, T)],
     ranks: usize,
@@ -227,8 +219,8 @@ pub(super) fn across_racks<T: Copy>(
     }
     while chosen.len() < ranks && !racks.is_empty() {
         let missing = ranks - chosen.len();
-        // The smallest that holds all that is missing, else the largest: the fewest racks, and large
-        // ones kept for large gangs. Sorting is stable, so of equal ones the better stands first.
+        // Take the smallest rack that fits the remaining ranks, or else the largest. This minimizes racks and saves
+        // large ones for large gangs. Ties go to the rack with the better candidate.
         let fits = (0..racks.len())
             .filter(|rack| racks[*rack].len() >= missing)
             .min_by_key(|rack| racks[*rack].len());
@@ -265,7 +257,7 @@ mod tests {
         locations(&node)
     }
 
-    /// Two islands of four, each of two switches of two, at one NUMA node each.
+    /// Two NVLink islands of four devices. Each has two PCIe switches and its own NUMA node.
     fn two_islands() -> Vec<Location> {
         with_topology(&[
             [7, 70, 1],
@@ -281,7 +273,7 @@ mod tests {
 
     #[test]
     fn picks_closest_devices_from_best_fitting_island() {
-        // Free shares of the eight devices, how many whole ones are taken, and which.
+        // Free share of each device, devices requested, expected indices, description.
         type Row = ([i32; 8], usize, &'static [usize], &'static str);
         let table: &[Row] = &[
             ([1000; 8], 4, &[0, 1, 2, 3], "a whole island"),
@@ -319,7 +311,7 @@ mod tests {
 
     #[test]
     fn falls_back_to_one_numa_node_when_no_island_fits() {
-        // Islands of two, two of them at each NUMA node.
+        // Three islands of two devices. The last two share a NUMA node.
         let locations = with_topology(&[
             [1, 1, 1],
             [1, 1, 1],

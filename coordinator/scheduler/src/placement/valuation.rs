@@ -1,29 +1,26 @@
-//! Which devices of a node to take, and the loss of taking them there.
+//! Chooses devices within a node and computes the resulting loss of node value.
 
 use super::class::{Catalogue, FreeDevice, KindId, NodeState, signed};
 use super::filling::MixValues;
 use super::shape::Shape;
 use platform_spec::WHOLE_DEVICE_MILLI;
 
-/// Losses are compared in steps of so many thousandths of a device. Exact ones would chase noise from
-/// node to node, where equal ones keep to nodes already begun (Weng et al., USENIX ATC 2023, round
-/// theirs too).
+/// Granularity of losses, in milli-GPUs. Exact values would scatter runs because of noise, whereas ties favour partly
+/// used nodes. Weng et al. (USENIX ATC 2023) also round their scores.
 const LOSS_STEP_MILLI: i64 = 5;
 
-/// Who says what a node is worth.
+/// The strategy for scoring nodes.
 pub enum Valuation {
-    /// Without a mix: the node with the least share left free afterwards, so that large requests find
-    /// whole nodes later.
+    /// Prefers the node with the least GPU capacity left afterwards, which saves empty nodes for large requests.
     BestFit,
-    /// What a known mix would still fill there.
+    /// Values a node by how much of a known workload mix still fits it.
     MixAware(Box<MixValues>),
 }
 
-/// What a shape needs of each kind of device: memory, or `None` when it will never do.
+/// MiB that a shape needs on each device kind, or `None` for unsuitable kinds.
 pub(super) type MemoryNeeds = [Option<i64>];
 
 impl Valuation {
-    /// What a node in this state is worth.
     pub(super) fn value(&mut self, catalogue: &Catalogue, state: &NodeState) -> i64 {
         match self {
             Self::BestFit => 0,
@@ -31,8 +28,7 @@ impl Valuation {
         }
     }
 
-    /// The least loss at which a node in this state takes the shape, and of which devices. `None`:
-    /// it does not fit.
+    /// Returns the minimum loss of placing `shape` on the node and the devices to use, or `None` if it does not fit.
     pub(super) fn assess(
         &mut self,
         catalogue: &Catalogue,
@@ -59,7 +55,7 @@ impl Valuation {
             if fitting.len() < wanted {
                 return None;
             }
-            // The fullest first. Kinds by name: their numbers tell what the inventory saw first.
+            // Sort fullest first. Compare kinds by name, because their IDs depend on insertion order.
             fitting.sort_by(|one, other| {
                 let kind = |device: &FreeDevice| &catalogue.kinds[usize::from(device.kind)];
                 one.share_milli
@@ -88,7 +84,7 @@ impl Valuation {
                     take(&mut after, taken, shape, needs);
                     let rest =
                         values.value_of(catalogue, state.layout, cpu_milli, memory_mib, &after);
-                    // Demand that no node could fill makes both as large as can be.
+                    // Both values can saturate for extreme mixes.
                     value.saturating_sub(rest)
                 };
                 let (loss, taken) = if wanted == 1 {
@@ -107,7 +103,7 @@ impl Valuation {
     }
 }
 
-/// Whether the device has room for its part of the shape, and for what stays free of it.
+/// Returns whether the device has enough free share and memory, including the driver's reserve.
 pub(super) fn can_take(device: &FreeDevice, shape: &Shape, needs: &MemoryNeeds) -> bool {
     required_mib(needs, device.kind).is_some_and(|need_mib| {
         let reserve_mib = signed(shape.gpu_memory_reserve_mib);
@@ -116,14 +112,13 @@ pub(super) fn can_take(device: &FreeDevice, shape: &Shape, needs: &MemoryNeeds) 
     })
 }
 
-/// Memory needed of a device of this kind.
 pub(super) fn required_mib(needs: &MemoryNeeds, kind: KindId) -> Option<i64> {
     needs.get(usize::from(kind)).copied().flatten()
 }
 
 fn remaining(free: i64, requested: u64) -> Option<i64> {
     let requested = i64::try_from(requested).ok()?;
-    // A node that holds more than it now has takes nothing more, not even nothing.
+    // An overcommitted node rejects even a request for zero.
     (free >= requested).then(|| free - requested)
 }
 

@@ -1,4 +1,4 @@
-//! Sums of devices by tenant: what the claims of a plan will hold, and what they take.
+//! Per-tenant totals of the GPUs that a plan's preemptors gain and its victims lose.
 
 use coordinator_admission::quotas::{QuotaDimension, tenant_and_ancestors};
 use coordinator_core::runs::Run;
@@ -6,8 +6,7 @@ use coordinator_core::state::State;
 use platform_spec::TenantName;
 use std::collections::BTreeMap;
 
-/// Thousandths of devices by tenant, those above included: over all models, and of each where that is
-/// counted.
+/// Milli-GPUs per tenant subtree, in total and for each device model with a quota.
 #[derive(Clone, Default)]
 pub struct TenantTotals {
     all: BTreeMap<TenantName, u64>,
@@ -26,7 +25,7 @@ impl TenantTotals {
             .unwrap_or(0)
     }
 
-    /// Counts an amount for a tenant and all above it, and how much of it is of which model.
+    /// Adds `milli` and its per-model breakdown to a tenant and its ancestors.
     pub fn add<'m>(
         &mut self,
         state: &State,
@@ -45,7 +44,7 @@ impl TenantTotals {
         }
     }
 
-    /// Counts what a run holds, or takes that back.
+    /// Adds a victim's devices to the totals, or subtracts them if `is_added` is false.
     pub fn count_victim(&mut self, state: &State, run: &Run, is_added: bool) {
         let is_by_model = run
             .last_pool()
@@ -75,14 +74,14 @@ impl TenantTotals {
     }
 }
 
-/// Models and thousandths of the devices that a run holds.
+/// Returns the model and share of each device that the run holds.
 fn held(run: &Run) -> impl Iterator<Item = (&str, u64)> {
     run.live_ranks()
         .flat_map(|rank| &rank.devices)
         .map(|grant| (grant.model.as_str(), u64::from(grant.share_milli)))
 }
 
-/// Whether a run holds a device of this model.
+/// Returns whether the run holds a device of this model.
 pub fn holds_model(run: &Run, model: &str) -> bool {
     held(run).any(|(held, _)| held == model)
 }

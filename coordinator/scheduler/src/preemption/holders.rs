@@ -1,4 +1,4 @@
-//! What is held or promised in a pool, shared by all preemptors of one plan.
+//! Pool state shared by all preemptors of one plan.
 
 use super::amounts::TenantTotals;
 use super::occupancy::Occupancy;
@@ -12,37 +12,35 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Who holds what of a pool, and what is claimed of it so far.
+/// A pool's current allocations and the preemptions planned so far.
 pub(super) struct PreemptionContext<'a> {
-    /// Brought up to date by the first claim that has anybody to take from.
+    /// Refreshed lazily, by the first search that has potential victims.
     pub(super) occupancy: RefCell<Occupancy>,
-    /// Tenants with runs that may be stopped, and that may hold more than is guaranteed to them.
+    /// Tenants that have preemptible runs and may be over quota.
     pub(crate) borrowers: Vec<&'a TenantName>,
-    /// What will be used once those who are stopping have gone.
+    /// Usage that preemptors will add once their victims have exited.
     pub(super) promised: TenantTotals,
-    /// What the plan lets be given back.
+    /// Usage freed by the plan's victims.
     pub(super) freed: TenantTotals,
     pub(super) nodes_taken: BTreeSet<NodeName>,
-    /// Nodes with devices that are kept, and for which run.
+    /// The run that each reserved node is reserved for.
     pub(super) reserved: BTreeMap<&'a NodeName, RunId>,
-    /// Runs that give way to claims before.
+    /// Victims already chosen in this plan.
     pub(super) stopped: BTreeSet<RunId>,
-    /// What those will have of each node who await others' end.
+    /// Ranks nominated to each node.
     pub(super) nominated: BTreeMap<&'a NodeName, Vec<NominatedRank<'a>>>,
-    /// Who has most of what is lent, once nobody has anything to claim by guarantee or priority: only then
-    /// is anybody stopped for the sake of sharing.
+    /// The largest borrowers. Set only in the fair-share round, which runs if quota and priority preempted nothing.
     pub(super) fair_share: Option<MaxBorrowed<'a>>,
-    /// Claims to a part of it that ended in vain.
+    /// Number of fair-share searches that found no victims.
     pub(super) failed_searches: usize,
 }
 
-/// A run that awaits others' end, and one member of it as it will be then.
 type NominatedRank<'a> = (&'a Run, &'a RankDemand, &'a RankPlacement);
 
 impl<'a> PreemptionContext<'a> {
     pub(super) fn of(state: &'a State, pool: &PoolName, occupancy: Occupancy) -> Self {
         let tenants = state.tenants();
-        // Most tenants are teams within their quota, from which no other tenant takes anything.
+        // Fast path: most tenants are leaves within quota, which other tenants cannot preempt.
         let is_within_quota = |tenant: &TenantName| {
             let quota = quotas::quota_of(tenants, tenant, pool);
             quota.is_some_and(|quota| state.used_milli(tenant, pool) <= quota.quota_milli)
@@ -67,13 +65,13 @@ impl<'a> PreemptionContext<'a> {
         }
     }
 
-    /// Whether a node is neither taken by a claim before nor kept for another run.
+    /// Returns whether the node is neither taken by an earlier preemptor nor reserved for another run.
     pub(super) fn is_open_to(&self, run: &Run, node: &NodeName) -> bool {
         let owner = self.reserved.get(node);
         !self.nodes_taken.contains(node) && owner.is_none_or(|owner| *owner == run.id)
     }
 
-    /// A node as it is for who claims now: with what is awaited there by others.
+    /// Returns the node with its nominated ranks counted as allocated.
     pub(crate) fn with_nominations<'n>(&self, node: &'n Node) -> Cow<'n, Node> {
         let Some(nominated) = self.nominated.get(&node.description.name) else {
             return Cow::Borrowed(node);

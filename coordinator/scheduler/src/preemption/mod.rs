@@ -1,8 +1,8 @@
-//! Which runs give way to those that may take from them, and never one that does not make room.
+//! Selects preemption victims. A run is preempted only if that helps a waiting run start.
 //!
-//! The runs that a pass refused claim in turn: first what a guarantee or a priority owes them, and only if nobody is owed
-//! anything their share of what is lent and of time. For each claim [`shortlist`] names the nodes that might do, and
-//! [`victims`] chooses among them. What claims together would take from a tenant is counted over all of them.
+//! Blocked runs are tried in order, first for quota and priority. Only if that preempts nothing are they tried for fair
+//! share and time slices. [`shortlist`] finds candidate nodes, and [`victims`] chooses among them. A tenant's losses
+//! are summed over all preemptors of the plan.
 
 mod amounts;
 mod holders;

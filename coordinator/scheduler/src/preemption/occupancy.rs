@@ -1,7 +1,7 @@
-//! Who may be stopped on each node of a pool, as plain numbers that are kept between plans.
+//! A compact table of the preemptible runs on each node, cached between plans.
 //!
-//! Most claims on a busy pool find nobody who has to give way. This table tells so without a lookup in the state, and
-//! names the few nodes that are worth an exact look.
+//! Most searches in a busy pool find no victims. The table detects this without state lookups, and narrows the other
+//! searches to the few nodes worth an exact check.
 
 use coordinator_core::nodes::Node;
 use coordinator_core::queues::LevelSchedule;
@@ -10,35 +10,35 @@ use coordinator_core::state::State;
 use platform_spec::{NodeName, PoolName, RunId, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The table of one pool. It follows the state when it is asked to.
+/// The preemptible runs of one pool, refreshed on demand.
 #[derive(Default)]
 pub struct Occupancy {
-    /// Log index of the state that it shows; absent: nothing was read yet.
+    /// Log index of the last refresh, if any.
     index: Option<u64>,
     rows: Vec<NodeRow>,
     row_of: BTreeMap<NodeName, usize>,
     tenant_index: BTreeMap<TenantName, usize>,
-    /// By a tenant's number, the rows on which it has runs that may be stopped.
+    /// For each tenant index, the rows in which the tenant has preemptible runs.
     rows_of_tenant: Vec<BTreeSet<usize>>,
 }
 
-/// One node.
+/// The available and preemptible capacity of one node.
 pub struct NodeRow {
     pub node: NodeName,
-    /// Thousandths of devices that are idle, or held by runs which are stopping.
+    /// Milli-GPUs that are idle or held by stopping runs.
     pub available_milli: u64,
     pub occupants: Vec<Occupant>,
 }
 
-/// A run that may be stopped, on one node.
+/// A preemptible run on one node.
 pub struct Occupant {
     pub run: RunId,
-    /// Its tenant's [`Occupancy::number_of`].
+    /// The tenant's [`Occupancy::tenant_index`].
     pub tenant: usize,
     pub priority: i32,
-    /// Thousandths of devices that it holds on this node.
+    /// Milli-GPUs held on this node.
     pub local_milli: u64,
-    /// The same on all nodes.
+    /// Milli-GPUs held across all nodes.
     pub held_milli: u64,
     pub progression: LevelSchedule,
 }
@@ -52,7 +52,7 @@ impl Occupancy {
             }
             return;
         };
-        // A gang whose member has ended holds less, which its other nodes have to know too.
+        // When one rank exits, its gang's total changes, so also reload the gang's other nodes.
         let mut gangs = BTreeSet::new();
         let mut changed = BTreeSet::new();
         for node in state.nodes_changed_after(index) {
@@ -132,17 +132,17 @@ impl Occupancy {
         })
     }
 
-    /// The number of a tenant that has had a run here.
+    /// Returns the tenant's index, or `None` if it has never had a preemptible run in this pool.
     pub fn tenant_index(&self, tenant: &TenantName) -> Option<usize> {
         self.tenant_index.get(tenant).copied()
     }
 
-    /// How many tenants have a number.
+    /// Returns the number of indexed tenants.
     pub fn tenant_count(&self) -> usize {
         self.rows_of_tenant.len()
     }
 
-    /// The rows of these nodes and those with runs of these tenants, each once.
+    /// Returns the rows of `nodes` and the rows with runs of `tenants`, without duplicates.
     pub fn rows<'n>(
         &self,
         nodes: impl Iterator<Item = &'n NodeName>,

@@ -12,12 +12,10 @@ use coordinator_core::state::State;
 use platform_spec::{PoolName, RunId, TenantName};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Claims looked at in one plan. Each may look at every node of the pool; the next plan, after these
-/// have been applied, looks at the next.
+/// Maximum preemptors tried per round. Each may scan the entire pool, so the rest wait for the next plan.
 const MAX_PREEMPTORS: usize = 32;
 
-/// Proposes who gives way to the runs that were refused, in their order. What is kept for a guaranteed run
-/// is no room for another's claim, nor is what those will have who await others' end.
+/// Proposes victims for the blocked runs, in order. Nominated capacity and guaranteed reservations are off limits.
 ///
 /// Returns whether any run is preempted for a quota or a priority, as opposed to fair share or a time slice.
 pub fn propose<'a>(
@@ -36,7 +34,7 @@ pub fn propose<'a>(
         let Some(run) = state.runs().get(id) else {
             continue;
         };
-        // Nobody knows yet on which of the models that it accepts it will be.
+        // The device model is not final yet, so count the run against every model that it accepts.
         let requested = run.spec.gpu_milli();
         let open = state
             .tenants()
@@ -70,7 +68,7 @@ pub fn propose<'a>(
     has_reclaimed
 }
 
-/// Each run that was refused claims in turn; whether anybody gives way.
+/// Searches for victims for each blocked run in order. Returns whether any were found.
 fn run_round<'a>(
     state: &'a State,
     pool: &'a PoolName,
@@ -80,15 +78,14 @@ fn run_round<'a>(
     plan: &mut Plan,
 ) -> bool {
     let before = plan.preemptions.len();
-    // The first of each line, then the second of each: an owner of many equal runs has all that it is
-    // owed back at once, and not one by one as each gets its devices.
+    // Round-robin over the queues, so that a tenant with many identical runs reclaims its quota in one plan.
     let mut queues: VecDeque<_> = blocked
         .iter()
         .take(MAX_PREEMPTORS)
         .filter_map(|id| state.runs().get(id))
         .map(|run| {
             let queue = state.queues().same_shape_from(run);
-            // Others are leaving already, and it waits for them.
+            // Skip runs that are already waiting for their victims to exit.
             queue.filter(|id| !nominated.contains_key(id))
         })
         .collect();
@@ -101,7 +98,7 @@ fn run_round<'a>(
         };
         let variants = state.demand_variants(&run.spec);
         let search_for = |demand| VictimSearch::new((state, pool), run, demand, context, now_us);
-        // Where quota is stated by model, on the first model on which others make room.
+        // With per-model quotas, use the first device model for which victims are found.
         let mut tried_fair_share = false;
         let found = variants.iter().find_map(|demand| {
             let mut search = search_for(demand);
@@ -113,11 +110,11 @@ fn run_round<'a>(
             let (victims, nodes) = victims.filter(|(victims, _)| !victims.is_empty())?;
             Some((victims, nodes, search.freed, demand))
         });
-        // What gives way to those before it may be enough for another of its models.
+        // Earlier preemptions may already free enough capacity on another acceptable model.
         let has_room = |demand| search_for(demand).has_room();
         let found = found.filter(|_| variants.len() == 1 || !variants.iter().any(has_room));
         let Some((victims, nodes, freed, demand)) = found else {
-            // Nor would it make room for its equals.
+            // Drop the queue, because the search would also fail for its identical runs.
             context.failed_searches += usize::from(tried_fair_share);
             continue;
         };

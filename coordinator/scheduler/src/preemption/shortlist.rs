@@ -1,7 +1,7 @@
-//! The nodes on which a claim might find room, each with the least that this could cost.
+//! Finds candidate nodes for a preemption, each with a lower bound on its cost.
 //!
-//! It counts thousandths of devices alone and errs towards yes. Memory, models, CPU and each victim's exact right are
-//! checked afterwards, on the cheapest nodes first.
+//! The filter counts only milli-GPUs and allows false positives. Memory, device models, CPU and the right to preempt
+//! each victim are checked afterwards, cheapest node first.
 
 use super::occupancy::{NodeRow, Occupancy, Occupant};
 use crate::plan::keep_earliest;
@@ -10,24 +10,25 @@ use coordinator_core::queues::{AgeBound, LAST_LEVEL, LevelSchedule};
 use coordinator_core::state::State;
 use platform_spec::NodeName;
 
-/// What stopping a run costs. Runs of a lower rank give way first, then those that lose less work.
+/// The cost of preempting a run, compared by tier and then by lost work.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Loss {
     pub tier: u32,
-    /// In thousandths of devices times microseconds.
+    /// Unsaved work, in milli-GPU-microseconds.
     pub work: u128,
 }
 
-/// What a pool's order says about live runs at one moment.
+/// Orders potential victims by the pool's scheduling policy at one point in time.
 #[derive(Debug, Clone, Copy)]
 pub struct VictimOrder {
-    /// Present where the pool takes those first that have had the least.
+    /// Set if the pool schedules by least attained service.
     pub age_bound: Option<AgeBound>,
     pub now_us: u64,
 }
 
 impl VictimOrder {
-    /// Where time is shared the latest level gives way first. Elsewhere all runs rank alike.
+    /// Returns the run's tier; lower is preempted first. It is 0 except in time-sharing pools, where it falls with
+    /// level.
     pub fn tier(self, run: &LevelSchedule) -> u32 {
         self.age_bound
             .map_or(0, |bound| LAST_LEVEL - run.level(self.now_us, bound))
@@ -38,19 +39,19 @@ impl VictimOrder {
     }
 }
 
-/// Which runs of one tenant a claim may take.
+/// Which of a tenant's runs a preemptor may preempt.
 #[derive(Debug, Clone, Copy)]
 pub enum VictimRule {
-    /// Its own tenant's: those of a lower priority, and those of its priority that are past `level`.
+    /// The preemptor's own tenant: runs of lower priority, and runs of equal priority that are past `level`.
     Own { priority: i32, level: Option<u32> },
-    /// Any, until the tenant borrows no more.
+    /// Any run, until the tenant stops borrowing.
     Reclaim { borrowed_milli: u64 },
-    /// What the tenant has above its part. With a `level`, none of an earlier level, and whatever it borrows of a later.
+    /// Usage above the fair share. With `level`, earlier levels are exempt and later ones may lose all borrowed GPUs.
     FairShare { spare: Surplus, level: Option<u32> },
 }
 
 impl VictimRule {
-    /// From when they cover a run; `None`: never.
+    /// Returns when a run becomes eligible for preemption, or `None` if it never does.
     fn since_us(self, occupant: &Occupant, order: VictimOrder) -> Option<u64> {
         let reaches = |level: u32| order.reaches_us(&occupant.progression, level);
         let held = Some(occupant.held_milli);
@@ -67,11 +68,11 @@ impl VictimRule {
         }
     }
 
-    /// The most that they let a claim take, where the largest run holds so much.
+    /// Returns the maximum milli-GPUs that may be preempted, given the size of the largest run.
     fn max_milli(self, largest_milli: u64) -> u64 {
         match self {
             Self::Own { .. } => u64::MAX,
-            // The last run that is taken may be borrowed in part only.
+            // The last victim may be only partly borrowed.
             Self::Reclaim { borrowed_milli } => borrowed_milli.saturating_add(largest_milli),
             Self::FairShare { spare, level: None } => spare.above_share_milli.unwrap_or(0),
             Self::FairShare { spare, .. } => spare.borrowed_milli.unwrap_or(0),
@@ -79,23 +80,23 @@ impl VictimRule {
     }
 }
 
-/// One claim's search of the table.
+/// One preemptor's search of the occupancy table.
 pub struct NodeSearch<'a> {
     pub state: &'a State,
     pub order: VictimOrder,
-    /// By the number of a tenant.
+    /// Preemption rule for each tenant index.
     pub rules: Vec<Option<VictimRule>>,
-    /// Thousandths of devices that one member asks for.
+    /// Milli-GPUs that one rank requests.
     pub needed_milli: u64,
-    /// The first moment at which time alone may change the result.
+    /// Earliest time at which the result may change without a state change.
     pub replan_at_us: Option<u64>,
 }
 
-/// A node, with the least loss and the fewest victims by which it could hold a member.
+/// Lower bounds on the loss and the victim count needed to fit a rank, and the node.
 pub type ShortlistEntry<'a> = (Loss, usize, &'a NodeName);
 
 impl NodeSearch<'_> {
-    /// Looks at these nodes, and at all with runs of the tenants that it has terms for.
+    /// Evaluates `nodes` and every node with runs of a tenant that has a rule.
     pub fn shortlist<'o, 'n>(
         &mut self,
         occupancy: &'o Occupancy,
@@ -142,7 +143,7 @@ impl NodeSearch<'_> {
             .then(|| (self.min_loss(eligible, missing_milli), 1, &row.node))
     }
 
-    /// How much of these runs the terms let it take together.
+    /// Returns the total milli-GPUs of these runs that the rules allow preempting.
     fn allowed_milli(&self, eligible: &mut [&Occupant]) -> u64 {
         eligible.sort_unstable_by_key(|occupant| occupant.tenant);
         let of_tenant = |runs: &[&Occupant]| {
@@ -154,7 +155,7 @@ impl NodeSearch<'_> {
         tenants.filter_map(of_tenant).sum()
     }
 
-    /// No runs among these that free so much lose less.
+    /// Returns a lower bound on the loss of freeing `missing_milli` from these runs.
     fn min_loss(&self, eligible: &mut [&Occupant], missing_milli: u64) -> Loss {
         let tier_of = |occupant: &Occupant| self.order.tier(&occupant.progression);
         eligible.sort_unstable_by_key(|occupant| tier_of(occupant));
@@ -172,10 +173,10 @@ impl NodeSearch<'_> {
     }
 }
 
-/// The runs of a node that may be taken later and not yet.
+/// The runs on a node that will become preemptible later.
 #[derive(Default)]
 struct FutureVictims {
-    /// When the first and the last of them may be.
+    /// When the first and the last of the runs become preemptible.
     span_us: Option<(u64, u64)>,
     milli: u64,
     smallest_milli: u64,
@@ -193,7 +194,7 @@ impl FutureVictims {
         self.milli += milli;
     }
 
-    /// A moment before which they do not free so much; `None`: they never do.
+    /// Returns a lower bound on when the runs can free `missing_milli`, or `None` if they never can.
     fn frees_us(&self, missing_milli: u64) -> Option<u64> {
         let (first_us, last_us) = self.span_us.filter(|_| self.milli >= missing_milli)?;
         let needs_all = self.milli - self.smallest_milli < missing_milli;

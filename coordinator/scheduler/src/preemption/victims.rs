@@ -1,5 +1,4 @@
-//! The victims of one claim: the cheapest runs whose end makes room, each checked as `apply` will check it, after those
-//! before it.
+//! Selects the cheapest victims that let one run start, validating them in order exactly as `apply` will.
 
 use super::amounts::{TenantTotals, holds_model};
 use super::holders::PreemptionContext;
@@ -16,18 +15,16 @@ use platform_spec::{NodeName, PoolName, RankDemand, RunId, TenantName, WHOLE_DEV
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-/// Claims to a part of what is lent that may end in vain in one plan, for each has looked at many nodes.
-/// Those after them have their part as runs end, in their turn.
+/// Maximum failed fair-share searches per plan, as each scans many nodes. Later runs get their share as others end.
 const MAX_FAILED_SEARCHES: usize = 4;
 
-/// A run that may give way, with what that costs.
 type Victim = (Loss, RunId);
 
-/// What one node would have to lose to hold one member: the loss in all, how many runs, the node and the runs. Until the
-/// runs are known, the first two are lower bounds.
+/// The cost of fitting one rank on a node: total loss, victim count, node and victims. Until the victims are known, the
+/// first two are lower bounds.
 type NodeOption<'a> = (Loss, usize, &'a NodeName, Option<Vec<Victim>>);
 
-/// A waiting run, tried as one demand.
+/// A victim search for one demand variant of a waiting run.
 pub struct VictimSearch<'a> {
     state: &'a State,
     pool: &'a PoolName,
@@ -35,13 +32,13 @@ pub struct VictimSearch<'a> {
     demand: &'a RankDemand,
     context: &'a PreemptionContext<'a>,
     order: VictimOrder,
-    /// Tenants that had something to give before this claim took any.
+    /// Rules for the tenants that could be preempted when the search began.
     rules: BTreeMap<&'a TenantName, VictimRule>,
-    /// What the plan lets be given back, with the victims of this claim.
+    /// Usage freed by the plan's victims, including those of this search.
     pub freed: TenantTotals,
-    /// Whether it looked for a part of what is lent.
+    /// Whether the search considered fair-share preemption.
     pub seeks_fair_share: bool,
-    /// When a run may be stopped for it that may not be yet.
+    /// Earliest time at which a currently exempt run becomes preemptible.
     pub replan_at_us: Option<u64>,
 }
 
@@ -70,8 +67,7 @@ impl<'a> VictimSearch<'a> {
         }
     }
 
-    /// Runs whose end makes room for every member, in the order in which they may be stopped, and the
-    /// nodes where it will be; `None`: no runs do.
+    /// Returns the victims in a valid preemption order and the target nodes, or `None` if not all ranks can fit.
     pub fn victims(&mut self) -> Option<(Vec<RunId>, BTreeSet<NodeName>)> {
         self.seeks_fair_share = self.is_below_fair_share();
         self.rules = self.rules();
@@ -96,7 +92,8 @@ impl<'a> VictimSearch<'a> {
                     nodes.insert(name.clone());
                     continue;
                 };
-                // Those chosen meanwhile have taken what its tenant had to give: ask the node again.
+                // Victims chosen since have used up this tenant's preemptible share. Roll back and re-evaluate the
+                // node.
                 self.freed = before.0;
                 chosen.truncate(before.1);
                 banned.insert((name, rejected));
@@ -111,12 +108,12 @@ impl<'a> VictimSearch<'a> {
         Some((chosen.into_iter().map(|(_, run)| run).collect(), nodes))
     }
 
-    /// Whether it will start without anybody else's end.
+    /// Returns whether the run can start without further preemption.
     pub fn has_room(&self) -> bool {
         self.passes_quotas(&[]) && self.fitting_nodes(&[]).len() >= self.run.spec.nodes as usize
     }
 
-    /// Whether its tenant may have less of what is lent than another.
+    /// Returns whether the run's tenant may have less than its fair share of borrowed capacity.
     fn is_below_fair_share(&self) -> bool {
         let Some(shared) = &self.context.fair_share else {
             return false;
@@ -128,7 +125,7 @@ impl<'a> VictimSearch<'a> {
             && shared.may_have_surplus(self.state.tenants(), self.pool, tenant, requested, used)
     }
 
-    /// Tenants of which it may take runs: for most that wait, a look finds nobody.
+    /// Returns a rule for each tenant whose runs may be preempted. Empty for most waiting runs.
     fn rules(&self) -> BTreeMap<&'a TenantName, VictimRule> {
         let (state, own) = (self.state, &self.run.tenant);
         let shares_time = self.context.fair_share.is_some() && self.order.age_bound.is_some();
@@ -149,11 +146,11 @@ impl<'a> VictimSearch<'a> {
             self.context.promised.on(dimension, name)
         };
         for tenant in self.context.borrowers.iter().filter(|name| **name != own) {
-            // Of some of its runs it may; which, is asked of each.
+            // This is a tenant-level filter. Each run is checked individually later.
             let any = (*tenant, true);
             let spare = || state.spare_for(self.run, self.demand, any, freed, promised);
             if may_reclaim && state.can_reclaim_with(self.run, self.demand, any, freed, promised) {
-                // With lines by model, one meter does not bound what another owes.
+                // With per-model quotas, borrowing in one dimension does not bound what can be reclaimed in another.
                 let known = self.demand.only_model.is_none().then(spare);
                 let borrowed_milli = known.and_then(|spare| spare.borrowed_milli);
                 let borrowed_milli = borrowed_milli.unwrap_or(u64::MAX);
@@ -183,7 +180,7 @@ impl<'a> VictimSearch<'a> {
             .then_some(VictimRule::Own { priority, level })
     }
 
-    /// Whoever has no more of its own to come has nothing to take back.
+    /// Returns `false` if the run would put a leaf tenant over its quota, which rules out reclaiming.
     fn may_reclaim(&self) -> bool {
         let (own, tenants) = (&self.run.tenant, self.state.tenants());
         let wanted_milli = self
@@ -196,7 +193,7 @@ impl<'a> VictimSearch<'a> {
             || tenants.children(Some(own)).next().is_some()
     }
 
-    /// The nodes that are worth a look, the cheapest first.
+    /// Returns the candidate nodes, cheapest first.
     fn shortlist(&mut self) -> BinaryHeap<Reverse<NodeOption<'a>>> {
         let mut occupancy = self.context.occupancy.borrow_mut();
         occupancy.refresh(self.state, self.pool);
@@ -222,7 +219,7 @@ impl<'a> VictimSearch<'a> {
         listed.into_iter().filter_map(to_option).collect()
     }
 
-    /// The cheapest runs of a node without which one member fits there; none: it fits without.
+    /// Finds the cheapest victims that let one rank fit `node`. The list is empty if the rank already fits.
     fn evaluate_node(
         &mut self,
         node: &'a Node,
@@ -279,7 +276,7 @@ impl<'a> VictimSearch<'a> {
         node.members.iter().filter_map(|key| runs.get(&key.run))
     }
 
-    /// Whether a run is among these victims, or leaves anyway.
+    /// Returns whether the run is in `victims` or is already stopping without a preemptor.
     fn is_gone(&self, run: &Run, victims: &[Victim]) -> bool {
         victims.iter().any(|(_, id)| *id == run.id) || self.state.is_stopping_without_preemptor(run)
     }
@@ -292,7 +289,7 @@ impl<'a> VictimSearch<'a> {
         (loss, run.id)
     }
 
-    /// Whether a run may be stopped for this one: by its right, and as it has run long enough.
+    /// Returns whether `victim` may be preempted for this run and has passed its minimum run time.
     fn is_candidate(&mut self, victim: &Run) -> bool {
         if !self.rules.contains_key(&victim.tenant)
             || self.context.stopped.contains(&victim.id)
@@ -324,7 +321,7 @@ impl<'a> VictimSearch<'a> {
         }
     }
 
-    /// Chooses a run if it may still be taken after those before it.
+    /// Adds `victim` to `chosen` if it is still preemptible after the earlier choices.
     fn choose(&mut self, victim: Victim, chosen: &mut Vec<Victim>) -> bool {
         if chosen.contains(&victim) {
             return true;
@@ -340,8 +337,7 @@ impl<'a> VictimSearch<'a> {
         true
     }
 
-    /// Room is not all: with what is given back it must also lie below every ceiling, and not borrow
-    /// what is not lent. Where it meets a ceiling others below that give way too, the cheapest first.
+    /// Adds victims, cheapest first, until the run exceeds no tenant limit. Returns whether quotas then allow it.
     fn satisfy_quotas(&mut self, chosen: &mut Vec<Victim>) -> bool {
         let mut others: Option<Vec<Victim>> = None;
         while let Some((model, tenant)) = self.over_limit() {
@@ -368,7 +364,7 @@ impl<'a> VictimSearch<'a> {
             })
     }
 
-    /// Who may be stopped below a tenant and is not chosen yet, the cheapest last.
+    /// Returns the unchosen preemptible runs in a tenant's subtree, cheapest last.
     fn candidates_below(
         &mut self,
         tenant: &TenantName,
@@ -398,8 +394,8 @@ impl<'a> VictimSearch<'a> {
         candidates
     }
 
-    /// A run that spans nodes makes room on several, and one that is stopped for a ceiling makes room
-    /// too: leaves out, dearest first, whoever is not needed once all of that is counted.
+    /// Drops unnecessary victims, most expensive first. They arise because a gang frees several nodes, and because
+    /// victims chosen for a tenant limit also free capacity.
     fn prune_victims(&mut self, chosen: &mut Vec<Victim>, nodes: &mut BTreeSet<NodeName>) {
         let ranks = self.run.spec.nodes as usize;
         let mut costliest_first = chosen.clone();
@@ -423,7 +419,7 @@ impl<'a> VictimSearch<'a> {
         }
     }
 
-    /// The nodes that hold a member once these have gone.
+    /// Returns the nodes that fit one rank once `victims` have exited.
     fn fitting_nodes(&self, victims: &[Victim]) -> Vec<&'a NodeName> {
         let runs = victims
             .iter()
@@ -441,7 +437,7 @@ impl<'a> VictimSearch<'a> {
         names.into_iter().filter(fits_rank).collect()
     }
 
-    /// What a tenant will hold once all who stop have gone and those they stop for have started.
+    /// Returns a tenant's usage once all stopping runs have exited and their preemptors have started.
     fn used_after(&self, dimension: QuotaDimension<'_>, name: &TenantName) -> u64 {
         self.state
             .used_on(name, dimension)
@@ -450,7 +446,7 @@ impl<'a> VictimSearch<'a> {
             .saturating_add(self.context.promised.on(dimension, name))
     }
 
-    /// Where this run would stand then.
+    /// Returns the run's quota status after the planned preemptions.
     fn quota_status(&self, dimension: QuotaDimension<'_>) -> QuotaStatus {
         quotas::quota_status(
             self.state.tenants(),
@@ -461,7 +457,7 @@ impl<'a> VictimSearch<'a> {
         )
     }
 
-    /// The first ceiling that it would meet then: of which model, and whose.
+    /// Returns the device model and tenant of the first limit that the run would still exceed.
     fn over_limit(&self) -> Option<(Option<String>, TenantName)> {
         self.state
             .dimensions(self.pool, self.demand)
@@ -473,14 +469,14 @@ impl<'a> VictimSearch<'a> {
             })
     }
 
-    /// Whether what would be idle then is lent to this run.
+    /// Returns whether lending limits let the run borrow after the planned preemptions.
     fn can_borrow(&self, chosen: &[Victim], dimension: QuotaDimension<'_>) -> bool {
         let tenants = self.state.tenants();
         let reserved = quotas::withheld_milli(tenants, dimension, &self.run.tenant, |name| {
             self.used_after(dimension, name)
         });
-        // Who awaits others counts on every model that it may come to hold. Of one alone that may hide what
-        // its owner keeps, and then as much is missing of what is idle.
+        // A nominated run counts against every model it accepts, which can hide its tenant's unlent quota for one
+        // model. In that case continue, and subtract the nominated amount from the idle capacity instead.
         if reserved == 0 && (dimension.model.is_none() || !tenants.has_lend_limits(dimension)) {
             return true;
         }
@@ -493,8 +489,7 @@ impl<'a> VictimSearch<'a> {
         self.run.spec.gpu_milli().saturating_add(reserved) <= idle
     }
 
-    /// Idle thousandths of ready nodes once all who stop have gone: of what they leave on a node that
-    /// is cordoned nobody has anything.
+    /// Returns the idle milli-GPUs once all stopping runs have exited. Only ready nodes count.
     fn idle_after(&self, chosen: &[Victim], dimension: QuotaDimension<'_>) -> u64 {
         let stops = |run: RunId| {
             self.context.stopped.contains(&run)

@@ -1,4 +1,4 @@
-//! Devices kept for what is large, and who may use them meanwhile.
+//! Tests reservations for large runs, and backfill of the reserved devices.
 
 use coordinator_core::commands::{self, Command};
 use coordinator_core::runs::EndKind;
@@ -27,10 +27,9 @@ fn large_gang(nodes: u32, each: u32) -> WorkloadSpec {
     }
 }
 
-/// Devices held on one of the nodes, and the time limit of who holds them in minutes.
+/// Device count and time limit in minutes of the run on one node.
 type Held = (u32, Option<u64>);
 
-/// A run that has been placed there and runs.
 fn running_on(world: &mut World, spec: WorkloadSpec, node: &str, devices: &[u32]) -> RunId {
     let run = world.submit(spec);
     world.place_on(run, &[(node, devices)]);
@@ -42,7 +41,7 @@ fn reservations(world: &World) -> Vec<Reservation> {
     plan(&world.state, world.now_us).reservations
 }
 
-/// Applies something that changes nothing, so that the state's own clock is the world's.
+/// Applies a no-op command to advance the state's clock to the test's clock.
 fn sync_clock(world: &mut World) {
     world.accept(Command::Place(commands::Place {
         placements: Vec::new(),
@@ -57,7 +56,7 @@ fn nodes(reservation: &Reservation) -> BTreeSet<&str> {
         .collect()
 }
 
-/// Two nodes of two GPUs, one of each taken for an hour; and a gang that needs both whole.
+/// Builds two 2-GPU nodes, each with one GPU busy for up to an hour, and a gang that needs all four GPUs.
 fn with_waiting_gang() -> (World, [RunId; 2], RunId) {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")]);
     let holders = [
@@ -179,7 +178,7 @@ fn backfill_is_limited_to_reservation_delay_when_end_is_unknown() {
     let short = world.submit(limited(4, gpus(1)));
     assert_eq!(world.plan_and_place(), [short]);
     world.end(forever, 0, EndKind::Exited { code: 0 });
-    // Nobody else comes once the last of those is gone that were there before.
+    // Backfill stops once all runs that predate the reservation have ended.
     world.submit(limited(1, gpus(1)));
     assert_eq!(world.plan_and_place(), []);
     world.end(short, 0, EndKind::Exited { code: 0 });
@@ -288,7 +287,7 @@ fn preemptor_avoids_nodes_reserved_for_run_within_quota() {
     world.report(holder, 0, RankPhase::Running);
     let borrower = world.submit_for("guests", gpus(2));
     world.place_on(borrower, &[("node-2", &[0, 1])]);
-    // It waits for the CPU of its own tenant's run.
+    // This run is blocked on CPU held by its own tenant's run.
     let whole = WorkloadSpec {
         cpu_milli: Some(64_000),
         gpu_model: Some("A100".to_owned()),
@@ -311,15 +310,14 @@ fn preemptor_avoids_nodes_reserved_for_run_within_quota() {
     assert_eq!(world.plan_and_preempt(), [borrower]);
 }
 
-/// What arrives while a gang waits.
+/// A run submitted while the gang waits.
 #[derive(Debug, Clone)]
 struct Arrival {
     after_s: u64,
     tenant: usize,
     devices: u32,
     limit_s: u64,
-    /// Until it begins, and how much of its limit it then runs, in hundredths; more than 100: it is
-    /// killed at its limit and takes so much of its grace.
+    /// Setup time. The run then lasts `runs_percent` of its limit; above 100 it uses part of the grace period.
     install_s: u64,
     runs_percent: u64,
 }
@@ -346,7 +344,6 @@ fn arrivals() -> impl Strategy<Value = Vec<Arrival>> {
     proptest::collection::vec(arrival, 60..160)
 }
 
-/// What is to happen to a run that was placed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum SimEvent {
     Begin(RunId),
@@ -356,7 +353,7 @@ enum SimEvent {
 
 const TENANTS: [&str; 3] = ["default", "nlp", "vision"];
 
-/// Plays arrivals against a pool, and says how long the gang waited, `None`: it never started.
+/// Simulates the arrivals and returns the gang's wait time, or `None` if it never started.
 fn gang_wait_us(nodes: u32, arrivals: &[Arrival], gang_after: usize) -> Option<u64> {
     let mut world = World::new();
     for node in 0..nodes {
@@ -384,7 +381,7 @@ fn gang_wait_us(nodes: u32, arrivals: &[Arrival], gang_after: usize) -> Option<u
                 );
                 shapes.insert(run, arrival.clone());
                 if position == gang_after {
-                    // What is ahead of it goes first: let it be the first.
+                    // Cancel all queued runs so that the gang is at the head of the queue.
                     for run in world.state.live().clone() {
                         if world.run(run).attempts.is_empty() {
                             world.cancel(run);
@@ -421,9 +418,8 @@ fn gang_wait_us(nodes: u32, arrivals: &[Arrival], gang_after: usize) -> Option<u
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
-    /// However many small runs with time limits come, from however many tenants, a gang of the whole
-    /// pool that is next and whose tenant holds nothing starts within the wait that the policy states and the
-    /// longest time limit, with what installing and ending take.
+    /// Time-limited small runs cannot starve a pool-sized gang at the head of the queue whose tenant has no usage. It
+    /// starts within the reservation delay plus the longest time limit and the setup and stop overhead.
     #[test]
     fn pool_sized_gang_has_bounded_wait(
         nodes in 1_u32..5,

@@ -1,5 +1,4 @@
-//! What reservations ask of the nodes is kept between plans: whatever happens meanwhile, and however much
-//! time passes, a kept planner keeps the same devices for the same runs as a new one.
+//! Tests that a reused planner makes the same reservations as a new one after any sequence of events.
 
 use coordinator_core::commands::{self, Command};
 use coordinator_core::runs::{EndKind, RunPhase};
@@ -16,7 +15,7 @@ const NODES: [(&str, &str); 4] = [
     ("node-4", "2xT4-16G"),
 ];
 
-/// One step; numbers choose among what is there when it is taken.
+/// One test step. Indices select among the tenants, runs or nodes that exist at that point.
 #[derive(Debug, Clone)]
 enum Step {
     Submit(usize, Box<WorkloadSpec>),
@@ -25,9 +24,9 @@ enum Step {
     Cancel(usize),
     Cordon(usize),
     Uncordon(usize),
-    /// Seconds.
+    /// Advances the clock by this many seconds.
     Advance(u64),
-    /// Plans; the second says whether what was proposed comes to be.
+    /// Computes a plan, and applies it if the flag is set.
     Plan(bool),
 }
 
@@ -38,7 +37,7 @@ fn specs() -> impl Strategy<Value = WorkloadSpec> {
             1 => prop_oneof![Just(250_u32), Just(500), Just(700)].prop_map(share),
         ],
         prop_oneof![3 => Just(1_u32), 1 => 2_u32..4],
-        // Some alike, so that ends are level with one another.
+        // Repeat some time limits to produce ties between end times.
         proptest::option::weighted(0.8, prop_oneof![1_u64..20, Just(1), Just(10)]),
         proptest::option::weighted(0.3, prop_oneof![Just("A100-80G"), Just("T4-16G")]),
         proptest::option::weighted(0.2, 1_000_u64..60_000),
@@ -90,7 +89,7 @@ fn report(world: &mut World, run: RunId, phase: RankPhase) {
     }
 }
 
-/// How many reservations were compared.
+/// Executes the steps and returns the number of reservations compared.
 fn run_steps(steps: &[Step]) -> Result<usize, TestCaseError> {
     let mut world = World::with_nodes(&NODES);
     let tenants = ["default", "nlp", "vision"];

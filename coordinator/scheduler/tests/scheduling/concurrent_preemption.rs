@@ -1,4 +1,4 @@
-//! What those who await others' end count for, while others claim beside them.
+//! Tests how preemptors that are waiting for their victims interact with further preemptions.
 
 use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_core::runs::EndKind;
@@ -9,7 +9,7 @@ use platform_spec::{RunId, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
 
-/// What happens while others stop for somebody.
+/// A state change made while victims are stopping.
 type Change = fn(&mut World);
 
 fn of_model(model: &str, spec: WorkloadSpec) -> WorkloadSpec {
@@ -42,7 +42,7 @@ fn requeued_preemptor_loses_its_nomination() {
     });
     let stopped = world.plan_and_preempt();
     assert_eq!(stopped, holders[..1]);
-    // The other ends by itself, and the first has its grace still when the node of the claimant is lost.
+    // The second run exits normally. The victim is still in its grace period when the preemptor's node is lost.
     world.end(holders[1], 0, EndKind::Exited { code: 0 });
     assert_eq!(world.plan_and_place(), [urgent]);
     world.end(urgent, 0, EndKind::Lost);
@@ -72,7 +72,7 @@ fn quota_blocked_preemptor_does_not_block_its_tenant() {
     for guest in &guests[..2] {
         world.end(*guest, 0, EndKind::Stopped);
     }
-    // Somebody placed another of its tenant first: with both it would borrow.
+    // Another run of the tenant is placed first, so the gang would now have to borrow.
     let other = world.submit_for("nlp", gpus(1));
     world.place_on(other, &[("node-1", &[0])]);
     cancel(&mut world, guests[2]);
@@ -91,7 +91,7 @@ fn nomination_on_cancelled_runs_devices_counts_against_quota() {
     world.now_us += MINUTE_US;
     let first = world.submit_for("nlp", gpus(1));
     assert_eq!(world.plan_and_preempt(), guests[..1]);
-    // Its room is spoiled, and another's comes free.
+    // The nominated node becomes unusable, and a run on another node is cancelled.
     cordon(&mut world, "node-1");
     world.end(guests[0], 0, EndKind::Stopped);
     cancel(&mut world, guests[1]);
@@ -123,11 +123,11 @@ fn does_not_preempt_for_capacity_nominated_to_another_run() {
         world.place_on(run, &[("node-1", &[device])]);
     }
     world.now_us += MINUTE_US;
-    // One is idle, and one is to come.
+    // One GPU is idle, and preemption will free a second.
     let first = world.submit_for("nlp", of_model("A100", gpus(2)));
     let stopped = world.plan_and_preempt();
     assert_eq!(stopped, guests[..1]);
-    // With the other guest gone there would be one, and the idle one is spoken for.
+    // Preempting the other guest would free only one GPU, because the idle one is already nominated.
     let second = world.submit_for("vision", of_model("A100", gpus(2)));
     assert!(plan(&world.state, world.now_us).is_empty());
     world.end(guests[0], 0, EndKind::Stopped);
@@ -225,7 +225,7 @@ fn unneeded_victim_capacity_passes_to_next_preemptor() {
     let first = world.submit_for("nlp", busy(gpus(1)));
     let second = world.submit_for("nlp", gpus(2));
     assert_eq!(world.plan_and_preempt(), [guests[0], guests[3]]);
-    // The second's room is spoiled. The first finds other room before its own is free.
+    // The second preemptor's node becomes unusable. The first fits elsewhere before its victim exits.
     cordon(&mut world, "node-3");
     world.end(guests[3], 0, EndKind::Exited { code: 0 });
     world.end(guests[1], 0, EndKind::Exited { code: 0 });
@@ -247,14 +247,14 @@ fn lending_limit_holds_while_owner_is_nominated_on_another_model() {
         model: Some("A100-80G".to_owned()),
         ..quota("nlp", 3, None, Some(0))
     }));
-    // It takes either model, and awaits the smaller one.
+    // The run accepts either model and is nominated on the smaller one.
     world.submit_for("nlp", gpus(3));
     assert_eq!(world.plan_and_preempt(), guests[..1]);
     let urgent = WorkloadSpec {
         priority: 10,
         ..gpus(2)
     };
-    // With four idle and three kept it could not start.
+    // Preemption would free four GPUs, but three are not lent, so the run could not start.
     world.submit_for("guests", urgent);
     assert!(plan(&world.state, world.now_us).is_empty());
 }

@@ -1,4 +1,4 @@
-//! Decisions as they are kept, and decided again.
+//! Tests recording and replay of scheduling decisions.
 
 use coordinator_core::commands::{self, Command, Entry};
 use coordinator_core::runs::EndKind;
@@ -10,7 +10,7 @@ use coordinator_scheduler::decisions::{
 use coordinator_scheduler::plan;
 use platform_spec::{Decision, OutboxBody, RunId, Verdict};
 
-/// Four devices, two of them guaranteed to nlp, all in the hands of a borrower, and nlp's run waiting.
+/// Builds a pool in which a borrower holds all four GPUs while nlp waits for its quota of two.
 fn contended_pool() -> (World, RunId, RunId) {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     world.quota("nlp", 2, None, None);
@@ -115,7 +115,7 @@ fn records_wait_only_when_reason_changes() {
         "{first:#?}"
     );
     assert_eq!(replay_decision(&world.state, None, first), Ok(()));
-    // One device more is idle: another count, the same reason.
+    // One more idle device changes the counts but not the reason.
     world.end(next, 0, EndKind::Exited { code: 0 });
     assert_eq!(tracker.poll(&world.state, world.now_us, "1"), []);
     world.quota("nlp", 4, None, Some(0));

@@ -1,4 +1,4 @@
-//! Quota of single device models, as plans see it: one node of four A100 and one of four T4.
+//! Tests scheduling with per-model quotas, mostly on one node with four A100s and one with four T4s.
 
 use coordinator_admission::quotas::QuotaDimension;
 use coordinator_core::commands::{self, Command, QuotaChange};
@@ -128,7 +128,7 @@ fn lending_limit_applies_per_device_model() {
         &world.state,
         world.run(*queued.expect("one run should be waiting")),
     );
-    // Of T4 there is none left, whoever's: that is what would help first.
+    // Quotas would allow a T4, but none is free.
     assert_ne!(waiting.tier, WaitKind::NextPlan, "{waiting:?}");
     let a100 = world.submit_for("guests", on("A100", gpus(1)));
     let waiting = explain(&world.state, world.run(a100));
@@ -157,7 +157,7 @@ fn reclaims_only_from_borrowers_of_same_device_model() {
     assert!(stopped.iter().all(|run| a100.contains(run)), "{t4:?}");
     stop(&mut world, &stopped);
     assert_eq!(world.plan_and_place(), [owner]);
-    // It has what it is owed: another of its runs takes from nobody.
+    // The tenant is now at its quota, so another run preempts nothing.
     world.now_us += 10 * MINUTE_US;
     world.submit_for("nlp", on("A100", gpus(1)));
     assert!(plan(&world.state, world.now_us).preemptions.is_empty());
@@ -252,7 +252,7 @@ fn renamed_device_model_orphans_its_quota() {
     )));
     let before = world.submit_for("nlp", gpus(2));
     assert_eq!(world.plan_and_place(), [before]);
-    // The driver writes the name in another way from now on.
+    // The driver now reports a different model name.
     let mut renamed = describe("node-1", "default", "4xA100-80G");
     for device in &mut renamed.devices {
         device.model = "A100-SXM4-80G".to_owned();
@@ -263,7 +263,7 @@ fn renamed_device_model_orphans_its_quota() {
     let pool = pool_name("default");
     let old = QuotaDimension::for_model(&pool, "A100-80G");
     assert_eq!(world.state.used_on(&tenant_name("nlp"), old), 2_000);
-    // What nobody has a line for is everybody's, and what was granted counts where it was.
+    // A model without quotas is open to all tenants. Existing grants still count under the old name.
     let after = world.submit_for("guests", gpus(2));
     assert_eq!(world.plan_and_place(), [after]);
     assert_eq!(models(&world, after), ["A100-SXM4-80G"; 2]);
@@ -272,7 +272,7 @@ fn renamed_device_model_orphans_its_quota() {
     assert_eq!(waiting.tier, WaitKind::WaitingForCapacity, "{waiting:?}");
     world.end(before, 0, EndKind::Exited { code: 0 });
     assert_eq!(world.state.used_on(&tenant_name("nlp"), old), 0);
-    // No new line for it; the old one can go.
+    // A quota for the old name can be removed but not set.
     let rejection = world.reject(Command::SetQuota(model_quota(
         "nlp", "A100-80G", 1, None, None,
     )));

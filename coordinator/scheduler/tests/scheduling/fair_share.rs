@@ -1,4 +1,4 @@
-//! Turns by what tenants held of late, beside what they hold now.
+//! Fair-share ordering of tenants by current and recent GPU usage.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command, Entry, ParentChange};
@@ -26,7 +26,6 @@ fn create_weighted_tenant(world: &mut World, tenant: &str, parent: Option<&str>,
     }));
 }
 
-/// A run of a tenant that holds one GPU for so long.
 fn use_one_gpu(world: &mut World, tenant: &str, hours: u64) {
     let run = world.submit_for(tenant, gpus(1));
     assert_eq!(world.plan_and_place(), [run]);
@@ -34,7 +33,7 @@ fn use_one_gpu(world: &mut World, tenant: &str, hours: u64) {
     world.end(run, 0, EndKind::Exited { code: 0 });
 }
 
-/// Whose run goes first of two that wait for the same GPU, the other one's submitted second.
+/// Submits a run for `a`, then one for `b`, and returns the tenant that gets the only GPU.
 fn first_scheduled(world: &mut World, a: &str, b: &str) -> TenantName {
     world.submit_for(a, gpus(1));
     world.submit_for(b, gpus(1));
@@ -47,7 +46,7 @@ fn first_scheduled(world: &mut World, a: &str, b: &str) -> TenantName {
 fn sibling_with_more_recent_usage_goes_second() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     use_one_gpu(&mut world, "ads", 3);
-    // Of a mean over the past, three hours of a half-life of a day: 1 - 2^(-3/24).
+    // Moving average after 3 hours with a 24-hour half-life: 1 - 2^(-3/24).
     assert!(recent_usage(&world, "ads").abs_diff(83) <= 1);
     assert_eq!(recent_usage(&world, "nlp"), 0);
     assert_eq!(
@@ -62,7 +61,7 @@ fn recent_usage_decays_over_time() {
     use_one_gpu(&mut world, "ads", 6);
     let before = recent_usage(&world, "ads");
     world.now_us += 24 * HOUR_US;
-    // Five hours today are more than six yesterday.
+    // Five hours today outweigh six hours yesterday.
     use_one_gpu(&mut world, "nlp", 5);
     assert!(recent_usage(&world, "ads") <= before / 2, "{before}");
     assert_eq!(
@@ -92,7 +91,7 @@ fn zero_half_life_ignores_history_and_out_of_range_is_rejected() {
         }));
         assert_eq!(rejection.kind, RejectionKind::Invalid, "{half_life_ms}");
     }
-    // Turned on again, what is held has no past.
+    // Re-enabling the half-life starts with an empty usage history.
     world.set_policy(|policy| policy.fair_share_half_life_ms = 3_600_000);
     assert_eq!(recent_usage(&world, "ads"), 0);
     world.now_us += HOUR_US;
@@ -167,19 +166,19 @@ fn snapshot_preserves_recent_usage() {
     );
 }
 
-/// Teams whose runs wait whenever they demand anything, on a few GPUs; what each has had.
+/// Simulates backlogged teams that compete for a few GPUs, and records their usage.
 struct FairShareSim {
     world: World,
     names: Vec<String>,
-    /// How long the next runs take, in turn.
+    /// Run durations, used round-robin.
     hours: Vec<u64>,
     started: usize,
     ends: BTreeMap<(u64, RunId), usize>,
-    /// GPU-hours that each team's runs took, by where they started.
+    /// GPU-hours per team, counted in full when a run starts.
     gpu_hours: Vec<u64>,
-    /// When a run of each team started last.
+    /// Time of the latest start per team.
     last_start_us: Vec<u64>,
-    /// The longest that each waited between two starts while it demanded.
+    /// Longest gap between two starts of each team while it had queued runs.
     max_wait_us: Vec<u64>,
 }
 
@@ -204,7 +203,7 @@ impl FairShareSim {
         }
     }
 
-    /// Applies without a look at the invariants: a month of them is the business of other tests.
+    /// Applies a command without checking invariants, which other tests cover.
     fn apply(&mut self, command: Command) {
         let entry = Entry {
             stamp_us: self.world.now_us,
@@ -224,7 +223,7 @@ impl FairShareSim {
         }));
     }
 
-    /// Plays on for so long, with demand of these teams that never ends.
+    /// Advances by `hours` while the `demanding` teams always have queued runs.
     fn simulate(&mut self, hours: u64, demanding: &[usize]) {
         self.gpu_hours.fill(0);
         self.max_wait_us.fill(0);
@@ -275,8 +274,7 @@ impl FairShareSim {
         assert_eq!(self.world.state.violations(), []);
     }
 
-    /// Whether each has had the part of the whole that its weight is of the weights, within so many
-    /// hundredths of the whole.
+    /// Checks that each team's share of GPU-hours matches its weight, within `tolerance_percent` of the total.
     fn check_shares(&self, weights: &[u32], tolerance_percent: u64) -> Result<(), TestCaseError> {
         let (all, total): (u64, u32) = (self.gpu_hours.iter().sum(), weights.iter().sum());
         for (gpu_hours, weight) in self.gpu_hours.iter().zip(weights) {
@@ -308,8 +306,8 @@ fn two_to_one_weights_give_two_to_one_gpu_time() {
 fn idle_tenant_catches_up_within_one_half_life() {
     let mut teams = FairShareSim::new("4xA100-80G", &[1, 1], &[2]);
     teams.simulate(30 * DAY, &[0]);
-    // All of its past is another's. It has the more of what comes free until they are even by what
-    // counts, and the other has started again within a half-life.
+    // Team 1 has no usage history, so it gets most freed GPUs until usage evens out. Team 0 still starts a run within
+    // one half-life.
     teams.simulate(2 * DAY, &[0, 1]);
     assert!(
         teams.max_wait_us[0] <= DAY * HOUR_US,
@@ -334,9 +332,8 @@ proptest! {
         ..ProptestConfig::default()
     })]
 
-    /// Whatever their runs take, and whoever began with a burst: siblings that always have something
-    /// waiting come to the part of the whole that their weights are of all. None waits for longer than
-    /// what it had alone takes to decay to its part, and two of the longest runs.
+    /// Holds for any run durations and any initial burst. A wait is bounded by the time for exclusive usage to decay to
+    /// the team's share, plus two of the longest runs.
     #[test]
     fn shares_converge_to_weights_without_starvation(
         weights in prop::collection::vec(1..5_u32, 2..4),

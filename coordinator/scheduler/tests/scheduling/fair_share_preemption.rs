@@ -1,4 +1,4 @@
-//! Who gives way so that what is lent is shared, and who so that GPU time is: after all that is owed.
+//! Fair-share and time-slice preemption. Quota reclaim takes precedence over both.
 
 use coordinator_core::commands::{self, Command, ParentChange};
 use coordinator_core::runs::{EndKind, StopReason};
@@ -6,7 +6,7 @@ use coordinator_fixtures::*;
 use platform_spec::{PoolOrder, RunId, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
-/// Longer than one GPU runs in the first level of attained time.
+/// Longer than a one-GPU run stays in the first attained-service level.
 const HOUR_US: u64 = 3_600_000_000;
 
 /// Eight GPUs, of which `nlp` is guaranteed two; `guests` hold them all.
@@ -140,7 +140,7 @@ fn least_attained_pool_time_slices_runs() {
     assert_eq!(reason, Some(StopReason::TimeSlice { claimant: short }));
     world.end(long, 0, EndKind::Stopped);
     assert_eq!(world.plan_and_place(), [short]);
-    // It has had more, so it waits for the other to pass its level in turn.
+    // `long` has more attained service, so it waits until `short` also leaves the first level.
     world.now_us += HOUR_US / 2;
     assert_eq!(world.plan_and_preempt(), []);
     world.end(short, 0, EndKind::Exited { code: 0 });

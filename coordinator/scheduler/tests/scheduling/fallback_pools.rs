@@ -1,4 +1,4 @@
-//! Runs that name several pools: where they start, and what they have in which.
+//! Placement, quota and preemption for runs with fallback pools.
 
 use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_core::runs::EndKind;
@@ -8,7 +8,7 @@ use platform_spec::{RunId, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
 
-/// The same in these pools, the first of them first.
+/// Sets the pools of `spec`, in order of preference.
 fn in_pools(pools: &[&str], spec: WorkloadSpec) -> WorkloadSpec {
     WorkloadSpec {
         pool: Some(pool_name(pools[0])),
@@ -51,7 +51,7 @@ fn run_starts_in_first_pool_with_capacity() {
     let pools: Vec<&str> = runs[..4].iter().map(|run| pool_of(&world, *run)).collect();
     assert_eq!(pools, ["t4", "t4", "a100", "a100"]);
     assert_eq!(world.state.queues().ahead(world.run(runs[4])), Some(0));
-    // What it holds is counted, charged and given back where it is.
+    // Usage is counted, charged and released in the pool where the run was placed.
     let default = tenant_name("default");
     assert_eq!(world.state.used_milli(&default, &pool_name("a100")), 2_000);
     world.now_us += MINUTE_US;
@@ -138,8 +138,7 @@ fn run_reclaims_only_in_primary_pool_and_waits_for_victims() {
     world.now_us += MINUTE_US;
     let owner = world.submit_for("nlp", in_pools(&["t4", "a100"], gpus(2)));
     assert_eq!(world.plan_and_preempt(), [in_t4]);
-    // Room comes free in the other pool while the one in the first has its grace: that would be stopped
-    // for nothing.
+    // The fallback pool frees up during the victim's grace period. Using it would waste the preemption.
     world.end(in_a100, 0, EndKind::Exited { code: 0 });
     assert_eq!(world.plan_and_place(), []);
     let waiting = explain(&world.state, world.run(owner));

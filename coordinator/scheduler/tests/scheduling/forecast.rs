@@ -1,4 +1,4 @@
-//! What a waiting run has before it: its position, who holds what it needs, and what would start it.
+//! Start estimates for queued runs: queue position, blocking runs and suggested changes.
 
 use super::priority;
 use coordinator_core::commands::{self, Command};

@@ -1,5 +1,4 @@
-//! Which runs are told to idle: the window and its hysteresis, and every way in which a reading may fail to
-//! come, none of which is ever idleness.
+//! Idle GPU detection: averaging window, hysteresis, and missing readings, which never count as idle.
 
 use coordinator_core::commands::{self, Command};
 use coordinator_core::runs::{EndKind, RunPhase};
@@ -9,10 +8,9 @@ use platform_spec::{IdlePolicy, RankPhase, RunId, WorkloadSpec};
 
 const SECOND_US: u64 = 1_000_000;
 const MINUTE_US: u64 = 60 * SECOND_US;
-/// Agents' own rhythm.
 const SAMPLE_INTERVAL_US: u64 = 10 * SECOND_US;
 
-/// A world with one run of two devices on one node each, and what watches it.
+/// A two-node run with one GPU per node, and its idle detector.
 struct IdleFixture {
     world: World,
     watch: IdleMonitor,
@@ -37,7 +35,7 @@ impl IdleFixture {
         }
     }
 
-    /// One more reading of each device, ten seconds on, and what follows from it.
+    /// Advances one sample interval, records a reading per GPU and polls the detector.
     fn sample(&mut self, readings: [Option<(Option<f64>, Option<u64>)>; 2]) {
         self.world.now_us += SAMPLE_INTERVAL_US;
         for (node, reading) in ["node-1", "node-2"].into_iter().zip(readings) {
@@ -64,7 +62,7 @@ impl IdleFixture {
         count
     }
 
-    /// Both devices used so much, for so long.
+    /// Reports `percent` utilization on both GPUs for `duration_us`.
     fn run_at(&mut self, percent: f64, duration_us: u64) {
         for _ in 0..duration_us / SAMPLE_INTERVAL_US {
             self.sample([Some((Some(percent), Some(1_000))); 2]);
@@ -148,7 +146,7 @@ fn missing_readings_never_count_as_idle() {
             fixture.sample(readings);
         }
         assert_eq!(fixture.idle_since(), None, "{case}");
-        // And a stretch that was known ends with it.
+        // Missing readings also end an existing idle period.
         let mut fixture = IdleFixture::new();
         fixture.run_at(0.0, 20 * MINUTE_US);
         assert!(fixture.idle_since().is_some(), "{case}");
@@ -177,7 +175,7 @@ fn new_leader_resets_idle_periods() {
         .idle
         .expect("run should be idle");
     assert!(warned.warned_us.is_some());
-    // Three hours later, another leader.
+    // A new leader takes over three hours later.
     fixture.watch = IdleMonitor::default();
     fixture.world.now_us += 180 * MINUTE_US;
     fixture.world.accept(Command::Tick);
@@ -198,7 +196,7 @@ fn frozen_or_rewound_clock_does_not_extend_idle_period() {
         fixture.sample([Some((Some(0.0), Some(10))); 2]);
         fixture.world.now_us = frozen_us;
     }
-    // The look ten seconds on has been made once; whatever came at the same time after it is none.
+    // Only the first poll advanced the clock. Later polls at the same timestamp do not count.
     assert_eq!(fixture.idle_since(), None);
     fixture.world.now_us -= MINUTE_US;
     fixture.poll();
@@ -235,7 +233,7 @@ fn busy_run_is_not_stopped_for_earlier_idleness() {
     let mut fixture = IdleFixture::new();
     fixture.run_at(0.0, 119 * MINUTE_US);
     assert!(fixture.world.attempt(fixture.run).idle.is_some());
-    // Its work begins a moment before it would be stopped.
+    // The run becomes busy just before it would be stopped.
     fixture.run_at(100.0, 2 * MINUTE_US);
     assert!(fixture.world.attempt(fixture.run).stopping.is_none());
     assert_eq!(fixture.idle_since(), None);

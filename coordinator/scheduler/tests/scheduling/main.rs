@@ -1,4 +1,4 @@
-//! Who gets which devices next, what a pass costs, and how a wait is explained.
+//! Scheduler tests: placement order, cost of a scheduling pass, and explanations for queued runs.
 
 mod backfill;
 mod backfill_cache;

@@ -1,5 +1,5 @@
-//! One user's endless runs: nobody else waits a moment longer for them, nor does a plan cost more.
-//! `tests/checker` has a million of them.
+//! One user flooding the queue must not delay other tenants or make planning more expensive. `tests/checker` repeats
+//! this with a million runs.
 
 use coordinator_core::commands::{self, Command, Entry};
 use coordinator_core::runs::EndKind;
@@ -33,7 +33,7 @@ fn plan_searches_once_per_shape_regardless_of_queue_length() {
     for number in 0..RUNS {
         let spec = shapes[(number % shapes.len() as u64) as usize].clone();
         apply(&mut state, submit(spec));
-        // The exporter keeps up.
+        // Drain the outbox, as the exporter would.
         if number % 1_000 == 0 {
             let through = state.outbox_sequence();
             apply(
@@ -51,12 +51,12 @@ fn plan_searches_once_per_shape_regardless_of_queue_length() {
     let [Event::RunQueued { run: modest, .. }] = events[..] else {
         panic!("{events:?}");
     };
-    // Full: each shape is looked at once.
+    // The cluster is full, so each shape is tried once.
     let mut planner = Planner::default();
     let (plan, searches) = planner.plan_counted(&state, 1_000_000);
     assert!(plan.is_empty());
     assert!(searches <= shapes.len() + 1, "{searches} searches");
-    // The next that comes free is the other's, as it holds nothing and a long queue is but one turn.
+    // The freed node goes to the tenant with no usage: queue length does not affect fair share.
     let (node, mut report) = world.build_report(held, 0, RankPhase::Ended);
     report.end = Some(end(EndKind::Exited { code: 0 }));
     apply(

@@ -1,4 +1,4 @@
-//! Quota, borrowing and taking back, as plans see them.
+//! Scheduling with quota, borrowing and reclaim.
 
 use coordinator_core::commands::{self, Command, ParentChange};
 use coordinator_core::runs::EndKind;
@@ -92,7 +92,7 @@ fn owner_reclaims_after_minimum_run_time_and_grace_period() {
         explain(&world.state, world.run(owner)).tier,
         WaitKind::WaitingForPreempted
     );
-    // While they have their grace, nobody else is stopped and nobody takes what comes free.
+    // During the grace period, no other run is preempted and freed GPUs stay reserved.
     assert!(plan(&world.state, world.now_us + MINUTE_US).is_empty());
     stop(&mut world, &stopped[..1]);
     let latecomer = world.submit_for("guests", gpus(1));
@@ -116,7 +116,7 @@ fn node_is_reserved_for_owner_during_borrowers_minimum_run_time() {
     let owner = world.submit_for("nlp", gpus(4));
     world.now_us += MINUTE_US / 6;
     world.end(short, 0, EndKind::Exited { code: 0 });
-    // There is room on both nodes, and a first while of its own would begin on the one.
+    // Both nodes have capacity, but on node-1 the guest's minimum run time would delay the owner.
     let guest = world.submit_for("guests", gpus(1));
     let late = world.submit_for(
         "guests",
@@ -185,7 +185,7 @@ fn preempts_most_recently_checkpointed_run() {
     stop(&mut world, &[second]);
     assert_eq!(world.plan_and_place(), [owner]);
     world.end(owner, 0, EndKind::Exited { code: 0 });
-    // Its next attempt has saved nothing yet, and is younger than what the other has to lose.
+    // The new attempt has no checkpoint yet, but has less work to lose than `first`.
     assert_eq!(world.plan_and_place(), [second]);
     assert_eq!(world.attempt(second).checkpointed_us, None);
 }
@@ -255,8 +255,8 @@ fn reclaims_from_sibling_before_other_branch() {
     let other = world.submit_for("products", gpus(2));
     world.plan_and_place();
     world.now_us += MINUTE_US;
-    // Research holds 2 of its 3. With 2 more it would pass them, so products owes it nothing, though
-    // it borrows too and has less to lose.
+    // `research` uses 2 of its 3 GPUs. Two more would exceed its quota, so it cannot reclaim from `products`, although
+    // that tenant also borrows and has less work to lose.
     world.submit_for("nlp", gpus(2));
     assert_eq!(world.plan_and_preempt(), [sibling]);
     assert!(world.attempt(other).stopping.is_none());
@@ -342,7 +342,7 @@ fn preemptor_gets_freed_gpus_before_older_runs() {
     ];
     world.plan_and_place();
     world.now_us += MINUTE_US;
-    // The other tenant holds nothing, so every turn is its own.
+    // The other tenant has no usage, so fair share would schedule it first.
     let other = world.submit_for("other", gpus(1));
     let urgent = world.submit_for("busy", priority(10, gpus(1)));
     let stopped = world.plan_and_preempt();
@@ -406,7 +406,7 @@ fn no_preemption_when_lending_limit_would_still_block_run() {
     world.submit_for("guests", gpus(1));
     assert_eq!(world.plan_and_place().len(), 2);
     world.now_us += MINUTE_US;
-    // With one stopped 3 are idle, 2 of them kept: the 2 it asks for are never lent.
+    // One preemption leaves 3 GPUs idle, but 2 are not lendable, so the run still cannot borrow 2.
     world.submit_for("guests", priority(10, gpus(2)));
     assert!(plan(&world.state, world.now_us).is_empty());
 }
@@ -426,7 +426,7 @@ fn unlendable_quota_stays_reserved_while_owner_awaits_victims() {
         },
     );
     assert_eq!(world.plan_and_preempt(), [borrower]);
-    // 2 are idle and 2 are kept, for the owner holds nothing yet: a fresh plan must not offer them.
+    // The owner uses nothing yet, so both idle GPUs are unlendable and a new plan must not assign them.
     let other = world.submit_for("guests", gpus(1));
     assert!(plan(&world.state, world.now_us).is_empty());
     stop(&mut world, &[borrower]);
@@ -484,7 +484,7 @@ fn gang_reclaims_from_several_tenants() {
     let lavish = world.submit_for("lavish", gpus(4));
     world.place_on(lavish, &[("node-3", &[0, 1, 2, 3])]);
     world.now_us += MINUTE_US;
-    // One of these is above its quota and both have less to lose than the third.
+    // Only one of these runs is over quota. Both have less work to lose than `lavish`.
     let thrifty = [
         world.submit_for("thrifty", gpus(4)),
         world.submit_for("thrifty", gpus(4)),

@@ -17,7 +17,7 @@ fn world() -> World {
     world
 }
 
-/// Each node reports seconds of quiet, seconds of its longest pause, and active polls.
+/// Runs the stall check on one `(quiet seconds, longest pause in seconds, active polls)` per node.
 fn observe(world: &mut World, run: RunId, nodes: &[(u64, u64, u32)]) {
     let note = check(world.run(run), |key| {
         let (quiet_s, pause_s, active_polls) = *nodes.get(key.member as usize)?;

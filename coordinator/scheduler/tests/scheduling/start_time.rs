@@ -1,4 +1,4 @@
-//! When a waiting run starts, as far as it is known.
+//! Start time estimates for queued runs.
 
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
@@ -13,7 +13,7 @@ fn estimate_start(world: &World, run: RunId) -> Option<StartInterval> {
     estimate(world.state.live_copy(), &durations, run, world.now_us)
 }
 
-/// A run that holds its devices for so long, from now on.
+/// Completes a run that lasts `seconds`, adding it to the duration history.
 fn complete_run(world: &mut World, spec: WorkloadSpec, seconds: u64) {
     let run = world.submit(spec);
     assert_eq!(world.plan_and_place(), [run]);

@@ -1,4 +1,4 @@
-//! Pools that take those first that have had the least: levels decide between tenants that borrow, and small runs move.
+//! Least-attained-service pools: time slicing between borrowing tenants, and migration of small runs.
 
 use coordinator_core::commands::{self, Command};
 use coordinator_core::placement::Preemption;
@@ -11,7 +11,7 @@ use platform_spec::{
 };
 
 const MINUTE_US: u64 = 60_000_000;
-/// Longer than one GPU runs in the first level, and shorter than it does in the first two.
+/// Long enough for a one-GPU run to leave the first attained-service level, but not the second.
 const HOUR_US: u64 = 60 * MINUTE_US;
 
 fn least_attained_world(nodes: &[(&str, &str)], level: u32) -> World {
@@ -77,7 +77,7 @@ fn highest_service_level_is_preempted_first() {
     assert_eq!(world.plan_and_preempt(), [oldest]);
 }
 
-/// One GPU, on which a run that is past the first level has just been given a turn for a day of waiting, and a new run.
+/// One GPU, just given to a long run that has waited a day, and a new run in the queue.
 fn with_aged_run(level: u32) -> (World, RunId) {
     let mut world = least_attained_world(&[("node-1", "1xA100-80G")], level);
     let long = world.submit(gpus(1));
@@ -160,7 +160,7 @@ fn preemptor_does_not_take_node_of_another_preemptors_victim() {
     assert_eq!(world.plan_and_place(), []);
 }
 
-/// Two nodes of four GPUs, each with one run of a GPU, and a run that waits for a whole node.
+/// Two 4-GPU nodes with a 1-GPU run on each, and a queued run that needs a full node.
 fn fragmented(mut world: World, small: WorkloadSpec) -> (World, [RunId; 2], RunId) {
     let small_runs = ["node-1", "node-2"].map(|node| {
         let run = world.submit(small.clone());
@@ -190,7 +190,7 @@ fn small_run_migrates_so_large_run_fits() {
     assert_eq!(world.plan_and_place(), [large, moved]);
 }
 
-/// [`scattered`] with small runs within the quota of `ads`, and a large run that would borrow.
+/// [`fragmented`], with the small runs within the quota of `ads` and a large run that would borrow.
 fn fragmented_within_quota() -> (World, RunId) {
     let mut world = least_attained_world(TWO_NODES, TIME_SHARING_LEVEL);
     world.quota("ads", 2, None, None);

@@ -1,11 +1,11 @@
-//! Devices that are wired together, gangs in racks, and nodes that hold what a run brings.
+//! Topology-aware placement: NVLink islands, racks, and nodes that have cached a run's files.
 
 use coordinator_admission::DeviceTopology;
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
 use platform_spec::{RunId, WorkloadSpec};
 
-/// A node of eight devices in two islands of four.
+/// Adds a node with two NVLink islands of four GPUs.
 fn join_with_islands(world: &mut World, name: &str) {
     let mut description = describe(name, "default", "8xA100-80G");
     for device in &mut description.devices {
@@ -55,12 +55,12 @@ fn prefers_single_nvlink_island_over_fuller_node() {
             world.place_on(run, &[(node, &[device])]);
         }
     }
-    // Tight packing alone would take node-1, with 5 free against 6, where no island has 4.
+    // Best fit would pick node-1 (5 GPUs free, against 6), where no island has 4 free.
     let four = world.submit(gpus(4));
     world.plan_and_place();
     assert_eq!(nodes_of(&world, four), ["node-2"]);
     assert_eq!(indexes(&world, four), [4, 5, 6, 7]);
-    // What does not fit on one island still starts.
+    // A run that fits no single island still starts.
     let rest = world.submit(gpus(5));
     world.plan_and_place();
     assert_eq!(nodes_of(&world, rest), ["node-1"]);
@@ -146,7 +146,7 @@ fn cached_files_break_placement_ties() {
     world.plan_and_place();
     assert_eq!(nodes_of(&world, other), ["node-1"]);
     assert_eq!(nodes_of(&world, same), ["node-3"]);
-    // Taken: it goes elsewhere and does not wait.
+    // The node with the cached files is busy, so the run starts elsewhere instead of waiting.
     let late = world.submit(with_files("a"));
     world.plan_and_place();
     assert_eq!(nodes_of(&world, late), ["node-2"]);

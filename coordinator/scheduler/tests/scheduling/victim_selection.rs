@@ -1,5 +1,5 @@
-//! Nobody is stopped who is not needed, and claims are counted together: cases that the checker of
-//! plans found in random histories.
+//! Victim sets are minimal, and concurrent preemptions are accounted together. The plan checker found these cases in
+//! random histories.
 
 use coordinator_core::commands::{self, Command, ParentChange};
 use coordinator_core::runs::EndKind;
@@ -28,7 +28,7 @@ fn preempts_one_gang_to_free_two_nodes() {
     let second = world.submit_for("guests", pair(gpus(2)));
     world.place_on(second, &[("node-2", &[0, 1]), ("node-4", &[0, 1])]);
     world.now_us += MINUTE_US;
-    // Node by node the cheapest would be one of each.
+    // Choosing the cheapest victim node by node would preempt both gangs.
     world.submit_for("nlp", pair(gpus(2)));
     let stopped = world.plan_and_preempt();
     assert_eq!(stopped.len(), 1, "{stopped:?}");
@@ -44,7 +44,7 @@ fn victim_chosen_for_limit_also_frees_capacity() {
     let on_one = world.submit_for("nlp", gpus(1));
     world.place_on(on_one, &[("node-1", &[1])]);
     world.now_us += MINUTE_US;
-    // Least is lost on node 1, but 2 and 2 are above 3: the other has to go, and leaves room enough.
+    // `on_one` is the cheaper victim, but 2 + 2 GPUs would exceed the limit of 3. Preempting `on_two` suffices.
     let urgent = WorkloadSpec {
         gpu_model: Some("T4".to_owned()),
         ..gpus(2)
@@ -89,7 +89,7 @@ fn combined_sibling_reclaims_stay_within_parent_quota() {
     world.quota("nlp", 2, None, None);
     world.quota("audio", 2, None, None);
     world.quota("products", 4, None, None);
-    // Vision borrows 2 within research, so research has 2 to ask of others and not 4.
+    // `vision` borrows 2 GPUs within `research`, which can therefore reclaim only 2 from other tenants.
     let sibling = world.submit_for("vision", gpus(2));
     world.place_on(sibling, &[("node-3", &[0, 1])]);
     let unrelated: Vec<RunId> = [
@@ -137,7 +137,7 @@ fn gpus_freed_on_cordoned_node_are_not_lendable() {
         reason: "a fan".to_owned(),
     }));
     world.now_us += MINUTE_US;
-    // With all of products' stopped 2 are idle on ready nodes, and nlp keeps both.
+    // Preempting all runs of `products` leaves 2 idle GPUs on ready nodes, and `nlp` lends neither.
     world.submit_for("products", priority(9, gpus(2)));
     assert!(plan(&world.state, world.now_us).is_empty());
 }
@@ -151,7 +151,7 @@ fn victim_gpus_stay_reserved_after_memory_cap_change() {
     });
     world.plan_and_place();
     world.now_us += MINUTE_US;
-    // It holds the whole memory of its device, and would be given an eighth of it now.
+    // `low` has all memory of its GPU. Under the new cap it would get an eighth.
     world.set_policy(|policy| {
         policy.gpu_memory_caps_mib = [("bert".to_owned(), 10_240)].into();
     });
@@ -202,7 +202,7 @@ fn partly_ended_gang_frees_only_its_remaining_gpus() {
     world.plan_and_place();
     world.end(half_ended, 0, EndKind::Exited { code: 0 });
     world.now_us += MINUTE_US;
-    // It holds 5 of 4: the limit came later. One back and one more make 5 still.
+    // The tenant uses 5 GPUs when the limit of 4 is set. Freeing one and adding one still makes 5.
     world.quota("nlp", 4, Some(4), None);
     let urgent = WorkloadSpec {
         gpu_model: Some("T4".to_owned()),
@@ -226,7 +226,7 @@ fn reclaims_for_identical_runs_without_waiting() {
     for _ in 0..8 {
         world.submit_for("nlp", gpus(1));
     }
-    // A node gives way to one claim in each plan; the next plan follows at once.
+    // Each plan serves one preemptor per node, and the next plan follows immediately.
     let mut stopped = Vec::new();
     loop {
         match world.plan_and_preempt() {

@@ -1,4 +1,4 @@
-//! Between the core's types and the agent protocol. Nothing else in the coordinator knows both.
+//! Conversions between core types and the agent protocol. No other coordinator module depends on both.
 
 use coordinator_admission::{DeviceDescription, DeviceTopology, NodeDescription};
 use coordinator_core::commands::RankReport;
@@ -14,13 +14,13 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Of what an agent says of a fault: with its name it fits into what the state takes.
+/// Keeps a fault's message and name together within the state's length limit.
 const MAX_FAULT_MESSAGE_BYTES: usize = 800;
 
-/// From the stop signal to SIGKILL. Kubernetes' own default is 30 s; batch schedulers give as much.
+/// Time between the stop signal and SIGKILL. Matches the default of Kubernetes and batch schedulers.
 pub const STOP_GRACE: Duration = Duration::from_secs(30);
 
-/// A member's key for the wire.
+/// Converts a rank key to its protobuf form.
 pub fn key_to_proto(key: RankKey) -> proto::MemberKey {
     proto::MemberKey {
         run: key.run.0,
@@ -29,7 +29,7 @@ pub fn key_to_proto(key: RankKey) -> proto::MemberKey {
     }
 }
 
-/// A member's key off the wire.
+/// Converts a rank key from its protobuf form.
 pub fn key_from_proto(key: &proto::MemberKey) -> RankKey {
     RankKey {
         run: RunId(key.run),
@@ -38,9 +38,9 @@ pub fn key_from_proto(key: &proto::MemberKey) -> RankKey {
     }
 }
 
-/// Something that an agent sees is wrong.
+/// Converts a fault reported by an agent.
 pub fn fault(mut reported: proto::Fault) -> Fault {
-    // Long words of one must not keep the others from being heard.
+    // Truncate, so that one long message cannot get the other faults rejected.
     let length = reported.words.floor_char_boundary(MAX_FAULT_MESSAGE_BYTES);
     reported.words.truncate(length);
     Fault {
@@ -52,7 +52,7 @@ pub fn fault(mut reported: proto::Fault) -> Fault {
     }
 }
 
-/// What an agent says its node has.
+/// Builds a node description from an agent's hello.
 pub fn description(hello: &proto::Hello) -> Result<NodeDescription, InvalidName> {
     Ok(NodeDescription {
         name: NodeName::new(&hello.node)?,
@@ -84,7 +84,7 @@ pub fn description(hello: &proto::Hello) -> Result<NodeDescription, InvalidName>
     })
 }
 
-/// What an agent says of one member; `None` when it says nothing that can be understood.
+/// Converts an agent's rank report. Returns `None` if the key or state is missing.
 pub fn report(report: &proto::MemberReport) -> Option<RankReport> {
     let key = key_from_proto(report.key.as_ref()?);
     let phase = match report.state() {
@@ -127,7 +127,7 @@ pub fn report(report: &proto::MemberReport) -> Option<RankReport> {
     })
 }
 
-/// The user's variables, and what a run's part in an array adds to them.
+/// Returns the user's environment variables plus those for array elements and replicas.
 fn environment(state: &State, run: &Run) -> BTreeMap<String, String> {
     let mut variables = run.spec.environment.clone();
     variables.extend(run.spec.launch.array_variables.clone());
@@ -150,8 +150,8 @@ fn environment(state: &State, run: &Run) -> BTreeMap<String, String> {
     variables
 }
 
-/// Threads for the libraries of a model: one for each core that its replica has reserved, or that it has of a node too small
-/// for reservations. By themselves they start one for each core of the machine, and those of all replicas then compete.
+/// Returns a replica's thread count: one per reserved core, or its share of a node too small for reservations. By
+/// default, ML libraries start one thread per machine core, so replicas would contend.
 fn replica_threads(state: &State, run: &Run) -> Option<u64> {
     run.spec.serving.as_ref()?;
     let share_milli = run.spec.cpu_milli.or_else(|| {
@@ -162,7 +162,7 @@ fn replica_threads(state: &State, run: &Run) -> Option<u64> {
     Some((share_milli / 1000).max(1))
 }
 
-/// What the containers of a run's tenant may do beyond the default.
+/// Returns the container security exceptions granted to the run's tenant.
 fn exceptions(state: &State, run: &Run) -> Vec<String> {
     let tenant = state.tenants().get(&run.tenant).into_iter();
     tenant
@@ -177,7 +177,7 @@ fn outputs_limit_bytes(state: &State, run: &Run) -> Option<u64> {
     is_saved.then_some(limit_bytes.unwrap_or(outputs::DEFAULT_LIMIT_BYTES))
 }
 
-/// What should run for this member, or `None` when it has ended or never was.
+/// Builds the assignment for a rank. Returns `None` if the rank has ended or does not exist.
 pub fn assignment(state: &State, key: RankKey) -> Option<proto::Assignment> {
     let run = state.runs().get(&key.run)?;
     let attempt = run
@@ -262,7 +262,7 @@ pub fn assignment(state: &State, key: RankKey) -> Option<proto::Assignment> {
                 .is_some_and(|serving| serving.part == ServingRole::Replica),
             secrets: spec.secrets.clone(),
             exceptions: exceptions(state, run),
-            // Whoever sends it knows the key.
+            // Filled in by `AgentSessions::send_desired`, which has the key.
             token: String::new(),
             launch: spec.launch.to_wire(),
             outputs_limit_bytes: outputs_limit_bytes(state, run),
@@ -306,7 +306,7 @@ pub fn assignment(state: &State, key: RankKey) -> Option<proto::Assignment> {
     })
 }
 
-/// The parameters of an element, as they were sent.
+/// Converts an array element's parameters back to the submitted JSON values.
 pub fn parameters_to_json(
     parameters: &BTreeMap<String, SweepParameter>,
 ) -> BTreeMap<String, Value> {

@@ -1,7 +1,7 @@
-//! Tells agents what should run, as the state says it now.
+//! Sends the desired state to agents.
 //!
-//! Takes no hints from what an event says beyond whom it concerns: every message is computed from
-//! the newest state, so a late or repeated message is never older than what it follows.
+//! Events only select the recipients. Each message is computed from the latest state, so a late or repeated message is
+//! never staler than the one before it.
 
 use super::convert::{assignment, key_to_proto};
 use super::sessions::AgentSessions;
@@ -13,7 +13,7 @@ use platform_spec::{NodeName, RankKey, RankPhase, RunId};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::broadcast::error::RecvError;
 
-/// Sends each applied change to the agents that it concerns, until the driver stops.
+/// Sends each applied change to the affected agents until the driver stops.
 pub async fn run(driver: DriverHandle, sessions: AgentSessions) {
     let mut events = driver.subscribe();
     loop {
@@ -21,7 +21,7 @@ pub async fn run(driver: DriverHandle, sessions: AgentSessions) {
             Ok(applied) => {
                 let mut affected = AffectedRuns::default();
                 affected.add(&applied.events);
-                // Whatever else has been applied meanwhile goes out in the same messages.
+                // Batch any other entries that are already applied.
                 while let Ok(more) = events.try_recv() {
                     affected.add(&more.events);
                 }
@@ -43,7 +43,7 @@ pub async fn run(driver: DriverHandle, sessions: AgentSessions) {
     }
 }
 
-/// Whom a batch of events concerns.
+/// Runs and ranks affected by a batch of events.
 #[derive(Debug, Default)]
 pub struct AffectedRuns {
     runs: BTreeSet<RunId>,
@@ -51,7 +51,7 @@ pub struct AffectedRuns {
 }
 
 impl AffectedRuns {
-    /// Adds whom these concern.
+    /// Adds the runs and ranks that `events` affect.
     pub fn add(&mut self, events: &[Event]) {
         for event in events {
             match event {
@@ -83,7 +83,7 @@ fn enqueue_changes(driver: &DriverHandle, sessions: &AgentSessions, affected: &A
     }
 }
 
-/// What each node concerned is to be told, as the state says it now.
+/// Computes the incremental update for each affected node.
 pub fn desired_changes(state: &State, affected: &AffectedRuns) -> BTreeMap<NodeName, Desired> {
     let mut messages: BTreeMap<NodeName, Desired> = BTreeMap::new();
     let session_epoch = state.highest_epoch().0;
@@ -93,7 +93,7 @@ pub fn desired_changes(state: &State, affected: &AffectedRuns) -> BTreeMap<NodeN
             ..Desired::default()
         }));
     };
-    // The first of a gang to end leaves the rest nobody to save its work with.
+    // Once the first rank of a gang ends, the others can no longer write a checkpoint.
     let aborts_checkpoint = |id: &RunId| {
         let run = state.runs().get(id);
         let run = run.filter(|run| run.can_checkpoint_before_stop());
@@ -128,7 +128,7 @@ pub fn desired_changes(state: &State, affected: &AffectedRuns) -> BTreeMap<NodeN
     messages
 }
 
-/// Sends a node all that should run on it, and which of what it holds it may forget.
+/// Sends the result of [`full_state`] to a node.
 pub fn send_full_state(
     driver: &DriverHandle,
     sessions: &AgentSessions,
@@ -141,7 +141,7 @@ pub fn send_full_state(
     });
 }
 
-/// All that should run on a node, and which of what it holds it may forget.
+/// Returns all assignments of a node, and the ranks in `known` that its agent can discard.
 pub fn full_state(state: &State, node: &NodeName, known: &[RankKey]) -> Desired {
     let keys = state
         .nodes()

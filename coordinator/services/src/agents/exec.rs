@@ -1,4 +1,4 @@
-//! People on their way into live members: each waits here until the node's agent comes to lead them in.
+//! Pairs exec and port-forward requests with the streams that agents open for them.
 
 use super::convert::key_to_proto;
 use super::sessions::AgentSessions;
@@ -10,28 +10,27 @@ use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Status, Streaming};
 
-/// An agent that is connected leads a visitor in at once; it may open a connection for it.
+/// Time for the agent to attach, which may include opening a connection.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
-/// A browser opens a connection for each picture of a page: of those the first is written down, and one of every ten
-/// minutes after it.
+/// Minimum time between audit records for a forwarded port. A browser opens many connections per page.
 const PORT_AUDIT_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Both ways of a visit, as the agent opened them.
+/// The two streams of an exec session, opened by the agent.
 pub struct ExecStreams {
-    /// What comes of it.
+    /// Output from the agent.
     pub outward: Streaming<Outward>,
-    /// What the visitor sends. Dropping it ends the visit.
+    /// Input from the client. Dropping the sender ends the session.
     pub inward: mpsc::Sender<Result<Inward, Status>>,
 }
 
-/// Everybody who waits.
+/// Exec sessions waiting for their agent to attach.
 #[derive(Clone, Default)]
 pub struct ExecSessions(Arc<Mutex<Inner>>);
 
 #[derive(Default)]
 struct Inner {
     pending: HashMap<u64, PendingExec>,
-    /// Ports that somebody reached, and when that was written down.
+    /// Time of the last audit record for each forwarded port.
     audited_at: HashMap<String, Instant>,
 }
 
@@ -45,8 +44,8 @@ impl ExecSessions {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Has a node's agent lead somebody into a member, by a request that has a number of its own. `None`: it does not
-    /// come.
+    /// Requests an exec session in a rank. The request id must be unique. Returns `None` if the agent is disconnected
+    /// or does not attach in time.
     pub async fn open(
         &self,
         sessions: &AgentSessions,
@@ -57,7 +56,7 @@ impl ExecSessions {
         let (sender, receiver) = oneshot::channel();
         {
             let mut inner = self.inner();
-            // Whoever has given up waits no more.
+            // Drop abandoned requests.
             inner.pending.retain(|_, exec| !exec.sender.is_closed());
             let node = node.clone();
             inner
@@ -74,22 +73,22 @@ impl ExecSessions {
             .ok()
     }
 
-    /// The node whose agent is to lead this visitor in.
+    /// Returns the node that a pending request was sent to.
     pub fn node(&self, request: u64) -> Option<NodeName> {
         let inner = self.inner();
         inner.pending.get(&request).map(|exec| exec.node.clone())
     }
 
-    /// The agent has come.
+    /// Completes a pending request with the agent's streams.
     pub fn attach(&self, request: u64, streams: ExecStreams) {
         let pending = self.inner().pending.remove(&request);
         if let Some(pending) = pending {
-            // Whoever waited may have left; then the visit ends as it begins.
+            // If the client has left, dropping the streams ends the session.
             let _ = pending.sender.send(streams);
         }
     }
 
-    /// Whether this was written down a moment ago.
+    /// Returns whether access to `target` was audited within `PORT_AUDIT_INTERVAL`.
     pub fn was_recently_audited(&self, target: &str) -> bool {
         let mut inner = self.inner();
         inner
@@ -98,7 +97,7 @@ impl ExecSessions {
         inner.audited_at.contains_key(target)
     }
 
-    /// It is written down now.
+    /// Records that access to `target` was just audited.
     pub fn mark_audited(&self, target: String) {
         self.inner().audited_at.insert(target, Instant::now());
     }

@@ -1,6 +1,5 @@
-//! Agents' sessions as the coordinator holds them: who is connected, when they were heard, and the
-//! log readers waiting for their answers. Nothing here is replicated; all of it is rebuilt when
-//! agents reconnect.
+//! In-memory state of agent sessions: connections, heartbeats and log readers. None of it is replicated: it is rebuilt
+//! when agents reconnect.
 
 use crate::credentials::run_tokens::RunTokens;
 use coordinator_core::nodes::AgentIdentity;
@@ -18,33 +17,33 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc, watch};
 use tonic::Status;
 
-/// Messages waiting for one agent. An agent that does not read so many is cut off and comes back
-/// with a full exchange, which is cheaper than an unbounded queue.
+/// Send queue capacity per agent. An agent that fills it is disconnected and resyncs in full, which is cheaper than an
+/// unbounded queue.
 pub const MESSAGES_IN_FLIGHT: usize = 1_024;
-/// Chunks of 64 KiB waiting for one reader of a log.
+/// Queue capacity per log reader, in 64 KiB chunks.
 const CHUNKS_IN_FLIGHT: usize = 16;
-/// Ended members remembered as drained: more than can end within the bound that anybody waits.
+/// Drained ranks to remember. Exceeds the number that can end within any caller's timeout.
 const MAX_DRAINED_RANKS: usize = 16_384;
 
-/// What goes to an agent.
+/// Sending half of an agent's session.
 pub type AgentSender = mpsc::Sender<Result<CoordinatorMessage, Status>>;
 
-/// What was last heard of a node, outside the replicated state.
+/// A node's latest liveness and telemetry data. Not replicated.
 #[derive(Debug, Clone)]
 pub struct NodeTelemetry {
-    /// When.
+    /// Time of the agent's last message.
     pub last_seen: Instant,
-    /// Newest sample by device.
+    /// Latest sample per device.
     pub samples: HashMap<String, DeviceSample>,
-    /// When they came, by this machine's clock.
+    /// Arrival time of the samples, by the local wall clock.
     pub sampled_us: u64,
-    /// Processes on its devices that no run of ours owns, in words.
+    /// Descriptions of GPU processes that belong to no run.
     pub foreign_processes: Vec<String>,
-    /// Version of its driver, as the agent says it; empty without one.
+    /// GPU driver version reported by the agent; empty if there is no driver.
     pub driver_version: String,
 }
 
-/// Every session of this coordinator.
+/// All agent sessions of this coordinator.
 #[derive(Clone)]
 pub struct AgentSessions {
     shared: Arc<Shared>,
@@ -52,11 +51,11 @@ pub struct AgentSessions {
 
 struct Shared {
     inner: Mutex<Inner>,
-    /// Told when a heartbeat waits for its answer.
+    /// Wakes the lease renewal loop.
     heartbeat_pending: Notify,
-    /// Counts sessions opened and members drained, so that waiters look again.
+    /// Incremented when a session opens or a rank is drained, to wake waiters.
     changes: watch::Sender<u64>,
-    /// Held from reading the state until what it says is queued for the agents.
+    /// See [`AgentSessions::with_send_lock`].
     send_lock: Mutex<()>,
     run_tokens: RunTokens,
 }
@@ -64,16 +63,16 @@ struct Shared {
 #[derive(Default)]
 struct Inner {
     sessions: HashMap<NodeName, Session>,
-    /// The agent that last opened a node's session; kept when that ends, for what it still sends on its other
+    /// Agent that last opened each node's session. Outlives the session, because the agent may still send on its other
     /// connection.
     opened_by: HashMap<NodeName, AgentIdentity>,
     seen: HashMap<NodeName, NodeTelemetry>,
-    /// Nodes whose loss is proposed, and maybe not in the log yet.
+    /// Nodes for which `LoseNode` was proposed but may not be committed yet.
     pending_loss: HashSet<NodeName>,
     readers: HashMap<u64, Reader>,
-    /// Heartbeats that nobody has answered, with the session on which they came.
+    /// Latest unacknowledged heartbeat per node.
     heartbeats: HashMap<NodeName, PendingHeartbeat>,
-    /// For each node that has said so: its ended members of which it has something to send.
+    /// Ended ranks with data still to upload, for each node that has reported them.
     unsent: HashMap<NodeName, BTreeSet<RankKey>>,
     drained: HashSet<RankKey>,
     /// The last report of each node, and when it arrived.
@@ -85,7 +84,7 @@ struct Inner {
 struct Session {
     id: u64,
     outgoing: AgentSender,
-    /// Of its agent.
+    /// Feature level of the agent.
     feature_level: u32,
 }
 
@@ -100,7 +99,7 @@ struct Reader {
     chunks: mpsc::Sender<LogChunk>,
 }
 
-/// Chunks of one log, as they come. Dropping it tells the agent to stop.
+/// Stream of log chunks from an agent. Dropping it cancels the request.
 pub struct LogReader {
     request: u64,
     node: NodeName,
@@ -109,7 +108,7 @@ pub struct LogReader {
 }
 
 impl AgentSessions {
-    /// Without a session yet; runs are given tokens of these.
+    /// Creates an empty registry that issues run tokens with `run_tokens`.
     pub fn new(run_tokens: RunTokens) -> Self {
         Self {
             shared: Arc::new(Shared {
@@ -122,7 +121,7 @@ impl AgentSessions {
         }
     }
 
-    /// Tells a node's agent what should run there.
+    /// Sends the desired state to a node's agent.
     pub fn send_desired(&self, node: &NodeName, mut desired: Desired) {
         self.shared.run_tokens.issue(&mut desired);
         let level = self
@@ -137,7 +136,7 @@ impl AgentSessions {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        // Every update below leaves the maps whole, so a panic elsewhere does not spoil them.
+        // Poisoning is harmless: every update leaves the maps consistent.
         self.shared
             .inner
             .lock()
@@ -148,8 +147,8 @@ impl AgentSessions {
         self.shared.changes.send_modify(|count| *count += 1);
     }
 
-    /// Reads the state and queues what it says as one step. A full list of wishes that was read before
-    /// a placement and queued behind it would tell the agent to let the placed run go.
+    /// Makes reading the state and queueing messages atomic. Otherwise a full update that was read before a placement
+    /// but queued after it would make the agent drop the placed run.
     pub fn with_send_lock<R>(&self, read_and_send: impl FnOnce() -> R) -> R {
         let _guard = self
             .shared
@@ -159,7 +158,7 @@ impl AgentSessions {
         read_and_send()
     }
 
-    /// An agent asks for its lease to be renewed. Of several such questions the newest is answered.
+    /// Queues a lease renewal. Only a node's latest heartbeat is acknowledged.
     pub fn queue_heartbeat(&self, node: &NodeName, session: u64, sent_boottime_us: u64) {
         let beat = PendingHeartbeat {
             session,
@@ -169,8 +168,7 @@ impl AgentSessions {
         self.shared.heartbeat_pending.notify_one();
     }
 
-    /// Renews leases as long as `leads` says so. It is asked after the heartbeats came, so that a
-    /// leader that was replaced without knowing it renews nothing.
+    /// Acknowledges heartbeats. `is_leader` is checked after they arrive, so a deposed leader renews no lease.
     pub async fn renew_leases<Check: Future<Output = bool>>(&self, is_leader: impl Fn() -> Check) {
         loop {
             self.shared.heartbeat_pending.notified().await;
@@ -189,26 +187,25 @@ impl AgentSessions {
         }
     }
 
-    /// Ends every session: this coordinator does not lead any more.
+    /// Ends every session, after this coordinator loses leadership.
     pub fn disconnect_all(&self) {
         let mut inner = self.inner();
         inner.sessions.clear();
         inner.heartbeats.clear();
         inner.pending_loss.clear();
         inner.readers.clear();
-        // Whoever leads meanwhile hears what becomes of it.
+        // These go stale while agents report to another leader.
         inner.opened_by.clear();
         inner.unsent.clear();
     }
 
-    /// Ends a node's session: its agent comes back with hello.
+    /// Ends a node's session, which makes its agent reconnect with a hello.
     pub fn end_session(&self, node: &NodeName) {
         self.inner().sessions.remove(node);
     }
 
-    /// Ends the session of a node that is to be declared lost, and greets it no more until
-    /// [`Self::clear_pending_loss`]: else it could be told of a run in the moment in which another node is
-    /// given it. Nothing happens, and the answer is no, when the node was heard after all.
+    /// Disconnects a node if its lease has expired, and returns whether it has. Hellos are then rejected until
+    /// [`Self::clear_pending_loss`], or the node could be sent a run just as that run is reassigned.
     pub fn disconnect_if_expired(
         &self,
         node: &NodeName,
@@ -223,12 +220,12 @@ impl AgentSessions {
         is_lost
     }
 
-    /// What a node says from now on comes after its loss in the log, if that is there at all.
+    /// Accepts hellos from a node again. Its reports now follow the `LoseNode` entry, if that was committed.
     pub fn clear_pending_loss(&self, node: &NodeName) {
         self.inner().pending_loss.remove(node);
     }
 
-    /// An agent says hello, which is a sign of life; no: its node is being declared lost.
+    /// Marks a node as alive on hello. Returns `false` if the node is being declared lost.
     pub fn accept_hello(&self, node: &NodeName) -> bool {
         if self.inner().pending_loss.contains(node) {
             return false;
@@ -237,7 +234,7 @@ impl AgentSessions {
         true
     }
 
-    /// A new session of a node, opened by this agent; an older one of the same node ends.
+    /// Opens a session, replacing the node's previous one, and returns its id.
     pub fn open(
         &self,
         node: &NodeName,
@@ -263,13 +260,13 @@ impl AgentSessions {
         id
     }
 
-    /// Whether this agent opened the node's last session; absent before the node has opened one here.
+    /// Returns whether `agent` opened the node's last session, or `None` if there was none on this coordinator.
     pub fn was_opened_by(&self, node: &NodeName, agent: &AgentIdentity) -> Option<bool> {
         let inner = self.inner();
         inner.opened_by.get(node).map(|opened| opened == agent)
     }
 
-    /// The agent whose session this node has, if it was heard within this time.
+    /// Returns the node's connected agent, if it was last seen no longer than `within` ago.
     pub fn live_agent(&self, node: &NodeName, within: Duration) -> Option<AgentIdentity> {
         let inner = self.inner();
         let last_seen = inner.seen.get(node)?.last_seen;
@@ -277,7 +274,7 @@ impl AgentSessions {
         inner.opened_by.get(node).filter(|_| is_live).cloned()
     }
 
-    /// A session has ended. Readers of its logs see their stream break.
+    /// Removes an ended session and closes its log streams.
     pub fn close(&self, node: &NodeName, id: u64) {
         let mut inner = self.inner();
         if inner
@@ -290,7 +287,7 @@ impl AgentSessions {
         inner.readers.retain(|_, reader| reader.session != id);
     }
 
-    /// Whether this is still the node's session.
+    /// Returns whether `id` is still the node's session.
     pub fn is_current(&self, node: &NodeName, id: u64) -> bool {
         self.inner()
             .sessions
@@ -298,7 +295,7 @@ impl AgentSessions {
             .is_some_and(|session| session.id == id)
     }
 
-    /// The agent gave a sign of life.
+    /// Updates a node's last-seen time.
     pub fn mark_alive(&self, node: &NodeName) {
         let now = Instant::now();
         self.inner()
@@ -314,14 +311,14 @@ impl AgentSessions {
             });
     }
 
-    /// What runs the devices of a node that has said hello.
+    /// Records the GPU driver version from a node's hello.
     pub fn set_driver_version(&self, node: &NodeName, version: String) {
         if let Some(seen) = self.inner().seen.get_mut(node) {
             seen.driver_version = version;
         }
     }
 
-    /// New telemetry of a node.
+    /// Replaces a node's device samples and foreign processes.
     pub fn record_telemetry(
         &self,
         node: &NodeName,
@@ -338,14 +335,14 @@ impl AgentSessions {
         }
     }
 
-    /// Replaces what a node has reported about the activity of its members.
+    /// Replaces a node's rank activity report.
     pub fn set_activity(&self, node: &NodeName, ranks: Vec<MemberActivity>) {
         self.inner()
             .activity
             .insert(node.clone(), (Instant::now(), ranks));
     }
 
-    /// The activity that nodes have reported within `max_age`.
+    /// Returns the activity reports received within `max_age`.
     pub fn activity(&self, max_age: Duration) -> Vec<(NodeName, Vec<MemberActivity>)> {
         let mut inner = self.inner();
         inner.activity.retain(|_, (at, _)| at.elapsed() <= max_age);
@@ -355,7 +352,7 @@ impl AgentSessions {
             .collect()
     }
 
-    /// What devices were read as, by whatever came after this moment.
+    /// Returns the device readings received after `after_us`.
     pub fn readings_after(&self, after_us: u64) -> Vec<(DeviceId, Reading)> {
         let inner = self.inner();
         let fresh = inner
@@ -376,7 +373,7 @@ impl AgentSessions {
             .collect()
     }
 
-    /// How busy these devices are, in percent on average; absent: of none it is known.
+    /// Returns the mean utilization of `devices` in percent, or `None` if none has a reading.
     pub fn busy_percent(&self, devices: &[(NodeName, DeviceId)]) -> Option<f64> {
         let inner = self.inner();
         let percents = devices.iter().filter_map(|(node, device)| {
@@ -389,17 +386,17 @@ impl AgentSessions {
         (count > 0).then(|| sum / f64::from(count))
     }
 
-    /// What was last heard of a node since this coordinator started.
+    /// Returns the latest data received from a node since this coordinator started.
     pub fn node_telemetry(&self, node: &NodeName) -> Option<NodeTelemetry> {
         self.inner().seen.get(node).cloned()
     }
 
-    /// When a node was last heard.
+    /// Returns the time of a node's last message.
     pub fn last_seen_at(&self, node: &NodeName) -> Option<Instant> {
         self.inner().seen.get(node).map(|seen| seen.last_seen)
     }
 
-    /// Sends to a node, and says whether it is connected. An agent that has fallen too far behind is cut off.
+    /// Queues a message for a node and returns whether that succeeded. Disconnects an agent whose queue is full.
     pub fn send(&self, node: &NodeName, message: coordinator_message::Message) -> bool {
         let mut inner = self.inner();
         let Some(session) = inner.sessions.get(node) else {
@@ -416,7 +413,7 @@ impl AgentSessions {
         is_sent
     }
 
-    /// Asks a node for a member's log. `None` when it is not connected.
+    /// Requests a rank's log from a node. Returns `None` if the node is disconnected.
     pub fn read_log(
         &self,
         node: &NodeName,
@@ -455,9 +452,8 @@ impl AgentSessions {
         })
     }
 
-    /// A chunk came. Never waits: a session also carries heartbeats, and must not stand still for a
-    /// slow terminal. A reader whose chunks pile up is cut off; it keeps what it has and asks again
-    /// from there.
+    /// Forwards a chunk to its reader without blocking, because the session also carries heartbeats. A reader whose
+    /// queue is full is dropped, and resumes from its last offset.
     pub fn forward_log_chunk(&self, node: &NodeName, chunk: LogChunk) {
         let (request, last) = (chunk.request, chunk.end);
         let mut inner = self.inner();
@@ -477,7 +473,7 @@ impl AgentSessions {
         }
     }
 
-    /// These members of a node have ended, and it sends what is left of what they recorded.
+    /// Records that these ranks have ended and that the node is uploading their remaining data.
     pub fn mark_ended(&self, node: &NodeName, keys: impl IntoIterator<Item = RankKey>) {
         let mut inner = self.inner();
         let keys: Vec<_> = keys
@@ -487,24 +483,24 @@ impl AgentSessions {
         inner.unsent.entry(node.clone()).or_default().extend(keys);
     }
 
-    /// All of a node's ended members of which it has something to send.
+    /// Replaces the set of a node's ended ranks with data still to upload.
     pub fn set_unsent(&self, node: &NodeName, keys: impl IntoIterator<Item = RankKey>) {
         let keys = keys.into_iter().collect();
         self.inner().unsent.insert(node.clone(), keys);
     }
 
-    /// The ended members of which a node has something to send; absent: it has not said so here yet.
+    /// Returns a node's ended ranks with data still to upload, or `None` before its first report.
     pub fn unsent_on(&self, node: &NodeName) -> Option<BTreeSet<RankKey>> {
         self.inner().unsent.get(node).cloned()
     }
 
-    /// Whether a node has something to send of what this ended member recorded; absent: it has not said so here yet.
+    /// Returns whether an ended rank has data still to upload, or `None` before the node's first report.
     pub fn has_unsent(&self, key: RankKey, node: &NodeName) -> Option<bool> {
         let inner = self.inner();
         inner.unsent.get(node).map(|unsent| unsent.contains(&key))
     }
 
-    /// Everything a member recorded has been relayed.
+    /// Records that all data of a rank has been uploaded.
     pub fn mark_drained(&self, key: RankKey) {
         let mut inner = self.inner();
         for unsent in inner.unsent.values_mut() {
@@ -522,14 +518,14 @@ impl AgentSessions {
         self.notify_watchers();
     }
 
-    /// Told whenever a session opens.
+    /// Returns a receiver that is notified when a session opens or a rank is drained.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.shared.changes.subscribe()
     }
 }
 
 impl LogReader {
-    /// The next chunk; `None` when the session broke.
+    /// Returns the next chunk, or `None` if the stream was closed.
     pub async fn next(&mut self) -> Option<LogChunk> {
         self.chunks.recv().await
     }
@@ -554,8 +550,8 @@ impl Drop for LogReader {
     }
 }
 
-/// Has an agent of an earlier release refuse runs that it would start in another way than they ask for, because it does
-/// not read these fields: it looks for a list of packages of this name, finds none, and names it in its message.
+/// Makes an older agent fail runs whose options it would silently ignore. The reason is appended to the requirements
+/// path, so the agent cannot find the file and quotes the path in its error.
 fn fail_unsupported_workloads(desired: &mut Desired, level: u32) {
     let workloads = desired.upsert.iter_mut();
     for workload in workloads.filter_map(|assignment| assignment.workload.as_mut()) {
@@ -589,7 +585,7 @@ mod tests {
         let sessions = AgentSessions::new(RunTokens::new("a key"));
         let node = NodeName::new("node-1").expect("valid name");
         assert_eq!(sessions.has_unsent(key(1), &node), None, "no report yet");
-        // A leader that took over hears of runs that ended before.
+        // A new leader learns of runs that ended before its term.
         sessions.set_unsent(&node, [key(1)]);
         assert_eq!(sessions.has_unsent(key(1), &node), Some(true));
         assert_eq!(sessions.has_unsent(key(2), &node), Some(false));
@@ -598,10 +594,10 @@ mod tests {
         assert_eq!(sessions.has_unsent(key(1), &node), Some(false));
         assert_eq!(sessions.has_unsent(key(2), &node), Some(true));
         assert_eq!(sessions.unsent_on(&node), Some(BTreeSet::from([key(2)])));
-        // An end that is reported again after all was sent.
+        // A duplicate end report arrives after the rank was drained.
         sessions.mark_ended(&node, [key(1)]);
         assert_eq!(sessions.has_unsent(key(1), &node), Some(false));
-        // Of that the agent could not tell: the session broke.
+        // The session dropped before the agent could report run 2 as drained.
         sessions.set_unsent(&node, []);
         assert_eq!(sessions.has_unsent(key(2), &node), Some(false));
         sessions.disconnect_all();
@@ -659,7 +655,7 @@ mod tests {
             (sent_path(0, index, None), "own.txt: the policy"),
             (sent_path(0, None, Some(1)), "own.txt: this node's agent"),
         ] {
-            // The longest name of a file.
+            // 255 bytes is the maximum file name length.
             assert!(
                 rejected.starts_with(prefix) && rejected.len() < 255,
                 "{rejected}"

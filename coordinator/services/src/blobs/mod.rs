@@ -1,8 +1,7 @@
-//! Blobs as a cluster keeps them: what is stored is on a majority of the coordinators, as what is
-//! agreed on is, and what is missing here is fetched from whoever has it.
+//! Replicated blob store. Writes go to a majority of coordinators, and reads fetch missing blobs from peers.
 //!
-//! Blobs are named by their content, so copies cannot differ, and nothing has to be agreed on.
-//! In the background, `repair` copies every blob to every coordinator, and `scrub` finds damaged copies.
+//! Blobs are content-addressed, so copies cannot diverge and need no consensus. In the background, `repair` copies
+//! every blob to every coordinator, and `scrub` finds damaged copies.
 
 mod repair;
 mod scrub;
@@ -25,24 +24,23 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-/// Of a copy under way.
+/// Buffered parts per outgoing copy.
 const PARTS_IN_FLIGHT: usize = 4;
 
-/// Blobs of which is remembered that a majority has them, some 10 MB.
+/// Bounds `Blobs::replicated` to about 10 MB.
 const MAX_CACHED_HASHES: usize = 100_000;
 
-/// The blobs of a coordinator, alone or one of several.
+/// Blob store of a standalone or clustered coordinator.
 #[derive(Clone)]
 pub struct Blobs {
     local: BlobStore,
     peers: Option<Peers>,
-    /// Those that a majority is known to have. Cleared when repair finds copies missing.
+    /// Hashes of blobs known to be on a majority. Cleared when repair finds missing copies.
     replicated: Arc<Mutex<HashSet<String>>>,
 }
 
 type Content = BoxStream<'static, Result<Bytes, BlobError>>;
 
-/// Where a blob is after an attempt to fetch it.
 enum FetchOutcome {
     Stored,
     /// The local disk has no space for it, so it is read from a peer.
@@ -58,7 +56,7 @@ fn unavailable(status: &Status) -> BlobError {
 }
 
 impl Blobs {
-    /// Kept here, and where there are peers also there.
+    /// Creates a store that replicates to `peers`, if given.
     pub fn new(local: BlobStore, peers: Option<Peers>) -> Self {
         Self {
             local,
@@ -67,28 +65,20 @@ impl Blobs {
         }
     }
 
-    /// Size of a blob; none where no coordinator has it.
-    ///
-    /// # Errors
-    ///
-    /// What the disk says.
+    /// Returns the size of a blob in bytes, or `None` if no coordinator has it.
     pub async fn size(&self, sha256: &str) -> Result<Option<u64>, BlobError> {
         if let Some(size_bytes) = self.local.size(sha256).await? {
             return Ok(Some(size_bytes));
         }
-        // Apart: every submit asks, and would carry the room that a copy from elsewhere takes.
+        // Boxed: every submit calls this, and the fetch future is large.
         match Box::pin(self.fetch(sha256)).await? {
             FetchOutcome::Remote { size_bytes, .. } => Ok(Some(size_bytes)),
             FetchOutcome::Stored | FetchOutcome::Missing => self.local.size(sha256).await,
         }
     }
 
-    /// Whether it is stored as [`Blobs::put`] promises. Whoever hears so keeps no copy, so those that an
-    /// interrupted upload has not made are made first.
-    ///
-    /// # Errors
-    ///
-    /// What the disk says, or too few coordinators answer.
+    /// Returns whether a blob is stored on a majority. The caller may then discard its copy, so this first completes
+    /// any interrupted replication. Fails on a disk error or without a quorum.
     pub async fn exists(&self, sha256: &str) -> Result<bool, BlobError> {
         if self.size(sha256).await?.is_none() {
             return Ok(false);
@@ -97,11 +87,7 @@ impl Blobs {
         Ok(true)
     }
 
-    /// Its bytes.
-    ///
-    /// # Errors
-    ///
-    /// Nobody has it.
+    /// Streams a blob, fetching it from a peer if needed. Fails if no coordinator has it.
     pub async fn get(
         &self,
         sha256: &str,
@@ -117,11 +103,8 @@ impl Blobs {
         }
     }
 
-    /// Stores a blob: here, and on as many others as make a majority. The rest get theirs meanwhile.
-    ///
-    /// # Errors
-    ///
-    /// The bytes do not have that hash, the disk is full, or too few coordinators answer.
+    /// Stores a blob locally and on enough peers for a majority. The other copies finish in the background. Fails on a
+    /// hash mismatch, on a full disk, or without a quorum.
     pub async fn put<S, E>(&self, sha256: &str, bytes: S, limit_bytes: u64) -> Result<(), BlobError>
     where
         S: Stream<Item = Result<Bytes, E>>,
@@ -131,11 +114,7 @@ impl Blobs {
         self.copy_to_majority(sha256).await
     }
 
-    /// The same for bytes whose SHA-256 is not known yet: answers with it and their number.
-    ///
-    /// # Errors
-    ///
-    /// The disk is full, or too few coordinators answer.
+    /// Like [`Self::put`], but computes the SHA-256. Returns the hash and the size in bytes.
     pub async fn put_unhashed<S, E>(
         &self,
         bytes: S,
@@ -162,7 +141,7 @@ impl Blobs {
         let mut needed = write_quorum(others.len() + 1) - local_copies;
         let copies = others.into_iter().map(|peer| {
             let (copier, sha256) = (self.clone(), sha256.to_owned());
-            // A task of its own: it goes on when a majority is reached.
+            // Spawned, so that the copy continues after a majority is reached.
             tokio::spawn(async move { copier.copy_to(peer, &sha256).await })
         });
         let mut copies: FuturesUnordered<_> = copies.collect();
@@ -203,7 +182,7 @@ impl Blobs {
         };
         match client.get_blob(name).await {
             Err(status) if status.code() == Code::NotFound => {}
-            // The beginning of its bytes: more is not asked for.
+            // Only existence matters, so drop the response stream.
             result => return result.map(drop),
         }
         let mut content = self
@@ -211,7 +190,7 @@ impl Blobs {
             .get(sha256)
             .await
             .map_err(|error| Status::internal(error.to_string()))?;
-        // Apart from the bytes: an empty blob has none.
+        // Send the name in its own part, because an empty blob has no content parts.
         let name = BlobPart {
             sha256: sha256.to_owned(),
             content: Vec::new(),
@@ -221,7 +200,7 @@ impl Blobs {
             if parts.send(name).await.is_err() {
                 return;
             }
-            // What cannot be read here ends the copy short, and its hash is then refused there.
+            // A read error truncates the copy, which then fails the peer's hash check.
             while let Some(Ok(bytes)) = content.next().await {
                 let part = BlobPart {
                     sha256: String::new(),
@@ -236,7 +215,7 @@ impl Blobs {
         stored.map(drop)
     }
 
-    /// A client for each other coordinator. It connects when it is first used.
+    /// Returns a lazily connecting client for each peer.
     fn clients(&self) -> BTreeMap<u64, PeerServiceClient<Channel>> {
         let Some(peers) = &self.peers else {
             return BTreeMap::new();
@@ -289,7 +268,7 @@ impl Blobs {
             }
             match self.local.replace(sha256, content).await {
                 Ok(()) => return Ok(FetchOutcome::Stored),
-                // That copy is damaged, or its coordinator has stopped.
+                // The peer's copy is damaged, or the peer has stopped.
                 Err(error @ (BlobError::Source(_) | BlobError::Mismatch { .. })) => {
                     outcome = Err(BlobError::Unavailable(format!(
                         "copying from coordinator {peer}: {error}"

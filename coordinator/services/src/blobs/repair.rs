@@ -28,7 +28,7 @@ const CONCURRENT_COPIES: usize = 4;
 const FILES_PER_CACHED_SECOND: usize = 10_000;
 const MAX_NAMED_FILES: usize = 100;
 
-/// What `platform cluster status` shows of files and disks.
+/// File and disk health, as shown by `platform cluster status`.
 #[derive(Clone)]
 pub struct Report {
     pub health: Health,
@@ -53,7 +53,7 @@ pub struct Replication {
 }
 
 impl Replication {
-    /// Nothing is copied until [`Self::run`] is called.
+    /// Creates the repair service. Nothing is copied until [`Self::run`] is called.
     pub fn new(own_id: u64, blobs: Blobs, driver: DriverHandle, tracking: Tracking) -> Self {
         Self {
             own_id,
@@ -66,7 +66,7 @@ impl Replication {
         }
     }
 
-    /// All coordinators. `None` while one of them cannot list its files, or this one is not a member.
+    /// Returns all coordinator ids, or `None` if one is too old to list its files or this one is not a member.
     pub fn members(&self) -> Option<BTreeSet<u64>> {
         if self.blobs.peers.is_none() {
             return Some([self.own_id].into());
@@ -107,7 +107,7 @@ impl Replication {
         members: &BTreeSet<u64>,
         reachable: &BTreeSet<u64>,
     ) -> (FileLocations, BTreeMap<u64, DiskSpace>) {
-        // Before the listings, or a file that is uploaded meanwhile would count as lost.
+        // Read this before listing, or a file uploaded in between would count as lost.
         let mut expected = self.expected.lock().await.clone();
         let mut requests = Vec::new();
         for (peer, client) in self.blobs.clients() {
@@ -140,7 +140,7 @@ impl Replication {
         (survey, disks)
     }
 
-    /// Summarizes a survey. `None` as for [`Self::members`].
+    /// Returns a cached summary of a survey, or `None` if [`Self::members`] does.
     pub async fn report(&self, reachable: BTreeSet<u64>) -> Option<Report> {
         let members = self.members()?;
         let requested = Instant::now();
@@ -169,7 +169,7 @@ impl Replication {
         cached.clone()
     }
 
-    /// Repairs and scrubs until it is dropped.
+    /// Runs the repair and scrub loops until the future is dropped.
     pub async fn run(&self) {
         tokio::join!(
             self.repair_loop(),
@@ -246,7 +246,7 @@ impl Replication {
             }
             match copies.next().await {
                 Some(Ok(FetchOutcome::Stored)) => copied += 1,
-                // The status shows what stays missing.
+                // Files that stay missing appear in the cluster status.
                 Some(Ok(FetchOutcome::Remote { .. } | FetchOutcome::Missing)) => {}
                 Some(Err(error)) => last_error = Some(error),
                 None => break,

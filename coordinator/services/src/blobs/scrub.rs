@@ -27,7 +27,7 @@ pub(super) async fn run(blobs: &Blobs) {
 
 async fn pass(blobs: &Blobs) -> Result<(), BlobError> {
     let mut files = Vec::from_iter(blobs.local.inventory().await?.stored);
-    // An arbitrary start, or a coordinator that restarts often would never reach the last files.
+    // Start at an arbitrary file, or a coordinator that restarts often would never reach the last ones.
     let start = coordinator_driver::now_us() as usize % files.len().max(1);
     files.rotate_left(start);
     for file in files {
@@ -41,7 +41,7 @@ async fn pass(blobs: &Blobs) -> Result<(), BlobError> {
     Ok(())
 }
 
-/// The store verifies the hash as it reads, and sets a damaged copy aside.
+/// Reads a blob at a limited rate. The store verifies the hash and quarantines a damaged copy.
 async fn read(blobs: &Blobs, sha256: &str) -> Result<(), BlobError> {
     let mut content = blobs.local.get(sha256).await?;
     while let Some(chunk) = content.try_next().await? {

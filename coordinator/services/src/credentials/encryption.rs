@@ -1,8 +1,8 @@
-//! Seals what the state keeps and nobody may read: the values of tenants' secrets.
+//! Encrypts secrets in the replicated state with ChaCha20-Poly1305 (RFC 8439).
 //!
-//! ChaCha20-Poly1305 (RFC 8439). The key is in no log and in no snapshot, so a backup of the state tells no secret.
-//! The coordinators of a cluster make it of their authority's key, which each of them has; one that serves alone keeps
-//! it in a file. Whoever restores a snapshot into another cluster sets the secrets anew.
+//! The key is never in the log or a snapshot, so backups reveal no secrets. Clustered coordinators derive it from the
+//! shared CA key, and a standalone coordinator from a key file. After a snapshot is restored into another cluster,
+//! secrets must be set again.
 
 use super::member::Member;
 use super::secrets::{self, RandomError};
@@ -14,24 +14,20 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 const KEY_FILE: &str = "secrets.key";
-/// What a key made of this is for; another use has another.
+/// BLAKE3 key derivation context. Each purpose has its own.
 const CONTEXT: &str = "engineersofai-platform 2026-12-21 values of tenants' secrets";
 const RECEIPT_CONTEXT: &str = "engineersofai-platform 2026-12-23 receipts of uploads";
 
-/// Closes and opens values, and signs receipts.
+/// Encrypts and decrypts secrets, and signs upload receipts.
 #[derive(Debug, Clone)]
 pub struct SecretCipher {
     values: LessSafeKey,
-    /// With its key, which it does not show.
+    /// Keyed hasher, which does not expose its key.
     receipts: blake3::Hasher,
 }
 
 impl SecretCipher {
-    /// Of this coordinator.
-    ///
-    /// # Errors
-    ///
-    /// Its key cannot be read, or not be made.
+    /// Loads this coordinator's key, creating it if necessary.
     pub fn load(member: Option<&Member>, data_folder: &Path) -> Result<Self, FileError> {
         Ok(Self::new(&key_material(member, data_folder)?))
     }
@@ -48,11 +44,7 @@ impl SecretCipher {
         }
     }
 
-    /// Closes a value, so that it opens under this name of this tenant alone.
-    ///
-    /// # Errors
-    ///
-    /// The kernel gave no randomness.
+    /// Encrypts a value, binding it to `tenant` and `name`. Fails if the OS random source does.
     pub fn encrypt(
         &self,
         tenant: &TenantName,
@@ -72,7 +64,7 @@ impl SecretCipher {
         Ok(ciphertext)
     }
 
-    /// Opens what [`close`](Self::close) closed; nothing where another key did, or under another name.
+    /// Decrypts a value. Returns `None` if the key, tenant or name does not match.
     pub fn decrypt(&self, tenant: &TenantName, name: &str, ciphertext: &[u8]) -> Option<Vec<u8>> {
         let (nonce, value) = ciphertext.split_first_chunk::<NONCE_LEN>()?;
         let mut value = value.to_vec();
@@ -83,7 +75,7 @@ impl SecretCipher {
         Some(plaintext.ok()?.to_vec())
     }
 
-    /// What only a coordinator of this cluster can write: that a tenant has uploaded the blob of this hash.
+    /// Returns a MAC proving that `tenant` uploaded the blob with this hash.
     pub fn receipt(&self, tenant: &TenantName, sha256: &str) -> [u8; blake3::OUT_LEN] {
         let message = format!("{tenant}\n{sha256}");
         let mut hasher = self.receipts.clone();
@@ -91,11 +83,7 @@ impl SecretCipher {
     }
 }
 
-/// What the keys of this coordinator are made of; those of one cluster have the same.
-///
-/// # Errors
-///
-/// It cannot be read, or not be made.
+/// Loads or creates the material that keys are derived from. All coordinators of a cluster share it.
 pub fn key_material(member: Option<&Member>, data_folder: &Path) -> Result<String, FileError> {
     let material = match member {
         Some(member) => member.ca.key_pem().to_owned(),
@@ -104,7 +92,7 @@ pub fn key_material(member: Option<&Member>, data_folder: &Path) -> Result<Strin
     Ok(material.trim().to_owned())
 }
 
-/// Neither name can hold a line feed.
+/// The encoding is unambiguous because neither name can contain a newline.
 fn associated_data(tenant: &TenantName, name: &str) -> Aad<Vec<u8>> {
     Aad::from(format!("{tenant}\n{name}").into_bytes())
 }

@@ -1,7 +1,7 @@
-//! What a coordinator of a cluster keeps about itself: who it is, and the authority.
+//! A clustered coordinator's identity and its copy of the CA.
 //!
-//! All of it lies in `member/` beneath the data folder, readable by its owner alone. Where there is no
-//! such folder the coordinator serves alone, on loopback.
+//! Both are stored in `member/` under the data folder, with owner-only permissions. Without that folder the coordinator
+//! is standalone and listens on loopback.
 
 use super::secrets;
 use crate::private_files;
@@ -26,79 +26,74 @@ use tokio_util::sync::CancellationToken;
 
 const FOLDER: &str = "member";
 const STARTED_MARKER: &str = "begun";
-/// Between two tries to tell the leader of a new address or program.
 const ANNOUNCE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A coordinator of a cluster.
+/// Identity and credentials of a clustered coordinator.
 pub struct Member {
-    /// What is written in `member.json`.
+    /// Contents of `member.json`.
     pub info: MemberInfo,
-    /// Signs certificates.
+    /// The cluster's certificate authority.
     pub ca: CertificateAuthority,
-    /// Its own certificate.
+    /// This coordinator's certificate and key.
     pub identity: Arc<Identity>,
 }
 
-/// Who it is.
+/// Persistent identity of a cluster member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberInfo {
-    /// Its id.
+    /// Raft member id.
     pub id: u64,
-    /// Id of its credential.
+    /// Credential id.
     pub credential: String,
-    /// Where the others, agents and clients reach it, `HOST:PORT`.
+    /// `HOST:PORT` advertised to peers, agents and clients.
     pub address: String,
-    /// The others, as they were when it joined.
+    /// Peer addresses by id, as of the time of joining.
     pub coordinators: BTreeMap<u64, String>,
 }
 
-/// Why a coordinator could not become a member.
+/// Errors from creating, joining or loading a cluster membership.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberError {
-    /// It is one already.
+    /// The data folder already belongs to a cluster member.
     #[error("{} already contains coordinator {id} of a cluster", folder.display())]
     Exists {
-        /// Its folder.
+        /// Data folder.
         folder: PathBuf,
-        /// Its id.
+        /// Coordinator id.
         id: u64,
     },
-    /// The folder has served without a cluster.
+    /// The data folder belongs to a standalone coordinator.
     #[error("{} contains a standalone coordinator", folder.display())]
     Standalone {
-        /// Its folder.
+        /// Data folder.
         folder: PathBuf,
     },
-    /// Its log is gone.
+    /// The coordinator has run before, but its Raft log is missing.
     #[error(
         "the Raft log of coordinator {id} is missing from {}: voting with an empty log is unsafe", folder.display()
     )]
     LogMissing {
-        /// Its folder.
+        /// Data folder.
         folder: PathBuf,
-        /// Its id.
+        /// Coordinator id.
         id: u64,
     },
-    /// A file of its own.
+    /// Reading or writing a membership file failed.
     #[error(transparent)]
     File(#[from] FileError),
     /// No id could be generated.
     #[error(transparent)]
     Random(#[from] secrets::RandomError),
-    /// Certificates.
+    /// A certificate operation failed.
     #[error(transparent)]
     Transport(#[from] TransportError),
-    /// The cluster said no, or nothing.
+    /// The cluster rejected the request or did not respond.
     #[error(transparent)]
     Join(#[from] CallError),
 }
 
 impl Member {
-    /// Makes the first member of a new cluster in an empty folder.
-    ///
-    /// # Errors
-    ///
-    /// The folder is in use, or cannot be written.
+    /// Creates the first member of a new cluster. Fails if the folder is in use or not writable.
     pub fn bootstrap(data_folder: &Path, address: &str) -> Result<Self, MemberError> {
         check_unused(data_folder)?;
         let ca = CertificateAuthority::new(SystemTime::now())?;
@@ -112,11 +107,7 @@ impl Member {
         Self::with_new_certificate(info, ca)
     }
 
-    /// Joins a cluster by a token.
-    ///
-    /// # Errors
-    ///
-    /// The folder is in use, the token does not let it in, or nobody answers.
+    /// Joins a cluster. Fails if the folder is in use, the token is rejected, or the cluster is unreachable.
     pub async fn join(
         data_folder: &Path,
         join_address: &str,
@@ -155,11 +146,7 @@ impl Member {
         Self::with_new_certificate(info, ca)
     }
 
-    /// What the folder holds; `None` where it serves alone.
-    ///
-    /// # Errors
-    ///
-    /// A file is missing or spoilt.
+    /// Loads the membership, or `None` for a standalone coordinator. Fails if a file is missing or corrupt.
     pub fn load(data_folder: &Path) -> Result<Option<Self>, MemberError> {
         let folder = data_folder.join(FOLDER);
         if !folder.join("member.json").exists() {
@@ -175,7 +162,7 @@ impl Member {
         Self::with_new_certificate(info, ca).map(Some)
     }
 
-    /// Whoever holds the authority needs nobody for a certificate: each start makes a new one.
+    /// Issues a new certificate from the local CA key. This happens on every start.
     fn with_new_certificate(
         info: MemberInfo,
         ca: CertificateAuthority,
@@ -186,17 +173,13 @@ impl Member {
         Ok(Self { info, ca, identity })
     }
 
-    /// Whether it began the cluster.
+    /// Returns whether this member created the cluster.
     pub fn is_bootstrap_member(&self) -> bool {
         self.info.coordinators.is_empty()
     }
 
-    /// How its log begins when there is none.
-    ///
-    /// # Errors
-    ///
-    /// There was one, and it is gone: what this coordinator has agreed to is forgotten, so it must not
-    /// vote as if it had never been.
+    /// Returns how to initialize the Raft log if there is none. Fails if an earlier log was lost, because a member that
+    /// has forgotten its acknowledgements must not vote.
     pub fn start_mode(&self, data_folder: &Path) -> Result<StartMode, MemberError> {
         if self.has_started(data_folder) && !data_folder.join("raft").join("snapshots").exists() {
             return Err(MemberError::LogMissing {
@@ -211,46 +194,30 @@ impl Member {
         })
     }
 
-    /// Whether it has served before.
+    /// Returns whether this member has started before.
     pub fn has_started(&self, data_folder: &Path) -> bool {
         data_folder.join(FOLDER).join(STARTED_MARKER).exists()
     }
 
-    /// From now on its log must be there.
-    ///
-    /// # Errors
-    ///
-    /// What the disk says.
+    /// Writes the marker that makes a missing Raft log an error on later starts.
     pub fn mark_started(&self, data_folder: &Path) -> Result<(), MemberError> {
         let path = data_folder.join(FOLDER).join(STARTED_MARKER);
         private_files::write_private(&path, b"").map_err(file_error(&path))?;
         Ok(())
     }
 
-    /// Connects to others of the cluster, and proves who this is.
-    ///
-    /// # Errors
-    ///
-    /// The authority is spoilt.
+    /// Returns a mutual TLS connector for peers. Fails if the CA certificate is invalid.
     pub fn connector(&self) -> Result<Connector, TransportError> {
         Ok(connector(client_config(&self.identity)?))
     }
 
-    /// Takes connections by TLS.
-    ///
-    /// # Errors
-    ///
-    /// The authority is spoilt.
+    /// Returns the TLS acceptor. Fails if the CA certificate is invalid.
     pub fn acceptor(&self, public: Option<&Certificate>) -> Result<TlsAcceptor, TransportError> {
         let config = self.identity.server_config(public)?;
         Ok(TlsAcceptor::from(Arc::new(config)))
     }
 
-    /// Certifies itself anew.
-    ///
-    /// # Errors
-    ///
-    /// The kernel gave no randomness.
+    /// Renews this member's certificate. Fails if the OS random source does.
     pub fn renew(&self) -> Result<(), TransportError> {
         let request = SigningRequest::new()?;
         let certificate = issue_certificate(&self.ca, &self.info, &request.request_pem)?;
@@ -258,8 +225,7 @@ impl Member {
     }
 }
 
-/// Renews the certificate at half of its life, and tells the cluster where this coordinator is and what
-/// its program supports, when that has changed.
+/// Renews the certificate at half its lifetime, and announces changes of address or feature level.
 pub async fn maintain(member: Arc<Member>, driver: DriverHandle, shutdown: CancellationToken) {
     let mut renewals = tokio::time::interval(CERTIFICATE_LIFETIME / 2);
     renewals.tick().await;
@@ -268,7 +234,7 @@ pub async fn maintain(member: Arc<Member>, driver: DriverHandle, shutdown: Cance
         applied.borrow_and_update();
         let is_announced = driver.read(|state| {
             let known = state.cluster().coordinators.get(&member.info.id);
-            // One that is not known yet, or any more, has nothing to say.
+            // A coordinator that is not yet or no longer a member has nothing to announce.
             known.is_none_or(|known| {
                 known.address == member.info.address && known.feature_level == FEATURE_LEVEL
             })
@@ -296,7 +262,7 @@ pub async fn maintain(member: Arc<Member>, driver: DriverHandle, shutdown: Cance
     }
 }
 
-/// Asks itself, and with it whoever leads.
+/// Sends the announcement to this coordinator's own API, which forwards it to the leader.
 async fn announce(member: &Member) -> Result<(), MemberError> {
     let announcement = CoordinatorAnnouncement {
         address: member.info.address.clone(),
@@ -322,11 +288,7 @@ fn issue_certificate(
     ca.issue(request, &subject, &hosts, SystemTime::now())
 }
 
-/// Checks that a data folder belongs to no coordinator yet.
-///
-/// # Errors
-///
-/// It has a membership or a log.
+/// Fails if the data folder already has a membership or a Raft log.
 pub fn check_unused(data_folder: &Path) -> Result<(), MemberError> {
     if let Some(member) = Member::load(data_folder)? {
         return Err(MemberError::Exists {
@@ -342,7 +304,7 @@ pub fn check_unused(data_folder: &Path) -> Result<(), MemberError> {
     Ok(())
 }
 
-/// The card last: with it the folder is a member's.
+/// Writes the membership files. `member.json` comes last, because it marks the folder as initialized.
 fn write(
     data_folder: &Path,
     info: &MemberInfo,

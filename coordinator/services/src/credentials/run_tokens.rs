@@ -1,19 +1,19 @@
-//! Tokens by which the programs of a run ask the platform, with no more rights than whoever submitted it.
+//! API tokens for code inside a run, with at most the submitter's permissions.
 //!
-//! A token is the run's number and epoch with a keyed hash. Nothing is stored, and every coordinator of a cluster knows it
-//! by the key that they share. It holds while that attempt lives and its user has access.
+//! A token is the run id and epoch plus a keyed hash. Tokens are not stored: any coordinator can verify one with the
+//! shared key. A token is valid while its attempt is live and its user has access.
 
 use blake3::Hash;
 use coordinator_core::state::State;
 use platform_proto::agent::Desired;
 use platform_spec::{Epoch, RankPhase, Role, RunId, TenantName, UserName};
 
-/// Secret scanners can know it, as they know `plt_` of people's tokens.
+/// Lets secret scanners recognize run tokens, like `plt_` for user tokens.
 const PREFIX: &str = "plr_";
-/// Another use of the same key material has another context.
+/// BLAKE3 key derivation context, unique to run tokens.
 const CONTEXT: &str = "engineersofai-platform 2026-12-23 tokens of runs";
 
-/// Makes these tokens, and knows them again.
+/// Issues and verifies run tokens.
 #[derive(Clone)]
 pub struct RunTokens([u8; blake3::KEY_LEN]);
 
@@ -23,19 +23,19 @@ impl std::fmt::Debug for RunTokens {
     }
 }
 
-/// For whom such a token speaks.
+/// The identity that a run token authenticates as.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunPrincipal {
-    /// Who submitted the run.
+    /// User who submitted the run.
     pub user: UserName,
-    /// Whom it is charged to.
+    /// Tenant that the run is charged to.
     pub tenant: TenantName,
-    /// Never more than a member's.
+    /// The user's role, capped at `Member`.
     pub role: Role,
 }
 
 impl RunTokens {
-    /// By a key made of this material, which must be hard to guess.
+    /// Derives the key from `material`, which must have high entropy.
     pub fn new(material: &str) -> Self {
         Self(blake3::derive_key(CONTEXT, material.as_bytes()))
     }
@@ -44,12 +44,12 @@ impl RunTokens {
         blake3::keyed_hash(&self.0, format!("{run}-{epoch}").as_bytes())
     }
 
-    /// The token of a run in this epoch.
+    /// Returns the token for a run and epoch.
     pub fn token(&self, run: u64, epoch: u64) -> String {
         format!("{PREFIX}{run}-{epoch}-{}", self.hash(run, epoch).to_hex())
     }
 
-    /// Gives a token to each run that an agent is told of. Replicas serve whoever asks them, and get none.
+    /// Adds a token to each assignment. Replicas get none, because they handle untrusted requests.
     pub fn issue(&self, desired: &mut Desired) {
         for assignment in &mut desired.upsert {
             let run = assignment.key.as_ref().map(|key| key.run);
@@ -60,7 +60,7 @@ impl RunTokens {
         }
     }
 
-    /// The run and epoch of a token that was made with this key.
+    /// Returns the run and epoch of a token issued with this key.
     pub fn verify(&self, token: &str) -> Option<(RunId, Epoch)> {
         let mut parts = token.strip_prefix(PREFIX)?.splitn(3, '-');
         let run = parts.next()?.parse().ok()?;
@@ -71,7 +71,7 @@ impl RunTokens {
     }
 }
 
-/// For whom a run speaks while this epoch of it lives.
+/// Returns a run's identity, or `None` if the epoch has ended or the user has lost access.
 pub fn principal(state: &State, run: RunId, epoch: Epoch, now_us: u64) -> Option<RunPrincipal> {
     let run = state.runs().get(&run)?;
     let attempt = run.last_attempt()?;

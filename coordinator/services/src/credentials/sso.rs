@@ -1,4 +1,4 @@
-//! What the API and the leader share for sign-on: the client of the provider, and the sealing of its secrets.
+//! Single sign-on client shared by the API and the leader, and encryption of its secrets.
 
 use super::encryption::SecretCipher;
 use super::secrets::RandomError;
@@ -9,26 +9,26 @@ use coordinator_sso::{ClientRegistration, Provider, SsoIdentity};
 use platform_proto::http::SSO_CALLBACK_PATH;
 use platform_spec::{SignOnSettings, TenantName};
 
-/// What a sealed value is. It opens only as the same thing, and only for the same issuer and client id, so that a change
-/// of the settings cannot send a secret to another provider.
+/// Kind of encrypted value. A ciphertext is bound to its kind, issuer and client id, so changing the settings cannot
+/// send a secret to another provider.
 #[derive(Clone, Copy)]
 pub enum SsoSecretKind<'a> {
     /// The platform's client secret.
     ClientSecret,
     /// The refresh token of this subject.
     RefreshToken(&'a str),
-    /// A login that is under way.
+    /// State of a login in progress.
     Ticket,
 }
 
-/// The coordinator as a client of the provider.
+/// Client of the identity provider.
 pub struct SsoClient {
-    /// Makes the requests.
+    /// HTTP client for the provider's endpoints.
     pub provider: Provider,
     cipher: SecretCipher,
 }
 
-/// The name under which a value is sealed. No secret of a tenant has a name with spaces.
+/// Returns the encryption label. It contains spaces, so it cannot collide with a tenant's secret name.
 fn label(settings: &SignOnSettings, kind: SsoSecretKind<'_>) -> String {
     let client = format!("sign-on {:?} {:?}", settings.issuer, settings.client_id);
     match kind {
@@ -39,13 +39,13 @@ fn label(settings: &SignOnSettings, kind: SsoSecretKind<'_>) -> String {
 }
 
 impl SsoClient {
-    /// A client that seals with this key.
+    /// Creates a client that encrypts its secrets with `cipher`.
     pub fn new(cipher: SecretCipher) -> Self {
         let provider = Provider::default();
         Self { provider, cipher }
     }
 
-    /// Seals a value.
+    /// Encrypts a value.
     pub fn encrypt(
         &self,
         settings: &SignOnSettings,
@@ -56,7 +56,7 @@ impl SsoClient {
             .encrypt(&TenantName::default_tenant(), &label(settings, kind), value)
     }
 
-    /// Opens what [`Self::close`] has sealed.
+    /// Decrypts a value from [`Self::encrypt`].
     pub fn decrypt(
         &self,
         settings: &SignOnSettings,
@@ -71,7 +71,7 @@ impl SsoClient {
         String::from_utf8(plaintext?).ok()
     }
 
-    /// The current settings, and the same as the provider's client needs them.
+    /// Returns the SSO settings and the client registration derived from them.
     pub fn registration(
         &self,
         state: &State,
@@ -97,7 +97,7 @@ impl SsoClient {
     }
 }
 
-/// A person as the log stores them.
+/// Converts the provider's user info to the profile stored in the log.
 pub fn profile(person: SsoIdentity) -> Box<Profile> {
     Box::new(Profile {
         subject: person.subject,

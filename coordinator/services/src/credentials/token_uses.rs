@@ -1,13 +1,13 @@
-//! When each token was last used. Requests note it in memory; the log gets it about once an hour for each token.
+//! Tracks when each token was last used. Uses are buffered in memory and written to the log about hourly.
 
 use coordinator_core::state::State;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// After a restart or a change of leader, a last use can appear earlier than it was by this much.
+/// Maximum staleness of a last-use time after a restart or leader change.
 const PRECISION_US: u64 = 3_600 * 1_000_000;
 
-/// Uses that are newer than what the log has, by id of the token.
+/// Last-use times not yet written to the log, by token id.
 #[derive(Clone, Default)]
 pub struct TokenUses(Arc<Mutex<BTreeMap<String, u64>>>);
 
@@ -16,19 +16,18 @@ impl TokenUses {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes a use.
+    /// Records a use of a token.
     pub fn record(&self, token: &str, now_us: u64) {
         self.lock().insert(token.to_owned(), now_us);
     }
 
-    /// The last use of a token.
+    /// Returns the time of a token's last use.
     pub fn last_us(&self, state: &State, token: &str) -> Option<u64> {
         let buffered_us = self.lock().get(token).copied();
         buffered_us.max(state.last_use_us(token))
     }
 
-    /// The uses to store now: the first of a token, one that is much newer than the stored one, and the last of a token
-    /// that has gone quiet.
+    /// Removes and returns the buffered uses of tokens whose stored time is missing or at least an hour old.
     pub fn take_due(
         &self,
         stored_us: &dyn Fn(&str) -> Option<u64>,

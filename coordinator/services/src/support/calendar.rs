@@ -1,11 +1,11 @@
-//! When the events of the calendar take place, and which one is announced.
+//! Computes occurrences of support calendar events and picks the one to announce.
 
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp};
 use platform_spec::{CalendarEntry, Repeat};
 
-/// The start of an entry's current or next occurrence. `None`: it is over, or its dates cannot be read.
+/// Returns the start of the current or next occurrence, or `None` if there is none or a date is invalid.
 pub fn next_us(entry: &CalendarEntry, zone: &TimeZone, now_us: u64) -> Option<u64> {
     let first: DateTime = entry.start.parse().ok()?;
     let last = entry
@@ -21,7 +21,7 @@ pub fn next_us(entry: &CalendarEntry, zone: &TimeZone, now_us: u64) -> Option<u6
     starts.find(|start_us| start_us.saturating_add(entry.duration_ms.saturating_mul(1000)) > now_us)
 }
 
-/// The day of an occurrence, counted from 0.
+/// Returns the date of the `nth` occurrence, counted from 0.
 fn day(first: Date, repeat: Option<Repeat>, nth: i32) -> Option<Date> {
     match repeat {
         None => (nth == 0).then_some(first),
@@ -48,15 +48,15 @@ fn timestamp(at_us: u64) -> Timestamp {
     at.unwrap_or(Timestamp::MAX)
 }
 
-/// A time for people: `Tue 2027-01-12 14:00 Europe/Berlin`.
+/// Formats a time as `Tue 2027-01-12 14:00 Europe/Berlin`.
 pub fn format_local_time(at_us: u64, zone: &TimeZone) -> String {
     let at = timestamp(at_us).to_zoned_datetime(zone.clone());
     let name = zone.iana_name().unwrap_or("UTC");
     format!("{} {name}", at.strftime("%a %Y-%m-%d %H:%M"))
 }
 
-/// Which of the coming events, given as number and start in that order, is announced. It is the next one. If that was
-/// announced last time, another within a week goes first: weekly office hours would otherwise hide everything else.
+/// Picks the next of the `(id, start)` events. If that one was announced last time, prefers another within a week, so
+/// that weekly office hours do not hide other events.
 pub fn event_to_announce(upcoming: &[(u64, u64)], last: Option<u64>, now_us: u64) -> Option<u64> {
     let mut this_week = upcoming
         .iter()
@@ -67,7 +67,7 @@ pub fn event_to_announce(upcoming: &[(u64, u64)], last: Option<u64>, now_us: u64
     chosen.map(|(id, _)| *id)
 }
 
-/// Notices, pairings and abandoned deployments are all counted in weeks.
+/// One week: the window for announcements, buddy pairings and abandoned deployments.
 pub const WEEK_US: u64 = 7 * 86_400 * 1_000_000;
 
 #[cfg(test)]
@@ -112,7 +112,7 @@ mod tests {
                 "2027-04-01T00:00Z",
                 "Tue 2027-04-27 14:00 Europe/Berlin",
             ),
-            // The clocks skip this time.
+            // This time falls in the DST gap.
             (
                 "2027-03-21T02:30",
                 Some(Weekly),

@@ -1,4 +1,4 @@
-//! Friction in the tracking store: one bounded document for each user.
+//! Stores friction events (problems that users ran into) in one bounded document per user.
 
 use coordinator_driver::DriverHandle;
 use coordinator_reports::friction::{FrictionBatch, FrictionEvent, RETENTION_US, merge};
@@ -8,7 +8,7 @@ const KIND: &str = "friction";
 /// All documents have one scope, so that one query reads them.
 const SCOPE: &str = "";
 
-/// Stores events of a user, unless counting was off at their time.
+/// Stores a user's events, except those that occurred while collection was disabled.
 pub async fn record(
     driver: &DriverHandle,
     tracking: &Tracking,
@@ -47,7 +47,7 @@ async fn rewrite(
     change.await
 }
 
-/// Stored events with their users: of one user or of all, each user's oldest first.
+/// Returns the events of one user or of all users, oldest first per user.
 pub async fn events(
     tracking: &Tracking,
     user: Option<&str>,
@@ -66,7 +66,7 @@ pub async fn events(
     Ok(events)
 }
 
-/// Deletes expired events, also of users who get no new ones.
+/// Deletes expired events, including those of inactive users.
 pub async fn expire(tracking: &Tracking, now_us: u64) -> Result<(), TrackingError> {
     let mut expired = events(tracking, None).await?;
     expired.retain(|(_, event)| event.at_us.saturating_add(RETENTION_US) <= now_us);

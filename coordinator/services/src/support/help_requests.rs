@@ -6,16 +6,16 @@ use platform_proto::http::{HelpClosed, HelpView};
 const KIND: &str = "help-request";
 /// All documents have one scope, so that one query reads them.
 const SCOPE: &str = "";
-/// How long a request is kept: a week can be compared with the same week of the year before.
+/// Over a year, so that a week can be compared with the same week of the previous year.
 const RETENTION_US: u64 = 400 * 86_400 * 1_000_000;
 
-/// All requests, oldest first.
+/// Returns all help requests, oldest first.
 pub async fn list(tracking: &Tracking) -> Result<Vec<HelpView>, TrackingError> {
     let documents = tracking.documents(KIND, Selector::Scope(SCOPE)).await?;
     documents.iter().map(|document| document.read()).collect()
 }
 
-/// The request with this number.
+/// Returns the help request with this id.
 pub async fn get(tracking: &Tracking, id: u64) -> Result<Option<HelpView>, TrackingError> {
     let documents = tracking
         .documents(KIND, Selector::Id(&id.to_string()))
@@ -26,7 +26,7 @@ pub async fn get(tracking: &Tracking, id: u64) -> Result<Option<HelpView>, Track
         .transpose()
 }
 
-/// Stores a request unless its number is taken, and closes it if asked and it is open. Returns what is stored.
+/// Inserts a request unless its id exists, applies `closed` if it is still open, and returns the stored request.
 pub async fn store(
     tracking: &Tracking,
     request: HelpView,

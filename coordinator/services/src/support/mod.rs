@@ -1,4 +1,4 @@
-//! Support of users, as far as the API and the leader share it: stored friction and requests, newcomers, and times of the calendar.
+//! User support shared by the API and the leader: friction events, help requests, onboarding and the calendar.
 
 pub mod adoption;
 pub mod calendar;

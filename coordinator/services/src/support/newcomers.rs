@@ -1,24 +1,23 @@
-//! Who is new on the platform, and which volunteer becomes their buddy.
+//! Finds new users and picks a volunteer as each one's onboarding buddy.
 
 use coordinator_core::state::State;
 use coordinator_core::support::Support;
 use platform_spec::{Role, TenantName, UserName};
 use std::collections::BTreeMap;
 
-/// How long somebody counts as new.
 const NEWCOMER_PERIOD_US: u64 = 30 * 86_400 * 1_000_000;
 
 /// A user who has access.
 pub struct Person {
-    /// Their tenant.
+    /// The user's tenant.
     pub tenant: TenantName,
-    /// Their role.
+    /// The user's role.
     pub role: Role,
-    /// When they first got access.
+    /// Time at which the user first got access.
     pub first_us: u64,
 }
 
-/// Users who have access now, with tenant and role of their account or else of their newest token.
+/// Returns the users with access. Tenant and role come from the SSO account, or else from the newest token.
 pub fn people(state: &State, now_us: u64) -> BTreeMap<UserName, Person> {
     let tokens = state.tokens().values();
     let mut tokens: Vec<_> = tokens
@@ -39,7 +38,7 @@ pub fn people(state: &State, now_us: u64) -> BTreeMap<UserName, Person> {
             );
         }
     }
-    // The tokens of an account are short-lived, and say nothing about whether its owner is still there.
+    // SSO tokens are short-lived, so the account decides whether its user is still active.
     for account in state.accounts() {
         let first_us = first_access
             .get(&account.user)
@@ -57,7 +56,7 @@ pub fn people(state: &State, now_us: u64) -> BTreeMap<UserName, Person> {
     people
 }
 
-/// Newcomers without a buddy. Viewers deploy nothing, and administrators and volunteers are those who help.
+/// Returns the newcomers who need a buddy. Excludes viewers, who cannot deploy, platform admins and volunteers.
 pub fn without_buddy<'a>(
     support: &Support,
     people: &'a BTreeMap<UserName, Person>,
@@ -76,8 +75,7 @@ pub fn without_buddy<'a>(
         .collect()
 }
 
-/// The volunteer for a newcomer: one of their tenant if there is one, who can see their runs. Among those, the one who
-/// has got the fewest newcomers lately.
+/// Picks the volunteer with the fewest recent newcomers, preferring one in `tenant`, who can see their runs.
 pub fn choose_buddy<'a>(
     support: &'a Support,
     people: &BTreeMap<UserName, Person>,

@@ -1,4 +1,4 @@
-//! How good estimated starts were: each scored against the start that came, by how far ahead it looked.
+//! Scores start estimates against actual start times, grouped by lead time.
 
 use coordinator_core::state::State;
 use platform_spec::RunId;
@@ -6,7 +6,7 @@ use platform_spec::runs::estimates::StartInterval;
 use serde::Serialize;
 
 const MINUTE_US: u64 = 60_000_000;
-/// Where one lead ends and the next begins.
+/// Label and inclusive upper bound of each bucket.
 const LEAD_TIME_BUCKETS: [(&str, u64); 4] = [
     ("up to 10 min", 10 * MINUTE_US),
     ("up to 1 h", 60 * MINUTE_US),
@@ -19,33 +19,33 @@ const LEAD_TIME_BUCKETS: [(&str, u64); 4] = [
 pub(super) struct EstimateSample {
     pub run: RunId,
     pub at_us: u64,
-    /// Absent: too little was known to say anything.
+    /// `None` if there was too little data for an estimate.
     pub estimate: Option<StartInterval>,
 }
 
-/// What became of the estimates.
+/// Accuracy of start estimates.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct Calibration {
-    /// Runs that waited and for which nothing could be said.
+    /// Queued runs that got no estimate.
     pub unknown: usize,
     /// Estimates whose interval was still open when the period ended.
     pub open: usize,
-    /// The others, by how far ahead the middle of the interval lay.
+    /// Scored estimates, grouped by the time until the interval's midpoint.
     pub leads: Vec<LeadTimeBucket>,
 }
 
-/// Estimates that looked about as far ahead.
+/// Results of estimates with a similar lead time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct LeadTimeBucket {
-    /// How far, in words.
+    /// Bucket label, such as `up to 1 h`.
     pub lead: &'static str,
-    /// How many.
+    /// Number of estimates.
     pub estimates: usize,
-    /// Starts within their interval.
+    /// Runs that started within the estimated interval.
     pub within: usize,
-    /// Starts before it.
+    /// Runs that started before the interval.
     pub earlier: usize,
-    /// Starts after it, and runs that had not started when it was over.
+    /// Runs that had not started by the end of the interval.
     pub later: usize,
 }
 
@@ -73,7 +73,7 @@ impl Calibration {
             let run = state.runs().get(run);
             let start_us =
                 run.and_then(|run| run.attempts.first().map(|attempt| attempt.placed_us));
-            // One that was cancelled while it waited says nothing.
+            // Skip runs that were cancelled while queued.
             if start_us.is_none() && run.is_none_or(|run| run.is_ended()) {
                 continue;
             }
@@ -112,7 +112,7 @@ impl Calibration {
         }
     }
 
-    /// Estimates that were scored, and how many starts fell within their interval.
+    /// Returns the number of scored estimates and the number of starts within their interval.
     pub fn scored(&self) -> (usize, usize) {
         self.leads.iter().fold((0, 0), |(estimates, within), lead| {
             (estimates + lead.estimates, within + lead.within)

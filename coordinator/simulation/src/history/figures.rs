@@ -1,4 +1,4 @@
-//! What a tenant's runs waited, held and cost: as it happened, and as it would have been.
+//! Compares actual and simulated wait time, GPU usage and cost per tenant.
 
 use super::{History, ReplayResult};
 use coordinator_core::dry_run::{Charge, PastRun};
@@ -6,59 +6,59 @@ use platform_spec::{AllocationPeriod, TenantName};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// One tenant's period, or everybody's.
+/// Statistics for one tenant or for all tenants over the period.
 #[derive(Debug, Clone, PartialEq, Default, Serialize)]
 pub struct PeriodStats {
     /// Runs that were submitted in the period.
     pub runs: usize,
-    /// Of them, refused when they were submitted.
+    /// Submitted runs that were rejected.
     pub refused: usize,
-    /// Of them, never given devices: cancelled before, or waiting when the period ended.
+    /// Submitted runs that never started: cancelled, or still queued at the end of the period.
     pub not_started: usize,
-    /// What they waited on average, in microseconds. One that waits yet counts as far as it has.
+    /// Mean wait in microseconds. Runs that are still queued count with their wait so far.
     pub wait_mean_us: u64,
-    /// What no more than one in twenty waited longer than.
+    /// 95th percentile wait in microseconds.
     pub wait_p95_us: u64,
-    /// Times that a run was stopped for another.
+    /// Number of preemptions.
     pub preemptions: usize,
-    /// Devices times microseconds held within the period, also by runs submitted before it.
+    /// GPU-microseconds allocated within the period, including to runs submitted earlier.
     pub gpu_us: u64,
-    /// That, as a share of all devices for the whole period.
+    /// `gpu_us` as a fraction of the cluster's capacity over the period.
     pub utilisation: f64,
-    /// Millionths of the currency.
+    /// Cost in millionths of the currency unit.
     pub cost_micro: u64,
 }
 
-/// One tenant's figures, side by side.
+/// One tenant's statistics in each scenario.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct TenantComparison {
-    /// Tenant; empty: all together.
+    /// Tenant name; empty for the total.
     pub tenant: String,
-    /// As it happened.
+    /// Statistics of the actual history.
     pub happened: PeriodStats,
-    /// Replayed with the quotas of today.
+    /// Statistics of the replay with the current quotas.
     pub replayed: PeriodStats,
-    /// Replayed with those proposed.
+    /// Statistics of the replay with the proposed quotas.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proposed: Option<PeriodStats>,
 }
 
-/// Everybody's.
+/// Statistics of all tenants in each scenario.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Comparison {
-    /// All together.
+    /// Total over all tenants.
     pub total: TenantComparison,
-    /// By name.
+    /// Per-tenant statistics, sorted by name.
     pub tenants: Vec<TenantComparison>,
 }
 
-/// What one way of telling the period says of each run, by its place in the history.
+/// Actual or simulated results. `runs` is indexed like the history.
 struct Scenario<'a> {
     runs: Vec<Option<&'a PastRun>>,
     charges: BTreeMap<TenantName, Charge>,
 }
 
-/// Compares; `capacity_milli` are the devices that there were, in thousandths.
+/// Compares a history with its replays. `capacity_milli` is the cluster size in thousandths of a GPU.
 pub fn compare(
     history: &History,
     replayed: &ReplayResult,
@@ -124,7 +124,7 @@ fn figures(
             };
             run.attempts.iter().filter(within).count()
         });
-        // Of what was submitted before, the replay knows no wait.
+        // The replay has no wait time for runs submitted before the period.
         if run.submitted_us < history.since_us {
             continue;
         }

@@ -1,9 +1,7 @@
-//! A platform's own history played again through the scheduler that planned it, with its quotas or
-//! others: who would have waited how long, who would have been stopped, and what it would have cost.
+//! Replays a cluster's history with current or proposed quotas, to compare waits, preemptions and cost.
 //!
-//! Played by [`coordinator_scheduler::Trial`]: the same commands, the same admission, the same
-//! plans. What is known of a run is when it was submitted and how long it held its devices at last.
-//! What cannot be known is assumed, and each assumption stands beside its code in [`replay`].
+//! The replay uses the production commands, admission and planner. Its inputs are each run's submission time and the
+//! duration of its last attempt. Further assumptions are documented in [`replay`].
 
 mod calibration;
 mod figures;
@@ -18,16 +16,16 @@ pub use replay::{Progress, ReplayResult, replay};
 use coordinator_core::arrays::Array;
 use coordinator_core::dry_run::PastRun;
 
-/// What a period has seen.
+/// The recorded workload of a period.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct History {
-    /// When it begins.
+    /// Start of the period.
     pub since_us: u64,
-    /// When it ends.
+    /// End of the period.
     pub until_us: u64,
-    /// Every run that had not ended when it began, first submitted first.
+    /// Runs that had not ended before the period, in submission order.
     pub runs: Vec<PastRun>,
-    /// The arrays that any of them is of.
+    /// Arrays that the runs belong to.
     pub arrays: Vec<Array>,
 }
 

@@ -1,5 +1,4 @@
-//! Quotas and settings proposed in place of today's, put onto what a replay begins with by the very
-//! commands that would set them, so that what the platform would refuse is refused here.
+//! Applies proposed quotas and settings to a replay's initial state, validated by the production commands.
 
 use coordinator_admission::Rejection;
 use coordinator_core::commands::{self, Command, ParentChange, QuotaChange};
@@ -7,40 +6,36 @@ use coordinator_core::state::{Event, State};
 use coordinator_scheduler::DryRun;
 use platform_spec::{PoolName, PoolOrder, TenantName};
 
-/// What is proposed; what is not named stays as it is.
+/// Proposed settings. Omitted settings keep their current value.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ProposedChanges {
-    /// Lines, each in place of the one that the tenant has in the pool.
+    /// Quota entries, each replacing the tenant's entry in that pool.
     pub quotas: Vec<QuotaChange>,
-    /// Tenants and their part beside their siblings.
+    /// Fair-share weight per tenant.
     pub weights: Vec<(TenantName, u32)>,
-    /// Pools.
+    /// Changes to queue ordering, per pool.
     pub pools: Vec<PoolChange>,
-    /// How long an attempt is left alone before it may be stopped.
+    /// Minimum run time before an attempt can be preempted.
     pub minimum_run_ms: Option<u64>,
-    /// How long a run may find no room before devices are kept for it.
+    /// Wait time after which devices are reserved for a run that does not fit.
     pub reservation_after_ms: Option<u64>,
-    /// After how long what a tenant held counts half as much in its turns.
+    /// Half-life of past usage in fair-share ordering.
     pub fair_share_half_life_ms: Option<u64>,
 }
 
-/// How a pool orders its runs.
+/// Proposed queue ordering for a pool.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PoolChange {
-    /// Pool.
+    /// Pool name.
     pub pool: PoolName,
-    /// Order.
+    /// Queue order.
     pub order: Option<PoolOrder>,
-    /// Age bound.
+    /// Wait time after which a run goes first regardless of the order.
     pub age_bound_ms: Option<u64>,
 }
 
-/// A frame with the changes made.
-///
-/// # Errors
-///
-/// The first refusal of the platform's own, once no order of the changes gets past it: what one tenant
-/// is to have more may have to be taken from another first.
+/// Applies `changes` to the initial state. Rejected commands are retried, because raising one quota may require
+/// lowering another first. Returns the first rejection once retries make no progress.
 pub fn propose(initial_state: State, changes: &ProposedChanges) -> Result<State, Rejection> {
     let now_us = initial_state.time_us();
     let mut sim = DryRun::new(initial_state, now_us);

@@ -1,5 +1,5 @@
-//! The replay itself: submissions at their times, ends as long after a grant as they were, and plans in
-//! between for as long as a plan changes something.
+//! Discrete-event replay: submits runs at their recorded times, ends them after their recorded durations, and plans to
+//! a fixed point after each event.
 
 use super::History;
 use super::calibration::{Calibration, EstimateSample};
@@ -16,48 +16,46 @@ use platform_spec::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long a run that is told to stop holds on to its devices. It is not recorded; most programs end
-/// with the signal, and the agent waits half a minute at most.
+/// Assumed time for a preempted run to release its devices. The real time is not recorded: most programs exit on the
+/// signal, and the agent waits at most 30 s.
 const STOP_DELAY_US: u64 = 1_000_000;
-/// Records that the books of the replay gather before they are summed.
 const MAX_OUTBOX_RECORDS: usize = 4_096;
-/// Estimates that are made in one replay: each plays two futures, and some hundreds tell a share
-/// within a few per cent.
+/// Each estimate runs two simulations. A few hundred measure the hit rate to within a few percent.
 const MAX_ESTIMATES: usize = 300;
 
-/// How far a replay has come.
+/// Progress of a replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
-    /// The time there.
+    /// Simulated time.
     pub now_us: u64,
     /// Runs that have been submitted.
     pub submitted: usize,
 }
 
-/// What became of a history.
+/// Result of replaying a history.
 #[derive(Debug, Clone)]
 pub struct ReplayResult {
-    /// What became of each run of the history, in its order; absent: it was refused.
+    /// Simulated runs in history order; `None` for a rejected run.
     pub runs: Vec<Option<PastRun>>,
-    /// Why runs were refused, by their place in the history.
+    /// Rejection messages by history index.
     pub rejected: BTreeMap<usize, String>,
-    /// What each tenant held and was charged.
+    /// GPU usage and cost per tenant.
     pub charges: BTreeMap<TenantName, Charge>,
-    /// How good the estimates of starts were; absent unless asked for.
+    /// Accuracy of start estimates, if requested.
     pub calibration: Option<Calibration>,
 }
 
-/// What is to happen, at one time in this order: what ends makes room for what comes.
+/// A scheduled event. Simultaneous events run in variant order, so GPUs are freed before new runs arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ReplayEvent {
-    /// A run's attempt ends, as it did.
+    /// An attempt ends with its recorded outcome.
     End { run: RunId, attempt: u32 },
-    /// A run that was told to stop has.
+    /// A preempted attempt exits.
     Stopped { run: RunId, attempt: u32 },
-    /// Somebody stops the run of this place in the history.
+    /// The run at this history index is cancelled.
     Cancel { run: usize },
-    /// The run of this place, or the array that begins with it, is submitted. Those that held devices
-    /// when the period began come before those that waited.
+    /// The run at this history index, or the array that it starts, is submitted. Runs that were running at the start of
+    /// the period sort before queued ones.
     Submit { is_queued: bool, run: usize },
 }
 
@@ -65,7 +63,7 @@ struct Replay<'a> {
     history: &'a History,
     sim: DryRun,
     due: BTreeSet<(u64, ReplayEvent)>,
-    /// Runs of the trial, by their place in the history, and the other way about.
+    /// Simulated run ids by history index. `indexes` is the inverse.
     ids: Vec<Option<RunId>>,
     indexes: BTreeMap<RunId, usize>,
     by_old_id: BTreeMap<RunId, usize>,
@@ -77,8 +75,7 @@ struct Replay<'a> {
     estimates: Option<Vec<EstimateSample>>,
 }
 
-/// Plays a history on what it began with ([`State::frame`], changed as one likes). With `calibrates`,
-/// starts are estimated on the way as they are for people, and scored.
+/// Replays a history from `initial_state`. With `calibrate`, also computes and scores start estimates.
 pub fn replay(
     history: &History,
     initial_state: State,
@@ -171,7 +168,7 @@ impl<'a> Replay<'a> {
                 self.sim.apply(Command::Tick);
             }
             let mut arrivals = Vec::new();
-            // Who waited when the period began is let in behind those that held devices then.
+            // Place the runs that were running at the start of the period before submitting the queued ones.
             let mut batch_is_queued = None;
             while let Some((at_us, event)) = self.due.first().copied()
                 && at_us <= now_us
@@ -196,7 +193,7 @@ impl<'a> Replay<'a> {
         self.drain_outbox(0);
     }
 
-    /// Lets something happen; answers the runs that came by it.
+    /// Handles an event and returns the runs that it submitted.
     fn handle_event(&mut self, event: ReplayEvent) -> Vec<RunId> {
         match event {
             ReplayEvent::End { run, attempt } if self.is_active(run, attempt) => {
@@ -229,7 +226,7 @@ impl<'a> Replay<'a> {
         })
     }
 
-    /// Ends a run as it ended.
+    /// Ends a run with its recorded outcome.
     fn end(&mut self, id: RunId) {
         let Some(index) = self.indexes.get(&id) else {
             return;
@@ -257,7 +254,7 @@ impl<'a> Replay<'a> {
             .array
             .and_then(|array| self.complete_arrays.get(&array).copied());
         let command = match complete_array {
-            // Its priority is what it was admitted with, whoever may use which now.
+            // Pass no role, so that current priority permissions do not reject the recorded priority.
             None => Command::Submit(commands::Submit {
                 spec,
                 tenant,
@@ -305,7 +302,7 @@ impl<'a> Replay<'a> {
         (0..size)
             .map(|nth| {
                 let id = RunId(first.0 + nth as u64);
-                // Elements have ids that follow, here and there.
+                // Array elements have consecutive ids in both the history and the replay.
                 self.ids[index + nth] = Some(id);
                 self.indexes.insert(id, index + nth);
                 id
@@ -313,8 +310,8 @@ impl<'a> Replay<'a> {
             .collect()
     }
 
-    /// What a run asked for, with the names of here for what it follows. What it followed that is not
-    /// of this history has ended. Its failures are not played again: only its last attempt is.
+    /// Returns a run's spec with dependencies mapped to simulated ids. Dependencies outside the history have ended and
+    /// are dropped. Retries are disabled, because only the last attempt is replayed.
     fn spec(&self, run: &PastRun) -> WorkloadSpec {
         let remap = |dependency: &Dependency| {
             let before = match dependency.before {
@@ -334,7 +331,7 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Plans until a plan changes nothing; answers when to plan again if nothing happens until then.
+    /// Plans until nothing changes, and returns the next replan time.
     fn plan_until_stable(&mut self) -> Option<u64> {
         loop {
             let before = self.sim.state().index();
@@ -371,7 +368,6 @@ impl<'a> Replay<'a> {
             .is_some_and(|attempt| attempt.stopping.is_some())
     }
 
-    /// Notes when a run that was just placed ends.
     fn schedule_end(&mut self, id: RunId, attempt: u32) {
         let Some(index) = self.indexes.get(&id) else {
             return;
@@ -384,7 +380,7 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Estimates the starts of some of those that came and wait.
+    /// Estimates start times for a sample of the newly queued runs.
     fn estimate(&mut self, arrivals: &[RunId]) {
         let Some(estimates) = &mut self.estimates else {
             return;
@@ -412,7 +408,7 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Sums what the books of the trial have gathered, once it is more than `most`.
+    /// Adds the outbox's ledger rows to the charges once it has more than `threshold` records.
     fn drain_outbox(&mut self, threshold: usize) {
         let state = self.sim.state();
         if state.outbox().len() <= threshold {
@@ -461,14 +457,13 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// Whether a run held devices when the period began.
 fn was_running_at(run: &PastRun, since_us: u64) -> bool {
     run.attempts.iter().any(|attempt| {
         attempt.placed_us < since_us && attempt.ended_us.is_none_or(|ended_us| ended_us >= since_us)
     })
 }
 
-/// When a run was cancelled that never held devices, unless a deadline did it, which does it again.
+/// Returns when a run that never started was cancelled. Ignores start deadlines, which the replay enforces.
 fn cancelled_in_queue_us(run: &PastRun) -> Option<u64> {
     let (RunOutcome::Cancelled, at_us) = run.end.as_ref()? else {
         return None;
@@ -481,9 +476,9 @@ fn cancelled_in_queue_us(run: &PastRun) -> Option<u64> {
     (run.attempts.is_empty() && !by_deadline).then_some(*at_us)
 }
 
-/// How long a run holds devices: as long as its last attempt did, what lies before the period not
-/// counted, and in full again after it was stopped, for what it had saved by then is not known. One
-/// that never started takes as long as it might. `None`: to the end of the period.
+/// Returns the duration of the run's last attempt, excluding time before the period. After a preemption the run starts
+/// over, because its checkpoints are unknown. A run that never started uses its time limit. `None` means that it runs
+/// to the end of the period.
 fn duration_us(run: &PastRun, since_us: u64, attempt: u32) -> Option<u64> {
     let Some(last) = run.attempts.last() else {
         return run
@@ -492,7 +487,7 @@ fn duration_us(run: &PastRun, since_us: u64, attempt: u32) -> Option<u64> {
             .map(|limit_ms| limit_ms.saturating_mul(1_000));
     };
     let start_us = if attempt == 1 {
-        // Its first devices here are those that it held when the period began.
+        // The first simulated attempt continues the one that was running at the start of the period.
         last.placed_us.max(since_us)
     } else {
         last.placed_us

@@ -1,4 +1,4 @@
-//! The replay over histories made by hand, and over those that the same scheduler made.
+//! Replay tests on fixed and scheduler-generated histories.
 
 use super::*;
 use coordinator_admission::{DeviceDescription, DeviceTopology, NodeDescription};
@@ -33,7 +33,7 @@ fn quota_entry(name: &str, gpus: u64) -> QuotaChange {
     }
 }
 
-/// Nodes of eight devices, and two tenants that are guaranteed half each.
+/// Creates 8-GPU nodes and two tenants, each with a quota of half the cluster.
 fn initial_state(nodes: u64) -> State {
     let mut sim = DryRun::new(State::default(), SINCE_US);
     for node in 0..nodes {
@@ -91,7 +91,7 @@ fn accept(sim: &mut DryRun, command: Command) {
     );
 }
 
-/// A run of so many devices that came so many seconds after the period began, and held them so long.
+/// Creates a run that arrives `arrival_s` into the period and starts immediately.
 fn past_run(id: u64, name: &str, gpus: u32, arrival_s: u64, duration_s: u64) -> PastRun {
     let submitted_us = SINCE_US + arrival_s * SECOND_US;
     let ended_us = submitted_us + duration_s * SECOND_US;
@@ -163,7 +163,7 @@ fn queued_run_starts_when_gpus_are_freed() {
     assert_eq!(figures.wait_mean_us, (90 + 130) * SECOND_US / 3);
     assert_eq!(figures.wait_p95_us, 130 * SECOND_US);
     assert_eq!(comparison.total.happened.wait_mean_us, 0);
-    // The last holds them to the end of the period.
+    // The last run is still running at the end of the period.
     assert_eq!(figures.gpu_us, 8 * 500 * SECOND_US);
     let priced = u64::try_from(2_500_000_u128 * u128::from(figures.gpu_us) / 3_600_000_000);
     assert!(
@@ -177,7 +177,7 @@ fn queued_run_starts_when_gpus_are_freed() {
 
 #[test]
 fn proposed_quotas_shift_gpus_between_tenants() {
-    // nlp has borrowed all of vision's half when vision comes.
+    // `nlp` has borrowed all of `vision`'s quota when the second run arrives.
     let history = history(
         vec![
             past_run(1, "nlp", 8, 0, 400),
@@ -322,8 +322,6 @@ fn estimates_are_scored_once_similar_runs_have_ended() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// Whatever has come, in whatever way the scheduler stopped and moved it: a history that this
-    /// very scheduler made becomes the same again.
     #[test]
     fn replaying_generated_history_reproduces_start_times(
         arrivals in prop::collection::vec((any::<bool>(), 1_u32..=8, 0_u64..2_000, 1_u64..600), 1..40),

@@ -1,9 +1,8 @@
-//! Which node and which GPUs each arriving pod of a trace gets, when nobody ever leaves.
+//! Placement simulation: assigns a node and GPUs to each pod of a trace. Pods never exit.
 //!
-//! The experiment of Weng et al., "Beware of Fragmentation: Scheduling GPU-Sharing Workloads with
-//! Fragmentation Gradient Descent" (USENIX ATC 2023): pods arrive one after another on an empty
-//! cluster, and one that fits nowhere is dropped. The mix is learnt from the list of pods before the
-//! first arrival; nothing is known of the order in which they come.
+//! Follows Weng et al., "Beware of Fragmentation: Scheduling GPU-Sharing Workloads with Fragmentation Gradient Descent"
+//! (USENIX ATC 2023): pods arrive one by one on an empty cluster, and a pod that does not fit is dropped. The workload
+//! mix is learned from the pod list in advance, but the arrival order is unknown.
 
 mod trace;
 
@@ -14,7 +13,7 @@ use coordinator_scheduler::placement::{Inventory, Mix};
 use platform_spec::{NodeName, PoolName};
 use std::io::{BufRead, Write};
 
-/// A cluster that fills.
+/// A simulated cluster that fills up as pods arrive.
 pub struct Replay {
     nodes: Nodes,
     pods: Pods,
@@ -22,44 +21,44 @@ pub struct Replay {
     stats: PlacementStats,
 }
 
-/// What has come and what became of it.
+/// Cumulative arrival and allocation counts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PlacementStats {
-    /// Pods that came.
+    /// Number of pods that arrived.
     pub arrivals: u64,
-    /// Pods that fitted nowhere.
+    /// Number of pods that fit on no node.
     pub rejected: u64,
-    /// Thousandths of GPUs that the cluster has.
+    /// Cluster capacity in thousandths of a GPU.
     pub capacity_milli: u64,
-    /// Thousandths of GPUs asked for.
+    /// Total demand in thousandths of a GPU.
     pub arrived_milli: u64,
-    /// Thousandths of GPUs given out.
+    /// Total allocation in thousandths of a GPU.
     pub allocated_milli: u64,
 }
 
 impl PlacementStats {
-    /// Allocated GPU in per cent of the cluster.
+    /// Returns allocated GPUs as a percentage of capacity.
     pub fn allocated_percent(&self) -> f64 {
         100.0 * self.allocated_milli as f64 / self.capacity_milli.max(1) as f64
     }
 
-    /// Arrived GPU demand in per cent of the cluster.
+    /// Returns total GPU demand as a percentage of capacity.
     pub fn arrived_percent(&self) -> f64 {
         100.0 * self.arrived_milli as f64 / self.capacity_milli.max(1) as f64
     }
 }
 
-/// Where a pod goes.
+/// Placement of one pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision {
-    /// The node, as the trace names it.
+    /// Node name from the trace.
     pub node: String,
-    /// GPUs of the node, by number, each with its thousandths.
+    /// Index and allocated thousandths of each GPU.
     pub gpus: Vec<(usize, u32)>,
 }
 
 impl Replay {
-    /// An empty cluster, its nodes valued by the mix of these pods.
+    /// Creates an empty cluster that scores nodes by the workload mix of `pods`.
     pub fn new(nodes: Nodes, pods: Pods) -> Self {
         let pool = PoolName::default_pool();
         let mut inventory = Inventory::of_nodes(&pool, nodes.nodes());
@@ -80,15 +79,12 @@ impl Replay {
         }
     }
 
-    /// What has come so far.
+    /// Returns the counts so far.
     pub fn stats(&self) -> PlacementStats {
         self.stats
     }
 
-    /// Places the pod of this name, or `None` when no node could hold it now.
-    ///
-    /// # Errors
-    /// The name is not in the list of pods.
+    /// Places a pod, or returns `None` if it fits on no node. Fails if the pod is unknown.
     pub fn decide(&mut self, pod: &str) -> Result<Option<Decision>, TraceError> {
         let shape = self.pods.shape(pod)?;
         self.stats.arrivals += 1;
@@ -105,11 +101,8 @@ impl Replay {
         }))
     }
 
-    /// Answers arrivals one at a time: a line `<index>,<pod>` with a line `<node>,<gpus>`, flushed
-    /// before the next is read. A lone comma is a refusal. Empty lines are passed over.
-    ///
-    /// # Errors
-    /// A line is not an arrival, names an unknown pod, or reading or writing fails.
+    /// Replies to each `<index>,<pod>` line with `<node>,<gpus>`, or `,` if the pod does not fit. Flushes before the
+    /// next read and skips empty lines. Fails on a malformed line, an unknown pod or an I/O error.
     pub fn serve(
         &mut self,
         arrivals: impl BufRead,
@@ -131,11 +124,8 @@ impl Replay {
         Ok(())
     }
 
-    /// Decides a whole order, one pod's name on each line, and writes `decisions.csv`. Reads a line
-    /// only after the one before it was decided.
-    ///
-    /// # Errors
-    /// A name is not in the list of pods, or reading or writing fails.
+    /// Places the pods in `order`, one name per line, without reading ahead, and writes `decisions.csv`. Fails on an
+    /// unknown pod or an I/O error.
     pub fn replay(
         &mut self,
         order: impl BufRead,
@@ -168,7 +158,7 @@ fn gpus(nodes: &Nodes, rank: &RankPlacement, share_milli: u32) -> Vec<(usize, u3
         .collect()
 }
 
-/// `node,0:1000|1:1000`, or a lone comma.
+/// Formats a placement as `node,0:1000|1:1000`, and a rejection as `,`.
 fn format_decision(decision: Option<&Decision>) -> String {
     let Some(decision) = decision else {
         return ",".to_owned();

@@ -1,4 +1,4 @@
-//! A cut of openb as a golden, the protocol, and every way in which a trace can be wrong.
+//! Tests of a sample of the openb trace, the line protocol, and trace validation.
 
 use super::{Pods, Replay, TraceError, read_nodes, read_pods};
 use std::fmt::Write as _;
@@ -17,7 +17,7 @@ fn pods(nodes: &str, pods: &str) -> Result<Pods, TraceError> {
     read_pods(pods.as_bytes(), &read_nodes(nodes.as_bytes())?)
 }
 
-/// A change of policy shows here, load by load.
+/// Snapshots the allocation at each load level, to catch changes of the placement policy.
 #[test]
 fn the_cut_of_openb_is_filled_as_before() {
     let mut replay = replay(NODES, PODS);
@@ -76,11 +76,10 @@ fn replies_to_each_arrival_and_rejects_with_comma() {
     assert_eq!(lines[0], "Node_A,0:1000|1:1000");
     assert_eq!(lines[1], "b,0:460");
     assert!(lines[2] == "Node_A," || lines[2] == "b,", "{}", lines[2]);
-    // A spec names models outright: V100 is not V100M16.
+    // `gpu_spec` matches exactly: V100 does not match V100M16.
     assert_eq!(lines[3..], [",", ","]);
 }
 
-/// A reader that has only the arrivals that were answered for.
 #[test]
 fn replies_before_reading_next_arrival() {
     use std::cell::RefCell;

@@ -1,4 +1,4 @@
-//! Nodes and pods as the openb traces write them, read by the names of their columns and checked.
+//! Parses and validates the node and pod CSV files of openb traces.
 
 use coordinator_admission::{DeviceDescription, DeviceTopology, NodeDescription};
 use coordinator_core::nodes::Node;
@@ -7,77 +7,77 @@ use platform_spec::{DeviceId, NodeName, PoolName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 
-/// The runtime that every node of a trace offers and every pod asks for: traces name none.
+/// Runtime of every node and pod, because traces do not specify one.
 const RUNTIME: &str = "process";
-/// More than any machine has; larger numbers are mistakes in the file.
+/// Sanity limits, far above any real machine.
 const MAX_CPU_MILLI: u64 = 1_000_000_000;
 const MAX_MEMORY_MIB: u64 = 1 << 40;
 const MAX_GPUS: u64 = 1_024;
 const WHOLE_GPU_MILLI: u64 = 1_000;
 
-/// What is wrong with a trace.
+/// Errors from reading or replaying a placement trace.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TraceError {
-    /// A column that must be there is not.
+    /// A required column is missing.
     #[error("{file} has no column {column:?}")]
     Column {
-        /// Which file.
+        /// File name.
         file: &'static str,
-        /// Which column.
+        /// Missing column.
         column: &'static str,
-        /// The columns it has.
+        /// Columns found in the header.
         present: Vec<String>,
     },
-    /// A field holds what it may not.
+    /// A field has an invalid value.
     #[error("line {line} of {file}: {column} is {given:?}, and must be {allowed}")]
     Field {
-        /// Which file.
+        /// File name.
         file: &'static str,
-        /// Line, from 1.
+        /// 1-based line number.
         line: u64,
-        /// Which column.
+        /// Column name.
         column: &'static str,
-        /// What it holds.
+        /// The invalid value.
         given: String,
-        /// What it may hold.
+        /// Description of the valid values.
         allowed: String,
     },
-    /// Two rows of one name.
+    /// Two rows have the same name.
     #[error("line {line} of {file}: duplicate name {name:?}")]
     DuplicateName {
-        /// Which file.
+        /// File name.
         file: &'static str,
-        /// Line, from 1.
+        /// 1-based line number.
         line: u64,
-        /// The name.
+        /// The duplicate name.
         name: String,
     },
     /// A file without rows.
     #[error("{file} has no rows")]
     Empty {
-        /// Which file.
+        /// File name.
         file: &'static str,
     },
-    /// An arrival of a pod that is not listed.
+    /// An arrival refers to an unlisted pod.
     #[error("pod {name:?} not found in the pod list")]
     UnknownPod {
-        /// The name.
+        /// Pod name.
         name: String,
     },
-    /// A line that is no arrival.
+    /// An arrival line is malformed.
     #[error("line {line} of the arrivals is {given:?}, and must be <index>,<pod name>")]
     Arrival {
-        /// Line, from 1.
+        /// 1-based line number.
         line: u64,
-        /// The line.
+        /// Content of the line.
         given: String,
     },
-    /// Not CSV, or not readable or writable.
+    /// Invalid CSV, or an I/O error.
     #[error("{file}: {reason}")]
     Unreadable {
-        /// Which file.
+        /// File name.
         file: &'static str,
-        /// What the reader or writer says.
+        /// Message of the underlying error.
         reason: String,
     },
 }
@@ -97,7 +97,7 @@ impl TraceError {
         }
     }
 
-    /// What to do about it, where that is not plain.
+    /// Returns a hint for errors whose fix is not obvious.
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Column { present, .. } => Some(format!("its columns are {}", present.join(", "))),
@@ -109,8 +109,8 @@ impl TraceError {
     }
 }
 
-/// The nodes of a trace. Names and models are numbered: the core's names have a grammar, and its
-/// models have families, and a trace knows of neither.
+/// The nodes of a trace. Names and GPU models are replaced by numbers, because traces follow neither the core's name
+/// syntax nor its model families.
 pub struct Nodes {
     nodes: Vec<Node>,
     names: Vec<String>,
@@ -127,7 +127,6 @@ impl Nodes {
         gpus as u64 * WHOLE_GPU_MILLI
     }
 
-    /// The trace's name of a node.
     pub(super) fn original_name(&self, name: &NodeName) -> &str {
         self.number(name)
             .and_then(|number| self.names.get(number))
@@ -151,10 +150,7 @@ pub struct Pods {
 }
 
 impl Pods {
-    /// What a pod asks for.
-    ///
-    /// # Errors
-    /// No pod has this name.
+    /// Returns a pod's resource request. Fails if the pod is unknown.
     pub fn shape(&self, name: &str) -> Result<&Shape, TraceError> {
         self.shapes.get(name).ok_or_else(|| TraceError::UnknownPod {
             name: name.chars().take(80).collect(),
@@ -166,10 +162,8 @@ impl Pods {
     }
 }
 
-/// Reads `sn`, `cpu_milli`, `memory_mib`, `gpu` and `model`.
-///
-/// # Errors
-/// A column is missing, a number is none or absurd, or a name comes twice.
+/// Reads the columns `sn`, `cpu_milli`, `memory_mib`, `gpu` and `model`. Fails on a missing column, an invalid number
+/// or a duplicate name.
 pub fn read_nodes(input: impl Read) -> Result<Nodes, TraceError> {
     let mut table = CsvTable::open("nodes", input)?;
     let columns = ["sn", "cpu_milli", "memory_mib", "gpu", "model"];
@@ -217,7 +211,7 @@ fn describe(
                 id: DeviceId(index.to_string().into()),
                 index: index as u32,
                 model: model_name(model),
-                // Traces tell nothing of the memory of GPUs: nothing is asked of it either.
+                // Traces have no GPU memory sizes, and their pods request none.
                 memory_mib: 0,
                 simulated: true,
                 wiring: DeviceTopology::default(),
@@ -233,11 +227,8 @@ fn describe(
     }
 }
 
-/// Reads `name`, `cpu_milli`, `memory_mib`, `num_gpu`, `gpu_milli` and, where it is there,
-/// `gpu_spec`: models joined by `|`, none meaning any.
-///
-/// # Errors
-/// A column is missing, a number is none or absurd, or a name comes twice.
+/// Reads the columns `name`, `cpu_milli`, `memory_mib`, `num_gpu`, `gpu_milli` and optionally `gpu_spec` (models
+/// separated by `|`; empty means any). Fails like [`read_nodes`].
 pub fn read_pods(input: impl Read, nodes: &Nodes) -> Result<Pods, TraceError> {
     let mut table = CsvTable::open("pods", input)?;
     let columns = ["name", "cpu_milli", "memory_mib", "num_gpu", "gpu_milli"];
@@ -262,7 +253,7 @@ pub fn read_pods(input: impl Read, nodes: &Nodes) -> Result<Pods, TraceError> {
             .into_iter()
             .flatten()
             .filter(|model| !model.is_empty())
-            // A model that no node has gets a number that no node has.
+            // Map an unknown model to a number that matches no node.
             .map(|model| model_name(nodes.models.get(model).copied().unwrap_or(usize::MAX)))
             .collect();
         gpu_models.sort();
@@ -291,21 +282,18 @@ fn model_name(number: usize) -> String {
     format!("model{number}")
 }
 
-/// A column: its position and its name.
 #[derive(Clone, Copy)]
 struct Column {
     position: usize,
     name: &'static str,
 }
 
-/// A file of rows below a line of names.
 struct CsvTable<R> {
     file: &'static str,
     reader: csv::Reader<R>,
     header: Vec<String>,
 }
 
-/// One row, with where it stands.
 struct Row {
     file: &'static str,
     line: u64,
@@ -382,7 +370,7 @@ impl Row {
             .ok_or_else(|| self.invalid_field(column, &format!("a whole number from 0 to {max}")))
     }
 
-    /// A name, once, that can stand in a row of decisions.
+    /// Reads a name that must be unique and need no CSV quoting.
     fn name(&self, column: Column, seen: &mut BTreeSet<String>) -> Result<String, TraceError> {
         let name = self.text(column);
         if name.is_empty() || name.contains([',', '"', '\n', '\r']) {

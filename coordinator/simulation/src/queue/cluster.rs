@@ -1,41 +1,41 @@
-//! The simulated cluster, from JSON: nodes, tenants' quotas, what a preemption costs.
+//! Parses the simulated cluster from JSON: nodes, tenant quotas and preemption overhead.
 
 use coordinator_admission::Rejection;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 
-/// Whom the nodes serve.
+/// How nodes are divided between tenants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
     /// Each tenant has its own nodes.
     Partition,
-    /// All share one pool, by quota.
+    /// All tenants share one pool, subject to quotas.
     Shared,
 }
 
-/// Nodes, quotas and costs.
+/// Configuration of the simulated cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cluster {
-    /// Whom the nodes serve.
+    /// How nodes are divided between tenants.
     pub mode: Mode,
-    /// In order.
+    /// Nodes in file order.
     pub nodes: Vec<ClusterNode>,
     /// Quota by tenant, in thousandths of GPUs.
     pub quota_milli: BTreeMap<String, u64>,
-    /// Ascending: gangs up to so many GPUs pay so much at each preemption.
+    /// `(maximum gang size in GPUs, overhead per preemption)`, in ascending order.
     overhead_us: Vec<(u64, u64)>,
 }
 
-/// One node.
+/// A simulated node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterNode {
-    /// Its name.
+    /// Node name.
     pub name: String,
-    /// Its GPUs.
+    /// Number of GPUs.
     pub gpus: u32,
-    /// Whose it is, in a partitioned cluster.
+    /// Owning tenant, in a partitioned cluster.
     pub tenant: Option<String>,
 }
 
@@ -68,15 +68,11 @@ struct TenantEntry {
 
 /// More nodes than any cluster has, and few enough to hold in memory.
 const MAX_NODES: usize = 1_000_000;
-/// More GPUs than any node has. Room is filed by free GPUs, one shelf for each number.
+/// More than any real node has. Bounds the node index, which has one bucket per number of free GPUs.
 const MAX_GPUS_PER_NODE: u32 = 1_024;
 
 impl Cluster {
-    /// Reads a cluster. `name` is the file's name in errors.
-    ///
-    /// # Errors
-    ///
-    /// Refuses what is no such JSON, a node twice, no GPUs, and numbers that cannot be.
+    /// Parses and validates a cluster file. `name` is used in error messages.
     pub fn read(reader: impl Read, name: &str) -> Result<Self, Rejection> {
         let file: ClusterFile = serde_json::from_reader(reader).map_err(|error| {
             Rejection::invalid(format!("cannot read {name}: {error}"))
@@ -168,7 +164,7 @@ impl Cluster {
         })
     }
 
-    /// What stopping a gang of so many GPUs costs: time added to the work that it has left.
+    /// Returns the time that a preemption adds to the remaining work of a gang of this size.
     pub fn overhead_us(&self, gpus: u32) -> u64 {
         self.overhead_us
             .iter()
@@ -177,7 +173,7 @@ impl Cluster {
     }
 }
 
-/// Checkpoint costs of the published simulators, where a file names none.
+/// Returns the default overheads: the checkpoint costs used by the published simulators.
 fn published_overheads() -> BTreeMap<String, f64> {
     [("1", 7.0), ("8", 30.0), ("inf", 60.0)]
         .map(|(limit, seconds)| (limit.to_owned(), seconds))

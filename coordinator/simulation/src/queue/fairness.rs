@@ -1,24 +1,24 @@
-//! Whether tenants had what their quotas promise: integrals over time, kept between events.
+//! Quota satisfaction and violation metrics, integrated over simulated time.
 
 use std::collections::BTreeMap;
 
 const WHOLE_GPU_MILLI: u64 = 1_000;
 
-/// What a tenant uses and waits for at one time.
+/// A tenant's current usage and queued demand.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct TenantDemand {
     pub(super) used_milli: u64,
-    /// Of all that wait, in sum.
+    /// Total demand of queued runs.
     pub(super) waiting_milli: u64,
-    /// Of the smallest that waits; absent: none does.
+    /// Demand of the smallest queued run, if any.
     pub(super) min_waiting_milli: Option<u64>,
 }
 
-/// The same, counted run by run.
+/// Maintains a [`TenantDemand`] as runs are queued, started and stopped.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct DemandTracker {
     used_gpus: u64,
-    /// How many wait, by their GPUs.
+    /// Number of queued runs by GPU count.
     waiting: BTreeMap<u32, u64>,
 }
 
@@ -27,7 +27,6 @@ impl DemandTracker {
         *self.waiting.entry(gpus).or_default() += 1;
     }
 
-    /// One that waited holds its GPUs.
     pub(super) fn start(&mut self, gpus: u32) {
         self.used_gpus += u64::from(gpus);
         if let Some(count) = self.waiting.get_mut(&gpus) {
@@ -38,7 +37,6 @@ impl DemandTracker {
         }
     }
 
-    /// One holds its GPUs no longer.
     pub(super) fn stop(&mut self, gpus: u32) {
         self.used_gpus -= u64::from(gpus);
     }
@@ -56,15 +54,14 @@ impl DemandTracker {
     }
 }
 
-/// What one tenant used, was owed and missed.
+/// A tenant's cumulative usage and entitlement.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct QuotaAccount {
     quota_milli: u64,
-    /// Integral of use.
     pub(super) used_gpu_milli_us: u128,
-    /// Integral of the lesser of quota and demand.
+    /// Integral of `min(quota, demand)`.
     entitled_gpu_milli_us: u128,
-    /// Of that, what it used.
+    /// Integral of `min(quota, usage)`.
     satisfied_gpu_milli_us: u128,
     /// Time with any demand.
     active_us: u64,
@@ -73,7 +70,7 @@ pub(super) struct QuotaAccount {
 }
 
 impl QuotaAccount {
-    /// Use within quota and demand, over what was owed. 1 for a tenant that asked nothing.
+    /// Returns the fraction of its entitlement that the tenant received, or 1 if it had none.
     pub(super) fn satisfaction(&self) -> f64 {
         if self.entitled_gpu_milli_us == 0 {
             1.0
@@ -82,7 +79,7 @@ impl QuotaAccount {
         }
     }
 
-    /// Share of its active time in which its quota was violated.
+    /// Returns the fraction of active time in which the tenant's quota was violated.
     pub(super) fn violation_share(&self) -> f64 {
         if self.active_us == 0 {
             0.0
@@ -92,7 +89,7 @@ impl QuotaAccount {
     }
 }
 
-/// The accounts, brought forward from event to event.
+/// Quota accounts of all tenants.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Fairness {
     pub(super) accounts: Vec<QuotaAccount>,
@@ -117,7 +114,7 @@ impl Fairness {
         self.now_us
     }
 
-    /// Nothing happened until `now_us`. `of` says how a tenant stands.
+    /// Integrates up to `now_us`, assuming constant demand since the previous call.
     pub(super) fn advance(&mut self, now_us: u64, demand_of: &dyn Fn(usize) -> TenantDemand) {
         let elapsed_us = now_us.saturating_sub(std::mem::replace(&mut self.now_us, now_us));
         if elapsed_us == 0 {

@@ -1,7 +1,7 @@
-//! Queueing traces: who waits how long when the platform's planner decides.
+//! Queueing simulation: measures wait times of a trace under the production planner.
 //!
-//! A simulated cluster of whole GPUs, gangs consolidated, preemption at a fixed cost. The policy sees
-//! what a coordinator would see: durations of ended runs alone.
+//! The model has non-fractional GPUs, consolidated gangs and a fixed preemption cost. Like a real coordinator, the
+//! planner learns a run's duration only when the run ends.
 
 mod cluster;
 mod fairness;

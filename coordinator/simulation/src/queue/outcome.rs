@@ -1,53 +1,53 @@
-//! What a replay came to: when and where each run ran, and why runs were stopped.
+//! Simulation results: when and where each run ran, and why runs were preempted.
 
 use super::fairness::Fairness;
 use std::collections::BTreeMap;
 
-/// One spell of a run on its nodes.
+/// An uninterrupted period of execution.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Segment {
-    /// From.
+    /// Start time.
     pub start_us: u64,
-    /// Until.
+    /// End time.
     pub end_us: u64,
-    /// Positions of nodes in the cluster, and GPUs on each.
+    /// Index and GPU count of each node used.
     pub nodes: Vec<(u32, u32)>,
 }
 
-/// What became of a run.
+/// Execution history of one run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SimulatedRun {
-    /// In order; all but the last ended by a preemption.
+    /// Segments in time order. All but the last ended in a preemption.
     pub segments: Vec<Segment>,
-    /// Time that its preemptions cost, in all.
+    /// Total preemption overhead.
     pub overhead_us: u64,
 }
 
 impl SimulatedRun {
-    /// When it ended.
+    /// Returns the run's completion time.
     pub fn ended_us(&self) -> u64 {
         self.segments.last().map_or(0, |segment| segment.end_us)
     }
 }
 
-/// What a simulation came to.
+/// Result of a simulation.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Outcome {
-    /// By run of the trace.
+    /// Runs in trace order.
     pub runs: Vec<SimulatedRun>,
-    /// Stops by reason.
+    /// Number of preemptions by kind.
     pub preemptions: BTreeMap<PreemptionKind, u64>,
     /// Integrals of use and demand, by tenant.
     pub(super) fairness: Fairness,
 }
 
-/// Why a run was stopped for another.
+/// Cause of a preemption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PreemptionKind {
-    /// It borrowed what its owner needed.
+    /// The owner reclaimed borrowed quota.
     Reclaimed,
-    /// It had had more time, or its tenant more of what is lent.
+    /// The run was preempted for time slicing or fair share.
     Displaced,
-    /// It went on elsewhere, so that a larger run fitted where it ran.
+    /// The run migrated so that a larger run could fit on its node.
     Moved,
 }

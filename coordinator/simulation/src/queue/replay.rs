@@ -1,14 +1,11 @@
-//! A trace on the platform itself: the replicated state and its planner, driven as a leader drives them,
-//! with nodes that obey at once.
+//! Replays a trace through the production state machine and planner.
 //!
-//! Runs are submitted at their times, plans are made until one changes nothing, and what a plan grants or
-//! stops happens in the same instant: what a stop costs is the trace's own overhead, and a node's
-//! grace, its lease and the way to it count nothing. Admission, quotas, turns, reservations and
-//! the time for which a run is left alone are those of `platform up`.
+//! After each event, the planner runs until nothing changes. Placements and preemptions take effect instantly: a
+//! preemption costs only the trace's overhead, with no grace period, lease or network delay. Admission, quotas, fair
+//! share, reservations and minimum run time use the defaults of `platform up`.
 //!
-//! A gang here has equal members. One that does not fill its nodes holds them whole (on Philly 13 runs of
-//! 89,389): the schedule says what it asked for, and its tenant's quota is raised by the rest for as long,
-//! so that nobody is charged for a shape that the platform does not have.
+//! All ranks of a gang have the same size, so an uneven gang is padded to full nodes (13 of 89,389 Philly runs). The
+//! schedule shows the requested GPUs, and the tenant's quota is temporarily raised by the padding.
 
 use super::fairness::{DemandTracker, Fairness};
 use super::outcome::{Outcome, PreemptionKind, Segment, SimulatedRun};
@@ -25,18 +22,18 @@ use platform_spec::{
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-/// GPUs that gangs may hold in all and not have asked for. Beyond that their tenants are charged.
+/// Total padding that is exempt from quota. Any more counts against the tenants.
 const MAX_PADDING_GPUS: u32 = 1_024;
 /// The model of every GPU that runs are placed on.
 const GPU_MODEL: &str = "GPU";
-/// How long after a history the trace begins: by then nobody's turn remembers what was held in it.
+/// Gap between the history and the trace, long enough for fair-share usage to decay to zero.
 const HISTORY_GAP_US: u64 = 100 * 24 * 3_600 * 1_000_000;
-/// Records for the books that the state gathers before they are let go: nobody reads them here.
+/// Outbox size at which the records, which the simulation never reads, are discarded.
 const MAX_OUTBOX_RECORDS: usize = 4_096;
-/// Events between two reports of progress.
+/// Number of events between progress reports.
 const PROGRESS_INTERVAL: u64 = 1_024;
 
-/// How far a simulation is.
+/// Progress of a simulation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
     /// Runs that ended.
@@ -45,18 +42,17 @@ pub struct Progress {
     pub now_us: u64,
 }
 
-/// What an operator sets of the pool that a trace is replayed in.
+/// Settings of the simulated pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PoolSettings {
     /// The order of a tenant's waiting runs.
     pub order: PoolOrder,
-    /// After how long in all a run goes first whatever the order; absent: as pools have it.
+    /// Total wait after which a run goes first regardless of the order. `None` uses the pool default.
     pub age_bound_ms: Option<u64>,
-    /// Whether levels decide between tenants too, runs move, and overdue runs take turns, as they do on a platform of today.
+    /// Enables cross-tenant time slicing, migration and time slices for aged runs, as in current releases.
     pub shares_time_across_tenants: bool,
 }
 
-/// A run that is under way.
 struct RunState {
     id: Option<RunId>,
     remaining_us: u64,
@@ -68,32 +64,27 @@ struct Replay<'a> {
     trace: &'a Trace,
     cluster: &'a Cluster,
     sim: DryRun,
-    /// When the trace begins there.
+    /// Simulated time at which the trace starts.
     trace_start_us: u64,
-    /// Numbers of users' and runs' names: what predictions go by.
+    /// Index of each distinct user and run name, the key for duration predictions.
     kinds: BTreeMap<&'a str, usize>,
-    /// GPUs of the largest node: what a gang is cut into.
+    /// GPU count of the largest node, which is the rank size for gangs.
     node_gpus: u32,
     tenants: BTreeMap<&'a str, usize>,
     nodes: BTreeMap<NodeName, u32>,
     live: Vec<RunState>,
     indexes: BTreeMap<RunId, usize>,
-    /// When runs end that are not stopped before: with the attempt that it is true of.
+    /// Scheduled completions as `(time, run, attempt)`. A preemption makes an entry stale.
     ends: BinaryHeap<Reverse<(u64, usize, u32)>>,
-    /// Gangs under way that hold more than they ask for.
+    /// Unfinished gangs that are padded to full nodes.
     padded: BTreeSet<usize>,
-    /// By how much each tenant's quota is raised for them.
+    /// Extra quota per tenant that covers the padding.
     raised_gpus: Vec<u64>,
     demand: Vec<DemandTracker>,
     outcome: Outcome,
 }
 
-/// Replays a trace on a platform with this cluster.
-///
-/// # Errors
-///
-/// Refuses a tenant that the cluster does not know, a run that its nodes can never hold, and quotas that
-/// the platform refuses.
+/// Replays a trace on `cluster`. Fails on an unknown tenant, a run that can never fit, or invalid quotas.
 pub fn simulate(
     trace: &Trace,
     cluster: &Cluster,
@@ -158,7 +149,7 @@ pub fn simulate(
     Ok(replay.outcome)
 }
 
-/// The platform before the first run: pools, nodes, tenants and their quotas.
+/// Creates the initial pools, nodes, tenants and quotas.
 fn bootstrap(
     trace: &Trace,
     cluster: &Cluster,
@@ -173,7 +164,7 @@ fn bootstrap(
         &mut sim,
         Command::AdoptRules(commands::AdoptRules { level }),
     )?;
-    // Traces carry no tags, and who pays is not asked here.
+    // Traces have no cost tags.
     let mut policy = sim.state().policy().clone();
     policy.tag_mode = TagMode::Off;
     try_apply(
@@ -205,7 +196,7 @@ fn bootstrap(
         let pool = match (cluster.mode, owner) {
             (Mode::Shared, _) => 0,
             (Mode::Partition, Some(tenant)) => tenant,
-            // Nobody's: no run may go there.
+            // No run can use a node without an owner.
             (Mode::Partition, None) => continue,
         };
         let name = node_name(position).map_err(invalid_name)?;
@@ -221,7 +212,7 @@ fn bootstrap(
     let padding = trace.runs.iter().map(|run| padding_gpus(run, node_gpus));
     let spare_gpus = padding.fold(0, u32::saturating_add).min(MAX_PADDING_GPUS);
     if spare_gpus > 0 && cluster.mode == Mode::Shared {
-        // Quotas may be raised by as much as it has, and no run asks for its model.
+        // This dummy node provides the capacity for raising quotas. No run requests its GPU model.
         let spare = NodeName::new("spare").map_err(invalid_name)?;
         let mut description = describe(&spare, pool_name(0).map_err(invalid_name)?, spare_gpus);
         for device in &mut description.devices {
@@ -252,7 +243,7 @@ fn bootstrap(
                 weight: None,
             }),
         )?;
-        // What a tenant owns is its own, whatever the quota says.
+        // In partition mode each tenant has its own pool, so quotas do not apply.
         if cluster.mode == Mode::Shared {
             try_apply(&mut sim, quota(tenant, *quota_milli)?)?;
         }
@@ -271,7 +262,7 @@ fn quota(tenant: TenantName, quota_milli: u64) -> Result<Command, Rejection> {
     }))
 }
 
-/// Applies a command that must be accepted.
+/// Applies a command and turns a rejection into an error.
 fn try_apply(sim: &mut DryRun, command: Command) -> Result<Vec<Event>, Rejection> {
     let events = sim.apply(command);
     match events.iter().find_map(|event| match event {
@@ -283,7 +274,7 @@ fn try_apply(sim: &mut DryRun, command: Command) -> Result<Vec<Event>, Rejection
     }
 }
 
-/// The number of the pool that a tenant's runs wait in.
+/// Returns the index of a tenant's pool.
 fn pool_of(cluster: &Cluster, tenant: usize) -> usize {
     match cluster.mode {
         Mode::Shared => 0,
@@ -291,7 +282,7 @@ fn pool_of(cluster: &Cluster, tenant: usize) -> usize {
     }
 }
 
-// A trace's names need not be names here, so everything goes by its number.
+// Names in a trace may be invalid on the platform, so names are generated from indexes.
 
 fn node_name(position: u32) -> Result<NodeName, InvalidName> {
     NodeName::new(&format!("node-{position:07}"))
@@ -305,7 +296,6 @@ fn tenant_name(tenant: usize) -> Result<TenantName, InvalidName> {
     TenantName::new(&format!("tenant-{tenant}"))
 }
 
-/// The refusal of a run whose tenant has no quota.
 fn unknown_tenant<'a>(run: &TraceRun, known: impl Iterator<Item = &'a str>) -> Rejection {
     Rejection::invalid(format!(
         "run {:?} has unknown tenant {:?}",
@@ -334,7 +324,7 @@ fn describe(name: &NodeName, pool: PoolName, gpus: u32) -> NodeDescription {
                 wiring: DeviceTopology::default(),
             })
             .collect(),
-        // Runs of a trace ask for GPUs alone.
+        // Trace runs request only GPUs.
         cpu_milli: 1_000,
         memory_mib: 1_024,
         runtimes: BTreeSet::from(["process".to_owned()]),
@@ -350,13 +340,13 @@ fn largest_node(cluster: &Cluster) -> u32 {
     gpus.max().unwrap_or(1).max(1)
 }
 
-/// GPUs that a gang holds on its whole nodes beyond those that it asks for.
+/// Returns the GPUs added by rounding a gang up to full nodes.
 fn padding_gpus(run: &TraceRun, node_gpus: u32) -> u32 {
     run.gpus.div_ceil(node_gpus) * run.gpus.min(node_gpus) - run.gpus
 }
 
 impl Replay<'_> {
-    /// Refuses, before anything is replayed, a run that never could start.
+    /// Rejects the trace up front if any run could never start.
     fn check(&self) -> Result<(), Rejection> {
         let mut seen = BTreeSet::new();
         for run in &self.trace.runs {
@@ -374,7 +364,7 @@ impl Replay<'_> {
                     "run {:?} requests {} GPUs and was rejected: {}",
                     run.name, run.gpus, rejection.message
                 ),
-                // It speaks of flags that a trace does not have.
+                // The original text refers to CLI flags, which do not apply to a trace.
                 allowed: None,
                 hint: Some("remove the run from the trace, or enlarge the cluster".to_owned()),
                 ..rejection
@@ -411,13 +401,12 @@ impl Replay<'_> {
         })
     }
 
-    /// Has each run of a history take its time alone on the platform, in the order in which they ended,
-    /// so that the state knows how long such runs take.
+    /// Executes the history's runs one at a time in completion order, so that the state learns their durations.
     fn train_predictor(&mut self, history: &Trace) -> Result<(), Rejection> {
         let mut ended: Vec<&TraceRun> = history.runs.iter().collect();
         ended.sort_by_key(|run| run.submitted_us.saturating_add_unsigned(run.duration_us));
         for run in ended {
-            // A tenant that has left tells nothing about those who stayed.
+            // Runs of tenants that no longer exist are useless for prediction.
             if !self.tenants.contains_key(run.tenant.as_str()) {
                 continue;
             }
@@ -485,7 +474,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// When the next run ends; ends that a stop has made void are dropped.
+    /// Returns the next completion time, discarding stale entries.
     fn next_end_us(&mut self) -> Option<u64> {
         while let Some(Reverse((at_us, run, attempt))) = self.ends.peek().copied() {
             if self.live[run]
@@ -535,7 +524,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Submits a run; the platform's own id of it.
+    /// Submits a run and returns its platform id.
     fn submit_spec(&mut self, run: &TraceRun) -> Result<Option<RunId>, Rejection> {
         let tenant = tenant_name(self.tenant(run)?).map_err(invalid_name)?;
         let spec = Box::new(self.spec(run)?);
@@ -543,7 +532,7 @@ impl Replay<'_> {
             &mut self.sim,
             Command::Submit(commands::Submit {
                 spec,
-                // Traces name no users, or by their runs' kinds.
+                // The trace's user, if any, is already part of the run's `kind`.
                 user: UserName::new(tenant.as_str()).map_err(invalid_name)?,
                 tenant,
                 role: None,
@@ -555,7 +544,7 @@ impl Replay<'_> {
         }))
     }
 
-    /// Plans until a plan changes nothing; answers when to plan again if nothing happens until then.
+    /// Plans until nothing changes, and returns the next replan time.
     fn plan_until_stable(&mut self, now_us: u64) -> Result<Option<u64>, Rejection> {
         loop {
             if !self.padded.is_empty() || self.raised_gpus.iter().any(|gpus| *gpus > 0) {
@@ -579,7 +568,6 @@ impl Replay<'_> {
         }
     }
 
-    /// A run begins a spell on its nodes.
     fn start_segment(&mut self, id: RunId, attempt: u32, now_us: u64) {
         let Some(run) = self.indexes.get(&id).copied() else {
             return;
@@ -609,8 +597,7 @@ impl Replay<'_> {
         self.demand[self.tenants[job.tenant.as_str()]].start(job.gpus);
     }
 
-    /// Raises the quotas of tenants by what their gangs hold and did not ask for, and by what those want
-    /// besides that wait and are within the quota by what they ask.
+    /// Raises each tenant's quota by the padding of its running gangs, and of queued gangs that are within quota.
     fn adjust_quotas(&mut self) -> Result<(), Rejection> {
         let mut extra_gpus = vec![0; self.raised_gpus.len()];
         for run in &self.padded {
@@ -627,7 +614,7 @@ impl Replay<'_> {
             if self.raised_gpus[tenant] != extra_gpus[tenant] {
                 let name = tenant_name(tenant).map_err(invalid_name)?;
                 let raised_milli = quota_milli + extra_gpus[tenant] * 1_000;
-                // Refused where more is held than the spare node has: then it is charged.
+                // Rejected if the padding exceeds the spare node, in which case it counts against the tenant.
                 self.sim.apply(quota(name, raised_milli)?);
             }
         }
@@ -635,7 +622,6 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Ends a run's spell on its nodes.
     fn end_segment(&mut self, run: usize, now_us: u64) {
         let job = &self.trace.runs[run];
         let live = &mut self.live[run];
@@ -648,7 +634,7 @@ impl Replay<'_> {
         self.demand[self.tenants[job.tenant.as_str()]].stop(job.gpus);
     }
 
-    /// A run that was told to stop does, and waits again; false: it was not told.
+    /// Stops and requeues a preempted run. Returns `false` if the run is not being preempted.
     fn preempt(&mut self, id: RunId, now_us: u64) -> bool {
         let stopping = self
             .sim

@@ -1,4 +1,4 @@
-//! The figures of a simulation, by the definitions of the traces' own scorer.
+//! Simulation metrics, defined as in the traces' reference scorer.
 
 use super::{Cluster, Outcome, PreemptionKind, SimulatedRun, Trace, TraceRun};
 use serde::Serialize;
@@ -6,70 +6,70 @@ use serde::Serialize;
 const SECOND_US: f64 = 1e6;
 const GPU_HOUR: f64 = 3.6e12;
 
-/// What came of all runs.
+/// Metrics over all runs.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Report {
-    /// Runs.
+    /// Number of runs.
     pub runs: usize,
     /// Mean time from submission to end.
     pub average_completion_s: f64,
-    /// Mean waiting, in all.
+    /// Mean total queueing time per run.
     pub average_queue_s: f64,
-    /// Waiting of the median run.
+    /// Median queueing time.
     pub p50_queue_s: f64,
-    /// Waiting that one run in a hundred exceeds.
+    /// 99th percentile queueing time.
     pub p99_queue_s: f64,
-    /// Waiting that one run in a thousand exceeds.
+    /// 99.9th percentile queueing time.
     pub p999_queue_s: f64,
-    /// Longest waiting.
+    /// Maximum queueing time.
     pub longest_queue_s: f64,
-    /// Stops for other runs, those that moved included.
+    /// Number of preemptions, including migrations.
     pub preemptions: u64,
-    /// Of these, borrowed room that its owner took back.
+    /// Preemptions that reclaimed borrowed quota.
     pub reclaimed: u64,
-    /// Of these, runs that a run of an earlier level replaced.
+    /// Preemptions for time slicing or fair share.
     pub displaced: u64,
-    /// Of these, runs that went on elsewhere at once.
+    /// Preemptions that migrated the run to another node.
     pub moved: u64,
-    /// GPUs of the cluster.
+    /// Number of GPUs in the cluster.
     pub gpus: u64,
     /// Simulated time from the first submission to the last end.
     pub makespan_s: f64,
-    /// Share of the GPUs in use while runs were still submitted.
+    /// GPU utilization between the first and last submission.
     pub utilisation_of_submit_window: f64,
-    /// The least of the tenants' quota satisfactions.
+    /// Minimum quota satisfaction over all tenants.
     pub least_quota_satisfaction: f64,
-    /// The largest of the tenants' shares of time in which their quota was violated.
+    /// Maximum quota violation share over all tenants.
     pub worst_quota_violation_share: f64,
-    /// By name.
+    /// Per-tenant metrics, sorted by name.
     pub tenants: Vec<TenantReport>,
 }
 
-/// What came of one tenant's runs.
+/// Metrics over one tenant's runs.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct TenantReport {
-    /// Which.
+    /// Tenant name.
     pub tenant: String,
-    /// Its runs.
+    /// Number of runs.
     pub runs: usize,
-    /// Its quota in GPUs.
+    /// Quota in GPUs.
     pub quota_gpus: f64,
-    /// What it used.
+    /// GPU-hours used.
     pub gpu_hours: f64,
-    /// Mean waiting.
+    /// Mean queueing time.
     pub average_queue_s: f64,
-    /// Waiting that one of its runs in a hundred exceeds.
+    /// 99th percentile queueing time.
     pub p99_queue_s: f64,
-    /// Longest waiting.
+    /// Maximum queueing time.
     pub longest_queue_s: f64,
-    /// Use within quota and demand, over the lesser of quota and demand.
+    /// In-quota usage divided by `min(quota, demand)`, both integrated over time.
     pub quota_satisfaction: f64,
-    /// Share of its active time in which a run within its quota waited while another tenant borrowed.
+    /// Fraction of active time in which an in-quota run waited while another tenant borrowed.
     pub quota_violation_share: f64,
 }
 
 impl Report {
-    /// The figures of a trace that was replayed to its end.
+    /// Computes the metrics of a completed simulation.
     pub fn new(trace: &Trace, cluster: &Cluster, outcome: &Outcome) -> Self {
         let replayed: Vec<(&TraceRun, &SimulatedRun)> =
             trace.runs.iter().zip(&outcome.runs).collect();
@@ -175,7 +175,7 @@ fn mean_s(waits: &[u64]) -> f64 {
     rounded(sum / SECOND_US / waits.len().max(1) as f64, 3)
 }
 
-/// The nearest rank, as the scorer takes it.
+/// Uses the nearest-rank method, like the reference scorer.
 fn percentile_s(sorted: &[u64], percent: f64) -> f64 {
     let rank = (percent * sorted.len() as f64 / 100.0).ceil() as usize;
     let wait = sorted.get(rank.max(1) - 1).copied().unwrap_or(0);

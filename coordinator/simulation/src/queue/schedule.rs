@@ -1,14 +1,10 @@
-//! The schedule, as CSV: one row for each spell of a run on its nodes.
+//! Writes the simulated schedule as CSV, with one row per run segment.
 
 use super::seconds::format_us;
 use super::{Cluster, Outcome, Trace};
 use std::io::{self, Write};
 
-/// Writes `job_id,segment,start,end,nodes`, runs in the order of the trace.
-///
-/// # Errors
-///
-/// Those of the writer.
+/// Writes `job_id,segment,start,end,nodes` rows in trace order.
 pub fn write_schedule(
     writer: impl Write,
     trace: &Trace,

@@ -1,9 +1,8 @@
-//! Seconds as people write them, kept exactly in microseconds.
+//! Exact conversion between decimal seconds and microseconds.
 
 const SECOND_US: u64 = 1_000_000;
 
-/// Reads decimal seconds, negative ones too; digits after the sixth are dropped. None: not a number,
-/// or more than a hundred thousand years.
+/// Parses signed decimal seconds, truncated to microseconds. Returns `None` if malformed or over 12 digits.
 pub(super) fn parse_us(text: &str) -> Option<i64> {
     let text = text.trim();
     let (is_negative, digits) = match text.strip_prefix('-') {
@@ -24,7 +23,7 @@ pub(super) fn parse_us(text: &str) -> Option<i64> {
     Some(if is_negative { -micro } else { micro })
 }
 
-/// Writes microseconds as decimal seconds, whole ones without a fraction.
+/// Formats microseconds as decimal seconds without trailing zeros.
 pub(super) fn format_us(us: u64) -> String {
     let (whole, fraction) = (us / SECOND_US, us % SECOND_US);
     if fraction == 0 {

@@ -1,4 +1,4 @@
-//! A golden trace in small, the future kept from the policy, and inputs that are refused.
+//! Tests of a small golden trace, the absence of lookahead, and input validation.
 
 use super::*;
 use platform_spec::PoolOrder;
@@ -44,7 +44,7 @@ fn philly_sample_report_matches_snapshot() {
 fn runs_complete_on_consolidated_nodes_without_oversubscription() {
     let (trace, cluster) = (trace(JOBS), cluster(CLUSTER));
     let outcome = replay(&trace, &cluster);
-    // At equal moments what is freed comes before what is taken.
+    // At equal times, releases sort before allocations.
     let mut changes: Vec<(u64, bool, u32, u32)> = Vec::new();
     for (run, replayed) in trace.runs.iter().zip(&outcome.runs) {
         let mut before_us = run.submitted_us as u64;
@@ -119,7 +119,7 @@ fn decisions_do_not_depend_on_future_durations() {
                     .iter()
                     .filter(|segment| segment.start_us < at_us)
                     .map(|segment| {
-                        // An end to come may differ.
+                        // End times after the cutoff may differ.
                         let end_us = match segment.end_us {
                             end_us if end_us <= at_us => end_us,
                             _ => u64::MAX,
@@ -147,7 +147,7 @@ fn padded_gang_is_charged_only_for_requested_gpus() {
         r#"{"mode": "shared", "nodes": [{"prefix": "n", "count": 3, "gpus": 8}],
             "tenants": {"x": {"quota": 16}, "y": {"quota": 8}}}"#,
     );
-    // Both runs of x are within its quota of 16, so that y has nothing to take back.
+    // Both runs of x are within its quota of 16, so y cannot reclaim anything.
     let trace = trace(&format!("{HEADER}1,0,x,12,100\n2,0,x,4,100\n3,1,y,8,10\n"));
     insta::assert_snapshot!(schedule(&trace, &cluster), @r"
     job_id,segment,start,end,nodes

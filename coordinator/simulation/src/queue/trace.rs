@@ -1,4 +1,4 @@
-//! A trace: runs as they were submitted to some cluster, from CSV.
+//! Parses job traces from CSV.
 
 use super::seconds::parse_us;
 use coordinator_admission::Rejection;
@@ -13,35 +13,31 @@ const HINT: &str =
 /// One run of a trace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TraceRun {
-    /// Its name in the trace, unique.
+    /// Unique job id.
     pub name: String,
-    /// When it was submitted; negative in a history.
+    /// Submission time relative to the start of the trace; negative in a history.
     pub submitted_us: i64,
-    /// Owner of the quota it asks.
+    /// Tenant whose quota the run uses.
     pub tenant: String,
-    /// GPUs of the gang.
+    /// Total GPUs across all nodes.
     pub gpus: u32,
-    /// Time on GPUs. The policy learns it when the run has ended.
+    /// Run time. The scheduler sees it only after the run ends.
     pub duration_us: u64,
-    /// Who submitted it and what it is called, where the trace says so: what a predictor groups by.
+    /// User and job name, if present. The duration predictor groups runs by this key.
     pub kind: Option<String>,
     /// The column `pred`: a predicted duration that replaces the platform's own.
     pub predicted_us: Option<u64>,
 }
 
-/// Runs in the order of their file.
+/// A parsed job trace.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Trace {
-    /// The runs.
+    /// Runs in file order.
     pub runs: Vec<TraceRun>,
 }
 
 impl Trace {
-    /// Reads runs to schedule, gzipped or not. `name` is the file's name in errors.
-    ///
-    /// # Errors
-    ///
-    /// Refuses what is no table, lacks a column, repeats a name or holds a number that cannot be.
+    /// Parses and validates a plain or gzipped CSV trace. `name` is used in error messages.
     pub fn read(reader: impl BufRead, name: &str) -> Result<Self, Rejection> {
         let trace = read(reader, name, 0)?;
         if trace.runs.is_empty() {
@@ -52,11 +48,7 @@ impl Trace {
         Ok(trace)
     }
 
-    /// Reads runs that ended before the trace: their times may be negative, and there may be none.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Trace::read`].
+    /// Like [`Trace::read`], for runs that precede the trace. Allows negative times and zero rows.
     pub fn read_history(reader: impl BufRead, name: &str) -> Result<Self, Rejection> {
         read(reader, name, i64::MIN)
     }
@@ -66,7 +58,7 @@ fn read(mut reader: impl BufRead, name: &str, earliest_us: i64) -> Result<Trace,
     let start = reader
         .fill_buf()
         .map_err(|error| Rejection::invalid(format!("cannot read {name}: {error}")))?;
-    // Known by its first bytes and not by its name, so that a pipe may carry either.
+    // Detect gzip by magic bytes instead of the file name, so that pipes work.
     let plain: Box<dyn Read + '_> = if start.starts_with(&[0x1f, 0x8b]) {
         Box::new(MultiGzDecoder::new(reader))
     } else {
@@ -137,7 +129,7 @@ fn read(mut reader: impl BufRead, name: &str, earliest_us: i64) -> Result<Trace,
     Ok(Trace { runs })
 }
 
-/// One row; the column that is wrong, and what is allowed there.
+/// Parses one row. The error is the invalid column and a description of its valid values.
 fn read_run<'a>(
     cell: &dyn Fn(&str) -> Option<&'a str>,
     earliest_us: i64,

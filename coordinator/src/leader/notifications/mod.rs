@@ -1,7 +1,7 @@
-//! Delivers notifications: the messages of a channel one after the other, and all channels at the same time.
+//! Delivers notifications, sequentially within a channel and concurrently across channels.
 //!
-//! A message is composed in the log before its first try, and removed by the log after the receiver has accepted it. A
-//! leader that dies in between leaves it to the next, which sends the same message again.
+//! Delivery is at least once. A message is committed to the log before the first attempt and removed after the receiver
+//! accepts it. If the leader fails in between, the next leader resends the same message.
 
 use super::context::{Leader, every};
 use coordinator_core::commands::{Command, ComposeMessage, NoteDelivery};
@@ -16,31 +16,29 @@ use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const SECOND_US: u64 = 1_000_000;
-/// A burst is over when nothing new has come for this long.
+/// A batch is sent once no notice has arrived for this long.
 const DEBOUNCE_US: u64 = 3 * SECOND_US;
-/// Longest time that a notice waits for the end of its burst.
 const MAX_BATCH_DELAY_US: u64 = 60 * SECOND_US;
-/// The pause after a failed try of a channel.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
-/// An error may quote a mail server, and is stored in the log.
+/// Errors are stored in the log and may quote a mail server's response, so they are truncated.
 const MAX_ERROR_BYTES: usize = 500;
 
-/// Decides which channels are due. A new leader starts with none paused, so it tries each at once.
+/// Decides which channels are due. A new leader has no backoff state, so it tries each channel immediately.
 #[derive(Debug, Default)]
 struct Pacing(BTreeMap<u64, ChannelPacing>);
 
 #[derive(Debug, Default)]
 struct ChannelPacing {
-    /// The revision of the channel that was tried last.
+    /// Channel revision at the last attempt.
     revision: u64,
     in_flight: bool,
-    /// Consecutive failed tries.
+    /// Consecutive failed attempts.
     failures: u32,
     ended_us: u64,
 }
 
 impl Pacing {
-    /// The channels to try now. They count as busy until [`Self::end`].
+    /// Returns the channels that are due, and marks them as in flight until [`Self::end`].
     fn begin(&mut self, state: &State, now_us: u64) -> Vec<u64> {
         let mut previous = std::mem::take(&mut self.0);
         let mut due = Vec::new();
@@ -48,7 +46,7 @@ impl Pacing {
             let known = previous.remove(&channel.id);
             let known = known.filter(|pace| pace.in_flight || pace.revision == channel.revision);
             let mut pace = known.unwrap_or_default();
-            // Distances and not deadlines, so that a clock that is set back stops no channel.
+            // Use the absolute difference, so that a backward clock step cannot stall a channel.
             let elapsed = Duration::from_micros(now_us.abs_diff(pace.ended_us));
             let in_backoff = pace.failures > 0 && elapsed < BACKOFF.delay(pace.failures - 1);
             if !pace.in_flight && !in_backoff && has_message(channel, now_us) {
@@ -68,7 +66,7 @@ impl Pacing {
     }
 }
 
-/// Whether a message is under way, or a burst is complete.
+/// Returns whether the channel has a message to retry or a complete batch.
 fn has_message(channel: &Channel, now_us: u64) -> bool {
     let waiting = channel.queue.waiting();
     let ends = waiting.front().zip(waiting.back());
@@ -79,8 +77,7 @@ fn has_message(channel: &Channel, now_us: u64) -> bool {
         })
 }
 
-/// The command that records the end of a try. `None` for an error that the log has already, so that an outage does not
-/// fill the log and the audit.
+/// Returns the command that records an attempt's result. Skips repeated errors, which would flood the logs.
 fn record(channel: &Channel, key: String, error: Option<String>) -> Option<Command> {
     let known = channel.queue.failure.as_ref().map(|failure| &failure.error);
     let has_changed = error.is_none() || error.as_ref() != known;
@@ -106,12 +103,12 @@ pub async fn run(leader: &Leader) {
     }
 }
 
-/// One try. `Some` if the receiver has accepted the message and the log has recorded that.
+/// Attempts one delivery. Returns `Some` if the receiver accepted the message and the log recorded it.
 async fn deliver(leader: &Leader, id: u64) -> Option<()> {
     let is_composed =
         |state: &State| Some(state.notifications().channel(id)?.queue.sending.is_some());
     if leader.read(is_composed)? {
-        // A leader that was replaced without knowing it must not repeat an old message after newer ones.
+        // A deposed leader must not resend an old message after newer ones.
         leader.driver.linearize().await.ok()?;
     } else {
         leader

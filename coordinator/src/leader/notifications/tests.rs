@@ -1,4 +1,4 @@
-//! The leader's pacing and the replicated queues together, in simulated time.
+//! Tests delivery pacing together with the replicated queues, in simulated time.
 
 use super::*;
 use coordinator_core::commands::{AllowNetwork, Entry, Notify, SetChannel};
@@ -9,7 +9,7 @@ use coordinator_core::state::Event;
 use platform_spec::LEADER;
 use std::ops::Range;
 
-/// What an endpoint does with a request.
+/// Behavior of a simulated endpoint.
 #[derive(Clone, Copy, PartialEq)]
 enum Endpoint {
     Accepts,
@@ -79,7 +79,7 @@ impl Simulation {
         record(self.channel(id), key, error)
     }
 
-    /// One second of the leader's loop.
+    /// Simulates one second of the delivery loop.
     fn tick(&mut self, endpoint: impl Fn(u64) -> Endpoint) {
         self.now_s += 1;
         let now_us = self.now_s * SECOND_US;
@@ -103,13 +103,13 @@ impl Simulation {
         (0..seconds).for_each(|_| self.tick(|_| endpoint));
     }
 
-    /// The next leader has a snapshot of the state and nothing else.
+    /// Simulates a failover, which preserves only the replicated state.
     fn change_leader(&mut self) {
         self.state = serde_json::from_str(&serde_json::to_string(&self.state).unwrap()).unwrap();
         self.pacing = Pacing::default();
     }
 
-    /// The messages of a channel without repeats. Only a repeat that equals the request before it is left out.
+    /// Returns a channel's messages without consecutive duplicates.
     fn messages(&self, id: u64) -> Vec<&ChannelMessage> {
         let requests = self.requests.iter().filter(|request| request.0 == id);
         let mut messages: Vec<_> = requests.map(|request| &request.2).collect();

@@ -1,7 +1,6 @@
-//! Says in the log, and so in the audit, when the inputs of a model in production have drifted or its accuracy has fallen.
+//! Records input drift and accuracy drops of production models in the Raft log, and thus in the audit log.
 //!
-//! Replicas measure both and record them as metrics of their runs. A look needs the tracking store; while that is down
-//! nothing is said, and nothing else waits.
+//! Replicas report both as run metrics. While the tracking store is down, only these alerts are delayed.
 
 use crate::leader::context::{Leader, every};
 use coordinator_core::commands::{Command, NoteAccuracy, NoteDrift};
@@ -13,26 +12,26 @@ use platform_spec::{HEALTH_LEVEL, ModelName, PIPELINES_LEVEL, RunId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Replicas compare once a minute, the first time sooner, and labels whenever they come.
+/// Replicas compute drift every minute (sooner at first), and accuracy whenever labels arrive.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// As `drift_monitor.py` and `labels.py` of the SDK name their metrics.
+/// Metric names must match `drift_monitor.py` and `labels.py` in the SDK.
 const PSI_PREFIX: &str = "drift/psi/";
 const LIVE_ACCURACY: &str = "live/accuracy";
 const LIVE_ROWS: &str = "live/rows";
-/// From there on a column has moved: N. Siddiqi, Credit Risk Scorecards (2006).
+/// Population stability index above which a column has drifted: N. Siddiqi, Credit Risk Scorecards (2006).
 const PSI_THRESHOLD: f64 = 0.25;
 
 /// The newest value of each metric of one replica.
 type Metrics = BTreeMap<String, f64>;
 
-/// A release in production, with what the log says of it.
+/// A production release and its current alert state.
 struct MonitoredRelease {
     model: ModelName,
     version: u64,
     runs: Vec<RunId>,
     drifted: BTreeSet<String>,
     accuracy_dropped: bool,
-    /// Absent until every coordinator knows alerts of accuracy.
+    /// `None` until every coordinator supports accuracy alerts.
     expected_accuracy: Option<f64>,
 }
 
@@ -82,7 +81,7 @@ fn monitored_releases(state: &State) -> Vec<MonitoredRelease> {
     releases
 }
 
-/// `None`: the store does not answer.
+/// Returns `None` if the tracking store is unavailable.
 async fn latest_metrics(tracking: &Tracking, runs: &[RunId]) -> Option<Vec<Metrics>> {
     let mut replicas = Vec::new();
     for run in runs {
@@ -96,13 +95,13 @@ async fn latest_metrics(tracking: &Tracking, runs: &[RunId]) -> Option<Vec<Metri
 }
 
 impl MonitoredRelease {
-    /// The command to propose if other columns have moved than the log says.
+    /// Returns a command if the set of drifted columns has changed.
     fn drift(&self, replicas: &[Metrics]) -> Option<Command> {
         let metrics = replicas.iter().flatten();
         let mut indexes = metrics
             .filter_map(|(key, value)| Some((key.strip_prefix(PSI_PREFIX)?, *value)))
             .peekable();
-        // No replica has compared anything yet.
+        // Return early if no replica has reported drift metrics yet.
         indexes.peek()?;
         let drifted = indexes.filter(|(_, index)| *index > PSI_THRESHOLD);
         let columns: BTreeSet<String> = drifted.map(|(column, _)| column.to_owned()).collect();
@@ -114,7 +113,7 @@ impl MonitoredRelease {
         }))
     }
 
-    /// The command to propose if the accuracy has fallen or recovered.
+    /// Returns a command if accuracy has dropped or recovered.
     fn accuracy(&self, replicas: &[Metrics]) -> Option<Command> {
         let measured = replicas.iter().filter_map(|metrics| {
             Some(AccuracySample {

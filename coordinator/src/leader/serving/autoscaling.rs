@@ -1,6 +1,4 @@
-//! Gives served models as many replicas as their requests need, and says so in the log.
-//!
-//! How many that are is decided in the core; this only looks each second at what gateways tell, and agents of GPUs.
+//! Feeds gateway traffic and GPU utilization to the core's autoscaler, and proposes replica counts.
 
 use crate::leader::context::{Leader, every};
 use coordinator_core::commands::{self, Command};
@@ -10,14 +8,13 @@ use platform_spec::{DeviceId, ModelName, NodeName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Gateways tell every second.
+/// Gateways report every second.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A release as it stands.
 struct ScalingTarget {
     replicas: u32,
     ready: u32,
-    /// Of the replicas that are ready.
+    /// Devices of the ready replicas.
     devices: Vec<(NodeName, DeviceId)>,
     bounds: Bounds,
 }
@@ -74,7 +71,7 @@ fn scaling_targets(state: &State) -> BTreeMap<(ModelName, u64), ScalingTarget> {
                 devices.map(|grant| (rank.node.clone(), grant.device.clone()))
             });
             let min = release.least_replicas;
-            // Where replicas share the CPU of a small machine, more of them answer no sooner.
+            // Without a CPU reservation, replicas share a small machine's cores and scaling up does not help.
             let can_scale_up = policy.busy_percent > 0 && release.spec.cpu_milli.is_some();
             let scales_to_zero = release.can_scale_to_zero() && policy.staging_sleeps_after_ms > 0;
             let release = ScalingTarget {

@@ -1,7 +1,6 @@
-//! Says in the log how much memory a model was tried with, so that its replicas reserve what they need.
+//! Records a model's memory use during validation, which sizes the reservations of its replicas.
 //!
-//! The run that tries a model records it as a metric. Where the tracking store does not have it in time, replicas start
-//! with the default.
+//! The validation run reports it as a metric. If the metric does not arrive in time, replicas use the default.
 
 use crate::leader::context::{Leader, every};
 use coordinator_core::commands::{self, Command};
@@ -11,9 +10,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// What a run has recorded comes within a second or two of its end.
+/// Metrics normally arrive within two seconds of the end of a run.
 const METRIC_TIMEOUT: Duration = Duration::from_secs(10);
-/// As `server/check.py` of the SDK names it.
+/// Must match `server/check.py` in the SDK.
 const MEMORY_METRIC: &str = "memory_mib";
 
 pub async fn run(leader: &Leader) {
@@ -49,6 +48,6 @@ async fn measured_mib(tracking: &Tracking, run: RunId) -> Option<u64> {
     let read = tracking.latest(&name);
     let (metrics, _) = tokio::time::timeout(POLL_INTERVAL, read).await.ok()?.ok()?;
     let value = metrics.get(MEMORY_METRIC)?.point.value;
-    // What is no number becomes 0: not measured.
+    // NaN casts to 0, which means not measured.
     Some(value.ceil() as u64)
 }

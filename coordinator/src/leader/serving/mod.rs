@@ -1,4 +1,4 @@
-//! The leader's duties for served models.
+//! Leader tasks for model serving.
 
 pub mod alerts;
 pub mod autoscaling;

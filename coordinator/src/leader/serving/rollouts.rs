@@ -1,7 +1,4 @@
-//! Judges releases that are on trial by the traffic that gateways tell of, and says so in the log.
-//!
-//! Whether enough was seen, and what it means, is decided in the core; this only compares what was answered
-//! since each release has had its part of the requests.
+//! Evaluates canaries on the traffic since their current step began, and proposes the core's verdict.
 
 use crate::leader::context::{Leader, every};
 use coordinator_core::commands::{self, Command};
@@ -12,10 +9,10 @@ use platform_spec::ModelName;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Gateways tell every second.
+/// Gateways report every second.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A release with a part of the traffic, and whom it is compared with.
+/// A canary at one traffic percentage, and the production version that it is compared with.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct CanaryStep {
     model: ModelName,

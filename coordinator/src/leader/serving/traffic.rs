@@ -1,5 +1,4 @@
-//! Keeps each minute what served models were asked, on its way to the books: what answered at some time is then
-//! known from the requests themselves, and not from what should have.
+//! Records per-minute request statistics for export, so that the history shows which versions really served.
 
 use crate::leader::context::{Leader, every};
 use coordinator_core::commands::{self, Command};

@@ -6,7 +6,7 @@ use platform_spec::Role::{Member, TenantAdmin, Viewer};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// The caller's audit actions, oldest first.
+/// Returns the audit actions visible to the caller, oldest first.
 async fn actions(platform: &Platform, caller: &Caller) -> Vec<String> {
     for _ in 0..1_200 {
         let page = platform

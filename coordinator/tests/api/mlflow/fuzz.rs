@@ -10,7 +10,7 @@ use platform_e2e::Postgres;
 use serde_json::{Value, json};
 
 const NANOSECONDS: i64 = 1_800_000_000_000_000_000;
-/// One in so many combinations of a field and a value is sent.
+/// One in this many field and value combinations is sent.
 const SAMPLE_ONE_IN: u8 = 16;
 
 fn boundary_numbers() -> Vec<Value> {
@@ -25,7 +25,7 @@ fn boundary_numbers() -> Vec<Value> {
 }
 
 fn edge_case_values() -> Vec<Value> {
-    // PostgreSQL compresses a text before it checks that it fits an index.
+    // Must be incompressible: PostgreSQL compresses text before checking the index size limit.
     let long: String = (0..100).map(|at| blake3::hash(&[at]).to_string()).collect();
     let nested = (0..125).fold(json!(1), |inner, _| json!([inner]));
     let names: Vec<String> = (0..1_200).map(|at| format!("tags.t{at}")).collect();
@@ -60,7 +60,7 @@ fn edge_case_values() -> Vec<Value> {
     values.as_array().unwrap().clone()
 }
 
-/// JSON pointers to a value and everything in it.
+/// Collects JSON pointers to `value` and its descendants.
 fn pointers(value: &Value, at: String, all: &mut Vec<String>) {
     for (name, inner) in value.as_object().into_iter().flatten() {
         pointers(inner, format!("{at}/{name}"), all);
@@ -71,7 +71,7 @@ fn pointers(value: &Value, at: String, all: &mut Vec<String>) {
     all.push(at);
 }
 
-/// Routes and bodies that differ from a valid request in one place.
+/// Returns routes and bodies that differ from a valid request in one place.
 fn variants(route: &str, body: &str, values: &[Value]) -> Vec<(String, String)> {
     let sends_all = std::env::var_os("MLFLOW_ALL_INPUTS").is_some();
     let valid: Value = serde_json::from_str(body).unwrap();

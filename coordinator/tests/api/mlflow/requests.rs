@@ -1,4 +1,4 @@
-//! The API of MLflow, by plain requests. Its real clients are tried elsewhere.
+//! Tests the MLflow API with raw HTTP requests. The real MLflow clients are tested separately.
 
 use crate::harness::{Caller, Platform};
 use platform_spec::Role::{Member, Viewer};
@@ -37,7 +37,7 @@ async fn call_expecting_error(
     (status, error["error_code"].as_str().unwrap().to_owned())
 }
 
-/// Two members of one tenant, and one of another.
+/// Creates two members of one tenant and one member of another.
 async fn create_users(platform: &Platform) -> (Caller, Caller, Caller) {
     let owner = platform.owner_in_nlp().await;
     let colleague = platform.caller("colleague", "bob", "nlp", Member).await;
@@ -88,7 +88,7 @@ async fn runs_are_readable_by_tenant_and_writable_by_creator() {
     );
     let denied = call_expecting_error(&platform, &outsider, "POST", "runs/log-batch", batch).await;
     assert_eq!(denied, (404, "RESOURCE_DOES_NOT_EXIST".to_owned()));
-    // The names of another tenant's experiments are free.
+    // Experiment names are scoped to the tenant.
     call(
         &platform,
         &outsider,
@@ -98,7 +98,7 @@ async fn runs_are_readable_by_tenant_and_writable_by_creator() {
     )
     .await;
 
-    // The same run, by the platform's own API.
+    // The run is also visible through the native API.
     let path = "/v1/tracking?where=name%20=%20%27first%27&details=true&sort=params.lr";
     let listed = platform
         .json("GET", path, &owner.secret, &Value::Null)

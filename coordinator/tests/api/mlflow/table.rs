@@ -35,7 +35,7 @@ pub fn rows() -> Vec<Row> {
     include_str!("table.txt").lines().skip(1).map(row).collect()
 }
 
-/// The method and the full path.
+/// Splits a route into its method and full path.
 fn split(route: &str) -> (&str, String) {
     let (method, path) = route.split_once(' ').unwrap();
     match path.replace("$FILES", FILES) {
@@ -44,7 +44,7 @@ fn split(route: &str) -> (&str, String) {
     }
 }
 
-/// One of everything that the table refers to.
+/// One instance of every resource that the table refers to.
 pub struct Fixture<'a> {
     platform: &'a Platform,
     variables: Vec<(&'static str, String)>,

@@ -1,8 +1,4 @@
-//! The audit in the books: each entry stored once, and read by its number, by who did it, what, to what
-//! and when.
-//!
-//! A read answers what the database holds, whatever that is. Whether the chain of hashes is whole is for
-//! the reader to judge.
+//! Stores and queries the audit log. Reads do not verify the hash chain; the caller must do that.
 
 use crate::database::{Transaction, Value, column};
 use crate::error::TrackingError;
@@ -10,31 +6,30 @@ use crate::store::Tracking;
 use platform_spec::{AuditEntry, OutboxRecord};
 use sqlx::AssertSqlSafe;
 
-/// Entries that one statement stores, the most first: there is one for each command, and the way of a statement to
-/// the database and back takes longer than what it does there. The last must be one.
+/// Rows per INSERT, in descending order and ending with 1. Batching matters because round trips dominate the cost.
 const BATCH_SIZES: [usize; 3] = [64, 8, 1];
 
-/// Which entries of the audit are meant: those that are as all says that is given.
+/// A filter on audit entries. An entry must match every field that is set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AuditFilter {
-    /// Numbered higher, and in order; without it the newest come first.
+    /// Exclusive lower bound on the sequence number. If set, results are oldest first instead of newest first.
     pub after: Option<u64>,
-    /// Numbered lower.
+    /// Exclusive upper bound on the sequence number.
     pub before: Option<u64>,
-    /// Who, any of these: `user:ana@nlp`, `agent:node-1`, `leader`. Empty: anybody.
+    /// Actors to match, such as `user:ana@nlp`, `agent:node-1` or `leader`. An empty list matches all.
     pub actors: Vec<String>,
-    /// What: `run.submit`.
+    /// Action to match, such as `run.submit`.
     pub action: Option<String>,
-    /// To what: `run-17`.
+    /// Subject to match, such as `run-17`.
     pub subject: Option<String>,
-    /// From this moment on.
+    /// Start of the time range, inclusive.
     pub since_us: Option<u64>,
-    /// Before this moment.
+    /// End of the time range, exclusive.
     pub until_us: Option<u64>,
 }
 
 impl AuditFilter {
-    /// Whether an entry is meant.
+    /// Returns whether an entry matches the filter.
     pub fn matches(&self, entry: &AuditEntry) -> bool {
         let field_matches = |filter: &Option<String>, value: &str| {
             filter.as_deref().is_none_or(|filter| filter == value)
@@ -48,7 +43,7 @@ impl AuditFilter {
             && self.until_us.is_none_or(|until_us| entry.at_us < until_us)
     }
 
-    /// The same for the database: conditions, each with the values that stand for its `?`s.
+    /// Returns the filter as SQL conditions, each with the values for its `?` placeholders.
     fn conditions(&self) -> Vec<(String, Vec<Value<'_>>)> {
         fn number(number: Option<u64>) -> Option<Value<'static>> {
             number.map(|number| column(number).into())
@@ -56,10 +51,10 @@ impl AuditFilter {
         fn text(text: &Option<String>) -> Option<Value<'_>> {
             text.as_ref().map(Value::from)
         }
-        // Numbers begin at 1, but whoever tampers may write others: from the first is from whatever is.
+        // Treat 0 as unbounded, so that tampered rows with a sequence number below 1 are returned too.
         let after = self.after.filter(|after| *after > 0);
         let actors = self.actors.iter().map(Value::from).collect::<Vec<_>>();
-        // The index has the entries of one actor in order; those of several are sorted for each answer.
+        // The index is already ordered for a single actor. Several actors require a sort.
         let actor_sql = match actors.len() {
             1 => "actor = ?".to_owned(),
             count => format!("actor IN ({})", vec!["?"; count].join(", ")),
@@ -70,8 +65,7 @@ impl AuditFilter {
             ("entry_sequence < ?", number(self.before)),
             ("action = ?", text(&self.action)),
             ("subject = ?", text(&self.subject)),
-            // The log's time never goes back, so a period is a stretch of the chain. Its ends are looked up,
-            // where the time of each entry outside it would have to be read.
+            // Log time is monotonic, so a time range maps to a sequence range. Looking up its ends avoids a scan.
             (
                 "entry_sequence >= (SELECT entry_sequence FROM audit WHERE at_us >= ? \
                  ORDER BY at_us, entry_sequence LIMIT 1)",
@@ -90,7 +84,7 @@ impl AuditFilter {
     }
 }
 
-/// Stores entries by as few statements as there are sizes for.
+/// Inserts entries using the largest batch sizes that fit.
 pub(crate) async fn store(
     transaction: &mut Transaction<'_>,
     mut entries: &[(&OutboxRecord, &AuditEntry)],
@@ -128,14 +122,12 @@ fn insert_sql(transaction: &Transaction<'_>, count: usize) -> String {
 }
 
 impl Tracking {
-    /// Entries of the audit, at most `limit`: with [`AuditFilter::after`] the next ones in order, else the
-    /// newest, newest first.
+    /// Returns up to `limit` audit entries: oldest first if [`AuditFilter::after`] is set, otherwise newest first.
     pub async fn audit(
         &self,
         filter: &AuditFilter,
         limit: u32,
     ) -> Result<Vec<AuditEntry>, TrackingError> {
-        /// Sequence, time, actor, action, subject, detail, previous, hash.
         type Row = (i64, i64, String, String, String, String, String, String);
         let conditions = filter.conditions();
         let mut statement =
@@ -152,7 +144,7 @@ impl Tracking {
             statement.push_str(" AND ");
             statement.push_str(&condition);
         }
-        // By both numbers, so that two entries with one number have an order too.
+        // Break ties by outbox sequence, so that duplicate entry numbers have a stable order.
         let order = match filter.after {
             Some(_) => "ORDER BY entry_sequence, sequence",
             None => "ORDER BY entry_sequence DESC, sequence DESC",

@@ -1,32 +1,32 @@
-//! What was held and what it cost, grouped: exact sums of ledger rows, clipped to a window.
+//! Aggregates GPU time and cost as exact, grouped sums of ledger rows within a time window.
 //!
-//! Pure. Rows of the store and rows that only the replicated state knows (allocations still open,
-//! records not exported yet) are folded by the same code, so that a report is one number, not two.
+//! This module does no I/O. It sums both stored rows and rows that exist only in the replicated state (open allocations
+//! and unexported records) into one report.
 
 use platform_spec::{LedgerRow, Zone, gpu_milli_us};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a cost report groups by.
+/// The dimension that a cost report groups by.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CostBy {
-    /// Who is charged.
+    /// The tenant that is charged.
     Tenant,
-    /// Who submitted.
+    /// The user who submitted the run.
     User,
-    /// Model the run is for.
+    /// The model that the run belongs to.
     Model,
-    /// The run.
+    /// The run id.
     Run,
-    /// Month of a time zone. A row that crosses the end of one counts in each, in part.
+    /// Calendar month in a time zone. Rows that span months are split.
     Month(Zone),
-    /// Day of a time zone, in the same way.
+    /// Calendar day in a time zone. Rows that span days are split.
     Day(Zone),
     /// Value of a cost tag.
     Tag(String),
 }
 
 impl CostBy {
-    /// `tenant`, `user`, `model`, `run`, else the key of a cost tag.
+    /// Parses `tenant`, `user`, `model` or `run`. Any other value is the key of a cost tag.
     pub fn new(by: &str) -> Self {
         match by {
             "tenant" => Self::Tenant,
@@ -37,7 +37,7 @@ impl CostBy {
         }
     }
 
-    /// As [`Self::new`], and `month` or `day`, also after `calendar:`. `tag:KEY` is a cost tag whatever its key.
+    /// Like [`Self::new`], but also parses `[calendar:]month`, `[calendar:]day` and `tag:KEY`.
     pub fn in_zone(by: &str, zone: Zone) -> Self {
         match (by, by.strip_prefix("tag:")) {
             (_, Some(key)) => Self::Tag(key.to_owned()),
@@ -47,7 +47,7 @@ impl CostBy {
         }
     }
 
-    /// The group of a row at a moment, and until when it stays in it.
+    /// Returns the row's group key at `at_us`, and the time at which that key changes.
     fn group(&self, row: &LedgerRow, at_us: u64) -> (String, u64) {
         let key = match self {
             Self::Month(zone) => {
@@ -65,16 +65,16 @@ impl CostBy {
     }
 }
 
-/// One group, or the whole.
+/// The totals of one group or of the entire report.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CostTotal {
-    /// Value of what is grouped by; empty: none given.
+    /// The group key, or empty for rows without a value.
     pub key: String,
-    /// Different runs that held something.
+    /// Number of distinct runs.
     pub runs: u64,
-    /// Thousandths of a GPU times microseconds. Exact.
+    /// Exact GPU time in milli-GPU microseconds.
     pub gpu_milli_us: u128,
-    /// Millionths of the currency: each row rounded down, then summed.
+    /// Cost in millionths of the currency unit. Each row is rounded down before summing.
     pub cost_micro: u128,
 }
 
@@ -88,7 +88,7 @@ struct Group {
 impl Group {
     fn add(&mut self, row: &LedgerRow, since_us: u64, until_us: u64) {
         self.runs.insert(row.run.0);
-        // A u128 of milli-microseconds holds the whole life of 10^15 devices.
+        // A u128 is large enough for the lifetime usage of 10^15 devices.
         self.gpu_milli_us =
             self.gpu_milli_us
                 .saturating_add(gpu_milli_us(row.share_milli, since_us, until_us));
@@ -107,7 +107,7 @@ impl Group {
     }
 }
 
-/// A cost report under way: rows are added, then it is read.
+/// Accumulates ledger rows into a cost report.
 #[derive(Debug, Clone)]
 pub struct CostReport {
     by: CostBy,
@@ -116,13 +116,13 @@ pub struct CostReport {
     through: u64,
     simulated: bool,
     groups: BTreeMap<String, Group>,
-    /// By device model and the price charged.
+    /// Totals by device model and price.
     rates: BTreeMap<(String, u64), Group>,
     overall: Group,
 }
 
 impl CostReport {
-    /// An empty report on the window from `since_us` until `until_us`.
+    /// Creates an empty report for the window from `since_us` to `until_us`.
     pub fn new(by: CostBy, since_us: u64, until_us: u64) -> Self {
         Self {
             by,
@@ -136,10 +136,10 @@ impl CostReport {
         }
     }
 
-    /// Adds the part of a row that lies within the window.
+    /// Adds the part of a row that falls within the window.
     ///
-    /// The store's rows are in already. A caller adds what the store cannot know: the rows of outbox
-    /// records above [`Self::through`], and one row for each allocation still open, ended now.
+    /// The store adds its own rows. The caller must add the outbox records after [`Self::through`], and one row ending
+    /// now for each open allocation.
     pub fn add(&mut self, row: &LedgerRow) {
         self.add_within(row, 0, u64::MAX);
     }
@@ -177,17 +177,17 @@ impl CostReport {
         self.through = through;
     }
 
-    /// Highest outbox record that the report has seen: what is above it is the caller's to add.
+    /// Returns the last outbox sequence number included. The caller must add later records.
     pub fn through(&self) -> u64 {
         self.through
     }
 
-    /// Whether some of it was on simulated devices.
+    /// Returns whether any usage was on simulated devices.
     pub fn simulated(&self) -> bool {
         self.simulated
     }
 
-    /// The groups, largest cost first, then longest held, then by key; months and days in order of time.
+    /// Returns the groups by descending cost, then GPU time, then key. Months and days are chronological.
     pub fn rows(&self) -> Vec<CostTotal> {
         let mut rows: Vec<CostTotal> = self
             .groups
@@ -205,14 +205,14 @@ impl CostReport {
         rows
     }
 
-    /// What was charged at each price of each device model, in their order.
+    /// Returns the totals per device model and price, sorted by both.
     pub fn rates(&self) -> impl Iterator<Item = (&str, u64, CostTotal)> {
         self.rates
             .iter()
             .map(|((model, price), group)| (model.as_str(), *price, group.total(model)))
     }
 
-    /// All groups together; a run in several groups counts once.
+    /// Returns the grand total. A run in several groups counts once.
     pub fn total(&self) -> CostTotal {
         self.overall.total("")
     }

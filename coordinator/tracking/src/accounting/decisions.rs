@@ -1,22 +1,21 @@
-//! Decisions of the replicated state, kept for a month and read by run.
+//! Stores scheduling decisions for a month and queries them by run or tenant.
 
 use crate::database::{Transaction, column};
 use crate::error::TrackingError;
 use crate::store::Tracking;
 use platform_spec::{Decision, OutboxRecord, RunId, TenantName, Verdict};
 
-/// How long a decision is kept: the period of a bill, within which people ask why. At a grant each
-/// second, some ten million rows of half a kilobyte at most.
+/// One billing period. At one grant per second, that is at most about ten million rows of 0.5 KB.
 const RETENTION_US: u64 = 31 * 24 * 3_600 * 1_000_000;
 
-/// A decision and the name that it is asked for by.
+/// A stored scheduling decision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredDecision {
-    /// Its outbox record.
+    /// Outbox sequence number, which serves as the decision's id.
     pub sequence: u64,
-    /// When it was recorded.
+    /// Time at which the decision was recorded.
     pub at_us: u64,
-    /// What was decided.
+    /// The scheduler's decision.
     pub decision: Decision,
 }
 
@@ -50,7 +49,6 @@ pub(crate) async fn store(
     Ok(())
 }
 
-/// Forgets what is older than a month, as seen from `now_us`.
 pub(crate) async fn delete_expired(
     transaction: &mut Transaction<'_>,
     now_us: u64,
@@ -63,7 +61,7 @@ pub(crate) async fn delete_expired(
     Ok(())
 }
 
-/// Sequence, time, body.
+/// The columns `sequence`, `at_us` and `body`.
 type DecisionRow = (i64, i64, String);
 
 fn decode((sequence, at_us, body): &DecisionRow) -> Result<StoredDecision, sqlx::Error> {
@@ -75,7 +73,7 @@ fn decode((sequence, at_us, body): &DecisionRow) -> Result<StoredDecision, sqlx:
 }
 
 impl Tracking {
-    /// What was decided about a run, and whom it displaced, in order of time; the newest `limit`.
+    /// Returns the last `limit` decisions about a run or the runs it preempted, oldest first.
     pub async fn decisions_of(
         &self,
         run: RunId,
@@ -95,7 +93,7 @@ impl Tracking {
         decode_reversed(&rows)
     }
 
-    /// The newest decisions, of one tenant or of all, in order of time.
+    /// Returns the last `limit` decisions, optionally for one tenant, oldest first.
     pub async fn decisions(
         &self,
         tenant: Option<&TenantName>,
@@ -115,7 +113,7 @@ impl Tracking {
         decode_reversed(&rows)
     }
 
-    /// One decision.
+    /// Looks up a decision by sequence number.
     pub async fn decision(&self, sequence: u64) -> Result<Option<StoredDecision>, TrackingError> {
         let row = self
             .read()
@@ -128,7 +126,6 @@ impl Tracking {
     }
 }
 
-/// Rows newest first, told oldest first.
 fn decode_reversed(rows: &[DecisionRow]) -> Result<Vec<StoredDecision>, TrackingError> {
     let decisions: Result<Vec<StoredDecision>, sqlx::Error> =
         rows.iter().rev().map(decode).collect();

@@ -1,4 +1,4 @@
-//! The books: outbox records of the replicated state stored once and in order, and read again.
+//! Stores outbox records in the accounting database exactly once and in order, and queries the ledger.
 
 use super::cost::{CostBy, CostReport};
 use super::watermark::watermark;
@@ -13,11 +13,10 @@ use platform_spec::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 
-/// Stores what lies above the watermark, and moves it.
+/// Stores the records above the watermark and advances it.
 ///
-/// Records that the outbox has forgotten cannot be sent again. A database of this coordinator's own, and one
-/// without any books, goes on behind them and notes the gap. A shared one with other books refuses: it is
-/// more likely to be another cluster's, and the records wait until somebody has looked.
+/// Records already dropped from the outbox cannot be resent. A local or empty database records the gap and continues. A
+/// non-empty shared database probably belongs to another cluster, so it fails until an operator steps in.
 pub(crate) async fn store(
     transaction: &mut Transaction<'_>,
     records: &[OutboxRecord],
@@ -35,7 +34,7 @@ pub(crate) async fn store(
         }
         before = first.sequence - 1;
     }
-    // Found out before anything is written, so that a refusal costs nobody else in the transaction.
+    // Validate before writing, so that a rejection does not affect other writes in the transaction.
     let mut stored = before;
     for record in records {
         if record.sequence > stored + 1 {
@@ -101,16 +100,15 @@ pub(crate) async fn store(
             .execute()
             .await?;
     }
-    // Never past what was given: the books may be ahead of a state, which has yet to make those records.
+    // Acknowledge only the given records: the database may be ahead of this member's state.
     Ok(Ok(records.last().map_or(before, |record| record.sequence)))
 }
 
-/// The first record at or below the watermark that is another in the books.
+/// Returns the first record at or below the watermark that differs from the stored one.
 ///
-/// Every state that has applied an entry has made the same records of it, so an old leader that exports
-/// beside a new one repeats what is there. A cluster that was restored from an older snapshot gives
-/// numbers again, and skipping those records would lose them. Two are the same when their times are: the
-/// log's time never stands still for long, and never goes back.
+/// Records are deterministic, so a former leader only exports duplicates. But a cluster restored from an older snapshot
+/// reuses sequence numbers, and skipping those records would lose them. Comparing timestamps is enough, because log
+/// time is monotonic and keeps advancing.
 async fn first_conflict(
     transaction: &mut Transaction<'_>,
     watermark: u64,
@@ -133,7 +131,7 @@ async fn first_conflict(
         .fetch_all()
         .await?;
     let stored: BTreeMap<i64, i64> = stored.into_iter().collect();
-    // One that is missing is a decision, long forgotten.
+    // A record without a row is an expired decision, not a conflict.
     Ok(resent
         .map(|record| (record.sequence, column(record.at_us)))
         .find(|&(sequence, at_us)| {
@@ -184,7 +182,6 @@ async fn store_ledger(
 }
 
 record! {
-    /// A row of the ledger, as its columns hold it.
     struct LedgerColumns {
         run: i64,
         run_name: String,
@@ -235,16 +232,16 @@ fn ledger_row(row: LedgerColumns) -> Result<LedgerRow, sqlx::Error> {
 }
 
 impl Tracking {
-    /// Highest outbox record stored: export goes on from the next.
+    /// Returns the sequence number of the last stored outbox record.
     pub async fn export_watermark(&self) -> Result<u64, TrackingError> {
         Ok(watermark(&mut self.read().await?).await?)
     }
 
-    /// What was held and what it cost within a window, grouped; of some tenants, or of all. Rows stream
-    /// by, so memory depends on the number of groups and runs alone.
+    /// Aggregates GPU time and cost in a window, optionally for some tenants. Rows are streamed, so memory use depends
+    /// only on the number of groups and runs.
     ///
-    /// Reads records no further than `through`, the newest that the caller's view of the state had
-    /// made: a share released after that view is still open in it, and is the caller's to add.
+    /// `through` is the last outbox record in the caller's view of the state. Later records are skipped, because their
+    /// allocations are still open in that view and the caller adds them.
     pub async fn cost(
         &self,
         by: CostBy,
@@ -262,8 +259,8 @@ impl Tracking {
         Ok(report)
     }
 
-    /// Passes each ledger row that touches a window to `add`, up to the record `through`, and returns the highest record
-    /// that it has seen.
+    /// Passes each ledger row that overlaps the window to `add`, up to record `through`. Returns the last sequence
+    /// number covered.
     pub async fn ledger(
         &self,
         (since_us, until_us): (u64, u64),
@@ -271,10 +268,10 @@ impl Tracking {
         tenants: Option<&BTreeSet<TenantName>>,
         add: &mut (dyn FnMut(&LedgerRow) + Send),
     ) -> Result<u64, TrackingError> {
-        // One alone, as most callers are, is found by the database.
+        // Filter in SQL for the common case of a single tenant.
         let sole_tenant = tenants.filter(|tenants| tenants.len() == 1);
         let sole_tenant = sole_tenant.and_then(BTreeSet::first);
-        // One moment for the watermark and the rows, else a row could be missed or counted twice.
+        // Read the watermark and the rows from one snapshot, or a row could be missed or counted twice.
         let mut snapshot = self.read().await?;
         let stored = watermark(&mut snapshot).await?.min(through);
         let mut rows = snapshot

@@ -1,24 +1,21 @@
-//! What the books do not have and will not get: outbox records that went to another database, or were lost
-//! with one.
+//! Tracks outbox records that are permanently missing from this database.
 //!
-//! The replicated state forgets a record once a database has acknowledged it. Coordinators without a common
-//! database each acknowledge their own part, and a folder that is emptied or a database that is replaced
-//! takes its part along. Nobody can send those records again, so the books go on behind them, and whoever
-//! reads the books is told what they lack.
+//! The replicated state drops a record once any database acknowledges it. Gaps arise when coordinators use separate
+//! databases, or when a database is wiped or replaced. Export continues after a gap, and reports disclose it.
 
 use super::watermark::watermark;
 use crate::database::{Transaction, column, record};
 use crate::error::TrackingError;
 use crate::store::Tracking;
 
-/// How much of the books is missing, and from when.
+/// The number and time range of missing accounting records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AccountingGap {
-    /// Outbox records.
+    /// Number of missing outbox records.
     pub records: u64,
-    /// They were made after this moment.
+    /// Start of the affected time range.
     pub since_us: u64,
-    /// And before this one.
+    /// End of the affected time range.
     pub until_us: u64,
 }
 
@@ -31,7 +28,7 @@ record! {
     }
 }
 
-/// Notes that the books go on with a record made at `until_us`, and lack those from `first` to `last`.
+/// Records that `first..=last` are missing. `until_us` is the time of the first record after the gap.
 pub(crate) async fn store(
     transaction: &mut Transaction<'_>,
     (first, last): (u64, u64),
@@ -51,7 +48,7 @@ pub(crate) async fn store(
         .await
 }
 
-/// When the newest audit entry was made: there is one for every change.
+/// Returns the time of the newest audit entry. Every change produces one.
 async fn newest_us(transaction: &mut Transaction<'_>) -> Result<i64, sqlx::Error> {
     let newest: Option<(i64,)> = transaction
         .query("SELECT at_us FROM audit ORDER BY at_us DESC, entry_sequence DESC LIMIT 1")
@@ -61,8 +58,8 @@ async fn newest_us(transaction: &mut Transaction<'_>) -> Result<i64, sqlx::Error
 }
 
 impl Tracking {
-    /// What the books lack of what was recorded since `since_us`, as far as the state knows at `now_us`.
-    /// `acknowledged` is the newest outbox record that the state has forgotten: some database had it.
+    /// Summarises the records missing between `since_us` and `now_us`. `acknowledged` is the last outbox record that
+    /// any database has acknowledged.
     pub async fn accounting_gap(
         &self,
         since_us: u64,
@@ -83,7 +80,7 @@ impl Tracking {
                 until_us: gap.until_us as u64,
             })
             .collect();
-        // Noted with the next record, which may be long in coming.
+        // A trailing gap is only stored with the next export, which may be much later.
         let stored = watermark(&mut snapshot).await?;
         if stored < acknowledged {
             gaps.push(AccountingGap {

@@ -1,14 +1,13 @@
-//! What devices did beside the platform, kept for two years: this year's weeks stand beside last year's.
+//! Stores GPU use outside the platform for two years, to allow year-over-year comparison.
 
 use crate::database::{Transaction, column};
 use crate::error::TrackingError;
 use crate::store::Tracking;
 use platform_spec::{OffPlatformRow, OffPlatformTotal};
 
-/// How long a row is kept.
 const RETENTION_US: u64 = 2 * 366 * 24 * 3_600 * 1_000_000;
 
-/// Stores how far an agent has counted. What it counted before, it has counted again.
+/// Stores an agent's cumulative counter, keeping the highest value reported.
 pub(crate) async fn store(
     transaction: &mut Transaction<'_>,
     row: &OffPlatformRow,
@@ -30,7 +29,6 @@ pub(crate) async fn store(
         .await
 }
 
-/// Forgets what is older than two years, as seen from `now_us`.
 pub(crate) async fn delete_expired(
     transaction: &mut Transaction<'_>,
     now_us: u64,
@@ -43,7 +41,7 @@ pub(crate) async fn delete_expired(
 }
 
 impl Tracking {
-    /// What devices did beside the platform in the hours that began within a window, the most first.
+    /// Returns off-platform GPU use for the hours that start within the window, largest first.
     pub async fn off_platform(
         &self,
         since_us: u64,

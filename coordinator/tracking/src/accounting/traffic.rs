@@ -1,11 +1,11 @@
-//! What served models were asked, kept for a quarter and read by model and time.
+//! Stores request statistics of deployed models for a quarter.
 
 use crate::database::{Transaction, column};
 use crate::error::TrackingError;
 use crate::store::Tracking;
 use platform_spec::{ModelName, OutboxRecord, TrafficRow};
 
-/// How long a row is kept: a row a minute for each version, some 130,000 of each.
+/// At one row per minute, this is about 130,000 rows per model version.
 const RETENTION_US: u64 = 92 * 24 * 3_600 * 1_000_000;
 
 pub(crate) async fn store(
@@ -32,7 +32,6 @@ pub(crate) async fn store(
     Ok(())
 }
 
-/// Forgets what is older than a quarter, as seen from `now_us`.
 pub(crate) async fn delete_expired(
     transaction: &mut Transaction<'_>,
     now_us: u64,
@@ -45,11 +44,10 @@ pub(crate) async fn delete_expired(
     Ok(())
 }
 
-/// Version, from, until, requests, errors, p50, p99.
 type Row = (i64, i64, i64, i64, i64, i64, i64);
 
 impl Tracking {
-    /// What a model was asked in the minutes that touch this time, in order; the oldest `limit`.
+    /// Returns the first `limit` per-minute traffic rows of a model that overlap the window, oldest first.
     pub async fn traffic(
         &self,
         model: &ModelName,

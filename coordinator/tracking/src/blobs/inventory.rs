@@ -22,7 +22,7 @@ pub fn blob_id(sha256: &str) -> Option<BlobId> {
 pub struct Inventory {
     /// Blobs that are not known to be damaged.
     pub stored: BTreeSet<BlobId>,
-    /// Blobs of which a damaged copy was set aside. They may have been stored again since.
+    /// Blobs with a quarantined corrupt copy. They may have been uploaded again since.
     pub damaged: BTreeSet<BlobId>,
 }
 

@@ -1,10 +1,8 @@
-//! Bytes by their content: artifacts, models, packed folders, logs.
+//! Content-addressed storage for artifacts, models, packed folders and logs.
 //!
-//! A blob is written under a temporary name, checked against its address, synced, and renamed into
-//! place: one that can be seen is whole and is what its name says. Reading checks it again: one that the
-//! disk has damaged since is set aside, so that it can be stored anew. Nothing is ever overwritten with
-//! other bytes, so there is nothing to lock. What this deliberately lacks: deletion (no one knows yet
-//! who still refers to a blob).
+//! A blob is written to a temporary file, verified, synced and renamed, so a visible blob is always complete. Reads
+//! verify it again and quarantine it if it is corrupt, so that it can be uploaded again. Blobs are immutable, so
+//! writers do not conflict. Deletion is not supported, because references are not counted.
 
 mod inventory;
 mod references;
@@ -27,30 +25,30 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::RwLock;
 
-/// Size of the pieces in which a blob is read and sent.
+/// Chunk size for reading and sending blobs.
 const READ_BYTES: u64 = 256 << 10;
 
 /// Folder of uploads in flight.
 const INCOMING: &str = "incoming";
 
-/// Why a blob was refused or could not be read or written.
+/// An error from the blob store.
 #[derive(Debug, thiserror::Error)]
 pub enum BlobError {
-    /// Not a content address.
+    /// The name is not a valid SHA-256.
     #[error("{0:?} is not 64 lower-case hexadecimal digits")]
     Name(String),
-    /// The bytes are not what the address says. Nothing was stored.
+    /// The content does not match its SHA-256. Nothing was stored.
     #[error("SHA-256 mismatch: expected {expected}, got {found}; upload the file again")]
     Mismatch {
-        /// The address given.
+        /// SHA-256 given by the sender.
         expected: String,
-        /// What the bytes have.
+        /// SHA-256 of the received content.
         found: String,
     },
-    /// Longer than allowed. Nothing was stored.
+    /// The blob exceeds the size limit. Nothing was stored.
     #[error("the blob exceeds the limit of {limit_bytes} bytes")]
     TooLarge {
-        /// What is allowed.
+        /// Maximum blob size.
         limit_bytes: u64,
     },
     /// The disk is full, or only the reserve for the log is left. Nothing was stored.
@@ -59,24 +57,24 @@ pub enum BlobError {
          free and reserved space)"
     )]
     DiskFull,
-    /// The disk has damaged it since it was stored. It is set aside, and can be stored again.
+    /// The blob is corrupt on disk. It has been quarantined and can be uploaded again.
     #[error(
         "blob {sha256} was damaged on disk and cannot be read: upload the file again, or restore {file} in \
          the artifact store folder from a backup"
     )]
     Damaged {
-        /// Its address.
+        /// SHA-256 of the blob.
         sha256: String,
-        /// Where it belongs.
+        /// Path of the blob within the store.
         file: String,
     },
     /// There is no such blob.
     #[error("blob {0} not found")]
     NotFound(String),
-    /// The sender's stream broke off. Nothing was stored.
+    /// The upload stream failed. Nothing was stored.
     #[error("upload interrupted: {0}")]
     Source(String),
-    /// The store could not answer.
+    /// The underlying storage failed.
     #[error("the artifact store is unavailable: {0}")]
     Unavailable(String),
 }
@@ -116,12 +114,12 @@ fn is_full(error: &(dyn std::error::Error + 'static)) -> bool {
     false
 }
 
-/// What a put did.
+/// The result of [`BlobStore::put`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PutOutcome {
     /// Size of the blob.
     pub size_bytes: u64,
-    /// Whether it was there already.
+    /// Whether the blob already existed.
     pub existed: bool,
 }
 
@@ -129,16 +127,14 @@ pub struct PutOutcome {
 #[derive(Debug, Clone)]
 pub struct BlobStore {
     store: Arc<dyn ObjectStore>,
-    /// Shared by those who put a blob in its place; held alone by who sets a damaged one aside, so that it is
-    /// not the whole one that has just been stored anew.
+    /// Held shared to publish a blob and exclusively to quarantine one, so that a fresh upload is never quarantined.
     rename_lock: Arc<RwLock<()>>,
     folder: Arc<Path>,
     reserve: Option<Arc<DiskReserve>>,
 }
 
 impl BlobStore {
-    /// Opens a store in a local folder, creating it. Uploads that a kill cut short are removed, so only
-    /// one process may have the folder open.
+    /// Opens or creates a store in a local folder. Removes interrupted uploads, so only one process may open it.
     pub async fn open(folder: &Path) -> Result<Self, BlobError> {
         let folder = folder.to_owned();
         tokio::task::spawn_blocking(move || {
@@ -194,9 +190,8 @@ impl BlobStore {
         self.write(bytes, Some(sha256), u64::MAX).await.map(drop)
     }
 
-    /// Stores the bytes of a stream under their SHA-256, in bounded memory. Bytes that do not have it,
-    /// or are more than `limit_bytes`, leave nothing behind. A blob that is there already is read to see that it
-    /// is whole, and not written again; its stream is still read and checked.
+    /// Stores a stream under its SHA-256, in bounded memory. Stores nothing on a hash mismatch or above `limit_bytes`.
+    /// An existing blob is verified instead of rewritten, but the stream is still consumed and checked.
     pub async fn put<S, E>(
         &self,
         sha256: &str,
@@ -207,7 +202,7 @@ impl BlobStore {
         S: Stream<Item = Result<Bytes, E>>,
         E: std::fmt::Display,
     {
-        // Whoever sends it deletes their own copy.
+        // Verify the existing copy, because the sender will delete its own.
         let existed = self.exists(sha256).await? && self.is_intact(sha256).await?;
         let (_, size_bytes) = match existed {
             true => receive(bytes, Some(sha256), limit_bytes, None).await?,
@@ -219,7 +214,7 @@ impl BlobStore {
         })
     }
 
-    /// Stores the bytes of a stream whose sender does not know their SHA-256, and answers with it and their number.
+    /// Stores a stream whose SHA-256 is not known in advance. Returns the hash and the size in bytes.
     pub async fn put_unhashed<S, E>(
         &self,
         bytes: S,
@@ -254,13 +249,13 @@ impl BlobStore {
             };
         staged.finish().await?;
         let _guard = self.rename_lock.read().await;
-        // The same bytes may be there already.
+        // The rename may replace an identical blob, which is harmless.
         let from = ObjectPath::from(format!("{INCOMING}/{}", staged.name()));
         self.store.rename(&from, &location(&sha256)?).await?;
         Ok((sha256, size_bytes))
     }
 
-    /// The bytes of a blob, as they are read. Of a damaged one the end is missing: an error comes instead.
+    /// Streams a blob. If it is corrupt, an error takes the place of the last chunk.
     pub async fn get(
         &self,
         sha256: &str,
@@ -284,7 +279,7 @@ impl BlobStore {
             .and_then(move |chunk| {
                 hasher.update(&chunk);
                 remaining = remaining.saturating_sub(chunk.len() as u64);
-                // Before the last piece is handed on: whoever has as many bytes as expected reads no further.
+                // Verify before yielding the last chunk, because readers stop once they have the expected size.
                 let digest = (remaining == 0).then(|| hasher.clone());
                 let (store, sha256, etag) = (store.clone(), sha256.clone(), etag.clone());
                 async move {
@@ -297,8 +292,7 @@ impl BlobStore {
             .boxed())
     }
 
-    /// Sets a blob aside that has other bytes than its name says. `file` tells the one that was read from others that
-    /// have had its place.
+    /// Quarantines a blob whose hash does not match, unless `etag` shows that it was replaced since it was read.
     async fn verify(
         &self,
         sha256: &str,
@@ -320,7 +314,7 @@ impl BlobStore {
         Err(damaged(sha256, &location))
     }
 
-    /// Reads a blob that is there; one that is damaged is set aside.
+    /// Verifies a stored blob by reading it, and quarantines it if it is corrupt.
     async fn is_intact(&self, sha256: &str) -> Result<bool, BlobError> {
         let reading = async {
             let mut chunks = self.get(sha256).await?;
@@ -334,12 +328,12 @@ impl BlobStore {
         }
     }
 
-    /// Whether the blob is there.
+    /// Returns whether the blob exists.
     pub async fn exists(&self, sha256: &str) -> Result<bool, BlobError> {
         Ok(self.size(sha256).await?.is_some())
     }
 
-    /// Size of the blob in bytes; `None` when it is not there.
+    /// Returns the blob's size in bytes, or `None` if it does not exist.
     pub async fn size(&self, sha256: &str) -> Result<Option<u64>, BlobError> {
         match self.store.head(&location(sha256)?).await {
             Ok(found) => Ok(Some(found.size)),
@@ -349,7 +343,7 @@ impl BlobStore {
     }
 }
 
-/// The content of an object. The library reads a local file in 8 KiB pieces, with a thread switch for each.
+/// Streams an object in large chunks. `object_store` would read 8 KiB at a time, with a thread switch for each.
 fn read_chunks(found: GetResult) -> BoxStream<'static, Result<Bytes, BlobError>> {
     let file = match found.payload {
         GetResultPayload::File(file, _) => file,
@@ -370,7 +364,7 @@ fn read_chunks(found: GetResult) -> BoxStream<'static, Result<Bytes, BlobError>>
         .boxed()
 }
 
-/// `ab/cdef...`: 256 folders keep each of them short.
+/// Returns the path `ab/cdef...`. Sharding over 256 folders keeps each one small.
 fn location(sha256: &str) -> Result<ObjectPath, BlobError> {
     if is_sha256(sha256) {
         Ok(ObjectPath::from(format!(
@@ -383,7 +377,6 @@ fn location(sha256: &str) -> Result<ObjectPath, BlobError> {
     }
 }
 
-/// Where the bytes of a damaged blob are kept.
 fn quarantine_path(location: &ObjectPath) -> ObjectPath {
     ObjectPath::from(format!("{location}.damaged"))
 }
@@ -395,7 +388,7 @@ fn damaged(sha256: &str, location: &ObjectPath) -> BlobError {
     }
 }
 
-/// Reads a stream to its end, and answers with the SHA-256 and the size of its bytes.
+/// Consumes a stream and returns its SHA-256 and size.
 async fn receive<S, E>(
     bytes: S,
     expected: Option<&str>,

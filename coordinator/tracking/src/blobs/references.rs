@@ -1,4 +1,4 @@
-//! Finds the blobs that the database references. A list of the disks alone cannot show that a file is gone from all of them.
+//! Lists the blobs that the database references, to detect files that are missing from every coordinator.
 
 use crate::blobs::{BlobId, blob_id};
 use crate::error::TrackingError;

@@ -11,12 +11,12 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 /// Large enough for few thread switches, small enough for many concurrent uploads.
 const WRITE_BYTES: usize = 1 << 20;
-/// Write-back starts after this much. The kernel would wait for half a minute, and leave it all to the last sync.
+/// Bytes between background syncs. The kernel would delay write-back for 30 s and leave it all to the final sync.
 const SYNC_BYTES: usize = 16 << 20;
 
 type Task = Option<JoinHandle<io::Result<()>>>;
 
-/// Dropping it deletes the file, unless that has been renamed.
+/// The temporary file of an upload. It is deleted on drop unless it has been renamed.
 pub(super) struct StagedFile {
     file: Arc<NamedTempFile>,
     reserve: Option<Arc<DiskReserve>>,
@@ -35,7 +35,7 @@ impl StagedFile {
         let folder = folder.to_owned();
         let create = move || {
             std::fs::create_dir_all(&folder)?;
-            // With the usual permissions, so that a backup user can read the store.
+            // Use default permissions, so that a backup user can read the store.
             tempfile::Builder::new()
                 .rand_bytes(16)
                 .make_in(folder, |path| File::create_new(path))
@@ -83,7 +83,7 @@ impl StagedFile {
         join(&mut self.sync).await
     }
 
-    /// Deletes the file before returning, which a drop does not while a write is in flight.
+    /// Waits for in-flight writes and deletes the file. A plain drop could return before the file is deleted.
     pub(super) async fn discard(mut self) {
         let _ = join(&mut self.write).await;
         let _ = join(&mut self.sync).await;

@@ -1,5 +1,5 @@
-//! Makes one curve of a resumed run's metric. The steps between a checkpoint and the interruption are logged twice; reads
-//! leave out the first version, whose work was lost. Both stay stored.
+//! Deduplicates the metrics of a resumed run. Steps between the checkpoint and the interruption are logged twice. Both
+//! versions stay stored, but reads omit the first, whose work was lost.
 
 use platform_spec::checkpoints::ResumeView;
 use platform_spec::tracking::Point;
@@ -7,7 +7,7 @@ use std::ops::Range;
 
 /// The points of one metric that later attempts have superseded.
 pub(crate) struct SupersededPoints {
-    /// For each resume: the time from its checkpoint until it, and the lowest step logged since.
+    /// For each resume, the time range from the checkpoint to the resume, and the lowest step logged afterwards.
     rollbacks: Vec<(Range<u64>, Option<i64>)>,
 }
 

@@ -1,4 +1,5 @@
-//! Stores each run's checkpoint catalog as a document. Agents change it through the leader alone, whose writes are serial.
+//! Stores each run's checkpoint catalog as a document. Agents update it only through the leader, which serialises
+//! writes.
 
 mod catalog;
 pub(crate) mod curve;
@@ -33,8 +34,8 @@ pub(crate) async fn add(
 }
 
 impl Tracking {
-    /// What a node restores before an attempt starts. `None` if `resume_from` has no checkpoint. `skipped` is a known reason
-    /// why the newest checkpoint may be missing.
+    /// Returns the checkpoint that a node restores before an attempt, or `None` if `resume_from` has none. `skipped` is
+    /// a known reason why the newest checkpoint may be missing.
     pub async fn restore_plan(
         &self,
         run: &str,
@@ -59,7 +60,7 @@ impl Tracking {
         let Some(mut plan) = planned.await? else {
             return Ok(None);
         };
-        // A snapshot of a folder knows nothing of metrics. They continue after their last point.
+        // Folder snapshots record no metric steps, so each metric continues after its last point.
         if let Some(checkpoint) = plan
             .resume
             .checkpoint
@@ -77,13 +78,13 @@ impl Tracking {
         Ok(Some(plan))
     }
 
-    /// By run and attempt, when the last complete checkpoint was saved. Runs without a catalog are left out.
+    /// Returns the time of the last complete checkpoint per run and attempt. Omits runs without a catalog.
     pub async fn checkpoint_times(
         &self,
         runs: &[&str],
     ) -> Result<BTreeMap<String, BTreeMap<u32, u64>>, TrackingError> {
         let mut times = BTreeMap::new();
-        // A catalog lists all its files, so only some are in memory at a time.
+        // Load in batches to bound memory, because a catalog lists all of its files.
         for runs in runs.chunks(100) {
             for document in self.documents(KIND, Selector::Ids(runs)).await? {
                 times.insert(document.id.clone(), document.read::<Catalog>()?.saved_us);

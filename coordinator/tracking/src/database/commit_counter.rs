@@ -1,10 +1,8 @@
-//! How many transactions an SQLite has surely committed, written down beside it.
+//! Detects lost SQLite commits with a counter in a separate file.
 //!
-//! After a crash SQLite reads its write-ahead log up to the first page that is not whole, and takes the rest for a
-//! write that was never finished. A log that was cut, removed or damaged would so cost what was acknowledged, without
-//! a word. So each transaction counts itself in the database (`user_version`, a number in its header), and once it is
-//! synced its number goes into a file. That file is not synced itself, which would cost as much as the commit: after a
-//! power cut it may say fewer, never more.
+//! SQLite recovery stops at the first invalid WAL page, so a truncated, deleted or corrupt WAL would silently lose
+//! acknowledged data. Each transaction therefore increments `user_version`, and the value is copied to a file after the
+//! commit. Syncing that file would double the commit cost, so after power loss it is only a lower bound.
 
 use crate::error::TrackingError;
 use sqlx::sqlite::SqliteConnectOptions;
@@ -15,7 +13,7 @@ use std::path::Path;
 
 const FILE: &str = "tracking.commits";
 
-/// The file, or none where the disk does not let it be made: then less is checked.
+/// The counter file, or `None` if it could not be created, which disables the check.
 pub(crate) struct CommitCounter(Option<File>);
 
 impl CommitCounter {
@@ -25,16 +23,16 @@ impl CommitCounter {
         Self(options.open(folder.join(FILE)).ok())
     }
 
-    /// Writes down that this transaction, by its number, is committed.
+    /// Records that transaction `number` has committed.
     pub(crate) fn record(&self, number: i32) {
         if let Some(file) = &self.0 {
-            // In place and of one length: it needs no room on a full disk, and a kill leaves it whole.
+            // A fixed-width overwrite needs no space on a full disk and cannot be torn by a kill.
             let _ = file.write_all_at(format!("{number:011}\n").as_bytes(), 0);
         }
     }
 }
 
-/// Counts the transaction that is under way, and answers its number.
+/// Increments the counter within the current transaction and returns the new value.
 pub(super) async fn increment(transaction: &mut SqliteConnection) -> Result<i32, sqlx::Error> {
     let number = read_counter(transaction).await?.wrapping_add(1);
     let statement = sqlx::raw_sql(AssertSqlSafe(format!("PRAGMA user_version = {number}")));
@@ -47,7 +45,7 @@ async fn read_counter(connection: &mut SqliteConnection) -> Result<i32, sqlx::Er
     query.fetch_one(connection).await
 }
 
-/// Refuses a database that has fewer transactions than it had committed.
+/// Fails if the database has fewer transactions than the counter file records.
 pub(super) async fn check(folder: &Path, database: &Path) -> Result<(), TrackingError> {
     let expected = fs::read_to_string(folder.join(FILE)).unwrap_or_default();
     let Ok(expected) = expected.trim().parse::<i32>() else {
@@ -55,16 +53,16 @@ pub(super) async fn check(folder: &Path, database: &Path) -> Result<(), Tracking
     };
     if !database.exists() {
         tracing::warn!(database = %database.display(), "tracking database was deleted and its data is lost; creating an empty one");
-        // The next one counts from the beginning.
+        // The new database counts from zero.
         let _ = fs::remove_file(folder.join(FILE));
         return Ok(());
     }
-    // Only to read: whoever may write cuts off what it cannot read, and a person may still want it.
+    // Open read-only: a writer would truncate the unreadable part of the WAL, which an operator may want to recover.
     let options = SqliteConnectOptions::new().filename(database);
     let mut connection = options.read_only(true).connect().await?;
     let actual = read_counter(&mut connection).await?;
     connection.close().await?;
-    // The number begins again past its largest.
+    // The counter wraps around.
     let missing = expected.wrapping_sub(actual);
     if missing <= 0 {
         return Ok(());

@@ -1,13 +1,12 @@
-//! The schema of both databases, one step after another. A released step never changes: databases that
-//! took it know its checksum, and refuse to go on from another.
+//! Schema migrations for SQLite and PostgreSQL. Never change a released one: databases verify its checksum.
 
 use sqlx::SqlSafeStr as _;
 use sqlx::migrate::{Migration, MigrationType, Migrator};
 
-/// Version, name and statements.
+/// A migration's version, name and SQL.
 type Step = (i64, &'static str, &'static str);
 
-// Steps that say the same to both.
+// Migrations shared by both databases.
 const AUDIT_READS: Step = (
     4,
     "audit reads",
@@ -69,7 +68,7 @@ const SQLITE: &[Step] = &[
     VISIBILITY,
 ];
 
-/// It came with version 3.
+/// PostgreSQL support started at schema version 3.
 const POSTGRES: &[Step] = &[
     (
         3,
@@ -108,7 +107,7 @@ pub(crate) fn tables() -> impl Iterator<Item = &'static str> {
     lines.filter_map(|line| line.strip_prefix("CREATE TABLE ")?.split(' ').next())
 }
 
-/// Leaves out the steps after `version`.
+/// Omits the migrations after `version`.
 pub(super) fn up_to(version: i64, all: Migrator) -> Migrator {
     let steps = all.iter().filter(|step| step.version <= version);
     Migrator::with_migrations(steps.cloned().collect())

@@ -1,11 +1,8 @@
-//! Where the store keeps what it keeps: an embedded SQLite, or a PostgreSQL that several coordinators
-//! share.
+//! Database backends: embedded SQLite, or a PostgreSQL database shared by several coordinators.
 //!
-//! Both databases take every statement of this crate as it is written, so each stands once, where it is
-//! needed. What differs is in this folder alone: how a connection is made, what a transaction must say when
-//! others write beside it, the placeholders of many rows, and what a text may hold. sqlx's own `Any` would
-//! hide these differences too well: it opens SQLite by a URL, which has no word for the settings that
-//! make an acknowledged write durable, and prints that URL with its password.
+//! The crate's SQL runs unchanged on both. This module contains the differences: connecting, locking, multi-row
+//! placeholders and allowed characters. sqlx's `Any` driver is not used, because it opens SQLite by a URL that cannot
+//! express the durability settings, and it prints URLs with their password.
 
 mod commit_counter;
 mod migrations;
@@ -36,15 +33,13 @@ use std::time::Duration;
 use timeouts::{timeout_after, timeout_error, with_timeout};
 
 const SQLITE_FILE: &str = "tracking.sqlite";
-/// Connections that read. SQLite reads do not block each other, nor the writer; of a PostgreSQL's usual
-/// hundred connections three coordinators then take fifteen.
+/// Read pool size. With the writer, three coordinators use 15 of PostgreSQL's default 100 connections.
 const MAX_READERS: u32 = 4;
-/// How long a read waits for a connection, and a PostgreSQL may take to accept one.
+/// Timeout for acquiring a read connection or connecting to PostgreSQL.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A change of the schema may have to rewrite years of books.
+/// A migration may have to rewrite years of accounting data.
 const MIGRATION_TIMEOUT: Duration = Duration::from_secs(3600);
-/// What a URL may say behind its `?`. sqlx would only log others, values included, and a mistyped
-/// `sslmode` would mean no TLS.
+/// Allowed URL parameters. sqlx only logs unknown ones, with their values, so a mistyped `sslmode` would disable TLS.
 const URL_PARAMETERS: &[&str] = &[
     "sslmode",
     "sslrootcert",
@@ -59,7 +54,7 @@ const URL_PARAMETERS: &[&str] = &[
     "options",
 ];
 
-/// Where the store keeps what it keeps. Shown without user and password.
+/// The location of the tracking database. It is displayed without user and password.
 #[derive(Clone)]
 pub struct Database(Backend);
 
@@ -70,14 +65,12 @@ enum Backend {
 }
 
 impl Database {
-    /// An SQLite of this process alone, in a folder.
+    /// Selects a SQLite database in `folder`, for use by this process only.
     pub fn sqlite(folder: &Path) -> Self {
         Self(Backend::Sqlite(folder.to_owned()))
     }
 
-    /// A PostgreSQL, by a URL such as `postgres://USER:PASSWORD@HOST/NAME`.
-    ///
-    /// No error repeats what was given, for it may hold a password.
+    /// Parses a URL such as `postgres://USER:PASSWORD@HOST/NAME`. Errors never echo it, as it may contain a password.
     pub fn postgres(url: &str) -> Result<Self, TrackingError> {
         let invalid = |reason: String| {
             TrackingError::Invalid(format!(
@@ -99,10 +92,10 @@ impl Database {
                 URL_PARAMETERS.join(", ")
             )));
         }
-        // The library's own words repeat the value that is wrong.
+        // Discard sqlx's error, which would echo the invalid value.
         let options = PgConnectOptions::from_str(url)
             .map_err(|_| invalid("invalid port or parameter value".to_owned()))?;
-        // A `/` in the password ends the host, and what follows would be shown as the name.
+        // A `/` in the password ends the host, so the rest of the password would be displayed as the database name.
         if options
             .get_database()
             .is_none_or(|name| name.is_empty() || name.contains('@'))
@@ -118,17 +111,17 @@ impl Database {
         ))))
     }
 
-    /// Whether this failure to connect may pass by itself, so that the platform goes on without.
+    /// Returns whether a connection error may be temporary, so that the platform can keep running meanwhile.
     pub(crate) fn is_transient(&self, error: &TrackingError) -> bool {
         matches!(self.0, Backend::Postgres(_)) && !matches!(error, TrackingError::Unusable(_))
     }
 
-    /// The connection that writes, its schema made or brought up to date.
+    /// Opens the write connection and applies all migrations.
     pub(crate) async fn connect(&self) -> Result<Connection, TrackingError> {
         self.connect_at(i64::MAX).await
     }
 
-    /// The connection that writes, with the schema migrated no further than `version`.
+    /// Opens the write connection and applies migrations up to `version`.
     pub(crate) async fn connect_at(&self, version: i64) -> Result<Connection, TrackingError> {
         match &self.0 {
             Backend::Sqlite(folder) => {
@@ -159,8 +152,7 @@ impl Database {
                 let mut connection = timeout_after(CONNECT_TIMEOUT, options.connect())
                     .await
                     .map_err(|error| TrackingError::from(error).with_database(self))?;
-                // A coordinator that stands still in a transaction keeps the others from writing: the
-                // database ends it, and nothing of it is stored.
+                // Have the server roll back a stalled coordinator's transaction, which would block the other writers.
                 with_timeout(connection.execute("SET idle_in_transaction_session_timeout = '10s'"))
                     .await?;
                 let migrating = migrate(
@@ -176,7 +168,7 @@ impl Database {
         }
     }
 
-    /// Connections that read, made when they are needed.
+    /// Creates a pool of read connections that connects lazily.
     pub(crate) fn readers(&self) -> ReadPool {
         match &self.0 {
             Backend::Sqlite(folder) => ReadPool::Sqlite(
@@ -199,26 +191,24 @@ impl Database {
     }
 }
 
-/// By the way that sqlx keeps for futures that must be `Send`: its `run` is not general enough for them.
+/// Runs migrations with `run_direct`, because the future of `run` cannot be proven `Send`.
 async fn migrate(migrations: Migrator, connection: &mut impl Migrate) -> Result<(), MigrateError> {
     migrations.run_direct(None, connection, false).await
 }
 
-/// Whether a connection that has been returned may be used again.
+/// Returns whether a connection released to the pool can be reused.
 ///
-/// SQLite ends a transaction by itself after some errors (a full disk, failed I/O). The `ROLLBACK` that sqlx
-/// sends then fails, and sqlx goes on counting an open transaction: the next `begin` would only set a
-/// savepoint, and what follows would read one old snapshot for ever.
+/// SQLite rolls back automatically after some errors (disk full, I/O failure). sqlx's `ROLLBACK` then fails, and it
+/// still considers the transaction open. The next `begin` would only set a savepoint, and all later reads would see a
+/// stale snapshot.
 async fn has_no_transaction(connection: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
-    // Answered after the rollback that was queued when the transaction was dropped.
+    // The ping waits for the rollback that was queued when the transaction was dropped.
     connection.ping().await?;
     Ok(!connection.is_in_transaction())
 }
 
-/// Durability: the write-ahead log is synced at each commit (`synchronous=FULL`), so what was
-/// acknowledged survives power loss as well as a kill. `NORMAL` would lose the newest transactions on
-/// power loss after the sender had deleted its own copy. Commits are shared by all that wait, so the sync
-/// is paid once for many calls.
+/// Uses `synchronous=FULL`, so that acknowledged writes survive power loss. `NORMAL` could lose transactions after the
+/// sender has deleted its copy. Group commit amortises the cost of the sync.
 fn sqlite_options(folder: &Path) -> SqliteConnectOptions {
     SqliteConnectOptions::new()
         .filename(folder.join(SQLITE_FILE))
@@ -226,7 +216,7 @@ fn sqlite_options(folder: &Path) -> SqliteConnectOptions {
         .synchronous(SqliteSynchronous::Full)
         .foreign_keys(true)
         .busy_timeout(Duration::from_secs(5))
-        // The log is cut back to this after a checkpoint; a burst does not keep its disk for ever.
+        // Truncate the WAL to 64 MiB after a checkpoint, to reclaim space after a burst.
         .pragma("journal_size_limit", "67108864")
         .disable_statement_logging()
 }
@@ -248,39 +238,37 @@ impl fmt::Display for Database {
     }
 }
 
-/// Without the password that the options hold.
+/// Omits the password.
 impl fmt::Debug for Database {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "Database({self})")
     }
 }
 
-/// The connection that writes.
+/// The write connection.
 pub(crate) enum Connection {
     Sqlite(SqliteConnection, CommitCounter),
     Postgres(PgConnection),
 }
 
 impl Connection {
-    /// Begins to write. `keys` name what the transaction reads to write it again: no other coordinator
-    /// writes any of it until the transaction ends, and all that was committed before is seen.
+    /// Starts a write transaction that locks `keys` against other coordinators and sees all earlier commits.
     ///
-    /// Locks of the whole, not of rows: a row that is not there yet cannot be locked. They are taken at
-    /// once and in one order, so that no two coordinators ever wait for each other.
+    /// It uses advisory locks, because rows that do not exist yet cannot be locked. They are all acquired up front in a
+    /// fixed order, to prevent deadlocks.
     pub(crate) async fn begin(
         &mut self,
         keys: impl Iterator<Item = &str>,
     ) -> Result<Transaction<'_>, sqlx::Error> {
         match self {
-            // No keys: there is one writer. sqlx refuses a statement of one's own inside a transaction, where
-            // its plain `begin` would set a savepoint, whose "commit" stores nothing. `IMMEDIATE` waits for
-            // the lock of a program beside (a backup, `sqlite3`) here, not after half of the statements.
+            // SQLite has one writer and needs no keys. `begin_with` fails inside an open transaction, whereas `begin`
+            // would set a savepoint whose commit is not durable. `IMMEDIATE` waits up front for locks held by other
+            // programs (a backup, `sqlite3`).
             Self::Sqlite(connection, _) => Ok(Transaction::Sqlite(
                 connection.begin_with("BEGIN IMMEDIATE").await?,
             )),
             Self::Postgres(connection) => {
-                // Whatever the database's default is: each statement must see what was committed while
-                // the locks were waited for.
+                // Set the isolation level explicitly: statements must see commits made while waiting for the locks.
                 let begin = "BEGIN ISOLATION LEVEL READ COMMITTED";
                 let mut transaction = with_timeout(connection.begin_with(begin)).await?;
                 let keys: BTreeSet<i64> = keys.map(lock_key).collect();
@@ -292,7 +280,7 @@ impl Connection {
         }
     }
 
-    /// Hears that a transaction was committed, by what [`Transaction::count`] said of it.
+    /// Records a commit, given the number from [`Transaction::increment_counter`].
     pub(crate) fn record_commit(&self, number: Option<i32>) {
         if let (Self::Sqlite(_, commits), Some(number)) = (self, number) {
             commits.record(number);
@@ -307,13 +295,12 @@ impl Connection {
     }
 }
 
-/// The same in every version of this program: coordinators of two versions may write side by side.
+/// Hashes a lock name. This must never change, because different versions may write concurrently.
 fn lock_key(name: &str) -> i64 {
     let [a, b, c, d, e, f, g, h, ..] = <[u8; 32]>::from(Sha256::digest(name));
     i64::from_le_bytes([a, b, c, d, e, f, g, h])
 }
 
-/// Connections that read.
 #[derive(Clone)]
 pub(crate) enum ReadPool {
     Sqlite(SqlitePool),
@@ -321,7 +308,7 @@ pub(crate) enum ReadPool {
 }
 
 impl ReadPool {
-    /// Begins to read: every statement sees the same moment. Ends by being dropped.
+    /// Starts a read-only transaction on a consistent snapshot. Drop it to end it.
     pub(crate) async fn begin(&self) -> Result<Transaction<'static>, sqlx::Error> {
         match self {
             Self::Sqlite(pool) => Ok(Transaction::Sqlite(Box::pin(pool.begin()).await?)),
@@ -342,14 +329,13 @@ impl ReadPool {
     }
 }
 
-/// Statements that hold together. Dropped, it leaves nothing behind.
+/// A database transaction, rolled back on drop.
 pub(crate) enum Transaction<'c> {
     Sqlite(sqlx::Transaction<'c, Sqlite>),
     Postgres(sqlx::Transaction<'c, Postgres>),
 }
 
 impl Transaction<'_> {
-    /// One statement, its values not bound yet.
     pub(crate) fn query(&mut self, sql: impl sqlx::SqlSafeStr) -> Query<'_> {
         match self {
             Self::Sqlite(transaction) => Query::Sqlite(transaction, sqlx::query(sql)),
@@ -357,8 +343,8 @@ impl Transaction<'_> {
         }
     }
 
-    /// Placeholders for rows of so many values, in a statement that has no others. SQLite's are not numbered: it finds a
-    /// numbered one by a linear search, so that binding all of them takes quadratic time.
+    /// Returns placeholders for `rows` rows of `values` columns, for a statement with no others. SQLite's are
+    /// unnumbered, because it looks up numbered ones linearly, which makes binding quadratic.
     pub(crate) fn rows(&self, rows: usize, values: usize) -> String {
         match self {
             Self::Sqlite(_) => vec![format!("({})", vec!["?"; values].join(", ")); rows].join(", "),
@@ -371,7 +357,7 @@ impl Transaction<'_> {
         matches!(self, Self::Postgres(_))
     }
 
-    /// What makes this database compare a text by its bytes, written behind it.
+    /// Returns the SQL suffix that makes a text comparison bytewise.
     pub(crate) fn bytewise(&self) -> &'static str {
         match self {
             Self::Sqlite(_) => "",
@@ -379,8 +365,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// An aggregate that makes one text of rows: a JSON list with a list of these columns for each. Of no rows it may be
-    /// null.
+    /// Returns an SQL aggregate that encodes rows as a JSON array of arrays. It may be null for zero rows.
     pub(crate) fn as_json(&self, columns: &str) -> String {
         match self {
             Self::Sqlite(_) => format!("json_group_array(json_array({columns}))"),
@@ -388,13 +373,12 @@ impl Transaction<'_> {
         }
     }
 
-    /// Whether the database knows how common values are, and plans a statement by that.
+    /// Returns whether the query planner uses column statistics.
     pub(crate) fn has_statistics(&self) -> bool {
         matches!(self, Self::Postgres(_))
     }
 
-    /// Counts the transaction in an SQLite, which forgets some after a crash when its log is damaged. A server
-    /// looks after its own.
+    /// Increments SQLite's commit counter, which detects commits lost to WAL corruption. Does nothing on PostgreSQL.
     pub(crate) async fn increment_counter(&mut self) -> Result<Option<i32>, sqlx::Error> {
         match self {
             Self::Sqlite(transaction) => increment(transaction).await.map(Some),
@@ -421,7 +405,7 @@ mod tests {
         let mut writer = database.connect().await.unwrap();
         let readers = database.readers();
         let mut aborted = readers.begin().await.unwrap();
-        // What SQLite does by itself when a read fails.
+        // Simulate SQLite's automatic rollback after a failed read.
         aborted.query("ROLLBACK").execute().await.unwrap();
         drop(aborted);
         for now in 1..5_i64 {

@@ -1,4 +1,4 @@
-//! One statement with its values, sent to whichever database there is.
+//! A query builder that works with both SQLite and PostgreSQL.
 
 use super::with_timeout;
 use futures::stream::BoxStream;
@@ -9,14 +9,14 @@ use std::borrow::Cow;
 
 type Statement<D> = sqlx::query::Query<'static, D, <D as Database>::Arguments>;
 
-/// A statement on its way to a connection.
+/// A statement and the connection that will execute it.
 #[must_use = "a statement does nothing until it is executed or fetched from"]
 pub(crate) enum Query<'c> {
     Sqlite(&'c mut SqliteConnection, Statement<Sqlite>),
     Postgres(&'c mut PgConnection, Statement<Postgres>),
 }
 
-/// What a row is read as: a tuple, or a struct with the names of its columns.
+/// A tuple or struct that can be decoded from a row of either database.
 pub(crate) trait Record:
     for<'r> FromRow<'r, SqliteRow> + for<'r> FromRow<'r, PgRow> + Send + Unpin
 {
@@ -27,8 +27,8 @@ impl<T> Record for T where
 {
 }
 
-/// Defines a struct that is read from a row by the names of its columns, of either database. sqlx's own
-/// derive would have every build compile both databases' drivers a second time, for the compiler.
+/// Defines a struct that is decoded from a row by column name. sqlx's derive macro is avoided, because it would compile
+/// both database drivers a second time.
 macro_rules! record {
     ($(#[$attribute:meta])* $visible:vis struct $name:ident { $($public:vis $column:ident: $type:ty,)* }) => {
         $(#[$attribute])*
@@ -49,7 +49,6 @@ macro_rules! record {
 pub(crate) use record;
 
 impl<'c> Query<'c> {
-    /// Binds the next value.
     pub(crate) fn bind<'v>(self, value: impl Into<Value<'v>>) -> Self {
         match self {
             Self::Sqlite(connection, statement) => Self::Sqlite(
@@ -73,7 +72,7 @@ impl<'c> Query<'c> {
         }
     }
 
-    /// Does not keep the statement prepared: its text is unlikely to come again.
+    /// Skips the prepared statement cache, for SQL that is unlikely to be reused.
     pub(crate) fn uncached(self) -> Self {
         match self {
             Self::Sqlite(connection, statement) => {
@@ -124,7 +123,7 @@ impl<'c> Query<'c> {
         }
     }
 
-    /// Rows as they stream by, for answers of any length.
+    /// Streams the rows, for results of unbounded size.
     pub(crate) fn fetch<T: Record + 'c>(self) -> BoxStream<'c, Result<T, Error>> {
         match self {
             Self::Sqlite(connection, statement) => {
@@ -137,7 +136,7 @@ impl<'c> Query<'c> {
     }
 }
 
-/// What a column holds.
+/// A bind parameter.
 pub(crate) enum Value<'v> {
     Integer(Option<i64>),
     Bool(bool),
@@ -145,7 +144,7 @@ pub(crate) enum Value<'v> {
     Bytes(Vec<u8>),
 }
 
-/// Placeholders for rows of so many values, from `$first` on: `($3, $4), ($5, $6)`.
+/// Returns placeholders for `rows` rows of `values` columns, starting at `$first`: `($3, $4), ($5, $6)`.
 pub(crate) fn placeholders(first: usize, rows: usize, values: usize) -> String {
     let row = |row: usize| {
         let numbers = (0..values).map(|value| format!("${}", first + row * values + value));
@@ -154,13 +153,12 @@ pub(crate) fn placeholders(first: usize, rows: usize, values: usize) -> String {
     (0..rows).map(row).collect::<Vec<_>>().join(", ")
 }
 
-/// An unsigned amount as a signed column holds it; one past the range is as good as its end.
+/// Converts to a signed column value, saturating at `i64::MAX`.
 pub(crate) fn column(amount: u64) -> i64 {
     i64::try_from(amount).unwrap_or(i64::MAX)
 }
 
-/// PostgreSQL's text holds every character but NUL. A traceback or an argument may have one, and a
-/// record that can never be stored would hold up all behind it.
+/// Replaces NUL, which PostgreSQL rejects in text. Otherwise a traceback with one would block all later records.
 fn without_nul(text: Cow<'_, str>) -> Cow<'_, str> {
     if text.contains('\0') {
         text.replace('\0', "\u{fffd}").into()

@@ -3,9 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-/// After so long without an answer to one statement a PostgreSQL counts as gone: a network that swallows
-/// packets is otherwise noticed after a quarter of an hour. A writer may have to wait for another
-/// coordinator's transaction, which takes a second at most.
+/// Without this timeout, a network that drops packets is noticed only after about 15 minutes. A normal wait for another
+/// coordinator's transaction takes at most a second.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Bounds the wait for PostgreSQL. The driver's futures are large, and an unoptimised build copies a future into the stack

@@ -1,4 +1,4 @@
-//! Storage of metric points, in chunks of columns.
+//! Stores metric points in columnar chunks.
 
 pub(crate) mod points;
 pub(crate) mod series;

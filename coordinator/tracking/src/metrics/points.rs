@@ -1,33 +1,30 @@
-//! Points in memory and packed: columns, their bytes on disk, and thinning for reads.
+//! Encoding and downsampling of metric points.
 //!
-//! A packed chunk is one version byte, the count (LEB128), steps and times as zigzag deltas
-//! (LEB128), then the bits of the values, little-endian. Steps and times mostly count on, so a point
-//! costs about 11 bytes in place of 24. Every bit pattern of a value survives, NaN payloads included.
-//! Version 2 has the first bytes of the rest's SHA-256 behind the version: for SQLite, which does not
-//! notice when the disk changes a value. PostgreSQL sums its pages, and coordinators of earlier versions
-//! may read it too, so it gets version 1.
+//! A chunk is a version byte, the count (LEB128), steps and times as zigzag deltas (LEB128), then the values as
+//! little-endian bits. A typical point takes 11 bytes instead of 24. Encoding is lossless, including NaN payloads.
+//!
+//! Version 2 adds a truncated SHA-256 after the version byte. It is used on SQLite, which does not detect corruption.
+//! PostgreSQL gets version 1, because it has page checksums and older coordinators may share it.
 
 use platform_spec::tracking::Point;
 use sha2::{Digest as _, Sha256};
 
-/// Points of a full chunk.
+/// Number of points in a full chunk.
 pub const CHUNK_POINTS: u64 = 4096;
-/// Points of a small chunk (3 KiB). Small chunks are left alone until they make a full one.
+/// Number of points in a small chunk (3 KiB). Small chunks are not rewritten until they add up to a full one.
 pub(crate) const SMALL_POINTS: u64 = 256;
-/// The last chunk of a series is rewritten with each append until it holds so many points. Each rewrite reads, sums and
-/// writes the whole chunk, and clients of MLflow append one point at a time.
+/// Each append rewrites the last chunk until it has this many points. The limit is low, because MLflow clients append
+/// one point at a time.
 pub(crate) const OPEN_POINTS: u64 = 32;
 
 const VERSION: u8 = 1;
 const CHECKSUM_VERSION: u8 = 2;
 const CHECKSUM_BYTES: usize = 4;
 
-/// Why packed bytes cannot be read: they are not ours, or the disk changed them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("metric chunk is damaged: {0}")]
 pub(crate) struct DamagedChunk(&'static str);
 
-/// Packs points, in their order, with a sum of their bytes.
 pub(crate) fn pack_with_checksum(points: &[Point]) -> Vec<u8> {
     let plain = pack(points);
     let mut packed = Vec::with_capacity(plain.len() + CHECKSUM_BYTES);
@@ -42,7 +39,6 @@ fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
     [a, b, c, d]
 }
 
-/// Packs points, in their order.
 pub(crate) fn pack(points: &[Point]) -> Vec<u8> {
     let mut packed = Vec::with_capacity(11 + points.len() * 13);
     packed.push(VERSION);
@@ -81,7 +77,7 @@ pub(crate) fn unpack(packed: &[u8], points: &mut Vec<Point>) -> Result<(), Damag
         _ => return Err(DamagedChunk("unknown format version")),
     }
     let count = take_varint(&mut rest)?;
-    // Each point has at least ten bytes: a count that says more is not believed, nor allocated for.
+    // A point takes at least ten bytes, so reject an impossible count before allocating.
     if count > rest.len() as u64 / 10 {
         return Err(DamagedChunk("point count exceeds chunk size"));
     }
@@ -139,9 +135,8 @@ fn take_varint(rest: &mut &[u8]) -> Result<u64, DamagedChunk> {
     Err(DamagedChunk("varint too long"))
 }
 
-/// Thins a series of known length as it streams by, in memory that depends only on what is kept. The
-/// first and last points stay; between them each of equal stretches gives its smallest and largest
-/// value and its first NaN, in the order they came, so that no spike or divergence is thinned away.
+/// Downsamples a stream of known length, in memory proportional to the output. Keeps the first and last points, and
+/// each bucket's minimum, maximum and first NaN in their original order, so that spikes and divergence stay visible.
 pub(crate) struct Downsampler {
     total: u64,
     max: usize,
@@ -155,7 +150,7 @@ pub(crate) struct Downsampler {
 }
 
 impl Downsampler {
-    /// For a series of `total` points, keeping at most `max`.
+    /// Creates a downsampler that reduces `total` points to at most `max`.
     pub(crate) fn new(total: u64, max: usize) -> Self {
         Self {
             total,
@@ -170,7 +165,7 @@ impl Downsampler {
         }
     }
 
-    /// Takes the next point; points past `total` are ignored.
+    /// Adds the next point. Points beyond `total` are ignored.
     pub(crate) fn push(&mut self, point: Point) {
         let index = self.seen;
         if index >= self.total {
@@ -225,13 +220,13 @@ impl Downsampler {
             .extend(points.into_iter().map(|(_, point)| point));
     }
 
-    /// The remaining points, in order.
+    /// Returns the selected points, in order.
     pub(crate) fn finish(mut self) -> Vec<Point> {
         self.flush();
         if self.output.len() <= self.max {
             return self.output;
         }
-        // Stretches with a NaN give three points, so there have to be fewer stretches.
+        // Buckets with a NaN yield three points, so downsample again with fewer buckets.
         let mut coarser = Self::new(self.output.len() as u64, self.max);
         coarser.buckets = (self.max.saturating_sub(2) / 3) as u64;
         for point in self.output {

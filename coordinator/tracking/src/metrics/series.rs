@@ -1,8 +1,7 @@
-//! Points of one metric in chunks: the open end grows with each append, full chunks are left alone.
+//! Stores a metric series as contiguous chunks.
 //!
-//! Chunks of a series tile it: each begins where the one before ends. Only the last one, the open chunk, is rewritten, until
-//! it has [`OPEN_POINTS`]. When the series passes a multiple of [`SMALL_POINTS`], the chunks since the previous multiple
-//! are merged, and the same happens at multiples of [`CHUNK_POINTS`]. Full chunks are never touched again.
+//! Appends rewrite only the last (open) chunk, until it has [`OPEN_POINTS`]. When the series crosses a multiple of
+//! [`SMALL_POINTS`] or [`CHUNK_POINTS`], the chunks since the previous multiple are merged. Full chunks are immutable.
 
 use super::points::{CHUNK_POINTS, OPEN_POINTS, SMALL_POINTS, pack, pack_with_checksum, unpack};
 use crate::database::{Transaction, placeholders};
@@ -10,31 +9,29 @@ use platform_spec::tracking::Point;
 use sqlx::AssertSqlSafe;
 use std::collections::HashMap;
 
-/// Series, or chunks, that one statement takes: databases allow some 32,000 values in each, and what is read of so many
-/// chunks is in memory together.
+/// Series or chunks per statement. Bounds memory use and stays below the limit of about 32,000 bind parameters.
 const BATCH_SIZE: usize = 100;
 
-/// A series as it stands in the store.
 #[derive(Debug)]
 pub(crate) struct StoredSeries {
     id: i64,
     points: u64,
-    /// What the series shows as its newest.
+    /// The point reported as the series' latest value.
     pub latest: Point,
     /// The open chunk, if it has room.
     open: Option<PackedChunk>,
 }
 
-/// A stored chunk: its first point and its bytes.
+/// A stored chunk: the index of its first point, and its bytes.
 type PackedChunk = (i64, Vec<u8>);
 
-/// A metric with points of the call being stored.
+/// The new points to append to one series.
 pub(crate) struct SeriesAppend {
     pub name: String,
-    /// As it was before the call.
+    /// The series before the append, if it exists.
     pub stored: Option<StoredSeries>,
     pub points: Vec<Point>,
-    /// What the series shows as its newest from now on. `None`: the last of these points.
+    /// The new latest value. Defaults to the last of `points`.
     pub latest: Option<Point>,
 }
 
@@ -47,7 +44,7 @@ impl SeriesAppend {
         self.old_len() + self.points.len() as u64
     }
 
-    /// From where on chunks are merged, if the new points complete a small or a full chunk.
+    /// Returns the point index at which merging starts, if the new points complete a small or full chunk.
     fn merge_start(&self) -> Option<u64> {
         let (before, after) = (self.old_len(), self.new_len());
         let mut sizes = [CHUNK_POINTS, SMALL_POINTS].into_iter();
@@ -55,7 +52,7 @@ impl SeriesAppend {
         Some(before - before % size)
     }
 
-    /// The open chunk as a list of one or none, and where it begins.
+    /// Returns the open chunk's start index, and the chunk as a slice that is empty if there is none.
     fn open_chunk(&self) -> (u64, &[PackedChunk]) {
         match self.stored.as_ref().and_then(|stored| stored.open.as_ref()) {
             Some(chunk) => (chunk.0 as u64, std::slice::from_ref(chunk)),
@@ -75,7 +72,7 @@ type SeriesRow = (
     Option<Vec<u8>>,
 );
 
-/// Those of a run's series that have one of these names.
+/// Looks up a run's series by name.
 pub(crate) async fn find(
     transaction: &mut Transaction<'_>,
     run_id: i64,
@@ -95,7 +92,7 @@ pub(crate) async fn find(
             query = query.bind(*name);
         }
         let mut rows: Vec<SeriesRow> = query.fetch_all().await?;
-        // Behind a damaged chunk there may be a second short one. The last counts.
+        // A corrupt chunk may be followed by a second short chunk. Sort so that the last one wins.
         rows.sort_by_key(|row| row.6);
         for (name, id, points, step, time_us, bits, first, packed) in rows {
             let stored = StoredSeries {
@@ -114,7 +111,7 @@ pub(crate) async fn find(
     Ok(found)
 }
 
-/// The last points of a series, at least `count` where it has as many. Of damaged ones there are none.
+/// Returns at least the last `count` points, or all of a shorter series. Skips corrupt chunks.
 pub(crate) async fn last_points(
     transaction: &mut Transaction<'_>,
     stored: &StoredSeries,
@@ -128,13 +125,13 @@ pub(crate) async fn last_points(
     let query = query.bind(stored.id).bind(from as i64);
     let mut points = Vec::new();
     for (_, packed) in query.fetch_all::<(i64, Vec<u8>)>().await? {
-        // A new point is stored once too often rather than refused.
+        // Ignore corruption: storing a duplicate point is better than rejecting a new one.
         let _ = unpack(&packed, &mut points);
     }
     Ok(points)
 }
 
-/// Stores points of a run behind those that their series have.
+/// Appends points to a run's series.
 pub(crate) async fn append(
     transaction: &mut Transaction<'_>,
     run_id: i64,
@@ -152,7 +149,7 @@ pub(crate) async fn append(
                 None => series.open_chunk(),
             };
             let first = rechunk(transaction.is_shared(), id, series, from, chunks, &mut new);
-            // The first is overwritten, and the others are within it from now on.
+            // The merged chunk overwrites the first chunk, so delete the others.
             if chunks.len() > 1 {
                 let delete = "DELETE FROM chunk WHERE series_id = $1 AND first_point > $2";
                 let delete = transaction.query(delete).bind(id).bind(first as i64);
@@ -164,7 +161,7 @@ pub(crate) async fn append(
     Ok(())
 }
 
-/// Stores how many points each series has, and the newest of them. Each has new ones. Answers with their ids, in order.
+/// Upserts the point count and latest point of each series, which must have new points. Returns the ids in order.
 async fn upsert_series(
     transaction: &mut Transaction<'_>,
     run_id: i64,
@@ -172,7 +169,7 @@ async fn upsert_series(
 ) -> Result<Vec<i64>, sqlx::Error> {
     let known_ids = all.iter().map(|series| Some(series.stored.as_ref()?.id));
     let known_ids: Option<Vec<i64>> = known_ids.collect();
-    // Each returned row costs as much as storing it.
+    // Avoid `RETURNING` if possible, because it doubles the cost per row.
     let returning = if known_ids.is_some() {
         ""
     } else {
@@ -201,10 +198,9 @@ async fn upsert_series(
     Ok(known_ids.unwrap_or_else(|| all.iter().map(|series| ids[&series.name]).collect()))
 }
 
-/// Chunks by their series, in order.
+/// Ordered chunks, keyed by series id.
 type Chunks = HashMap<i64, Vec<PackedChunk>>;
 
-/// Reads the chunks that are merged.
 async fn load_chunks_to_merge(
     transaction: &mut Transaction<'_>,
     all: &[(i64, &SeriesAppend)],
@@ -220,7 +216,7 @@ async fn load_chunks_to_merge(
     if open.is_empty() {
         return Ok(chunks);
     }
-    // `CROSS JOIN` has SQLite begin with the few.
+    // `CROSS JOIN` forces SQLite to use the small table as the outer loop.
     let sql = format!(
         "SELECT c.series_id, c.first_point, c.packed FROM (VALUES {}) AS open CROSS JOIN chunk c \
          WHERE c.series_id = open.column1 AND c.first_point >= open.column2",
@@ -239,15 +235,13 @@ async fn load_chunks_to_merge(
     Ok(chunks)
 }
 
-/// A chunk to store.
 struct Chunk {
     series_id: i64,
     first_point: u64,
     packed: Vec<u8>,
 }
 
-/// Joins new points with those of the chunks from `reopened` on, and cuts them into chunks. Answers with the first point of
-/// these.
+/// Merges new points with the chunks from index `reopened` on. Returns the start index of the resulting chunks.
 fn rechunk(
     is_shared: bool,
     series_id: i64,
@@ -312,8 +306,8 @@ async fn store_chunks(
     Ok(())
 }
 
-/// Reads chunks that lie between two points of a series, and answers from where on it could: a damaged one stays as
-/// it is, with all before it, so that what is recorded from now on is not refused for what the disk did to it.
+/// Decodes the chunks covering `from..to`, and returns the index at which the intact suffix starts. A corrupt chunk and
+/// all earlier ones are left untouched, so that corruption does not block new points.
 fn decode_intact(chunks: &[PackedChunk], from: u64, to: u64, points: &mut Vec<Point>) -> u64 {
     let mut first = from;
     let ends = chunks.iter().skip(1).map(|(begin, _)| *begin as u64);
@@ -330,17 +324,17 @@ fn decode_intact(chunks: &[PackedChunk], from: u64, to: u64, points: &mut Vec<Po
     to
 }
 
-/// Points of the chunk that begins at `first` when `left` points are there for it and those behind.
+/// Returns the length of the chunk that starts at index `first`, given `remaining` points to store.
 fn chunk_length(first: u64, remaining: u64) -> u64 {
     let capacity = CHUNK_POINTS - first % CHUNK_POINTS;
     if remaining >= capacity {
         return capacity;
     }
-    // Between two multiples a chunk may begin anywhere.
+    // An unaligned chunk ends at the next small-chunk boundary.
     if !first.is_multiple_of(SMALL_POINTS) {
         return remaining.min(SMALL_POINTS - first % SMALL_POINTS);
     }
-    // Not enough for a full one: whole small chunks' worth in one piece, then the open end.
+    // Too few points for a full chunk: take a multiple of the small size, and leave the rest for the open chunk.
     let aligned = remaining - remaining % SMALL_POINTS;
     if aligned > 0 { aligned } else { remaining }
 }

@@ -1,4 +1,4 @@
-//! One call's journal records stored: the watermark of their writer first, then each record above it.
+//! Stores a batch of journal records, skipping those at or below the writer's watermark.
 
 use super::{details, outputs, visibility};
 use crate::database::{Transaction, column};
@@ -12,10 +12,10 @@ use platform_spec::tracking::Artifact;
 use serde_json::json;
 use std::collections::{BTreeMap, HashMap};
 
-/// Answers what an attempt recorded when its devices were not its own any more.
+/// The error for records logged after the attempt lost its node. Stored results are matched against this text.
 const LATE: &str = "recorded after its attempt had lost its node";
 
-/// Stores what lies above the writer's watermark, and moves it.
+/// Stores the records above the writer's watermark and advances it.
 pub(crate) async fn store(
     transaction: &mut Transaction<'_>,
     run: &str,
@@ -31,14 +31,14 @@ pub(crate) async fn store(
         tenant: &author.tenant,
         writer,
         until_us: past.until_us,
-        // A run that an attempt has nested in its own is no other attempt's.
+        // A nested run belongs to a single attempt, so it is never superseded.
         is_superseded: past.is_superseded && !run.contains('.'),
         results: Vec::new(),
     };
     appender.append(author, records).await
 }
 
-/// One call being stored: where to, and what its records answered.
+/// The destination of one append request, and the results of its records.
 struct Appender<'a, 'c> {
     transaction: &'a mut Transaction<'c>,
     run_id: i64,
@@ -120,7 +120,7 @@ impl Appender<'_, '_> {
         }))
     }
 
-    /// Answers that records at or below the watermark were given when they were stored.
+    /// Loads the original results of resent records, which are at or below the watermark.
     async fn load_results(&mut self, before: u64, records: &[Record]) -> Result<(), sqlx::Error> {
         let resent = records
             .iter()
@@ -146,7 +146,7 @@ impl Appender<'_, '_> {
     }
 
     async fn store(&mut self, before: u64, records: Vec<Record>) -> Result<(), sqlx::Error> {
-        // Points of the whole call are gathered by metric, so that each series is touched once.
+        // Group the request's points by metric, so that each series is written once.
         let mut buffer = PointBuffer::default();
         let mut position = before;
         let mut is_late = self.until_us.is_some() && self.was_late(before).await?;
@@ -159,7 +159,7 @@ impl Appender<'_, '_> {
             if through <= position {
                 continue;
             }
-            // Only what tells of lost records can begin below: the rest of it is new.
+            // Only a `lost` record can straddle the watermark. Use the part above it.
             let sequence = sequence.max(position + 1);
             position = through;
             let body = match self.until_us {
@@ -183,7 +183,7 @@ impl Appender<'_, '_> {
         series::append(self.transaction, self.run_id, buffer.open).await
     }
 
-    /// Whether the last record that was stored came too late: a record without a time is as late as the one before it.
+    /// Returns whether a stored record was late. Records without a timestamp inherit this from their predecessor.
     async fn was_late(&mut self, sequence: u64) -> Result<bool, sqlx::Error> {
         let result: Option<(String,)> = self
             .transaction
@@ -199,7 +199,7 @@ impl Appender<'_, '_> {
         Ok(result.is_some_and(|(result,)| result.contains(LATE)))
     }
 
-    /// Puts points beside others of their metric; a new metric past the limit is left out and told of.
+    /// Buffers points by metric. Drops new metrics beyond the per-run limit and returns an error message for them.
     async fn buffer_points(
         &mut self,
         buffer: &mut PointBuffer,
@@ -209,7 +209,7 @@ impl Appender<'_, '_> {
         let keys = readings.keys.iter().flatten();
         let new = keys.filter(|key| !buffer.slots.contains_key(*key));
         let mut existing = series::find(self.transaction, self.run_id, new).await?;
-        // For each name of the record, where its points go.
+        // Maps each key of the record to its index in the buffer.
         let mut slots: Vec<Option<usize>> = Vec::with_capacity(readings.keys.len());
         for key in readings.keys {
             let Some(key) = key else {
@@ -249,7 +249,7 @@ impl Appender<'_, '_> {
         Ok(error)
     }
 
-    /// Whether the run may have one more metric.
+    /// Counts a new metric against the run's limit. Returns false if the limit is reached.
     async fn reserve_metric(&mut self, buffer: &mut PointBuffer) -> Result<bool, sqlx::Error> {
         let count = match buffer.metric_count {
             Some(count) => count,
@@ -268,7 +268,7 @@ impl Appender<'_, '_> {
         Ok(fits)
     }
 
-    /// Remembers an answer, for this call and for the same record sent again.
+    /// Stores a record's result, to return it now and whenever the record is resent.
     async fn save_result(
         &mut self,
         sequence: u64,
@@ -294,7 +294,7 @@ impl Appender<'_, '_> {
         let reopens = opens && self.is_superseded && self.is_opened().await?;
         match body {
             Body::Open { tags, .. } if reopens => self.store_tags(tags).await,
-            // Where the run stands is for the later attempt to say.
+            // Only the latest attempt may update the run's status and progress.
             Body::Close { .. } | Body::Progress { .. } if self.is_superseded => Ok(()),
             Body::Open {
                 name,
@@ -311,8 +311,7 @@ impl Appender<'_, '_> {
                     visibility::set_default(self.transaction, self.run_id, parent.as_deref())
                         .await?;
                 }
-                // Opened again (another member, another attempt, resumed): it runs, and it began when
-                // it first did.
+                // Reopening (by another rank or attempt) marks the run as running but keeps its start time.
                 self.transaction
                     .query(
                         "UPDATE tracked_run SET \
@@ -335,7 +334,7 @@ impl Appender<'_, '_> {
                 error,
                 ended_us,
             } => {
-                // One member's good end does not hide that another failed.
+                // One rank's success must not overwrite another rank's failure.
                 self.transaction
                     .query(
                         "UPDATE tracked_run SET \
@@ -415,7 +414,7 @@ impl Appender<'_, '_> {
                 self.register(sequence, &name, framework, manifest, &files, version)
                     .await
             }
-            // Gathered by the caller.
+            // The caller buffers points separately.
             Body::Points(_) => Ok(()),
         }
     }
@@ -445,7 +444,7 @@ impl Appender<'_, '_> {
         Ok(status != "unknown")
     }
 
-    /// Names with their values, by a statement that takes the run, a name and a value.
+    /// Executes `statement` for each pair, binding the run id, the name and the value.
     async fn store_pairs(
         &mut self,
         statement: &'static str,
@@ -463,7 +462,7 @@ impl Appender<'_, '_> {
         Ok(())
     }
 
-    /// Registers a new version of a model, under the number that the platform has given it or the next one.
+    /// Registers a model version under its assigned number or the next free one.
     async fn register(
         &mut self,
         sequence: u64,
@@ -494,8 +493,7 @@ impl Appender<'_, '_> {
 }
 
 impl Body {
-    /// What of it was recorded until then, by the times in it. One without any time is taken as long as nothing before
-    /// it `is_late`.
+    /// Drops data recorded after `until_us`. A record without a timestamp is accepted unless `is_late` is already set.
     fn truncate_at(self, until_us: u64, is_late: &mut bool) -> Result<Self, String> {
         if *is_late {
             return Err(LATE.to_owned());
@@ -508,7 +506,7 @@ impl Body {
                     .retain(|(_, point)| point.time_us <= until_us);
                 if readings.points.len() < before {
                     *is_late = true;
-                    // Beside what else is wrong with it: the next call looks for these words.
+                    // Always include `LATE`, because `was_late` searches the stored result for it.
                     readings.error = Some(match readings.error.take() {
                         Some(error) => format!("{error}; {LATE}"),
                         None => LATE.to_owned(),
@@ -531,7 +529,7 @@ impl Body {
     }
 }
 
-/// The watermark after these records, or the first sequence that does not follow.
+/// Returns the watermark after `records`, or the first sequence number after a gap as an error.
 fn next_watermark(before: u64, records: &[Record]) -> Result<u64, u64> {
     let mut watermark = before;
     for record in records {
@@ -543,12 +541,12 @@ fn next_watermark(before: u64, records: &[Record]) -> Result<u64, u64> {
     Ok(watermark)
 }
 
-/// Points of one call, by metric.
+/// The points of one request, grouped by metric.
 #[derive(Default)]
 struct PointBuffer {
     open: Vec<SeriesAppend>,
-    /// Where each name's points go; `None` for one past the limit.
+    /// Index into `open` for each metric name, or `None` if the metric exceeds the limit.
     slots: HashMap<String, Option<usize>>,
-    /// Names the run has, those of this call included; asked for at the first new one.
+    /// The run's number of metrics, including new ones. Loaded when the first new metric appears.
     metric_count: Option<usize>,
 }

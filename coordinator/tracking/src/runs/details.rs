@@ -1,4 +1,4 @@
-//! What explains a run next to its metrics: provenance, first failure, checkpoints and outputs.
+//! Run details: provenance, first failure, checkpoints and outputs.
 
 use super::outputs;
 use crate::database::Transaction;
@@ -13,12 +13,12 @@ use std::cmp::Reverse;
 const PROVENANCE: &str = "provenance";
 const FIRST_FAILURE: &str = "first-failure";
 
-/// What is read only for a single run, not for lists.
+/// Details that are loaded for a single run, but not for listings.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct RunDetails {
     /// Complete checkpoints, newest first.
     pub checkpoints: Vec<CheckpointView>,
-    /// What each later attempt started from.
+    /// The checkpoint that each later attempt resumed from.
     pub resumes: Vec<ResumeView>,
     /// Outputs by attempt and node.
     pub outputs: Vec<OutputReport>,
@@ -29,7 +29,7 @@ pub struct RunDetails {
 }
 
 impl Tracking {
-    /// The details of a run; empty if it has none.
+    /// Returns a run's details, which are empty if none were recorded.
     pub async fn details(&self, run: &str) -> Result<RunDetails, TrackingError> {
         let snapshot = &mut self.read().await?;
         let catalog = checkpoints::load(snapshot, run).await?;
@@ -43,7 +43,7 @@ impl Tracking {
     }
 }
 
-/// The node and the SDK each know a part. What was recorded first stands.
+/// Merges the partial provenance reported by the node or the SDK. Existing values take precedence.
 pub(crate) async fn add_provenance(
     transaction: &mut Transaction<'_>,
     run: &str,
@@ -64,7 +64,7 @@ pub(crate) async fn add_failure(
     new: RankFailure,
 ) -> Result<(), sqlx::Error> {
     let stored: Option<RankFailure> = documents::load(transaction, FIRST_FAILURE, run).await?;
-    // A cause goes before its effects even if the nodes' clocks say otherwise.
+    // Order a root cause before its secondary failures, regardless of the nodes' clocks.
     let order =
         |failure: &RankFailure| (Reverse(failure.attempt), failure.secondary, failure.at_us);
     let first = stored.into_iter().chain([new]).min_by_key(order);

@@ -1,5 +1,4 @@
-//! Runs as the API changes them for clients that keep no journal. A call is stored whole or not at all, and once however
-//! often it is repeated.
+//! Run updates from API clients that have no journal. Each call is atomic and idempotent.
 
 use super::{reads, visibility};
 use crate::database::{Transaction, column, placeholders};
@@ -17,61 +16,60 @@ use sqlx::AssertSqlSafe;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// MLflow's tags for what a run has of its own here.
+/// MLflow tags that map to columns of the run.
 const RUN_NAME_TAG: &str = "mlflow.runName";
 const PARENT_RUN_TAG: &str = "mlflow.parentRunId";
 
-/// Stored points with which those of a call are compared, where they are not newer than all of them: some milliseconds.
+/// Number of stored points checked for duplicates when new points arrive out of order. Takes a few milliseconds.
 const DEDUP_WINDOW_POINTS: u64 = 100_000;
 
-/// A run that a client begins.
+/// A request to create a run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NewRun {
-    /// Its id.
+    /// Run id.
     pub run: String,
-    /// Who begins it.
+    /// User and tenant creating the run.
     pub author: Author,
-    /// Name.
+    /// Display name.
     pub name: String,
-    /// Parent, when nested.
+    /// Parent run id, for a nested run.
     pub parent: Option<String>,
-    /// Experiment; empty: none.
+    /// Experiment id, or empty if there is none.
     pub experiment: String,
     /// `running` or `scheduled`.
     pub status: String,
-    /// When it began.
+    /// Start time in microseconds since the Unix epoch.
     pub started_us: u64,
-    /// What the client says of itself: a JSON object.
+    /// Client-supplied metadata, as a JSON object.
     pub context: serde_json::Value,
-    /// Tags.
+    /// Initial tags.
     pub tags: BTreeMap<String, String>,
 }
 
-/// What becomes of a run. What is absent stays.
+/// A partial update of a run. Fields set to `None` are left unchanged.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct RunUpdate {
     /// `running`, `scheduled`, `finished`, `failed` or `killed`.
     pub status: Option<String>,
-    /// When it ended.
+    /// End time in microseconds since the Unix epoch.
     pub ended_us: Option<u64>,
-    /// Name.
+    /// New display name.
     pub name: Option<String>,
-    /// Whether it is deleted.
+    /// Whether to soft-delete (`true`) or restore (`false`) the run.
     pub is_deleted: Option<bool>,
 }
 
-/// What a client logs in one call.
+/// The metrics, parameters and tags logged in one call.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Batch {
-    /// Values by the name of their metric.
+    /// Points with their metric names.
     pub metrics: Vec<(String, Point)>,
-    /// Parameters as text. They never change.
+    /// Parameter names and values. Parameters are immutable once logged.
     pub params: Vec<(String, String)>,
-    /// Tags.
+    /// Tag names and values.
     pub tags: Vec<(String, String)>,
 }
 
-/// A run that may be changed.
 struct WritableRun {
     id: i64,
 }
@@ -143,7 +141,7 @@ impl WritableRun {
         statement.bind(self.id).bind(value).execute().await
     }
 
-    /// The parameters that are new; refused where one has another value already.
+    /// Returns the parameters that are not stored yet. Fails if one is already set to a different value.
     async fn new_params(
         &self,
         transaction: &mut Transaction<'_>,
@@ -201,7 +199,7 @@ impl WritableRun {
         statement.execute().await
     }
 
-    /// Points by metric, without those that are stored already.
+    /// Groups points by metric and drops those that are already stored.
     async fn new_points(
         &self,
         transaction: &mut Transaction<'_>,
@@ -215,7 +213,7 @@ impl WritableRun {
         let mut all = Vec::with_capacity(by_name.len());
         for (name, mut points) in by_name {
             let stored = found.remove(&name);
-            // A point behind the newest one cannot be there yet.
+            // A point newer than the latest stored one cannot be a duplicate.
             let is_newer = |point: &Point| {
                 let stored = stored.as_ref();
                 stored
@@ -253,7 +251,7 @@ impl WritableRun {
     }
 }
 
-/// Which of two points is the newer one.
+/// Orders points by step, then time, then value.
 fn compare_points(one: &Point, other: &Point) -> Ordering {
     let key = |point: &Point| (point.step, point.time_us);
     key(one)
@@ -266,7 +264,7 @@ fn dedup_key(point: &Point) -> (i64, u64, u64) {
 }
 
 impl Batch {
-    /// Refuses names that no journal may have either.
+    /// Validates names by the same rules as journal records.
     fn check(&self) -> Result<(), String> {
         let metrics = self.metrics.iter().map(|(name, _)| ("metric", name));
         let params = self.params.iter().map(|(name, _)| ("parameter", name));
@@ -277,11 +275,7 @@ impl Batch {
 }
 
 impl Tracking {
-    /// Begins a run. [`TrackingError::Exists`]: it has begun already.
-    ///
-    /// # Errors
-    ///
-    /// What the database says.
+    /// Creates a run. Fails with [`TrackingError::Exists`] if it has already started.
     pub async fn create_run(&self, run: NewRun) -> Result<(), TrackingError> {
         if !is_tracked_run(&run.run) {
             let reason = format!("invalid run id {:?}", run.run);
@@ -295,7 +289,7 @@ impl Tracking {
                     let reason = format!("run {} has already started", run.run);
                     return Ok(Err(TrackingError::Exists(reason)));
                 }
-                // A run of the platform is known by what its node has measured.
+                // A platform run may already have a row, created by its node's system metrics.
                 let (id,): (i64,) = transaction
                     .query(
                         "INSERT INTO tracked_run \
@@ -326,11 +320,7 @@ visibility::set_default(transaction, id, run.parent.as_deref()).await?;
         .await
     }
 
-    /// Changes a run.
-    ///
-    /// # Errors
-    ///
-    /// [`TrackingError::Missing`], or what the database says.
+    /// Updates a run. Fails with [`TrackingError::Missing`] if it does not exist.
     pub async fn update_run(&self, run: &str, change: RunUpdate) -> Result<(), TrackingError> {
         let name = run.to_owned();
         self.change(run, move |transaction| {
@@ -360,11 +350,7 @@ visibility::set_default(transaction, id, run.parent.as_deref()).await?;
         .await
     }
 
-    /// The first run of each user in an experiment, oldest first.
-    ///
-    /// # Errors
-    ///
-    /// The database failed.
+    /// Returns each user's first run in an experiment, oldest first.
     pub async fn first_run_per_user(
         &self,
         experiment: &str,
@@ -381,11 +367,7 @@ visibility::set_default(transaction, id, run.parent.as_deref()).await?;
         rows.into_iter().map(|row| Ok(row.summary()?)).collect()
     }
 
-    /// Deletes or restores all runs of an experiment. Restored are those that were deleted with it.
-    ///
-    /// # Errors
-    ///
-    /// What the database says.
+    /// Deletes all runs of an experiment, or restores those that were deleted with it at `at_us`.
     pub async fn set_experiment_runs_deleted(
         &self,
         experiment: &str,
@@ -411,21 +393,15 @@ visibility::set_default(transaction, id, run.parent.as_deref()).await?;
         .await
     }
 
-    /// Stores metrics, parameters and tags of a run: all of them, or none.
+    /// Atomically stores metrics, parameters and tags.
     ///
-    /// # Errors
-    ///
-    /// The run is missing or deleted, a name is not allowed, a parameter has another value, or what the database says.
+    /// Fails if the run is missing or deleted, a name is invalid, or a parameter already has a different value.
     pub async fn log_batch(&self, run: &str, batch: Batch) -> Result<(), TrackingError> {
         self.log_batch_if(run, batch, |_| Ok(())).await
     }
 
-    /// [`log_batch`](Self::log_batch), unless `permit` refuses the run as it is stored (`None`: there is none). Asking in the
-    /// same transaction saves a read, which costs as much as the write.
-    ///
-    /// # Errors
-    ///
-    /// What `permit` says, or as `log_batch`.
+    /// Like [`log_batch`](Self::log_batch), but first calls `authorize` with the stored run, if there is one.
+    /// Authorizing in the same transaction saves a read, which costs as much as the write.
     pub async fn log_batch_if<E: From<TrackingError> + Send + 'static>(
         &self,
         run: &str,
@@ -450,11 +426,7 @@ visibility::set_default(transaction, id, run.parent.as_deref()).await?;
         .await?
     }
 
-    /// Removes a tag of a run.
-    ///
-    /// # Errors
-    ///
-    /// [`TrackingError::Missing`], or what the database says.
+    /// Removes a tag. Fails with [`TrackingError::Missing`] if the run or the tag does not exist.
     pub async fn remove_tag(&self, run: &str, tag: &str) -> Result<(), TrackingError> {
         let (name, tag) = (run.to_owned(), tag.to_owned());
         self.change(run, move |transaction| {
@@ -474,11 +446,7 @@ visibility::set_default(transaction, id, run.parent.as_deref()).await?;
         .await
     }
 
-    /// Keeps a file of a run, in place of the one at its path.
-    ///
-    /// # Errors
-    ///
-    /// The run is missing, the path is not allowed, or what the database says.
+    /// Records an artifact, replacing any at the same path. Fails if the run is missing or the path is invalid.
     pub async fn put_artifact(&self, run: &str, file: Artifact) -> Result<(), TrackingError> {
         check_path(&file.path).map_err(TrackingError::Invalid)?;
         let name = run.to_owned();
@@ -501,11 +469,7 @@ visibility::set_default(transaction, id, run.parent.as_deref()).await?;
         .await
     }
 
-    /// Removes files of a run: these paths.
-    ///
-    /// # Errors
-    ///
-    /// The run is missing, or what the database says.
+    /// Removes the artifacts at `paths`. Fails if the run is missing.
     pub async fn remove_artifacts(
         &self,
         run: &str,

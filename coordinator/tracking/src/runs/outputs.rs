@@ -1,7 +1,7 @@
-//! Adds the files that a run wrote to its artifacts, without replacing any.
+//! Adds a run's output files to its artifacts, without overwriting any.
 //!
-//! An artifact that the script logged keeps its path. Among outputs the latest attempt has it. The other version is stored
-//! below `attempt-N/`.
+//! On a path conflict, an explicitly logged artifact wins, then the output of the latest attempt. The other file is
+//! stored under `attempt-N/`.
 
 use crate::database::{Transaction, column};
 use crate::documents;
@@ -10,7 +10,7 @@ use platform_spec::tracking::Artifact;
 use std::collections::BTreeMap;
 
 const REPORTS: &str = "output-reports";
-/// Attempt and content address of each output by its path, which distinguishes outputs from logged artifacts.
+/// Maps each output path to its attempt and hash, which distinguishes outputs from logged artifacts.
 const ORIGINS: &str = "output-origins";
 
 pub(crate) async fn reports(
@@ -20,7 +20,7 @@ pub(crate) async fn reports(
     documents::load(transaction, REPORTS, run).await
 }
 
-/// Replaces the report of an attempt and node. One without groups only sets the error.
+/// Replaces the report for an attempt and node. A report without groups only updates the error.
 pub(crate) async fn set_report(
     transaction: &mut Transaction<'_>,
     run: &str,

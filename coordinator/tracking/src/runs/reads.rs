@@ -1,4 +1,4 @@
-//! Reads of what is tracked: runs, their newest metrics, series, models.
+//! Queries for runs, latest metrics, metric series and models.
 
 use crate::checkpoints::curve::SupersededPoints;
 use crate::database::{Transaction, Value, column, record};
@@ -12,16 +12,16 @@ use platform_spec::tracking::{Artifact, ModelVersion, Point, Progress};
 use sqlx::AssertSqlSafe;
 use std::collections::{BTreeMap, HashMap};
 
-/// Runs whose records are read by one statement.
+/// Maximum number of runs whose tags, parameters and metrics are loaded by one statement.
 const LOAD_BATCH_SIZE: usize = 1_000;
 
-/// The beginning of a statement that reads `tracked_run r`.
+/// The `SELECT` clause for queries on `tracked_run r`.
 pub(crate) const RUN_COLUMNS: &str = "SELECT r.id, r.run, r.user_name, r.tenant, r.name, r.parent, r.status, \
                                       r.started_us, r.ended_us, r.error, r.context, r.progress_done, \
                                       r.progress_total, r.experiment, r.deleted_us, r.visibility";
 
 impl Tracking {
-    /// Everything tracked of a run but its points. `None`: nothing was ever recorded.
+    /// Returns all data of a run except its metric history, or `None` if nothing was recorded.
     pub async fn run(&self, run: &str) -> Result<Option<TrackedRun>, TrackingError> {
         let mut snapshot = self.read().await?;
         let Some((id, summary)) = summary(&mut snapshot, run).await? else {
@@ -39,13 +39,13 @@ impl Tracking {
         }))
     }
 
-    /// A run without its tags and all that it has recorded. `None`: nothing was ever recorded.
+    /// Returns a run's summary without its tags, or `None` if nothing was recorded.
     pub async fn summary(&self, run: &str) -> Result<Option<RunSummary>, TrackingError> {
         let found = summary(&mut self.read().await?, run).await?;
         Ok(found.map(|(_, summary)| summary))
     }
 
-    /// Every run whose script has set a tag to a value.
+    /// Returns the ids of the runs whose script set tag `key` to `value`.
     pub async fn runs_with_tag(
         &self,
         key: &str,
@@ -59,8 +59,7 @@ impl Tracking {
         Ok(runs.into_iter().map(|(run,)| run).collect())
     }
 
-    /// Newest point of each series of a run, and its progress: what a watch shows. Empty for a run
-    /// that nothing was recorded of.
+    /// Returns the latest point of each metric and the run's progress. Both are empty for an unknown run.
     pub async fn latest(
         &self,
         run: &str,
@@ -78,7 +77,7 @@ impl Tracking {
         Ok((metrics, progress(done, total)))
     }
 
-    /// Content address of one artifact of a run, by its path.
+    /// Returns the SHA-256 of the run's artifact at `path`.
     pub async fn artifact(&self, run: &str, path: &str) -> Result<Option<String>, TrackingError> {
         let found: Option<(String,)> = self
             .read()
@@ -94,7 +93,7 @@ impl Tracking {
         Ok(found.map(|(sha256,)| sha256))
     }
 
-    /// Every artifact of a run, by path.
+    /// Returns a run's artifacts, sorted by path.
     pub async fn artifacts(&self, run: &str) -> Result<Vec<Artifact>, TrackingError> {
         let mut snapshot = self.read().await?;
         let query = snapshot.query("SELECT id FROM tracked_run WHERE run = $1");
@@ -105,7 +104,7 @@ impl Tracking {
         }
     }
 
-    /// Runs that keep this blob as an artifact, and those that registered a model that has it as a file.
+    /// Returns the runs that reference a blob, either as an artifact or as a file of a model they registered.
     pub async fn referrers(&self, sha256: &str) -> Result<Vec<BlobReferrer>, TrackingError> {
         let mut snapshot = self.read().await?;
         let from_runs: Vec<(String, String, String, String)> = snapshot
@@ -116,7 +115,7 @@ impl Tracking {
             .bind(sha256)
             .fetch_all()
             .await?;
-        // Files of models are a text each: there are few models beside runs.
+        // Model files are stored as JSON text. A scan is acceptable, since there are far fewer models than runs.
         let from_models: Vec<(String, String, String, String)> = snapshot
             .query(
                 "SELECT r.run, r.user_name, r.tenant, m.tenant FROM model_version v \
@@ -147,16 +146,15 @@ impl Tracking {
         Ok(from_runs.chain(from_models).collect())
     }
 
-    /// Points of one metric, at most `max_points` (and never above [`MAX_SERIES_POINTS`]). A longer
-    /// series is thinned as it streams by, in memory that does not depend on its length. `None`: the
-    /// run has no such metric.
+    /// Returns up to `max_points` points of a metric (capped at [`MAX_SERIES_POINTS`]), or `None` if the run has no
+    /// such metric. A longer series is downsampled while streaming, in bounded memory.
     pub async fn series(
         &self,
         run: &str,
         key: &str,
         max_points: usize,
     ) -> Result<Option<Series>, TrackingError> {
-        // One moment for the count and the chunks.
+        // Read the count and the chunks from the same snapshot.
         let mut snapshot = self.read().await?;
         let row: Option<(i64, i64)> = snapshot
             .query(
@@ -205,7 +203,7 @@ impl Tracking {
         }))
     }
 
-    /// Some points of a metric in the order logged, and how many there are. Without the metric there are none.
+    /// Returns a page of a metric's points in logging order, and their total count (0 for an unknown metric).
     pub async fn points(
         &self,
         run: &str,
@@ -230,7 +228,7 @@ impl Tracking {
             )
             .bind(id)
             .bind(column(end))
-            // No chunk is longer.
+            // A chunk holds at most `CHUNK_POINTS` points, so earlier chunks cannot overlap the page.
             .bind(column(skip) - CHUNK_POINTS as i64)
             .fetch_all()
             .await?;
@@ -249,7 +247,7 @@ impl Tracking {
         Ok((points, total as u64))
     }
 
-    /// Every registered model, by name.
+    /// Returns all registered models, sorted by name.
     pub async fn models(&self) -> Result<Vec<RegisteredModel>, TrackingError> {
         let mut snapshot = self.read().await?;
         let mut models: Vec<RegisteredModel> = Vec::new();
@@ -266,7 +264,7 @@ impl Tracking {
         Ok(models)
     }
 
-    /// The tenant of a model and its last version; empty and 0: it is not registered.
+    /// Returns a model's tenant and latest version, or `("", 0)` if it is not registered.
     pub(crate) async fn last_version(&self, name: &str) -> Result<(String, u64), TrackingError> {
         let mut snapshot = self.read().await?;
         let row: Option<(String, i64)> = snapshot
@@ -281,7 +279,7 @@ impl Tracking {
         Ok((tenant, version as u64))
     }
 
-    /// One registered model with its versions, oldest first.
+    /// Returns a registered model with its versions, oldest first.
     pub async fn model(&self, name: &str) -> Result<Option<RegisteredModel>, TrackingError> {
         let mut snapshot = self.read().await?;
         let versions = versions(&mut snapshot, "WHERE m.name = $1", name).await?;
@@ -346,7 +344,7 @@ impl StoredSeries<'_> {
     }
 }
 
-/// A run without its tags, and the id of its row.
+/// Returns a run's row id and its summary without tags.
 pub(crate) async fn summary(
     transaction: &mut Transaction<'_>,
     run: &str,
@@ -369,7 +367,7 @@ fn progress(done: Option<i64>, total: Option<i64>) -> Option<Progress> {
 }
 
 record! {
-    /// What [`RUN_COLUMNS`] selects.
+    /// A row selected by [`RUN_COLUMNS`].
     pub(crate) struct RunRow {
         pub id: i64,
         pub run: String,
@@ -391,10 +389,9 @@ record! {
 }
 
 impl RunRow {
-    /// How many columns it is read from.
     pub(crate) const COLUMNS: usize = 16;
 
-    /// The run without its tags.
+    /// Converts the row to a summary without tags.
     pub(crate) fn summary(self) -> Result<RunSummary, sqlx::Error> {
         Ok(RunSummary {
             run: self.run,
@@ -416,13 +413,13 @@ impl RunRow {
     }
 }
 
-/// Numbers as SQL takes them behind `IN`.
+/// Formats ids as an SQL `IN` list.
 pub(crate) fn in_list(ids: impl Iterator<Item = i64>) -> String {
     let ids: Vec<String> = ids.map(|id| id.to_string()).collect();
     format!("({})", ids.join(","))
 }
 
-/// Adds to runs what they have recorded: tags, and `with_details` parameters and newest metrics, too.
+/// Loads the runs' tags and, if `with_details` is set, their parameters and latest metrics.
 pub(crate) async fn load_run_data(
     snapshot: &mut Transaction<'_>,
     page: Vec<(i64, RunSummary)>,
@@ -440,7 +437,7 @@ pub(crate) async fn load_run_data(
             models: Vec::new(),
         });
     }
-    // One row for each run: to hand over a row costs more than to find it.
+    // Aggregate into one row per run, because transferring a row costs more than finding it.
     let subquery = |table: &str, columns: &str| {
         let list = snapshot.as_json(columns);
         format!("(SELECT {list} FROM {table} WHERE run_id = r.id)")
@@ -480,7 +477,7 @@ pub(crate) async fn load_run_data(
     Ok(runs)
 }
 
-/// What [`Transaction::as_json`] makes of rows.
+/// Rows aggregated by [`Transaction::as_json`].
 type JsonRows = Option<String>;
 
 fn parse_rows<T: serde::de::DeserializeOwned>(list: JsonRows) -> Result<Vec<T>, sqlx::Error> {
@@ -533,7 +530,7 @@ async fn artifacts(
         .collect())
 }
 
-/// The tenant that owns a model's name; empty when not known.
+/// Returns the tenant that owns a model name, or an empty string if unknown.
 async fn owner(snapshot: &mut Transaction<'_>, model: &str) -> Result<String, sqlx::Error> {
     let owner: Option<(String,)> = snapshot
         .query("SELECT tenant FROM model WHERE name = $1")
@@ -543,7 +540,7 @@ async fn owner(snapshot: &mut Transaction<'_>, model: &str) -> Result<String, sq
     Ok(owner.unwrap_or_default().0)
 }
 
-/// Model versions that `filter`, one of the few written above, lets through; by name, oldest first.
+/// Returns the model versions matching `filter`, a static `WHERE` clause, sorted by name and version.
 async fn versions(
     snapshot: &mut Transaction<'_>,
     filter: &'static str,
@@ -581,7 +578,7 @@ pub(crate) const TENANT: &str = "tenant";
 
 pub(crate) const PRIVATE: &str = "private";
 
-/// Interprets the stored column. Earlier releases shared only the runs of experiments.
+/// Interprets the `visibility` column. Earlier releases left it null and shared only runs in an experiment.
 pub(crate) fn is_shared(visibility: Option<&str>, experiment: &str) -> bool {
     visibility.map_or(!experiment.is_empty(), |value| value == TENANT)
 }

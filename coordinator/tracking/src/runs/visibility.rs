@@ -5,7 +5,7 @@ use crate::database::Transaction;
 use crate::error::TrackingError;
 use crate::store::Tracking;
 
-/// The tag by which any client, MLflow's too, sets the visibility. It is not stored as a tag.
+/// The pseudo-tag that clients, including MLflow's, use to set the visibility. It is not stored as a tag.
 pub(crate) const TAG: &str = "platform.visibility";
 
 /// Applies [`TAG`]. An unknown value means private, so that a typo exposes nothing.
@@ -40,12 +40,8 @@ pub(crate) async fn set_default(
 }
 
 impl Tracking {
-    /// Sets the visibility of a run and of its owner's runs that are nested in it, and returns their ids. Runs that were
-    /// stored without a tenant get `tenant`.
-    ///
-    /// # Errors
-    ///
-    /// The database failed.
+    /// Sets the visibility of a run and of its nested runs with the same owner, and returns their ids. Runs stored
+    /// without a tenant are assigned `tenant`.
     pub async fn set_visibility(
         &self,
         run: &str,

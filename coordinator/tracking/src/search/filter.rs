@@ -1,81 +1,79 @@
-//! The filter language of searches: comparisons that must all hold, such as
-//! `metrics.val_loss < 0.3 and tags.team = 'nlp'`.
+//! The search filter language: a conjunction of comparisons, such as `metrics.val_loss < 0.3 and tags.team = 'nlp'`.
 //!
-//! Pure. It is the language of MLflow's clients, whose servers refuse what they do not know; [`Grammar::is_strict`] refuses
-//! the same. What people type themselves may say more.
+//! It is a superset of MLflow's. [`Grammar::is_strict`] restricts it to the filters that MLflow's server accepts.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
 /// SQLite limits the depth of an expression to 1,000.
 const MAX_COMPARISONS: usize = 500;
-/// Matching takes time in proportion to the length of the pattern times that of the text.
+/// Bounds the cost of `LIKE`, which is O(pattern length × text length).
 const MAX_PATTERN_BYTES: usize = 1_000;
 
-/// What a comparison looks at, and a list is sorted by.
+/// A field to filter or sort by.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Field {
-    /// Newest value of a metric.
+    /// The latest value of the named metric.
     Metric(String),
-    /// Parameter.
+    /// The named parameter.
     Param(String),
-    /// Tag.
+    /// The named tag.
     Tag(String),
-    /// A property that everything of the kind has.
+    /// A built-in attribute, such as `status`.
     Attribute(&'static str),
-    /// A property of the data sets that a run has used.
+    /// An attribute of a run's input datasets.
     Dataset(&'static str),
 }
 
 /// Value of a field.
 #[derive(Debug, Clone, PartialEq)]
 pub enum FieldValue<'a> {
-    /// Number.
+    /// A numeric value.
     Number(f64),
-    /// Text.
+    /// A string value.
     Text(Cow<'a, str>),
-    /// Several texts, of which one has to fit.
+    /// Several strings. A comparison matches if any of them does.
     AnyOf(Vec<Cow<'a, str>>),
 }
 
 impl<'a> FieldValue<'a> {
-    /// A text.
+    /// Creates a string value.
     pub fn text(text: impl Into<Cow<'a, str>>) -> Self {
         Self::Text(text.into())
     }
 }
 
-/// Something that is searched for.
+/// An object that can be filtered and sorted.
 pub trait Entity {
-    /// Value of a field. `None`: it has none.
+    /// Returns the value of `field`, or `None` if it is not set.
     fn field_value(&self, field: &Field) -> Option<FieldValue<'_>>;
 }
 
-/// What the value of an attribute is.
+/// The type of an attribute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FieldType {
     /// Compared as a number.
     Number,
     /// Compared as text.
     Text,
-    /// Text that may also be one of a list.
+    /// Compared as text, and supports `IN` even in strict mode.
     Id,
-    /// Text in whatever case.
+    /// Compared as case-insensitive text.
     Keyword,
 }
 
-/// What can be searched for in one kind of things.
+/// The searchable fields of one entity type.
 #[derive(Debug, Clone, Copy)]
 pub struct Grammar {
-    /// Attributes: as they are written, as they are called here, and what they are.
+    /// Attributes as `(alias, canonical name, type)`.
     pub attributes: &'static [(&'static str, &'static str, FieldType)],
-    /// Whether there are metrics.
+    /// Whether `metrics.*` fields are allowed.
     pub has_metrics: bool,
-    /// Whether there are parameters.
+    /// Whether `params.*` fields are allowed.
     pub has_params: bool,
-    /// Whether there are data sets.
+    /// Whether `datasets.*` fields are allowed.
     pub has_datasets: bool,
-    /// Whether to refuse what MLflow's own server refuses.
+    /// Whether to reject filters that MLflow's server rejects.
     pub is_strict: bool,
 }
 
@@ -130,7 +128,7 @@ impl NumericText {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Predicate {
     Number(Operator, f64),
-    /// A text, such as a parameter, compared as a number.
+    /// Compares a string, such as a parameter, as a number.
     NumericText(Operator, NumericText),
     Text(Operator, String),
     Like {
@@ -177,12 +175,12 @@ impl Predicate {
     }
 }
 
-/// Whether a text has the form of a pattern, in which `%` is any text and `_` any character.
+/// Matches an SQL `LIKE` pattern: `%` matches any substring and `_` any character.
 fn matches_like(text: &str, pattern: &str) -> bool {
     let text: Vec<char> = text.chars().collect();
     let pattern: Vec<char> = pattern.chars().collect();
     let (mut pos, mut pattern_pos) = (0, 0);
-    // Where to go on after the last `%`, if what follows it does not fit here.
+    // Text and pattern positions to backtrack to after the last `%`.
     let mut backtrack: Option<(usize, usize)> = None;
     while pos < text.len() {
         match pattern.get(pattern_pos) {
@@ -206,16 +204,12 @@ fn matches_like(text: &str, pattern: &str) -> bool {
     pattern[pattern_pos..].iter().all(|rest| *rest == '%')
 }
 
-/// A filter: everything that fits all its comparisons. Without any it lets everything through.
+/// A conjunction of comparisons. An empty filter matches everything.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Filter(Vec<(Field, Predicate)>);
 
 impl Filter {
-    /// Reads a filter.
-    ///
-    /// # Errors
-    ///
-    /// What is wrong with it, with what is allowed.
+    /// Parses a filter. The error describes the problem and the accepted syntax.
     pub fn parse(text: &str, grammar: &Grammar) -> Result<Self, String> {
         let mut parser = Parser::new(text);
         let mut predicates = Vec::new();
@@ -243,7 +237,7 @@ impl Filter {
         }
     }
 
-    /// A filter for the runs with these ids.
+    /// Creates a filter that matches the given run ids.
     pub fn from_run_ids(values: Vec<String>) -> Self {
         let predicate = Predicate::In {
             values,
@@ -252,22 +246,21 @@ impl Filter {
         Self(vec![(Field::Attribute("run_id"), predicate)])
     }
 
-    /// Whether everything fits.
+    /// Returns whether the filter has no comparisons.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Its comparisons.
     pub(super) fn predicates(&self) -> impl Iterator<Item = (&Field, &Predicate)> {
         self.0.iter().map(|(field, predicate)| (field, predicate))
     }
 
-    /// What it looks at.
+    /// Returns the fields that the filter references.
     pub fn fields(&self) -> impl Iterator<Item = &Field> {
         self.0.iter().map(|(field, _)| field)
     }
 
-    /// Whether it lets this one through.
+    /// Returns whether `entity` satisfies every comparison.
     pub fn matches(&self, entity: &impl Entity) -> bool {
         let mut predicates = self.0.iter();
         predicates.all(|(field, predicate)| predicate.matches(entity.field_value(field)))
@@ -277,20 +270,16 @@ impl Filter {
 /// A field to sort by.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Order {
-    /// The field.
+    /// The sort key.
     pub field: Field,
-    /// Largest first.
+    /// Whether to sort in descending order.
     pub is_descending: bool,
-    /// Whether texts that are numbers are sorted by value, before other texts. MLflow sorts them as text.
+    /// Whether numeric strings sort by value, before other strings. MLflow sorts them lexicographically.
     pub is_numeric: bool,
 }
 
 impl Order {
-    /// Reads `metrics.loss`, `metrics.loss ASC` or `metrics.loss desc`.
-    ///
-    /// # Errors
-    ///
-    /// What is wrong with it, with what is allowed.
+    /// Parses a sort clause such as `metrics.loss`, `metrics.loss ASC` or `metrics.loss desc`.
     pub fn parse(text: &str, grammar: &Grammar) -> Result<Self, String> {
         let mut parser = Parser::new(text);
         let field = parser.field(grammar);
@@ -310,8 +299,7 @@ impl Order {
     }
 }
 
-/// Compares by the first field that differs. What lacks a field comes last, whatever the direction, and what is no number
-/// just before it.
+/// Compares by the first field that differs. In both directions, NaN and then missing values sort last.
 pub fn compare(orders: &[Order], one: &impl Entity, other: &impl Entity) -> Ordering {
     let sort_class = |field_value: &Option<FieldValue<'_>>| match field_value {
         None => 2,
@@ -353,7 +341,6 @@ pub fn compare(orders: &[Order], one: &impl Entity, other: &impl Entity) -> Orde
     Ordering::Equal
 }
 
-/// Reads a text from its beginning to its end.
 struct Parser<'a> {
     rest: &'a str,
 }
@@ -379,7 +366,7 @@ impl<'a> Parser<'a> {
         taken
     }
 
-    /// Letters, digits and what names have between them, as far as they go.
+    /// Consumes an unquoted identifier, keyword or number.
     fn word(&mut self) -> &'a str {
         let is_end = |ch: char| !(ch.is_alphanumeric() || "_./:-+".contains(ch));
         let end = self.rest.find(is_end).unwrap_or(self.rest.len());
@@ -403,7 +390,7 @@ impl<'a> Parser<'a> {
         matched
     }
 
-    /// What stands between two of the same quotes. A doubled quote is one of the text.
+    /// Consumes a quoted string, if one comes next. A doubled quote is an escaped quote.
     fn quoted(&mut self, quotes: &str) -> Result<Option<String>, String> {
         let Some(quote) = self.rest.chars().next().filter(|&one| quotes.contains(one)) else {
             return Ok(None);
@@ -625,7 +612,6 @@ mod tests {
         ..GRAMMAR
     };
 
-    /// Values by the text of their field.
     struct TestEntity(BTreeMap<&'static str, FieldValue<'static>>);
 
     impl Entity for TestEntity {

@@ -1,4 +1,4 @@
-//! Searches: what a filter lets through, in the order asked for.
+//! Filtering and sorting of runs and other entities.
 
 mod filter;
 mod rare_values;

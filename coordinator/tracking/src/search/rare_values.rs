@@ -1,23 +1,21 @@
-//! Runs with a rare value of a tag or a parameter, in SQLite.
+//! Speeds up SQLite searches for a rare tag or parameter value.
 //!
-//! No index leads from a value to its runs. SQLite goes through the runs, newest first, and looks the value up for each
-//! until the page is full. That is quick for a common value. For a rare one it is quicker to read the table of values once
-//! from end to end, and SQLite keeps no statistics by which it could choose. So the newest rows are taken as a sample. A
-//! wrong guess costs time and changes no result.
+//! Values are not indexed, so SQLite walks the runs, newest first, and looks up each value until the page is full. For
+//! a rare value, one scan of the value table is faster. SQLite has no statistics to choose by, so this module estimates
+//! selectivity from the newest rows. A wrong estimate only affects speed.
 
 use crate::database::{Query, Transaction, placeholders};
 use sqlx::AssertSqlSafe;
 
-/// Rows that tell how common a value is.
+/// Number of rows sampled to estimate selectivity.
 const SAMPLE_ROWS: i64 = 1_000;
-/// A value that more runs have is not rare.
+/// Maximum number of matching runs for a value to count as rare.
 const MAX_MATCHING_RUNS: usize = 1_000;
-/// Rows that are read in a row in the time that it takes to look up the value of one run.
+/// Cost of one per-run lookup, in sequentially scanned rows.
 const ROWS_PER_LOOKUP: f64 = 20.0;
-/// Comparisons of a filter that are tried.
 const MAX_SAMPLED_EQUALITIES: usize = 4;
 
-/// A tag or a parameter that has to be stored as one of some texts.
+/// A condition that a tag or parameter equals one of several strings.
 #[derive(Debug)]
 pub(super) struct Equality {
     pub table: &'static str,
@@ -26,7 +24,7 @@ pub(super) struct Equality {
 }
 
 impl Equality {
-    /// The value comes first: it tells most rows apart.
+    /// Builds the SQL condition. The value is tested first because it is more selective than the name.
     fn condition(&self) -> String {
         let texts = placeholders(2, 1, self.texts.len());
         format!("value IN {texts} AND name = $1")
@@ -38,8 +36,8 @@ impl Equality {
     }
 }
 
-/// All runs that meet one of the equalities, if they are few and it pays to find them first. `wanted` of about `runs` runs
-/// end the search.
+/// Returns the ids of the runs matching one selective equality, or `None` if prefiltering would not pay off. `runs` is
+/// the approximate total, and the search stops after `wanted` results.
 pub(super) async fn prefilter_runs(
     snapshot: &mut Transaction<'_>,
     equalities: &[Equality],
@@ -73,9 +71,9 @@ pub(super) async fn prefilter_runs(
     Ok(None)
 }
 
-/// Whether it is quicker to read all `rows` of a table, of whose sample `hits` have the value.
+/// Estimates whether scanning all `rows` beats per-run lookups, given `hits` matches in the sample.
 fn is_scan_cheaper(rows: i64, hits: i64, runs: i64, wanted: usize) -> bool {
-    // One more than were seen: a sample without any says little about a large table.
+    // Add one, because a sample without hits says little about a large table.
     let matching = (hits + 1) as f64 * (rows as f64 / SAMPLE_ROWS as f64).max(1.0);
     let lookups = runs as f64 * (wanted as f64 / matching).min(1.0);
     matching <= MAX_MATCHING_RUNS as f64 && rows as f64 / ROWS_PER_LOOKUP + matching < lookups
@@ -89,9 +87,9 @@ mod tests {
     fn scans_table_only_for_rare_values() {
         assert!(is_scan_cheaper(20_000, 5, 10_000, 101));
         assert!(is_scan_cheaper(20_000, 0, 10_000, 101));
-        // A quarter of all runs have it.
+        // A quarter of all runs match.
         assert!(!is_scan_cheaper(20_000, 125, 10_000, 101));
-        // One run is wanted, and it is soon found.
+        // With a small limit, per-run lookups finish early.
         assert!(!is_scan_cheaper(20_000, 5, 10_000, 2));
         assert!(!is_scan_cheaper(10_000_000, 0, 1_000_000, 101));
     }

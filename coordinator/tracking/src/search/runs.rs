@@ -1,8 +1,7 @@
-//! Search of tracked runs.
+//! Run search.
 //!
-//! Runs are read in batches, each with only those metrics, parameters and tags that the search looks at. The database passes
-//! over most that do not fit, and orders the others where it can. So the usual search reads little more than its page, and
-//! memory does not grow with what runs have recorded.
+//! Runs are read in batches, with only the fields that the search references. The database filters and sorts where it
+//! can, so a typical search reads little more than one page, and memory use is independent of the data per run.
 
 use super::filter::{Entity, Field, FieldType, FieldValue, Filter, Grammar, Order, compare};
 use super::rare_values::prefilter_runs;
@@ -15,7 +14,6 @@ use crate::views::{RunSummary, TrackedRun, param_text};
 use sqlx::{AssertSqlSafe, ColumnIndex, Decode, FromRow, Row, Type};
 use std::collections::HashMap;
 
-/// Runs that are read at once.
 const BATCH_SIZE: u32 = 1_000;
 
 const ATTRIBUTES: &[(&str, &str, FieldType)] = &[
@@ -31,7 +29,7 @@ const ATTRIBUTES: &[(&str, &str, FieldType)] = &[
     ("user", "user_id", FieldType::Text),
 ];
 
-/// What people may search runs for.
+/// The run search grammar of the native API.
 pub const RUN_GRAMMAR: Grammar = Grammar {
     attributes: ATTRIBUTES,
     has_metrics: true,
@@ -39,68 +37,68 @@ pub const RUN_GRAMMAR: Grammar = Grammar {
     has_datasets: true,
     is_strict: false,
 };
-/// What MLflow's clients may.
+/// The stricter run search grammar of the MLflow API.
 pub const MLFLOW_RUN_GRAMMAR: Grammar = Grammar {
     is_strict: true,
     ..RUN_GRAMMAR
 };
 
-/// Which runs to search.
+/// Selects runs by deletion state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Stage {
-    /// Those that were not deleted.
+    /// Runs that are not deleted.
     #[default]
     Active,
-    /// Deleted ones.
+    /// Deleted runs.
     Deleted,
-    /// Both.
+    /// Both active and deleted runs.
     All,
 }
 
 /// A search for runs.
 #[derive(Debug, Clone, Default)]
 pub struct RunSearch {
-    /// Only runs of these experiments; the empty text stands for runs of none. `None`: of whichever.
+    /// Restricts the search to these experiments. An empty string matches runs without an experiment.
     pub experiments: Option<Vec<String>>,
-    /// Deleted runs or others.
+    /// Whether to search active runs, deleted runs or both.
     pub stage: Stage,
-    /// What they have to fit.
+    /// Filter that runs must match.
     pub filter: Filter,
-    /// The order; without any, the newest first.
+    /// Sort keys. Defaults to newest first.
     pub order: Vec<Order>,
-    /// Newest by the time at which they began, and not by the time of their first record.
+    /// Whether "newest" refers to the start time instead of the insertion order.
     pub order_by_start: bool,
-    /// Only runs recorded before this one.
+    /// Restricts the search to runs recorded before this run.
     pub before: Option<String>,
-    /// [`Found::newest`] of the first page: runs that came since would shift the pages.
+    /// [`SearchPage::newest`] from the first page. Excludes later runs, which would shift the pages.
     pub newest: Option<i64>,
-    /// Runs to pass over.
+    /// Number of matching runs to skip.
     pub skip: usize,
-    /// Most runs to return.
+    /// Maximum number of runs to return.
     pub limit: usize,
-    /// Whether to return their parameters and metrics.
+    /// Whether to include parameters and metrics.
     pub with_details: bool,
 }
 
-/// A page of a search.
+/// A page of search results.
 #[derive(Debug, Clone, Default)]
 pub struct SearchPage {
     /// Runs, without artifacts and models.
     pub runs: Vec<TrackedRun>,
-    /// Whether there are more behind them.
+    /// Whether another page follows.
     pub has_more: bool,
-    /// For the pages that follow.
+    /// Highest row id searched. Pass it as [`RunSearch::newest`] for later pages.
     pub newest: i64,
 }
 
-/// A run with what the search looks at.
+/// A run with the values of the fields that a search references.
 pub struct Candidate<'a> {
     id: i64,
     /// The run, without its tags.
     pub summary: RunSummary,
-    /// Sorted.
+    /// Referenced fields, sorted for binary search.
     fields: &'a [&'a Field],
-    /// In the order of the fields.
+    /// Values, in the same order as `fields`.
     values: Vec<Option<Value>>,
 }
 
@@ -111,7 +109,6 @@ enum Value {
 }
 
 impl Value {
-    /// The value of a field from the text that the database has for it.
     fn from_stored(field: &Field, stored: String) -> Result<Self, sqlx::Error> {
         Ok(match field {
             Field::Metric(_) => {
@@ -126,7 +123,6 @@ impl Value {
 }
 
 impl<'a> Candidate<'a> {
-    /// A run with the values of the `joined` fields.
     fn new(row: JoinedRow, fields: &'a [&'a Field], joined: &[Field]) -> Result<Self, sqlx::Error> {
         let mut values: Vec<Option<Value>> = fields.iter().map(|_| None).collect();
         for (field, stored) in joined.iter().zip(row.values) {
@@ -174,12 +170,8 @@ impl Entity for Candidate<'_> {
 }
 
 impl Tracking {
-    /// Passes every run that fits `filter` to `visit`, newest first and in batches, with the values of `fields`. It is for
+    /// Passes all runs matching `filter` to `visit` in batches, newest first, with the values of `fields`. Used by
     /// searches that also depend on data outside the database.
-    ///
-    /// # Errors
-    ///
-    /// The database cannot be read.
     pub async fn scan(
         &self,
         filter: Filter,
@@ -219,11 +211,7 @@ impl Tracking {
         }
     }
 
-    /// Searches runs. `sees` tells which of them the caller may see.
-    ///
-    /// # Errors
-    ///
-    /// What the database says, or [`RunSearch::before`] names no run.
+    /// Searches the runs that `visibility` reports as visible. Fails if [`RunSearch::before`] is an unknown run.
     pub async fn search(
         &self,
         search: &RunSearch,
@@ -256,13 +244,13 @@ impl Tracking {
         let wanted = search.skip.saturating_add(search.limit).saturating_add(1);
         let mut found: Vec<Candidate<'_>> = Vec::new();
         let query = search.build_query(&mut snapshot, newest, wanted).await?;
-        // What is asked for is often among the first.
+        // Start with a small batch, since the first rows often fill the page.
         let mut batch = BATCH_SIZE.min(u32::try_from(wanted).unwrap_or(BATCH_SIZE).max(50));
         loop {
             let rows = query.fetch_batch(&mut snapshot, cursor, batch).await?;
             let is_last = rows.len() < batch as usize;
             match rows.last() {
-                // The database orders all of them again for each batch.
+                // A custom order uses an offset, so the database sorts again for each batch.
                 _ if query.is_ordered => cursor.skip += u64::from(batch),
                 Some(last) => {
                     cursor.started_us = last.run.started_us;
@@ -295,7 +283,7 @@ impl Tracking {
                 false => BATCH_SIZE,
             };
         }
-        // Stable: what is equal stays newest first.
+        // The sort is stable, so ties stay newest first.
         found.sort_by(|one, other| compare(&search.order, one, other));
         let has_more = found.len() >= wanted;
         let page = found.into_iter().skip(search.skip).take(search.limit);
@@ -308,13 +296,13 @@ impl Tracking {
     }
 }
 
-/// Where a batch begins.
+/// The position at which the next batch starts.
 #[derive(Clone, Copy)]
 struct Cursor {
-    /// Behind this run, newest first.
+    /// Start time of the last run read. Together with `id`, it is the pagination key.
     started_us: i64,
     id: i64,
-    /// And behind so many more, in the order of the search.
+    /// Row offset, used with a custom sort order.
     skip: u64,
 }
 
@@ -339,14 +327,13 @@ impl Cursor {
     }
 }
 
-/// The statement by which a search reads its runs.
 struct SearchQuery {
     sql: String,
     newest: i64,
     values: Vec<String>,
-    /// Fields whose values come with each run.
+    /// Fields whose values are joined into each row.
     joined: Vec<Field>,
-    /// Whether runs come in the order of the search, and not newest first.
+    /// Whether the database applies the requested sort order instead of newest first.
     is_ordered: bool,
 }
 
@@ -357,14 +344,14 @@ impl RunSearch {
         newest: i64,
         wanted: usize,
     ) -> Result<SearchQuery, sqlx::Error> {
-        // $1 to $5 are the place and the length of a batch.
+        // $1 to $5 are the cursor and the batch size.
         let mut plan = QueryPlan::new(&self.filter, &self.order, 6, snapshot.bytewise());
-        // The run without an id stands for none: models that were registered without a run refer to it.
+        // Exclude the placeholder run with an empty id, which models registered without a run refer to.
         let mut sql = format!(
             "{RUN_COLUMNS}{} FROM tracked_run r{} WHERE r.run <> '' AND r.id <= $1{}",
             plan.selected, plan.joins, plan.conditions
         );
-        // In any other order than the newest first, all runs are looked at.
+        // A custom sort order requires examining all runs.
         let needed = match self.order.is_empty() {
             true => wanted,
             false => usize::MAX,
@@ -384,7 +371,7 @@ impl RunSearch {
             false => " AND $2 = $2 AND r.id < $3",
         };
         if let Some(experiments) = &self.experiments {
-            // A list without anything is no list.
+            // `IN ()` is not portable SQL.
             sql += &match experiments.len() {
                 0 => " AND 1 = 0".to_owned(),
                 count => format!(
@@ -410,7 +397,7 @@ impl RunSearch {
     }
 }
 
-/// A run, and behind its columns the values of [`Reading::joined`].
+/// A run's columns followed by the values of [`SearchQuery::joined`].
 struct JoinedRow {
     run: RunRow,
     values: Vec<Option<String>>,
@@ -432,7 +419,6 @@ where
 }
 
 impl SearchQuery {
-    /// The next runs behind `place`.
     async fn fetch_batch(
         &self,
         snapshot: &mut Transaction<'_>,
@@ -451,14 +437,14 @@ impl SearchQuery {
 }
 
 record! {
-    /// A data set that a run has used.
+    /// A run's input datasets, as a JSON document.
     struct DatasetRow {
         run_id: i64,
         body: String,
     }
 }
 
-/// Reads the fields that a search looks at, and that are not `joined`.
+/// Loads the values of the `fields` that are not in `joined`.
 async fn load_fields(
     snapshot: &mut Transaction<'_>,
     fields: &[&Field],
@@ -526,7 +512,7 @@ async fn load_fields(
     Ok(())
 }
 
-/// Names, digests or contexts of the data sets in a document of a run's inputs.
+/// Extracts the dataset names, digests or contexts from a run's inputs document.
 fn dataset_attributes(body: &str, attribute: &str) -> Vec<String> {
     let body: serde_json::Value = serde_json::from_str(body).unwrap_or_default();
     let inputs = body["datasets"].as_array().into_iter().flatten();

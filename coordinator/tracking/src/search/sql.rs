@@ -1,55 +1,54 @@
-//! What of a search the database can do, so that it hands over few runs more than the page has.
+//! Pushes search filters and sort keys down into SQL.
 //!
-//! A condition in SQL may let through too much, never too little: [`Filter::holds`] has the last word. An order has to be
-//! exactly that of [`compare`](super::compare); without such a one, all that fits is read and sorted here.
+//! An SQL condition may match extra rows but must never drop a match, since [`Filter::matches`] rechecks each row. An
+//! SQL order must equal that of [`compare`](super::compare). Otherwise all matches are sorted in memory.
 
 use super::filter::{Field, Filter, Operator, Order, Predicate};
 use super::rare_values::Equality;
 use crate::database::placeholders;
 use std::collections::HashMap;
 
-/// Fields that the database looks up; it joins no more than 64 tables. Others are compared here alone.
+/// SQLite joins at most 64 tables. Fields beyond this limit are only compared in memory.
 const MAX_JOINED_FIELDS: usize = 32;
-/// Bits of the infinite number. Those of what is no number are above it, whatever its sign.
+/// Bit pattern of `f64::INFINITY`. With the sign masked off, every NaN is greater.
 const INFINITY_BITS: i64 = 0x7ff0_0000_0000_0000;
 
 /// Parts of a statement that selects from `tracked_run r`.
 #[derive(Debug, Default)]
 pub(super) struct QueryPlan {
-    /// Fields whose values the joined tables have.
+    /// Fields provided by the joined tables.
     pub joined: Vec<Field>,
-    /// Their values as texts, each with a comma before it; of a metric, its bits.
+    /// Select list for `joined`, each item preceded by a comma. Values are text, and metrics are their bit patterns.
     pub selected: String,
     /// Tags and parameters that must have a certain value.
     pub equalities: Vec<Equality>,
-    /// Joined tables.
+    /// `ENTER_SCRIPT` clauses.
     pub joins: String,
-    /// Conditions, each with `AND` before it.
+    /// `WHERE` conditions, each preceded by `AND`.
     pub conditions: String,
-    /// Columns to order by, each with a comma behind it. `None`: the database cannot order like this.
+    /// `ORDER BY` terms, each followed by a comma, or `None` if SQL cannot express the order.
     pub order: Option<String>,
-    /// What the placeholders stand for, in their order.
+    /// Bind values, in placeholder order.
     pub values: Vec<String>,
     first_value: usize,
     columns: HashMap<Field, Column>,
 }
 
-/// Where the value of a field is.
+/// The SQL expression for a field.
 #[derive(Debug, Clone)]
 enum Column {
-    /// A number that is ordered as the field is.
+    /// An integer expression with the same ordering as the field.
     Number {
         value: String,
         bits: Option<String>,
     },
     Text(String),
-    /// A parameter, which is JSON.
+    /// A JSON-encoded parameter.
     Json(String),
 }
 
 impl QueryPlan {
-    /// Plans a search. Its first placeholder has the number `first_value`. `bytewise` makes the database compare texts by
-    /// their bytes.
+    /// Plans a search. Placeholders are numbered from `first_value`, and `bytewise` is the binary collation clause.
     pub(super) fn new(
         filter: &Filter,
         order: &[Order],
@@ -87,7 +86,7 @@ impl QueryPlan {
         plan
     }
 
-    /// A placeholder for a text.
+    /// Adds a bind value and returns its placeholder.
     fn bind(&mut self, text: &str) -> String {
         self.values.push(text.to_owned());
         format!("${}", self.first_value + self.values.len() - 1)
@@ -206,7 +205,7 @@ impl QueryPlan {
         self.conditions += &format!(" AND {condition}");
     }
 
-    /// Notes that a field has to be stored as one of these texts.
+    /// Records that the stored value of `field` must be one of `texts`.
     fn add_equality(&mut self, field: &Field, texts: &[&str]) {
         let (table, name) = match field {
             // Some tags are columns of the run.
@@ -231,7 +230,7 @@ fn is_nan_sql(bits: &str) -> String {
     format!("({bits} & {}) > {INFINITY_BITS}", i64::MAX)
 }
 
-/// A number whose order among others is that of the given ones, as the SQL above makes it.
+/// Maps a float to an order-preserving integer, matching the SQL expression for metrics.
 fn sort_key(number: f64) -> i64 {
     match number.to_bits() as i64 {
         bits if bits >= 0 => bits,

@@ -1,4 +1,4 @@
-//! Changes that come in no journal and are no books: the API's own. The writer stores them in the same transactions.
+//! Direct writes from the API. They share the writer's transactions with journal appends and outbox exports.
 
 use super::handle::closed;
 use super::requests::{Change, WriteRequest};
@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 /// The size of a change is not known in advance. Most are far smaller than this.
 const ESTIMATED_BYTES: usize = 1 << 20;
 
-/// What a change answers, and that it was refused. One that is refused has written nothing: others share its transaction.
+/// The inner error is a rejection. A rejected change must not have written anything, as its transaction is shared.
 pub(crate) type ChangeResult<T> = Result<Result<T, TrackingError>, sqlx::Error>;
 
 struct ChangeJob<T, F> {
@@ -48,14 +48,13 @@ where
 
     fn respond(self: Box<Self>) {
         let outcome = self.outcome.unwrap_or_else(|| Err(closed()));
-        // Whoever has gone away does not need it.
+        // The caller may have been cancelled.
         let _ = self.reply.send(outcome);
     }
 }
 
 impl Tracking {
-    /// Has the writer do something, while no other coordinator changes what `lock` names. Where that is a run, those who
-    /// follow it are told.
+    /// Runs `work` on the writer task under the cross-coordinator `lock`. If `lock` is a run id, notifies its watchers.
     pub(crate) async fn change<T, F>(
         &self,
         lock: impl Into<String>,

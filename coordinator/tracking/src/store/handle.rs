@@ -1,4 +1,4 @@
-//! The open store: one writing connection behind its task, a few that only read.
+//! The store handle: one write connection owned by a task, and a pool of read connections.
 
 use super::requests::{Append, WriteRequest};
 use crate::database::{ReadPool, Transaction};
@@ -15,23 +15,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, broadcast, mpsc, oneshot, watch};
 
-/// Journal bytes that may be in memory at once, over all callers: what a few calls of the largest size
-/// need. More callers wait, and their senders keep what they have on disk.
+/// Limit on journal bytes in memory across all callers. Further callers wait, and their data stays on the sender's
+/// disk.
 const MAX_PENDING_BYTES: usize = 4 * MAX_CALL_BYTES;
-/// Calls above this are parsed off the async threads: some 10 ms of JSON.
+/// Larger requests are parsed on a blocking thread. This much JSON takes about 10 ms.
 const MAX_INLINE_PARSE_BYTES: usize = 128 << 10;
 
-/// Who gives the versions of models their numbers: the database may not be the only one that there was. `None`: the
-/// database itself. [`TrackingError::Invalid`]: the version may not be registered, and why.
+/// Allocates model version numbers externally, because the cluster may have used other databases. Returning `None` lets
+/// the database choose. [`TrackingError::Invalid`] rejects the registration.
 pub type VersionAllocator = Arc<
     dyn Fn(Registration) -> BoxFuture<'static, Result<Option<u64>, TrackingError>> + Send + Sync,
 >;
 
-/// The tracking store. Cheap to clone; the last clone dropped closes it once what waits is written.
+/// The tracking store. Cheap to clone. Dropping the last clone flushes pending writes and closes it.
 #[derive(Clone)]
 pub struct Tracking {
     readers: ReadPool,
-    /// Why the database does not answer, while it does not.
+    /// The connection error, while the database is unavailable.
     outage: watch::Receiver<Option<TrackingError>>,
     writes: mpsc::Sender<WriteRequest>,
     pending: Arc<Semaphore>,
@@ -60,8 +60,8 @@ impl Tracking {
         }
     }
 
-    /// The same store, of a coordinator whose cluster has no common one: it keeps what leaves the
-    /// outbox while this coordinator leads, and others have the rest.
+    /// Marks the store as partial. Without a shared database, each coordinator only stores the outbox records exported
+    /// while it is the leader.
     pub fn into_partial(mut self) -> Self {
         self.is_partial = true;
         self
@@ -82,22 +82,21 @@ impl Tracking {
         admitted.transpose().map_err(|_| TrackingError::DiskFull)
     }
 
-    /// The same store, whose models are numbered by somebody else.
+    /// Sets the allocator for model version numbers.
     pub fn with_version_allocator(mut self, version_allocator: VersionAllocator) -> Self {
         self.version_allocator = Some(version_allocator);
         self
     }
 
-    /// Whether other coordinators have the rest of the books.
+    /// Returns whether other coordinators hold part of the ledger and audit log.
     pub fn is_partial(&self) -> bool {
         self.is_partial
     }
 
-    /// Stores journal lines of one writer of one run, each record once; see `docs/reference/journal.md`.
+    /// Stores one writer's journal lines exactly once, and returns after the commit. See `docs/reference/journal.md`.
     ///
-    /// Lines at or below the writer's watermark are skipped (their answers are given again), lines
-    /// that do not follow it are refused whole as [`TrackingError::Gap`]. The answer comes after the
-    /// commit.
+    /// Lines at or below the writer's watermark are skipped, and their original results are returned. A gap in the
+    /// sequence fails the entire call with [`TrackingError::Gap`].
     pub async fn append_journal(
         &self,
         run: &str,
@@ -109,7 +108,7 @@ impl Tracking {
             .await
     }
 
-    /// The same for an attempt that may be over.
+    /// Like [`append_journal`](Self::append_journal), for an attempt that may have ended.
     pub async fn append_fenced(
         &self,
         run: &str,
@@ -123,9 +122,8 @@ impl Tracking {
             .await
     }
 
-    /// [`append_journal`](Self::append_journal) from somebody who may name blobs that are not theirs: `foreign`
-    /// chooses those among the ones that the records refer to. Such a record is answered with an error, or the author
-    /// could read the blob through it.
+    /// Like [`append_journal`](Self::append_journal), with a blob access check. `forbidden` returns the referenced
+    /// blobs that the author may not read. Records that reference them are rejected, since they would grant access.
     pub async fn append_journal_checked<Fut>(
         &self,
         run: &str,
@@ -209,7 +207,7 @@ impl Tracking {
                 .for_each(|record| record.reject_files(&forbidden));
         }
         for record in &mut records {
-            // In a box: it would make the future of every call larger, and stacks are small.
+            // Boxed to keep every caller's future small, because stacks are small.
             Box::pin(self.assign_version(run, author, writer, record)).await?;
         }
         let (reply, response) = oneshot::channel();
@@ -225,8 +223,7 @@ impl Tracking {
         response.await.map_err(|_| closed())?
     }
 
-    /// Gives a record its number, if it registers a version of a model. One of another tenant's model has none: it is
-    /// refused when it is stored.
+    /// Assigns a version to a model record. Skips another tenant's model, which is rejected when it is stored.
     async fn assign_version(
         &self,
         run: &str,
@@ -257,10 +254,9 @@ impl Tracking {
         Ok(())
     }
 
-    /// Stores outbox records, each once by its sequence, and answers up to where they may be forgotten:
-    /// the last of them. Without any it answers with the watermark. Records at or below the watermark
-    /// are there already and skipped; records of another history than the one in the books are refused. For
-    /// records that the outbox has forgotten and the books lack, see [`Tracking::accounting_gap`].
+    /// Stores outbox records exactly once. Returns the sequence up to which the outbox may be truncated: that of the
+    /// last record, or the watermark if `records` is empty. Skips records at or below the watermark, and rejects those
+    /// from a divergent history. See [`Tracking::accounting_gap`] for records truncated before they were stored.
     pub async fn export(&self, records: &[OutboxRecord]) -> Result<u64, TrackingError> {
         let (reply, response) = oneshot::channel();
         self.write(WriteRequest::Export {
@@ -271,28 +267,28 @@ impl Tracking {
         response.await.map_err(|_| closed())?
     }
 
-    /// Run ids whose tracking changed through this process, told after the commit. What another
-    /// coordinator stores in a shared database is not told: who must know asks again.
+    /// Subscribes to the ids of runs changed by this process, sent after each commit. Changes that other coordinators
+    /// make to a shared database are not reported and must be polled for.
     pub fn changed(&self) -> broadcast::Receiver<String> {
         self.changed.subscribe()
     }
 
-    /// Whether the database is away: what is recorded waits for it on the nodes.
+    /// Returns whether the database is unavailable. Nodes buffer their records in the meantime.
     pub fn is_unavailable(&self) -> bool {
         self.outage.borrow().is_some()
     }
 
-    /// Closes the store: what was handed over is written, then the files are let go.
+    /// Flushes pending writes and closes the store.
     pub async fn close(self) {
         let (reply, done) = oneshot::channel();
         if self.write(WriteRequest::Close { reply }).await.is_ok() {
-            // An error means that the writer is gone already.
+            // An error means that the writer has already exited.
             let _ = done.await;
         }
         self.readers.close().await;
     }
 
-    /// Begins to read. While the database is known to be away, the answer does not wait for it.
+    /// Starts a read transaction. Fails immediately during a known outage.
     pub(crate) async fn read(&self) -> Result<Transaction<'static>, TrackingError> {
         if let Some(outage) = &*self.outage.borrow() {
             return Err(outage.clone());

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use platform_spec::OutboxRecord;
 use tokio::sync::oneshot;
 
-/// What is locked to number a version of a model, and to write to the books.
+/// Serializes the numbering of model versions.
 pub(crate) const MODELS_LOCK: &str = "models";
 
 pub(crate) const ACCOUNTING_LOCK: &str = "books";
@@ -34,20 +34,20 @@ pub(crate) struct Append {
     pub reply: oneshot::Sender<Result<AppendResult, TrackingError>>,
 }
 
-/// A change on its way through the writer.
+/// A type-erased write that the writer task executes.
 pub(crate) trait Change: Send {
-    /// What no other coordinator may change meanwhile.
+    /// Returns the name of the cross-coordinator lock to hold.
     fn lock(&self) -> &str;
 
-    /// Stores it, and keeps its answer until the transaction is on disk.
+    /// Executes the change, and holds its result until the transaction commits.
     fn store<'a, 'c>(
         &'a mut self,
         transaction: &'a mut Transaction<'c>,
     ) -> BoxFuture<'a, Result<(), sqlx::Error>>;
 
-    /// The transaction has failed.
+    /// Replaces the result with the transaction's error.
     fn fail(&mut self, error: TrackingError);
 
-    /// Answers whoever asked for it.
+    /// Sends the result to the caller.
     fn respond(self: Box<Self>);
 }

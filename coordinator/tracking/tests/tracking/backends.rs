@@ -1,4 +1,4 @@
-//! Where a test's store stands: the same tests hold on SQLite and on PostgreSQL.
+//! Test databases, for running the same tests on SQLite and PostgreSQL.
 
 use coordinator_tracking::{Database, Tracking};
 use platform_e2e::Postgres;
@@ -6,7 +6,7 @@ use sqlx::{Connection as _, PgConnection, SqliteConnection};
 use std::path::PathBuf;
 use tempfile::TempDir;
 
-/// A database that one test has to itself.
+/// An isolated database for one test.
 pub enum TestDatabase {
     Sqlite(TempDir),
     Postgres(String),
@@ -17,8 +17,8 @@ impl TestDatabase {
         Some(Self::Sqlite(tempfile::tempdir().unwrap()))
     }
 
-    /// None where there is no PostgreSQL: the test is skipped. Tests that call this have `on_postgres` in
-    /// their names, by which `scripts/test` selects them.
+    /// Returns `None` if PostgreSQL is unavailable, which skips the test. Callers must have `on_postgres` in their
+    /// names, because `scripts/test` selects them by it.
     pub fn postgres() -> Option<Self> {
         let server = Postgres::shared()?;
         Some(Self::Postgres(server.database()))
@@ -35,7 +35,7 @@ impl TestDatabase {
         Tracking::open(&self.database()).await.unwrap()
     }
 
-    /// The file of an SQLite.
+    /// Returns the path of the SQLite database file.
     pub fn file(&self) -> Option<PathBuf> {
         match self {
             Self::Sqlite(folder) => Some(folder.path().join("tracking.sqlite")),
@@ -43,7 +43,7 @@ impl TestDatabase {
         }
     }
 
-    /// A connection of somebody else.
+    /// Opens a connection that is independent of the store.
     pub async fn session(&self) -> Session {
         match self {
             Self::Sqlite(_) => {
@@ -54,14 +54,14 @@ impl TestDatabase {
         }
     }
 
-    /// Runs statements behind the store's back.
+    /// Executes statements directly, bypassing the store.
     pub async fn execute(&self, statements: impl sqlx::SqlSafeStr) {
         let mut session = self.session().await;
         session.execute(statements).await;
         session.close().await;
     }
 
-    /// One number, asked for behind the store's back.
+    /// Queries a single integer directly, bypassing the store.
     pub async fn query_scalar(&self, statement: &'static str) -> i64 {
         match self {
             Self::Sqlite(_) => {
@@ -79,7 +79,7 @@ impl TestDatabase {
     }
 }
 
-/// A connection beside the store's own.
+/// A connection that is independent of the store.
 pub enum Session {
     Sqlite(SqliteConnection),
     Postgres(PgConnection),
@@ -112,7 +112,7 @@ impl Drop for TestDatabase {
     }
 }
 
-/// Makes tests of functions that take a [`Place`]: one on each database.
+/// Generates an SQLite test and a PostgreSQL test for each function that takes a [`TestDatabase`].
 macro_rules! on_each_database {
     ($($test:ident),+ $(,)?) => {
         mod on_sqlite {

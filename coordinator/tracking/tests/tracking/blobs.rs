@@ -1,4 +1,4 @@
-//! Blobs are whole and what their name says, or they are not there.
+//! Blob store integrity: a blob is either complete and matches its hash, or is absent.
 
 use crate::durability::faults::fill_disk;
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use platform_e2e::{Load, ReadOnly, WriteOutcome, small_disk};
 use sha2::{Digest, Sha256};
 use std::path::Path;
 
-// Of "hello" and of no bytes.
+// SHA-256 of "hello" and of the empty string.
 const HELLO: &str = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
 const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
@@ -177,7 +177,7 @@ async fn put_repairs_truncated_corrupt_or_deleted_blob() {
             .unwrap();
     };
     for round in 0..5 {
-        // Each twice at once, as by two runs with the same weights.
+        // Upload each blob twice concurrently, like two runs with identical weights.
         join_all(blobs.iter().chain(&blobs).map(&put)).await;
         for (number, blob) in blobs.iter().enumerate() {
             let sha256 = sha256_hex(blob);
@@ -211,7 +211,7 @@ async fn stale_reader_does_not_quarantine_repaired_blob() {
     assert_eq!(read(&store, &sha256).await.unwrap(), blob);
 }
 
-/// What happens to the folder while blobs come in.
+/// A disk fault injected during uploads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
     Full,
@@ -234,7 +234,6 @@ fn disk_faults_under_load_never_lose_blobs_silently() {
     }
 }
 
-/// The blob with this number of one sender.
 fn test_blob(sender: usize, number: u64) -> Bytes {
     format!("{number} of {sender}, ").repeat(1000).into()
 }

@@ -1,4 +1,4 @@
-//! A dump restores the same rows, within one kind of database and between the two.
+//! Dump and restore, both within one backend and between SQLite and PostgreSQL.
 
 use crate::accounting::restore::submitted;
 use crate::backends::{TestDatabase, on_each_database};
@@ -17,7 +17,7 @@ async fn dump(tracking: &Tracking) -> String {
     String::from_utf8(chunks.concat()).unwrap()
 }
 
-/// A dump of an SQLite with every column type, and more rows than one insert takes.
+/// Dumps an SQLite database that has every column type and more rows than fit in one insert.
 async fn sample() -> String {
     let source = TestDatabase::sqlite().unwrap();
     let tracking = source.open().await;
@@ -75,7 +75,7 @@ async fn restore_is_atomic_and_matches_snapshot(db: TestDatabase) {
     restore(&db, &original, 2).await.unwrap();
     let again = restore(&db, &original, 2).await;
     assert!(matches!(again, Err(TrackingError::Exists(_))), "{again:?}");
-    // The restored state makes another record 3.
+    // The restored cluster produces a different record 3.
     assert_eq!(db.open().await.export(&[submitted(3, 99)]).await, Ok(3));
     assert_eq!(db.query_scalar("SELECT COUNT(*) FROM audit").await, 3);
 }

@@ -1,4 +1,4 @@
-//! What the API changes without a journal.
+//! Direct API writes that bypass the journal.
 
 use crate::backends::{TestDatabase, on_each_database};
 use crate::{ana, append, points_line};
@@ -69,7 +69,7 @@ async fn log_batch_is_atomic_and_idempotent(db: TestDatabase) {
     let run = tracking.run("run-1").await.unwrap().unwrap();
     assert_eq!(run.summary.name, "0.1");
     let latest = run.metrics["m"];
-    // The newest by its step, then by its time, then the larger one.
+    // The latest point is chosen by step, then time, then value.
     assert_eq!(
         (latest.count, latest.point.step, latest.point.value),
         (4, 9, 1.0)
@@ -123,7 +123,7 @@ async fn model_rename_and_delete_cascade_to_documents(db: TestDatabase) {
     tracking.create_model("Churn", "research").await.unwrap();
     let again = tracking.create_model("Churn", "research").await;
     assert!(matches!(again, Err(TrackingError::Exists(_))), "{again:?}");
-    // Without a run, and with one.
+    // Register one version without a run and one with a run.
     assert_eq!(tracking.register(version("", 0)).await, Ok(1));
     tracking.create_run(new("run-1")).await.unwrap();
     assert_eq!(tracking.register(version("run-1", 0)).await, Ok(2));
@@ -158,7 +158,7 @@ async fn model_rename_and_delete_cascade_to_documents(db: TestDatabase) {
         []
     );
     assert_eq!(tracking.model_owner("Left").await.unwrap(), None);
-    // Runs that refer to nothing are shown to nobody.
+    // Searches exclude the placeholder run.
     let all = crate::search_ids(&tracking, &crate::newest(9, None))
         .await
         .unwrap();

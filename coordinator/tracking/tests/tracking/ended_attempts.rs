@@ -1,5 +1,4 @@
-//! What an attempt that is over may still say: what it recorded while it held its devices, and nothing that is the next
-//! attempt's to say.
+//! An ended attempt may deliver records from while it held its devices, but cannot overwrite a newer attempt's data.
 
 use crate::backends::{TestDatabase, on_each_database};
 use crate::{ana, append, points_line, steps};
@@ -11,7 +10,7 @@ on_each_database!(
     superseded_attempt_does_not_overwrite_newer_attempt,
 );
 
-/// As [`points_line`] has them: the time of the point with this number.
+/// Timestamp of point 0 in [`points_line`].
 const FIRST_US: u64 = 1_700_000_000_000_000;
 
 async fn append_fenced(tracking: &Tracking, lines: &str, fence: AttemptFence) -> (u64, String) {
@@ -37,7 +36,7 @@ async fn accepts_only_records_written_before_attempt_ended(db: TestDatabase) {
         append_fenced(&tracking, &before, fence).await,
         (2, String::new())
     );
-    // Also where something else is wrong with it.
+    // A late record is reported as late even if it has another error.
     let late = points_line(3, "loss", 3, 3).replace("[\"loss\"]", "[\"loss\",\"\"]");
     let (watermark, results) = append_fenced(&tracking, &late, fence).await;
     assert!(results.contains("empty name"), "{results}");
@@ -46,7 +45,7 @@ async fn accepts_only_records_written_before_attempt_ended(db: TestDatabase) {
         "a rejected record should advance the watermark"
     );
     assert!(results.contains("had lost its node"), "{results}");
-    // Nothing in it says when it was written, but what stands before it was late.
+    // This record has no timestamp, but it follows a late one.
     let (_, results) = append_fenced(&tracking, &tag(4, "after"), fence).await;
     assert!(results.contains("had lost its node"), "{results}");
     assert_eq!(steps(&tracking, "loss").await, [0, 1, 2, 3]);

@@ -1,4 +1,4 @@
-//! What a journal means: each record once, in order, and a bad one never blocks the good.
+//! Journal semantics: records apply exactly once and in order, and an invalid record never blocks valid ones.
 
 use crate::backends::{TestDatabase, on_each_database};
 use crate::{ana, append, newest, points_line, search_ids, steps};
@@ -140,14 +140,14 @@ async fn lost_records_are_reported_and_leave_no_gap(db: TestDatabase) {
     let (watermark, results) = append(&tracking, "w-1", &lines).await.unwrap();
     assert_eq!(watermark, 10);
     assert_eq!(results, [r#"{"error":"the disk","sequence":2}"#]);
-    // A sender that knew less of the store than it holds loses nothing of that.
+    // A `lost` range that overlaps stored records does not remove them.
     let lines = lost(5, 11) + &points_line(12, "a", 2, 1);
     let (watermark, results) = append(&tracking, "w-1", &lines).await.unwrap();
     assert_eq!(watermark, 12);
     assert_eq!(results, [r#"{"error":"the disk","sequence":11}"#]);
     assert_eq!(append(&tracking, "w-1", &lost(1, 3)).await.unwrap().0, 12);
     assert_eq!(steps(&tracking, "a").await, [0, 1, 2]);
-    // No other kind stands for more than itself, and none for more than there can be.
+    // `through` is ignored on other record kinds, and when it is out of range.
     let other = "{\"s\":13,\"through\":99,\"k\":\"tags\",\"tags\":{}}\n";
     assert_eq!(append(&tracking, "w-1", other).await.unwrap().0, 13);
     let out_of_range = lost(14, u64::MAX);
@@ -165,7 +165,7 @@ async fn gap_rejects_entire_call_and_reports_watermark(db: TestDatabase) {
         append(&tracking, "w-1", &points_line(2, "a", 0, 1)).await,
         Err(gap(2, 0))
     );
-    // A run that was only ever refused does not exist.
+    // A rejected call does not create the run.
     assert_eq!(tracking.run("run-1").await.unwrap(), None);
     append(&tracking, "w-1", &points_line(1, "a", 0, 1))
         .await
@@ -269,10 +269,10 @@ async fn versions_increment_per_model_and_are_stable_on_resend(db: TestDatabase)
     assert_eq!(tracking.model("c").await.unwrap(), None);
 }
 
-/// A coordinator may die between numbering a version and storing it, and another run be stored before it is sent again.
+/// A coordinator may crash between allocating and storing a version, so a higher one can be stored first.
 async fn allocated_versions_can_be_stored_out_of_order(db: TestDatabase) {
     let tracking = db.open().await;
-    // Only a number that is taken is replaced.
+    // A version is only renumbered if its number is already in use.
     for (sequence, (given, stored)) in (1..).zip([(2, 2), (1, 1), (4, 4), (3, 3), (3, 5)]) {
         let allocator: VersionAllocator =
             Arc::new(move |_| Box::pin(async move { Ok(Some(given)) }));
@@ -433,7 +433,7 @@ async fn model_name_belongs_to_first_registering_tenant(db: TestDatabase) {
             .append_journal(run, &ana(tenant), "w-1", line)
             .await
             .unwrap();
-        // A refusal is an answer: what is behind the record is not held up.
+        // A rejected record still advances the watermark, so it does not block later ones.
         assert_eq!(appended.watermark, 1);
         results.push(appended.results.concat());
     }

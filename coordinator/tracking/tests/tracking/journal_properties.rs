@@ -1,4 +1,4 @@
-//! However a journal is cut into calls, sent again or sent out of turn: the same points, once, in order.
+//! Property tests: points are stored once and in order, however a journal is split, resent or reordered.
 
 use crate::backends::TestDatabase;
 use crate::{ana, points_line};
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use coordinator_tracking::TrackingError;
 use proptest::prelude::*;
 
-/// One call of a careless sender: lines from `first` (which may lie behind or past the watermark).
+/// An append call whose first line is `offset` records away from the next expected one.
 #[derive(Debug, Clone)]
 struct Call {
     offset: i64,
@@ -55,7 +55,7 @@ async fn stored_once_and_in_order(
         return Ok(());
     };
     let mut tracking = db.open().await;
-    // Record n has sizes[n % 12] points, numbered on from those before it.
+    // Record n has sizes[n % 12] points, numbered consecutively across records.
     let size = |sequence: u64| sizes[(sequence % 12) as usize];
     let first_point = |sequence: u64| (1..sequence).map(size).sum::<u64>();
     let line = |sequence: u64| points_line(sequence, "a", first_point(sequence), size(sequence));

@@ -1,4 +1,4 @@
-//! The tracking crate from outside: journals, books, blobs, and what a kill leaves behind.
+//! Integration tests of the tracking store: journals, accounting, blobs and crash recovery.
 
 mod accounting;
 mod backends;
@@ -18,7 +18,7 @@ use coordinator_tracking::{Author, Tracking, TrackingError};
 use platform_spec::tracking::Point;
 use std::fmt::Write;
 
-/// One `points` record of one metric, its points numbered on from `first`.
+/// Builds a `points` record for one metric, with consecutive steps starting at `first`.
 fn points_line(sequence: u64, key: &str, first: u64, count: u64) -> String {
     let mut line = format!(r#"{{"s":{sequence},"k":"points","keys":["{key}"],"points":["#);
     for at in first..first + count {
@@ -75,7 +75,7 @@ fn point_at(at: u64) -> Point {
     }
 }
 
-/// Ids of the runs that a search finds, whoever may see them.
+/// Returns the ids of the matching runs, ignoring visibility.
 async fn search_ids(tracking: &Tracking, search: &RunSearch) -> Result<Vec<String>, TrackingError> {
     let page = tracking.search(search, |runs| vec![true; runs.len()]);
     let runs = page.await?.runs.into_iter();

@@ -87,7 +87,7 @@ async fn filters_and_sorts_runs_by_recorded_fields(db: TestDatabase) {
             vec![1],
         ),
         ("metrics.none > 0", "", vec![]),
-        // What is no number differs from every number.
+        // NaN is unequal to every number.
         ("metrics.`val loss` != 0.5", "", vec![4, 3, 2]),
         ("metrics.`val loss` = -0.25", "", vec![2]),
         ("params.lr = '0.1'", "", vec![3, 1]),
@@ -233,7 +233,7 @@ async fn finds_both_rare_and_common_values(db: TestDatabase) {
         ),
         ("tags.best = 'yes' and tags.age = 'old'", "", vec![1000]),
         ("params.warm = 'True'", "", vec![6, 5]),
-        // Rare among the newest runs alone.
+        // A common value that looks rare in the sample of the newest rows.
         ("tags.age = 'old'", "", (1491..=1500).rev().collect()),
     ] {
         let runs = search_ids(&tracking, &search(filter, order)).await.unwrap();

@@ -1,4 +1,4 @@
-//! A million points: stored in few rows, read in bounded memory, thinned without losing a spike.
+//! Large series are stored compactly, read in bounded memory, and downsampled without losing spikes.
 
 use crate::backends::{TestDatabase, on_each_database};
 use crate::{append, points_line};
@@ -28,7 +28,7 @@ async fn downsamples_million_points_in_bounded_memory(db: TestDatabase) {
     for at in 0..records {
         let mut line = points_line(at + 1, "loss", at * points_per_record, points_per_record);
         if at == 13 {
-            // One spike among a million.
+            // Insert a single spike.
             line = line.replacen("520000.5]", "9e9]", 1);
         }
         append(&tracking, "w-1", &line).await.unwrap();
@@ -40,7 +40,7 @@ async fn downsamples_million_points_in_bounded_memory(db: TestDatabase) {
         .unwrap()
         .unwrap();
     let grown = peak_kib() - before;
-    // All of them would be 24 MB.
+    // Loading all points would take 24 MB.
     assert!(grown < 8 << 10, "reading grew the process by {grown} KiB");
     assert_eq!(series.count, records * points_per_record);
     assert!(series.points.len() <= 1_000 && series.points.len() > 500);

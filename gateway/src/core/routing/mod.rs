@@ -1,4 +1,4 @@
-//! Where each request goes: the newest table, and what is under way by it and by older ones.
+//! Routes requests by the latest routing table, and tracks in-flight requests across table updates.
 
 use super::health::{Outcome, PeerHealth, ReplicaHealth, pick};
 use super::probes::ProbeSchedule;
@@ -8,18 +8,17 @@ use platform_proto::http::{ModelRoute, ReplicaRoute, RouteTable, VersionRoute};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Copies that one replica has at once.
 const MAX_SHADOW_REQUESTS_PER_REPLICA: usize = 8;
-/// Names that an error lists at most.
+/// Maximum number of models or versions listed in an error.
 const MAX_LISTED: usize = 20;
 
-/// Models, versions and replicas. `R` is the way to a replica, as whoever sends requests keeps it.
+/// Routing state of all models, versions and replicas. `R` is the caller's handle to a replica.
 ///
-/// What a newer table no longer names takes no further requests, and is forgotten when its last has ended.
+/// Entries missing from a newer table get no new requests, and are removed once their last request ends.
 #[derive(Debug)]
 pub struct Routing<R> {
     models: BTreeMap<Arc<str>, Model<R>>,
-    /// By the order in which they came: the newest, and older ones by which requests are still under way.
+    /// The latest table and older ones that still have in-flight requests, in arrival order.
     tables: BTreeMap<u64, Table>,
     replica_counter: u64,
 }
@@ -38,16 +37,16 @@ struct Model<R> {
 
 #[derive(Debug)]
 struct Version<R> {
-    /// As the newest table tells of it; the replicas stand below.
+    /// The version's entry in the latest table, without its replicas.
     route: VersionRoute,
     is_served: bool,
     credit: i64,
     replicas: Vec<Replica<R>>,
-    /// Hundredths of a copy that it is owed of requests for production.
+    /// Accumulated shadow percentage. A request is mirrored each time it reaches 100.
     shadow_credit: u32,
-    /// Requests that wait for its first replica.
+    /// Number of requests waiting for the first replica.
     waiting: u64,
-    /// Replica that is looked at first, so that equals take turns.
+    /// Index of the replica considered first. Rotates to break ties.
     cursor: usize,
     probes: ProbeSchedule,
     counters: TrafficCounters,
@@ -62,41 +61,41 @@ struct Replica<R> {
     health: ReplicaHealth,
 }
 
-/// A replica that takes a request.
+/// The replica selected for a request.
 #[derive(Debug)]
 pub struct Selection<R> {
-    /// How to reach it.
+    /// Handle to the replica.
     pub upstream: R,
-    /// To be given back by [`Routing::end`].
+    /// Ticket to pass to [`Routing::end`].
     pub ticket: Ticket,
 }
 
-/// A request under way.
+/// Identifies an in-flight request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ticket {
-    /// Model.
+    /// Model name.
     pub model: Arc<str>,
-    /// Version.
+    /// Model version.
     pub version: u64,
-    /// When it was sent.
+    /// Start time of the request, in microseconds.
     pub started_us: u64,
-    /// The gateway itself asks.
+    /// Whether the request is a probe sent by the gateway.
     pub is_probe: bool,
     replica: u64,
     table: u64,
 }
 
-/// What one request has tried in vain.
+/// The replicas that have already failed one request.
 #[derive(Debug, Default)]
 pub struct RetryState {
     replicas: Vec<u64>,
-    /// Those of `replicas` that may be tried again.
+    /// The subset of `replicas` that may be retried later.
     postponed: Vec<u64>,
     last: Option<(Ticket, u16)>,
 }
 
 impl RetryState {
-    /// This replica failed it, and `status` is what the caller would be told if there were no other.
+    /// Records a failed attempt. `status` is the status for the client if no other replica is left.
     pub fn record_failure(&mut self, ticket: Ticket, status: u16) {
         self.replicas.push(ticket.replica);
         let started_us = self
@@ -112,12 +111,12 @@ impl RetryState {
         ));
     }
 
-    /// How many replicas have failed it.
+    /// Returns the number of failed attempts.
     pub fn count(&self) -> usize {
         self.replicas.len() - self.postponed.len()
     }
 
-    /// Skips this replica until [`Self::resume`]. It counts neither as a try nor as an error of its version.
+    /// Skips a replica until [`Self::resume`], without counting an attempt or an error for its version.
     pub fn postpone(&mut self, ticket: &Ticket) {
         self.replicas.push(ticket.replica);
         self.postponed.push(ticket.replica);
@@ -131,17 +130,16 @@ impl RetryState {
     }
 }
 
-/// Why a request goes nowhere.
+/// The reason that a request cannot be routed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RouteError {
-    /// No table has come yet.
+    /// No routing table has been received yet.
     NoTable,
-    /// No such model; these are served.
+    /// The model is not served. Contains the served models.
     NoModel(Vec<String>),
-    /// No such version of it; these are served.
+    /// The version is not served. Contains the served versions.
     NoVersion(Vec<u64>),
-    /// It is served, and no replica is ready, or none of a version that follows production. These versions
-    /// can be asked for by name.
+    /// The requested or production versions have no ready replica. Contains the served versions.
     NotReady(Vec<u64>),
     /// Every replica has failed this request.
     AllTried,
@@ -150,12 +148,11 @@ pub enum RouteError {
 /// How a request ended.
 #[derive(Debug, Clone, Copy)]
 pub struct Completion {
-    /// What the replica made of it; `None`: nobody waited for that.
+    /// Outcome for health tracking, or `None` if the request was cancelled.
     pub outcome: Option<Outcome>,
-    /// Status that it is counted under; `None`: another replica is asked in its stead, or there was nothing
-    /// to ask.
+    /// Status to record, or `None` if the request is retried elsewhere or should not be counted.
     pub status: Option<u16>,
-    /// From the request to the head of its answer.
+    /// Time until the response headers arrived, in microseconds.
     pub latency_us: u64,
 }
 
@@ -170,8 +167,7 @@ impl<R> Default for Routing<R> {
 }
 
 impl<R: Clone> Routing<R> {
-    /// Follows a new table from now on. `reach` makes the way to an endpoint; a replica without one is left
-    /// out.
+    /// Applies a new table. `resolve` creates the handle for a new replica, or returns `None` to skip it.
     pub fn update(
         &mut self,
         table: RouteTable,
@@ -205,7 +201,7 @@ impl<R: Clone> Routing<R> {
         self.prune();
     }
 
-    /// Forgets what is neither served nor has anything under way or untold.
+    /// Removes entries that are no longer served and have no in-flight requests or unreported counts.
     fn prune(&mut self) {
         let newest = self.tables.last_key_value().map(|(number, _)| *number);
         self.tables
@@ -221,13 +217,8 @@ impl<R: Clone> Routing<R> {
         });
     }
 
-    /// Chooses who answers a request: by weight the version, where it names none, and of its replicas the
-    /// least busy that has not failed it yet. One that all of its version have failed goes to another version
-    /// of those that take turns, and is an error of the first.
-    ///
-    /// # Errors
-    ///
-    /// Nobody can answer it now.
+    /// Selects a version by weight, unless the request pins one, and then its least loaded untried replica. If all of
+    /// them have failed, counts an error for that version and moves an unpinned request to another weighted version.
     pub fn choose(
         &mut self,
         target: &RequestTarget<'_>,
@@ -258,7 +249,7 @@ impl<R: Clone> Routing<R> {
             .collect()
     }
 
-    /// A request has ended.
+    /// Records the end of a request.
     pub fn end(&mut self, ticket: &Ticket, completion: Completion, now_us: u64) {
         if let Some(table) = self.tables.get_mut(&ticket.table) {
             table.in_flight = table.in_flight.saturating_sub(1);
@@ -296,8 +287,8 @@ impl<R: Clone> Routing<R> {
         }
     }
 
-    /// A request waits for the first replica of the version that it names, and is told of like one under way: a
-    /// version that sleeps is woken by it. Answers whether it sleeps.
+    /// Registers a request that waits for the first replica of its pinned version. It is reported as in flight, which
+    /// wakes a version that is scaled to zero. Returns whether the version is scaled to zero.
     pub fn begin_wait(&mut self, target: &RequestTarget<'_>) -> bool {
         self.pinned_version(target).is_some_and(|version| {
             version.waiting += 1;
@@ -305,7 +296,7 @@ impl<R: Clone> Routing<R> {
         })
     }
 
-    /// It waits no longer.
+    /// Unregisters a waiting request.
     pub fn end_wait(&mut self, target: &RequestTarget<'_>) {
         if let Some(version) = self.pinned_version(target) {
             version.waiting = version.waiting.saturating_sub(1);
@@ -318,7 +309,7 @@ impl<R: Clone> Routing<R> {
         versions.find(|version| Some(version.route.version) == target.version)
     }
 
-    /// The replica that has a request, by its name, unless its model keeps something between requests.
+    /// Returns the id of the ticket's replica, unless its model is stateful.
     pub fn stateless_replica(&mut self, ticket: &Ticket) -> Option<String> {
         let version = self.version(ticket)?;
         let mut replicas = version.replicas.iter();
@@ -334,7 +325,7 @@ impl<R: Clone> Routing<R> {
         versions.find(|version| version.route.version == ticket.version)
     }
 
-    /// Whether any version is to see copies of what production is asked.
+    /// Returns whether any version receives shadow traffic.
     pub fn has_shadows(&self) -> bool {
         let versions = self.models.values().flat_map(|model| &model.versions);
         versions
@@ -342,8 +333,7 @@ impl<R: Clone> Routing<R> {
             .any(|version| version.route.shadow_percent > 0)
     }
 
-    /// Who is to see a copy of a request for production, if anybody. A version that has enough to do with earlier
-    /// copies misses one: nobody waits for it, and nobody else may.
+    /// Selects a replica to mirror a production request to, if any. Skips a shadow version that is saturated.
     pub fn shadow(&mut self, target: &RequestTarget<'_>, now_us: u64) -> Option<Selection<R>> {
         let (table, newest) = self.tables.iter_mut().next_back()?;
         let model = self.models.get_mut(target.model)?;
@@ -366,7 +356,7 @@ impl<R: Clone> Routing<R> {
         Some(version.begin(replica, *table, now_us, false))
     }
 
-    /// Whether any version is on trial.
+    /// Returns whether any version is a canary.
     pub fn has_canaries(&self) -> bool {
         let served = self.models.values().filter(|model| model.is_served);
         served
@@ -374,8 +364,7 @@ impl<R: Clone> Routing<R> {
             .any(Version::is_canary)
     }
 
-    /// Whom the gateway is to ask itself now: versions on trial, and those beside them, that see too few
-    /// requests to be judged by.
+    /// Starts the probes that are due for canaries and their baselines with too little traffic to be evaluated.
     pub fn start_probes(&mut self, now_us: u64) -> Vec<Selection<R>> {
         let mut probes = Vec::new();
         let Some((table, newest)) = self.tables.iter_mut().next_back() else {
@@ -400,12 +389,12 @@ impl<R: Clone> Routing<R> {
         probes
     }
 
-    /// The newest table such that no request is under way by an older one; `None` before the first.
+    /// Returns the index of the oldest table still in use, or `None` before the first table.
     pub fn oldest_active_table(&self) -> Option<u64> {
         self.tables.first_key_value().map(|(_, table)| table.index)
     }
 
-    /// Takes what was counted since it was last taken.
+    /// Returns and resets the traffic counters.
     pub fn take_counts(&mut self) -> Vec<TrafficCounters> {
         let mut taken = Vec::new();
         for version in self
@@ -417,7 +406,7 @@ impl<R: Clone> Routing<R> {
                 .replicas
                 .iter()
                 .map(|replica| u64::from(replica.health.in_flight));
-            // What had something under way is told of once more when it has not.
+            // Report a version once more after its in-flight count drops to zero.
             let was_empty = version.counters.is_empty();
             version.counters.in_flight = in_flight.sum::<u64>() + version.waiting;
             if !was_empty || !version.counters.is_empty() {
@@ -434,7 +423,7 @@ impl<R: Clone> Routing<R> {
         taken
     }
 
-    /// The ways to every replica.
+    /// Returns the handles of all replicas.
     pub fn upstreams(&self) -> Vec<R> {
         let versions = self.models.values().flat_map(|model| &model.versions);
         let replicas = versions.flat_map(|version| &version.replicas);
@@ -474,7 +463,7 @@ impl<R: Clone> Model<R> {
             version.route.canary = false;
         }
         self.versions.sort_by_key(|version| version.route.version);
-        // Turns go on over tables that change something else, or a small share would always begin anew.
+        // Keep the round-robin credits unless weights change, or frequent updates would starve a small weight.
         if !same_weights {
             self.versions
                 .iter_mut()
@@ -482,7 +471,7 @@ impl<R: Clone> Model<R> {
         }
     }
 
-    /// Which version answers.
+    /// Returns the index of the version that should handle the request.
     fn choose(
         &mut self,
         pinned: Option<u64>,
@@ -511,7 +500,7 @@ impl<R: Clone> Model<R> {
                 _ => {}
             }
         }
-        // What has failed here is an error of this version, whoever answers instead.
+        // Count the failure against this version, even if another one serves the request.
         if let Some((ticket, status)) = tried.last.take() {
             let mut versions = self.versions.iter_mut();
             if let Some(version) = versions.find(|version| version.route.version == ticket.version)
@@ -584,7 +573,7 @@ impl<R: Clone> Version<R> {
         }
         let served = self.replicas.iter().filter(|replica| replica.is_served);
         let peers = PeerHealth::summarize(served.map(|replica| &replica.health));
-        // Those that answered may be the ones that have left.
+        // If healthy replicas were removed, more than half of the rest may now be ejected.
         if peers.ejected * 2 > peers.count {
             self.replicas
                 .iter_mut()

@@ -1,4 +1,4 @@
-//! Tables follow each other while requests are under way, and none is lost, sent astray or counted twice.
+//! Routing across table updates: no in-flight request is lost, misrouted or counted twice.
 
 use super::*;
 use proptest::prelude::*;

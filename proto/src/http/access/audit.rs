@@ -19,12 +19,11 @@ pub struct AuditPage {
 /// The newest audit entry according to the replicated state. It shows whether the database lacks entries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditHead {
-    /// Number of the entry. 0: there are no entries.
+    /// Sequence number of the entry, or 0 if the log is empty.
     pub sequence: u64,
     /// Hash of the entry.
     pub hash: String,
-    /// Whether each coordinator has a database of its own, which holds only the entries of the time when it was the
-    /// leader.
+    /// Whether each coordinator has its own database, holding only the entries written while it was the leader.
     #[serde(default)]
     pub in_parts: bool,
 }

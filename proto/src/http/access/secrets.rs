@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A value for a secret. No request returns it.
+/// A new value for a secret. The API never returns it.
 #[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SecretRequest {
@@ -18,9 +18,9 @@ pub struct SecretView {
     pub name: String,
     /// Tenant whose runs may read it.
     pub tenant: String,
-    /// When its value was set.
+    /// Time at which the value was set.
     pub set_us: u64,
-    /// Who set it, for example `user:ana@nlp`.
+    /// Actor that set the value, for example `user:ana@nlp`.
     pub set_by: String,
 }
 

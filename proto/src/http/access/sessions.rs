@@ -1,30 +1,30 @@
-//! Sessions of the console in a browser.
+//! Browser sessions for the console.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Cookie of a session. Browsers send it to the platform alone, and pages cannot read it.
+/// Name of the session cookie, which is `HttpOnly` and `SameSite=Strict`.
 pub const SESSION_COOKIE: &str = "platform-session";
-/// Header of every request by which the console changes something. Pages of others cannot send it.
+/// CSRF protection header, required on the console's mutating requests. Other origins cannot send it.
 pub const CONSOLE_HEADER: &str = "x-platform-console";
 
-/// Begins a session, by a token or by the code of a link.
+/// Starts a session with a token or a one-time code.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SessionRequest {
     /// Access token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
-    /// Code from a link that `platform open` has printed. It can be used once.
+    /// One-time code from a link printed by `platform open`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
 }
 
-/// A code that begins a session in a browser without its user typing a token.
+/// A one-time code that starts a browser session without entering a token.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct SessionCode {
-    /// The code. The console reads it from its address: `/#code=CODE`.
+    /// The code. The console reads it from the URL fragment: `/#code=CODE`.
     pub code: String,
-    /// For how long it can be used.
+    /// Lifetime of the code.
     pub ttl_ms: u64,
 }

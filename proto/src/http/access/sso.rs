@@ -1,25 +1,25 @@
-//! Sign-on through an OpenID Connect provider: settings, logins and accounts.
+//! Single sign-on (SSO) with OpenID Connect: settings, logins and accounts.
 
 use crate::http::TokenCreated;
 use platform_spec::SignOnPolicy;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Path to which the provider sends browsers back.
+/// Path of the OIDC redirect URI.
 pub const SSO_CALLBACK_PATH: &str = "/v1/sign-on/callback";
-/// Prefix of the tokens that `platform login` gets by signing on. `platform logout` revokes them.
+/// Prefix of the tokens that `platform login` obtains through SSO. `platform logout` revokes them.
 pub const SSO_CLI_TOKEN_PREFIX: &str = "plt_cli_";
 
-/// New settings of sign-on.
+/// New SSO settings.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SignOnChange {
-    /// Version of the policy that was read. If it has changed since, the request is refused as a conflict.
+    /// Expected policy version. The request fails with a conflict if the policy has changed.
     pub version: u64,
-    /// The settings. Absent: turn sign-on off.
+    /// SSO settings. Omit to disable SSO.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sign_on: Option<SignOnPolicy>,
-    /// Client secret. Empty: the client has none. Absent: as before, which needs the same issuer and client id.
+    /// Client secret, or empty for none. Omit to keep the current one, which requires the same issuer and client id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_secret: Option<String>,
     /// Check the request and report its effect, but change nothing.
@@ -27,22 +27,22 @@ pub struct SignOnChange {
     pub dry_run: bool,
 }
 
-/// Settings of sign-on after a change.
+/// SSO settings after a change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct SignOnChanged {
-    /// The settings. Absent: sign-on is off.
+    /// SSO settings. Absent if SSO is disabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sign_on: Option<SignOnPolicy>,
-    /// Accounts whose tenant, role or access the change affects, as they are after it.
+    /// New state of the accounts whose tenant, role or access changes.
     pub affected: Vec<AccountView>,
 }
 
-/// A person who has signed on.
+/// A user who has logged in through SSO.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountView {
     /// User name.
     pub user: String,
-    /// The provider's permanent id of the person.
+    /// The provider's stable id for the user.
     pub subject: String,
     /// E-mail address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -50,45 +50,45 @@ pub struct AccountView {
     /// Full name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Groups at the last confirmation.
+    /// Groups last reported by the provider.
     pub groups: Vec<String>,
     /// Current tenant, or the last one.
     pub tenant: String,
     /// Current role, or the last one.
     pub role: String,
-    /// Whether the person has access.
+    /// Whether the user has access.
     pub active: bool,
-    /// Whether the platform has a refresh token with which it can ask the provider about the person.
+    /// Whether the platform has a refresh token to revalidate the user with the provider.
     pub renewable: bool,
-    /// First sign-on.
+    /// Time of the first login.
     pub first_us: u64,
-    /// Latest sign-on.
+    /// Time of the latest login.
     pub last_us: u64,
-    /// When the provider last confirmed the person.
+    /// Time at which the provider last confirmed the user.
     pub confirmed_us: u64,
 }
 
-/// Everybody who has signed on.
+/// All SSO accounts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountList {
     /// Accounts by user name.
     pub accounts: Vec<AccountView>,
 }
 
-/// Assigns a user name to a person of the provider.
+/// Links an SSO identity to a user name.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AccountLink {
-    /// The user name. If it is in use, the person becomes that user.
+    /// User name. If it already exists, the identity is linked to that user.
     pub user: String,
-    /// The provider's permanent id of the person.
+    /// The provider's stable id for the user.
     pub subject: String,
     /// Check the request, but change nothing.
     #[serde(default)]
     pub dry_run: bool,
 }
 
-/// Ends the access of a person who has signed on.
+/// Revokes the access of an SSO account.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AccountRevocation {
@@ -99,59 +99,59 @@ pub struct AccountRevocation {
     pub dry_run: bool,
 }
 
-/// Whether people can sign on.
+/// Whether SSO is available.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct SignOnOffer {
-    /// The address that signs a browser in to the console. Absent: the platform has no provider.
+    /// URL that starts a console login. Absent if SSO is not configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_url: Option<String>,
 }
 
-/// Begins the login of a program.
+/// Starts a login for a client such as the CLI.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LoginRequest {
-    /// Port on 127.0.0.1 at which the program waits for the browser. Absent: log in by device code.
+    /// Port on 127.0.0.1 where the client listens for the browser redirect. Omit to log in by device code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
 }
 
-/// A login that waits for the person.
+/// A login that is waiting for the user.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct LoginBegun {
-    /// The provider's page that the person opens.
+    /// Provider URL for the user to open.
     pub url: String,
-    /// Secret that completes this login. Never show it, and never put it into an address.
+    /// Secret that completes this login. Never display it or put it in a URL.
     pub ticket: String,
-    /// The `state` with which the browser comes to the port.
+    /// Expected `state` parameter of the browser redirect.
     pub state: String,
-    /// With a device code: the code that the person types or compares.
+    /// Code that the user enters or confirms. Device code logins only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_code: Option<String>,
-    /// With a device code: how long to wait between two requests for the token.
+    /// Interval at which to poll for the token. Device code logins only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval_ms: Option<u64>,
-    /// How long the login can be completed.
+    /// Time until the login expires.
     pub ttl_ms: u64,
 }
 
-/// Asks for the token of a login.
+/// Requests the token for a login.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LoginCompletion {
     /// The ticket of the login.
     pub ticket: String,
-    /// The query with which the browser came to the port. Absent with a device code.
+    /// Query string of the browser redirect. Omit for device code logins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub query: Option<String>,
 }
 
-/// The token of a login, once there is one.
+/// Status of a login.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct LoginProgress {
-    /// The token. Absent: the person has not answered yet.
+    /// The token. Absent until the user completes the login.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created: Option<TokenCreated>,
-    /// Whether to wait 5 seconds longer between requests from now on.
+    /// Whether the client must increase its polling interval by 5 seconds.
     pub slow_down: bool,
 }

@@ -9,25 +9,25 @@ use serde::{Deserialize, Serialize};
 pub struct TenantRequest {
     /// Name: lower-case letters, digits, `-`, `_` and `.`.
     pub name: String,
-    /// Tenant above it. Absent: none.
+    /// Parent tenant, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
-    /// Weight from 1 to 1000: its part of the idle GPUs, relative to the other tenants with the same parent. Absent: 1.
+    /// Fair-share weight for idle GPUs, relative to sibling tenants, from 1 to 1000. Defaults to 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weight: Option<u32>,
 }
 
-/// Changes to a tenant. Fields that are absent stay as they are.
+/// Changes to a tenant. Omitted fields are unchanged.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TenantChange {
-    /// New tenant above it.
+    /// New parent tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
-    /// Whether to remove the tenant above it. Give either `parent` or `top`.
+    /// Make this a top-level tenant. Mutually exclusive with `parent`.
     #[serde(default)]
     pub top: bool,
-    /// Weight from 1 to 1000: its part of the idle GPUs, relative to the other tenants with the same parent.
+    /// Fair-share weight for idle GPUs, relative to sibling tenants, from 1 to 1000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weight: Option<u32>,
     /// Return what would happen, without changing anything.
@@ -40,19 +40,19 @@ pub struct TenantChange {
 pub struct TenantView {
     /// Name of the tenant.
     pub name: String,
-    /// When it was created.
+    /// Creation time.
     pub created_us: u64,
-    /// Tenant above it. Absent: none.
+    /// Parent tenant, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
-    /// Its part of the idle GPUs, relative to the other tenants with the same parent.
+    /// Fair-share weight for idle GPUs, relative to sibling tenants.
     #[serde(default = "default_weight")]
     pub weight: u32,
-    /// Number of its runs that have not ended.
+    /// Number of unfinished runs.
     pub live_runs: u64,
-    /// Its quotas.
+    /// The tenant's quotas.
     pub quotas: Vec<QuotaView>,
-    /// Restrictions of containers that do not apply to its runs.
+    /// Container restrictions from which the tenant is exempt.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub exceptions: Vec<ExceptionView>,
 }
@@ -61,20 +61,20 @@ fn default_weight() -> u32 {
     1
 }
 
-/// A restriction of containers that does not apply to the runs of a tenant.
+/// A tenant's exemption from a container restriction.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ExceptionView {
     /// `writable-root`, `host-network`, `many-processes` or `infiniband`.
     pub exception: String,
-    /// Reason that was given.
+    /// Reason for the exception.
     pub reason: String,
-    /// Who allowed it, for example `user:ana@nlp`.
+    /// Actor that granted the exception, for example `user:ana@nlp`.
     pub by: String,
-    /// When it was allowed.
+    /// Time at which the exception was granted.
     pub since_us: u64,
 }
 
-/// Lifts a restriction of containers for the runs of a tenant.
+/// Exempts a tenant's runs from a container restriction.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ExceptionRequest {
@@ -97,16 +97,16 @@ pub struct QuotaRequest {
     pub tenant: String,
     /// Name of the pool.
     pub pool: String,
-    /// GPU model to which the quota applies. Absent: all models together.
+    /// GPU model to which the quota applies. Omit for a quota across all models.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<String>,
-    /// Guaranteed GPUs, in thousandths. Absent: the quota is removed.
+    /// Guaranteed GPUs, in thousandths. Omit to remove the quota.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gpu_milli: Option<u64>,
-    /// Most GPUs that the tenant may use with borrowed ones, in thousandths. Absent: no limit.
+    /// Maximum GPUs including borrowed ones, in thousandths. Unlimited by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit_milli: Option<u64>,
-    /// Most GPUs of its idle quota that others may borrow, in thousandths. Absent: all of it.
+    /// Maximum idle quota that other tenants may borrow, in thousandths of a GPU. Unlimited by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lend_milli: Option<u64>,
     /// Return what would happen, without changing anything.
@@ -121,35 +121,35 @@ pub struct QuotaView {
     pub tenant: String,
     /// Name of the pool.
     pub pool: String,
-    /// GPU model to which the quota applies. Absent: all models together.
+    /// GPU model to which the quota applies. Absent for a quota across all models.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<String>,
-    /// Guaranteed GPUs, in thousandths. Absent: the tenant has no quota here.
+    /// Guaranteed GPUs, in thousandths. Absent if the tenant has no such quota.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gpu_milli: Option<u64>,
-    /// Most GPUs that the tenant may use with borrowed ones, in thousandths. Absent: no limit.
+    /// Maximum GPUs including borrowed ones, in thousandths. Absent if unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit_milli: Option<u64>,
-    /// Most GPUs of its idle quota that others may borrow, in thousandths. Absent: all of it.
+    /// Maximum idle quota that other tenants may borrow, in thousandths of a GPU. Absent if unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lend_milli: Option<u64>,
-    /// GPUs in use by the tenant and the tenants below it, in thousandths.
+    /// GPUs in use by the tenant and its descendants, in thousandths.
     pub used_milli: u64,
-    /// Average use in the recent past, in thousandths of GPUs. The longer ago, the less it counts.
+    /// Time-decayed average of recent usage, in thousandths of a GPU.
     #[serde(default)]
     pub recent_milli: u64,
     /// GPUs in use above the guaranteed number, in thousandths.
     pub borrowed_milli: u64,
     /// Guaranteed GPUs that other tenants use, in thousandths.
     pub lent_milli: u64,
-    /// GPUs for which its own runs wait, in thousandths.
+    /// GPUs requested by the tenant's own queued runs, in thousandths.
     pub waiting_milli: u64,
-    /// With `dry_run`: runs that would be stopped and queued again.
+    /// With `dry_run`: runs that would be preempted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub preempts: Vec<PreemptedView>,
 }
 
-/// A run that is stopped for another one.
+/// A preempted run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(remote = "PreemptedView")]
 pub struct PreemptedView {
@@ -161,7 +161,7 @@ pub struct PreemptedView {
     pub tenant: String,
     /// Id of the run that gets the devices.
     pub claimant: String,
-    /// Tenant of that run.
+    /// Tenant of the preempting run.
     pub claimant_tenant: String,
 }
 platform_spec::serialize_both_names!(PreemptedView: claimant as "preemptor", claimant_tenant as "preemptor_tenant");

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The user of a token, and the platform that answers.
+/// The authenticated user and server information.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Whoami {
     /// User name.
@@ -16,7 +16,7 @@ pub struct Whoami {
     pub token: String,
     /// Version of the coordinator.
     pub server_version: String,
-    /// Whether some node has simulated GPUs.
+    /// Whether any node has simulated GPUs.
     pub simulated: bool,
     /// Currency of all prices and costs, as an ISO 4217 code.
     pub currency: String,
@@ -32,7 +32,7 @@ pub struct TokenRequest {
     pub tenant: String,
     /// `viewer`, `member`, `tenant-admin`, `platform-admin`, `agent` or `gateway`.
     pub role: String,
-    /// How long the token is valid. Absent: 90 days.
+    /// Token lifetime. Defaults to 90 days.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
 }
@@ -50,21 +50,21 @@ pub struct TokenCreated {
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct InvitationRequest {
-    /// Tenant that newcomers join. Absent: the tenant of the caller.
+    /// Tenant that invited users join. Defaults to the caller's tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// How long the invitation is valid, for as many newcomers as use it. Absent: 7 days.
+    /// Invitation lifetime. Defaults to 7 days. Any number of users can accept it until it expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
 }
 
-/// A newcomer's answer to an invitation.
+/// Request to accept an invitation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct InvitationAnswer {
     /// Secret of the invitation.
     pub invitation: String,
-    /// User name that the newcomer chooses. Nobody else of the tenant may have it.
+    /// Name for the new user. Must be unique in the tenant.
     pub user: String,
 }
 
@@ -73,33 +73,32 @@ pub struct InvitationAnswer {
 pub struct TokenView {
     /// Id of the token.
     pub id: String,
-    /// User to whom it belongs.
+    /// User that the token authenticates.
     pub user: String,
     /// Tenant of the user.
     pub tenant: String,
     /// Role of the user, or `invitation`.
     pub role: String,
-    /// When it was created.
+    /// Creation time.
     pub created_us: u64,
-    /// When it expires.
+    /// Expiry time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_us: Option<u64>,
-    /// Whether it was revoked.
+    /// Whether the token is revoked.
     pub revoked: bool,
-    /// Who is responsible for it: the user who created it, as `USER@TENANT`. Absent for tokens from a sign-on, which
-    /// belong to their user, and for those of the platform itself.
+    /// User who created the token, as `USER@TENANT`. Absent for SSO tokens and the platform's own tokens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
-    /// When it was last used. After a restart of the coordinator it can be up to an hour too early.
+    /// Time of last use. May be up to an hour stale after a coordinator restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_used_us: Option<u64>,
-    /// Whether it is valid only while its owner has access.
+    /// Whether the token is valid only while its owner has access.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub delegated: bool,
-    /// Whether it is invalid only because its owner has no access now.
+    /// Whether the token is invalid only because its owner currently has no access.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub suspended: bool,
-    /// Ids of the tokens and invitations that end when it is revoked. Lists leave this out.
+    /// Ids of the tokens and invitations that are revoked along with this token. Omitted in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dependents: Vec<String>,
 }
@@ -108,12 +107,12 @@ pub struct TokenView {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenRenewal {
-    /// How long the token is valid from now. Absent: 90 days.
+    /// New lifetime, starting now. Defaults to 90 days.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
 }
 
-/// What ends with a person's access, and what remains.
+/// Result of revoking a user's access.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AccessRevoked {
     /// User name.
@@ -124,13 +123,13 @@ pub struct AccessRevoked {
     pub tokens: Vec<TokenView>,
     /// Paused schedules, as `TENANT/NAME`.
     pub schedules: Vec<String>,
-    /// Tokens that stay valid: those from the person's invitations, and those created as a platform administrator.
+    /// Tokens that stay valid: those from the user's invitations, and those created as a platform administrator.
     pub remaining_tokens: Vec<TokenView>,
-    /// Other people's invitations to the tenant. The person can join again under another name with any link that they have.
+    /// Other users' invitations to the tenant. The removed user could use one to rejoin under another name.
     pub open_invitations: Vec<TokenView>,
-    /// The person's runs that have not ended. They continue, without access to the API.
+    /// The user's unfinished runs. They continue without API access.
     pub remaining_runs: Vec<String>,
-    /// Whether the person uses single sign-on, and can log in again until the provider disables them.
+    /// Whether this is an SSO user, who can log in again until disabled at the provider.
     pub single_sign_on: bool,
     /// Whether this was a dry run, which changes nothing.
     pub dry_run: bool,

@@ -1,14 +1,13 @@
-//! The cluster of coordinators: its members, and how new ones join.
+//! Coordinator cluster status, membership and joining.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The coordinators of the cluster as the leader sees them. Without a leader: as the coordinator that answers sees
-/// them.
+/// Cluster status as seen by the leader or, if there is none, by the responding coordinator.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterView {
-    /// Id of the leader. 0: there is no leader.
+    /// Id of the leader, or 0 if there is none.
     pub leader: u64,
     /// Raft term, which grows with each election.
     pub term: u64,
@@ -16,9 +15,9 @@ pub struct ClusterView {
     pub commit_index: u64,
     /// Feature level that all coordinators support. New features are available after the last coordinator is upgraded.
     pub feature_level: u32,
-    /// Coordinators, by id. Empty if the coordinator belongs to no cluster.
+    /// Coordinators, by id. Empty for a standalone coordinator.
     pub coordinators: Vec<CoordinatorView>,
-    /// SHA-256 fingerprint of the certificate authority, in hexadecimal. Clients check the cluster by it.
+    /// SHA-256 fingerprint of the cluster CA, in hexadecimal. Clients use it to verify the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authority: Option<String>,
     /// Stored files and disks. Absent without a leader, and until all coordinators have feature level 16.
@@ -50,9 +49,9 @@ pub struct StorageView {
 pub struct FileStoreView {
     /// Id of the coordinator.
     pub id: u64,
-    /// Files of which it has no copy.
+    /// Number of files missing from this coordinator.
     pub missing_files: usize,
-    /// Its disk. Absent if the file system reports no size.
+    /// Disk status. Absent if the file system reports no size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<CoordinatorDisk>,
 }
@@ -68,7 +67,7 @@ pub struct CoordinatorDisk {
     pub reserve_bytes: u64,
 }
 
-/// What a complete backup contains besides the snapshot and the database dump.
+/// Contents of a full backup, in addition to the snapshot and the database dump.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupContents {
     /// SHA-256 of every file that is stored or referenced.
@@ -81,22 +80,22 @@ pub struct BackupContents {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(remote = "CoordinatorView")]
 pub struct CoordinatorView {
-    /// Id, which is never used again.
+    /// Id of the coordinator. Ids are never reused.
     pub id: u64,
     /// Address, as `HOST:PORT`.
     pub address: String,
     /// `leader`, `voter`, `learner` (receives the log and has no vote yet), `joining` or `leaving`.
     pub state: String,
-    /// Whether it has answered recently.
+    /// Whether the coordinator has responded recently.
     pub heard: bool,
-    /// Number of log entries that it may not have yet.
+    /// Upper bound on the replication lag, in log entries.
     pub behind_entries: u64,
-    /// Feature level that its version supports.
+    /// Feature level that the coordinator supports.
     pub feature_level: u32,
 }
 platform_spec::serialize_both_names!(CoordinatorView: heard as "reachable");
 
-/// Request for a join token. It admits one coordinator or agent, once, within an hour.
+/// Request for a single-use join token for a coordinator or agent, valid for one hour.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JoinTokenRequest {
@@ -112,7 +111,7 @@ pub struct JoinTokenRequest {
 pub struct JoinTokenCreated {
     /// The token.
     pub token: String,
-    /// When it expires.
+    /// Expiry time.
     pub expires_us: u64,
     /// Addresses of the coordinators. Each of them accepts the token.
     pub addresses: Vec<String>,
@@ -129,7 +128,7 @@ pub struct JoinRequest {
     /// Address at which a new coordinator is reached, as `HOST:PORT`. Absent for an agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// Feature level that its version supports.
+    /// Feature level that the joining coordinator or agent supports.
     pub feature_level: u32,
 }
 
@@ -138,7 +137,7 @@ pub struct JoinRequest {
 pub struct JoinAnswer {
     /// Id of the credential, by which it can be revoked.
     pub credential: String,
-    /// Its certificate (PEM).
+    /// Issued certificate (PEM).
     pub certificate: String,
     /// Certificate of the cluster's certificate authority (PEM).
     pub authority: String,
@@ -149,10 +148,10 @@ pub struct JoinAnswer {
     pub coordinator: Option<NewCoordinator>,
 }
 
-/// What only a new coordinator receives.
+/// Additional credentials for a joining coordinator.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NewCoordinator {
-    /// Its id.
+    /// Assigned coordinator id.
     pub id: u64,
     /// Private key of the certificate authority (PEM): every coordinator signs certificates.
     pub authority_key: String,
@@ -186,9 +185,9 @@ pub struct RenewalAnswer {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CoordinatorAnnouncement {
-    /// Its address, as `HOST:PORT`.
+    /// Address of the coordinator, as `HOST:PORT`.
     pub address: String,
-    /// Feature level that its version supports.
+    /// Feature level that the coordinator supports.
     pub feature_level: u32,
 }
 

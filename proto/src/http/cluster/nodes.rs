@@ -17,21 +17,20 @@ pub struct NodeList {
 pub struct NodeView {
     /// Name of the node.
     pub name: String,
-    /// Pool to which it belongs.
+    /// Pool of the node.
     pub pool: String,
-    /// Rack in which it stands, if known.
+    /// Rack of the node, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
-    /// Address at which other nodes reach the private networks of distributed runs in containers. Absent: such runs use
-    /// the network of the node.
+    /// Address for the private networks of containerized distributed runs. If absent, they use the host network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gang_address: Option<String>,
-    /// `ready`, `unfit` (a fault keeps new runs away), `cordoned`, `draining` or `lost` (its agent does not answer).
+    /// `ready`, `unfit` (a fault blocks new runs), `cordoned`, `draining` or `lost` (the agent is unreachable).
     pub state: String,
-    /// Why it is not `ready`.
+    /// Reason why the node is not `ready`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Its GPUs and how they are used.
+    /// The node's GPUs and their usage.
     pub devices: Vec<DeviceView>,
     /// CPU of the node, in thousandths of a core.
     pub cpu_milli: u64,
@@ -43,24 +42,24 @@ pub struct NodeView {
     pub memory_reserved_mib: u64,
     /// Ids of the runs on this node.
     pub runs: Vec<String>,
-    /// Version of its agent.
+    /// Agent version.
     pub agent_version: String,
-    /// Versions of the NVIDIA driver and its CUDA. Absent: there is no driver, or the agent has not connected since the
+    /// NVIDIA driver and CUDA versions. Absent if there is no driver, or if the agent has not connected since the
     /// coordinator started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub driver_version: Option<String>,
-    /// How it can start runs: `process`, `docker`.
+    /// Supported runtimes: `process`, `docker`.
     pub runtimes: Vec<String>,
-    /// Milliseconds since its agent last answered. Absent: it has not connected since the coordinator started.
+    /// Milliseconds since the last heartbeat. Absent if the agent has not connected since the coordinator started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heard_ago_ms: Option<u64>,
-    /// Faults of the node and its devices, and what is done about them.
+    /// Node and device faults, with the response to each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<FaultView>,
-    /// Processes that use its GPUs and belong to no run.
+    /// GPU processes that do not belong to a run.
     #[serde(default)]
     pub off_platform: Vec<String>,
-    /// Whether its GPUs are simulated.
+    /// Whether the node's GPUs are simulated.
     pub simulated: bool,
 }
 platform_spec::serialize_both_names!(NodeView: heard_ago_ms as "heartbeat_age_ms");
@@ -68,26 +67,26 @@ platform_spec::serialize_both_names!(NodeView: heard_ago_ms as "heartbeat_age_ms
 /// A fault of a node or of one of its devices.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FaultView {
-    /// Index of the device on its node. Absent: the fault concerns the whole node, or the device is gone.
+    /// Index of the device on its node. Absent for a node-level fault or a missing device.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub device_index: Option<u32>,
-    /// Id of the device. Absent: the fault concerns the whole node.
+    /// Id of the device. Absent for a node-level fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub device: Option<String>,
     /// Name of the fault, as in `fault_responses` of the policy.
     pub name: String,
-    /// What was seen, and how to repair it.
+    /// Description of the fault and how to fix it.
     pub words: String,
     /// `notify`, `avoid`, `quarantine` or `cordon`. `released`: an operator has allowed runs on the device again.
     pub response: String,
-    /// When it was first seen.
+    /// Time at which the fault was first detected.
     pub since_us: u64,
 }
 
 /// A GPU, or a MIG instance of one.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DeviceView {
-    /// Id of the device, by which its driver knows it.
+    /// Device id, as reported by the driver.
     pub id: String,
     /// Index on its node.
     pub index: u32,
@@ -95,28 +94,28 @@ pub struct DeviceView {
     pub model: String,
     /// Memory of the device, in MiB.
     pub memory_mib: u64,
-    /// Memory that runs were granted, in MiB.
+    /// Memory allocated to runs, in MiB.
     pub memory_allocated_mib: u64,
-    /// Part of the device that runs were granted, in thousandths.
+    /// Share of the device allocated to runs, in thousandths.
     pub share_allocated_milli: u32,
-    /// Whether a fault keeps new runs away from it.
+    /// Whether a fault makes the device unschedulable.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub withheld: bool,
-    /// Whether its driver does not answer, so that its condition is not known.
+    /// Whether the device's health is unknown because the driver is not responding.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unknown: bool,
-    /// Whether it is simulated.
+    /// Whether the device is simulated.
     pub simulated: bool,
-    /// Devices of a node with the same number are connected by NVLink.
+    /// NVLink group. A node's devices in the same group are connected by NVLink.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nvlink_island: Option<u32>,
-    /// Devices of a node with the same number share a PCIe switch.
+    /// Number of the device's PCIe switch within the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pcie_switch: Option<u32>,
     /// NUMA node of the device.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub numa_node: Option<u32>,
-    /// Ids of the runs that hold a part of it.
+    /// Ids of the runs allocated to the device.
     pub runs: Vec<String>,
     /// Utilization when last measured, in percent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -133,7 +132,7 @@ pub struct NodeRequest {
     /// Reason, for the audit log and for other operators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// With `drain`: how long runs may continue before they are stopped. Absent: 10 minutes.
+    /// With `drain`: how long runs may continue before they are stopped. Defaults to 10 minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
     /// With `quarantine` and `release`: the device, by its index on the node or its id.
@@ -144,31 +143,31 @@ pub struct NodeRequest {
     pub dry_run: bool,
 }
 
-/// What a change to a node did, or would do.
+/// Result of a change to a node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeChange {
     /// The node after the change.
     pub node: NodeView,
     /// Runs that have to leave the node or the device.
     pub affected_runs: Vec<String>,
-    /// Whether nothing was changed.
+    /// Whether this was a dry run.
     pub dry_run: bool,
 }
 
-/// Settings of a pool. Fields that are absent stay as they are.
+/// Settings of a pool. Omitted fields are unchanged.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PoolRequest {
-    /// Description, for people.
+    /// Human-readable description.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
     /// Order of a tenant's waiting runs of equal priority: `fifo`, `shortest-predicted` or `least-attained`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order: Option<String>,
-    /// How long a run may wait before it goes first, whatever the order.
+    /// Wait after which a run moves to the front of the queue, regardless of `order`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub age_bound_ms: Option<u64>,
-    /// `true`: refuse if the pool does not exist. `false`: refuse if it does. Absent: create or change it.
+    /// If `true`, the pool must exist. If `false`, it must not. Omit to create or update it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub must_exist: Option<bool>,
 }
@@ -178,13 +177,12 @@ pub struct PoolRequest {
 pub struct PoolView {
     /// Name of the pool.
     pub name: String,
-    /// Description, for people.
+    /// Human-readable description.
     pub description: String,
     /// Order of a tenant's waiting runs of equal priority: `fifo`, `shortest-predicted` or `least-attained`.
     #[serde(default = "fifo")]
     pub order: String,
-    /// How long a run may wait before it goes first, whatever the order. Absent with `fifo`, where no run overtakes
-    /// another.
+    /// Wait after which a run moves to the front of the queue, regardless of `order`. Absent with `fifo`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub age_bound_ms: Option<u64>,
     /// Number of nodes.
@@ -193,11 +191,11 @@ pub struct PoolView {
     pub devices: BTreeMap<String, u64>,
     /// All GPUs of the pool, in thousandths.
     pub gpu_milli: u64,
-    /// GPUs that runs hold, in thousandths.
+    /// Allocated GPUs, in thousandths.
     pub used_milli: u64,
     /// Number of waiting runs.
     pub waiting: u64,
-    /// Whether it has simulated devices.
+    /// Whether the pool has simulated devices.
     pub simulated: bool,
 }
 

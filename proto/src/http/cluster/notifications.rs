@@ -1,9 +1,9 @@
-//! Channels of notifications, and the settings that they share.
+//! Notification channels and their shared settings.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A channel of notifications. URL and secret are stored encrypted, and never shown again.
+/// A notification channel. The URL and secret are stored encrypted and never returned.
 #[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChannelRequest {
@@ -14,16 +14,16 @@ pub struct ChannelRequest {
     /// With `webhook`: the signing secret, 24 to 64 bytes in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
-    /// Any of `run-ended`, `budget`, `approval`, `drift`, `node`, `report`, `help` and `buddy`. Empty: for a user all but
-    /// `node` and `report`, for the platform team all but `run-ended` and `buddy`.
+    /// Any of `run-ended`, `budget`, `approval`, `drift`, `node`, `report`, `help` and `buddy`. If empty, a user gets
+    /// all except `node` and `report`, and the platform team all except `run-ended` and `buddy`.
     #[serde(default)]
     pub topics: Vec<String>,
-    /// Whether to replace a channel of this name. It keeps what it has not delivered yet.
+    /// Whether to replace an existing channel with this name. Pending notifications are preserved.
     #[serde(default)]
     pub replace: bool,
 }
 
-/// A channel of notifications, and how its delivery goes.
+/// A notification channel and its delivery status.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ChannelView {
     /// Name of the channel.
@@ -34,23 +34,23 @@ pub struct ChannelView {
     pub kind: String,
     /// Host of the URL, or the e-mail address.
     pub to: String,
-    /// Topics that it subscribes to.
+    /// Subscribed topics.
     pub topics: Vec<String>,
-    /// `idle`, `sending`, `failing`, or `no-access` if its owner has no access any more and it gets nothing new.
+    /// `idle`, `sending`, `failing`, or `no-access` (the owner has lost access, so nothing new is queued).
     pub state: String,
-    /// Notifications that are not delivered yet.
+    /// Number of pending notifications.
     pub waiting: usize,
-    /// Notifications that were dropped because the queue was full. It is 0 again when the receiver has been told.
+    /// Number of notifications dropped because the queue was full. Resets once the receiver is informed.
     pub dropped: u64,
     /// Time of the last delivery, in microseconds since 1970.
     pub delivered_us: Option<u64>,
-    /// Since when deliveries fail, in microseconds since 1970.
+    /// Time at which deliveries started failing, in microseconds since 1970.
     pub failing_since_us: Option<u64>,
-    /// Why the last try has failed.
+    /// Error from the last delivery attempt.
     pub error: Option<String>,
 }
 
-/// Channels of notifications.
+/// Notification channels.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ChannelList {
     /// The channels, oldest first.
@@ -62,9 +62,9 @@ pub struct ChannelList {
 pub struct ChannelTest {
     /// Key of the message.
     pub key: String,
-    /// Why it was not delivered. Absent: the receiver has accepted it.
+    /// Delivery error. Absent on success.
     pub error: Option<String>,
-    /// What to do about the error.
+    /// Suggested fix for the error.
     pub hint: Option<String>,
 }
 
@@ -74,7 +74,7 @@ pub struct ChannelTest {
 pub struct MailServerRequest {
     /// Host name or address.
     pub host: String,
-    /// Port. Absent: 587 with `starttls`, 465 with `tls`, 25 with `none`.
+    /// SMTP port. Defaults to 587 with `starttls`, 465 with `tls` and 25 with `none`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
     /// `starttls`, `tls` or `none`.
@@ -84,7 +84,7 @@ pub struct MailServerRequest {
     /// User name, if the server needs a login.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// Password of that user. It is stored encrypted, and never shown again.
+    /// SMTP password. Stored encrypted and never returned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
 }
@@ -94,7 +94,7 @@ pub struct MailServerRequest {
 pub struct MailServerView {
     /// Host name or address.
     pub host: String,
-    /// Its port.
+    /// SMTP port.
     pub port: u16,
     /// `starttls`, `tls` or `none`.
     pub security: String,
@@ -104,21 +104,21 @@ pub struct MailServerView {
     pub user: Option<String>,
 }
 
-/// A change of the inner networks that webhooks may reach.
+/// A change to the private networks that webhooks may reach.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NetworkRequest {
     /// An address, or a network in CIDR notation.
     pub network: String,
-    /// Whether it is allowed from now on.
+    /// Whether to allow the network.
     pub allowed: bool,
 }
 
 /// The settings that all channels share.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NotificationSettings {
-    /// The SMTP server. Absent: e-mail cannot be sent.
+    /// SMTP server. If absent, email cannot be sent.
     pub mail: Option<MailServerView>,
-    /// Inner networks that webhooks may reach, in CIDR notation.
+    /// Private networks that webhooks may reach, in CIDR notation.
     pub allowed_networks: Vec<String>,
 }

@@ -4,34 +4,34 @@ use platform_spec::PolicyView;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Request to try a policy on past submissions. Nothing is changed.
+/// Request to test a policy against past submissions without applying it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PolicyTest {
-    /// Policy to try.
+    /// Policy to test.
     pub policy: PolicyView,
-    /// Try it on everything that was submitted since this time.
+    /// Start of the period whose submissions are tested.
     pub since_us: u64,
 }
 
-/// Result of trying a policy on past submissions.
+/// Result of testing a policy against past submissions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PolicyTested {
     /// Number of runs and releases that were checked.
     pub judged: u64,
-    /// Those that the policy would have refused, newest first.
+    /// Submissions that the policy would have rejected, newest first.
     pub refused: Vec<RefusedUnderPolicy>,
 }
 
-/// A run or release that a policy would have refused.
+/// A run or release that a policy would have rejected.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RefusedUnderPolicy {
-    /// `run-17`, or `churn/v3` for a release.
+    /// Id of the run or release, for example `run-17` or `churn/v3`.
     pub what: String,
     /// User who submitted it.
     pub user: String,
     /// Tenant that is charged.
     pub tenant: String,
-    /// Error that the user would have got.
+    /// Error that the user would have received.
     pub message: String,
 }

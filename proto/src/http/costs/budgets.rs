@@ -7,19 +7,19 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BudgetRequest {
-    /// Tenant whose costs count, together with those of all tenants below it. Give either `tenant` or `tag`.
+    /// Tenant that the budget covers, including its descendants. Specify either `tenant` or `tag`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// Cost tag: the costs of all runs that have it count. Give either `tenant` or `tag`.
+    /// Cost tag whose runs the budget covers. Specify either `tenant` or `tag`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tag: Option<BudgetTag>,
     /// Amount for each period, in millionths of the currency.
     pub amount_micro: u64,
-    /// `week`, `month` or `quarter` in the platform's time zone, or `once` for a budget that never starts again.
+    /// `week`, `month` or `quarter` in the platform's time zone, or `once` for a budget that never resets.
     pub period: String,
-    /// Part of the amount, in percent, at which users are warned.
+    /// Warning threshold, as a percentage of the amount.
     pub warn_at_percent: u32,
-    /// Whether runs may no longer start after the amount is spent.
+    /// Whether to block new runs once the budget is spent.
     pub stop: bool,
     /// Return what would happen, without changing anything.
     #[serde(default)]
@@ -41,10 +41,10 @@ pub struct BudgetTag {
 pub struct BudgetView {
     /// Name of the budget.
     pub name: String,
-    /// Tenant whose costs count, together with those of all tenants below it.
+    /// Tenant that the budget covers, including its descendants.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// Cost tag: the costs of all runs that have it count.
+    /// Cost tag whose runs the budget covers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tag: Option<BudgetTag>,
     /// Amount for each period, in millionths of the currency.
@@ -53,28 +53,28 @@ pub struct BudgetView {
     pub currency: String,
     /// `week`, `month` or `quarter` in the platform's time zone, or `once`.
     pub period: String,
-    /// Part of the amount, in percent, at which users are warned.
+    /// Warning threshold, as a percentage of the amount.
     pub warn_at_percent: u32,
-    /// Whether runs may no longer start after the amount is spent.
+    /// Whether new runs are blocked once the budget is spent.
     pub stop: bool,
     /// `within` the amount, `warned`, `spent` (runs still start) or `stopped` (no run starts).
     pub state: String,
-    /// When the current period began.
+    /// Start of the current period.
     pub period_start_us: u64,
-    /// When the current period ends. Absent: never.
+    /// End of the current period. Absent if the budget never resets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub period_end_us: Option<u64>,
-    /// Spent in the current period, with the costs of live runs up to now.
+    /// Amount spent in the current period, including the accrued cost of live runs.
     pub spent_micro: u64,
-    /// What live runs cost in each hour.
+    /// Hourly cost of live runs.
     pub rate_micro_per_hour: u64,
-    /// What will be spent at the end of the period if no run starts or ends.
+    /// Projected spend at the end of the period, assuming that no run starts or ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub projected_micro: Option<u64>,
     /// When the amount will be spent at the current rate. Absent if not in this period.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reached_us: Option<u64>,
-    /// With `dry_run`: waiting runs that this budget would keep from starting.
+    /// With `dry_run`: queued runs that this budget would block.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holds_back: Vec<String>,
 }

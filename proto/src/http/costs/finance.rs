@@ -4,19 +4,19 @@ use platform_spec::SharedCost;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The time zone in which days and months of costs, budgets and prices begin.
+/// The time zone that defines day and month boundaries for costs, budgets and prices.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct TimeZoneView {
     /// Name of the time zone, such as `Europe/Berlin` or `UTC`.
     pub time_zone: String,
-    /// Its offsets from UTC, earliest first. Empty for UTC.
+    /// UTC offsets, earliest first. Empty for UTC.
     pub offsets: Vec<UtcOffset>,
 }
 
 /// An offset from UTC, in force until the next one.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct UtcOffset {
-    /// When it takes effect.
+    /// Time at which the offset takes effect.
     pub from_us: u64,
     /// Seconds ahead of UTC.
     pub seconds: i32,
@@ -31,33 +31,33 @@ pub struct PriceHistory {
     pub discounts: Vec<DiscountPeriod>,
 }
 
-/// A list price and the time in which it applies.
+/// A list price and its validity period.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PricePeriod {
-    /// GPU model. Absent: all models without a price of their own.
+    /// GPU model. Absent for the default price.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gpu_model: Option<String>,
     /// Price of a GPU-hour, in millionths of the currency.
     pub price_micro: u64,
     /// Currency, as an ISO 4217 code.
     pub currency: String,
-    /// When it takes effect, or when the platform began to record prices.
+    /// Time at which the price takes effect, or the start of the price history.
     pub from_us: u64,
-    /// When it ends. Absent: no end is set.
+    /// End of the validity period, if set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_us: Option<u64>,
 }
 
-/// A discount and the time in which it applies.
+/// A discount and its validity period.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DiscountPeriod {
-    /// Runs that get it: `tenant:NAME` or `priority:CLASS`.
+    /// Scope of the discount: `tenant:NAME` or `priority:CLASS`.
     pub runs_of: String,
     /// Discount in percent.
     pub percent: u32,
-    /// When it took effect.
+    /// Time at which the discount took effect.
     pub from_us: u64,
-    /// When it ended. Absent: it applies now.
+    /// Time at which the discount ended. Absent if it still applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_us: Option<u64>,
 }
@@ -69,43 +69,43 @@ pub struct ChargebackReport {
     pub month: String,
     /// Start of the month.
     pub since_us: u64,
-    /// End of the month, or the present while the month lasts.
+    /// End of the month, or now for the current month.
     pub until_us: u64,
     /// Whether the month is over.
     pub finished: bool,
     /// Currency, as an ISO 4217 code.
     pub currency: String,
-    /// How shared cost is spread. Absent: the caller is no platform administrator, and the report has no shared cost.
+    /// Allocation method for shared cost. Only platform administrators get this field and the shared cost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shared_cost: Option<SharedCost>,
     /// Cost centres, by name.
     pub rows: Vec<ChargebackRow>,
-    /// Shared cost that is spread over nobody.
+    /// Shared cost that is not allocated to any cost centre.
     pub kept: ChargebackRow,
     /// Sum of `rows` and `kept`.
     pub total: ChargebackRow,
 }
 
-/// What one cost centre pays. Amounts are in millionths of the currency.
+/// Charges for one cost centre, in millionths of the currency.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ChargebackRow {
-    /// Name of the cost centre. Empty: runs that match no rule.
+    /// Name of the cost centre. Empty for runs that match no rule.
     pub cost_centre: String,
-    /// GPU time of its runs, in microseconds.
+    /// GPU time in microseconds.
     pub gpu_us: u64,
-    /// Discounts that its runs got.
+    /// Total discounts.
     pub discount_micro: u64,
-    /// What its runs were charged, after discounts.
+    /// Usage charges after discounts.
     pub usage_micro: u64,
-    /// Its part of the idle GPUs.
+    /// Allocated share of the cost of idle GPUs.
     pub idle_micro: u64,
-    /// Its part of the platform's own cost.
+    /// Allocated share of the platform's own cost.
     pub platform_micro: u64,
     /// Sum of usage, idle GPUs and platform.
     pub total_micro: u64,
 }
 
-/// An amount in millionths as an exact decimal in the currency: `12.500000`.
+/// Formats an amount in millionths as an exact decimal, such as `12.500000`.
 pub fn exact_amount(micro: u64) -> String {
     format!("{}.{:06}", micro / 1_000_000, micro % 1_000_000)
 }

@@ -1,4 +1,4 @@
-//! Every report from the database says which records it lacks.
+//! Annotates reports with the records that are missing from the accounting database.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
@@ -10,12 +10,12 @@ pub struct ReportWithGaps<T> {
     /// The report.
     #[serde(flatten)]
     pub report: T,
-    /// Records of the period that the database lacks. Absent: none.
+    /// Records of the period that are missing from the database, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<MissingRecords>,
 }
 
-/// The description of the report itself, with one field more.
+/// Extends the report's schema with the `missing` field.
 impl<T: JsonSchema> JsonSchema for ReportWithGaps<T> {
     fn schema_name() -> Cow<'static, str> {
         T::schema_name()
@@ -40,11 +40,10 @@ impl<T: JsonSchema> JsonSchema for ReportWithGaps<T> {
 pub struct MissingRecords {
     /// Number of missing records.
     pub records: u64,
-    /// The records were made after this time. 0: since the platform was installed.
+    /// Start of the gap, or 0 if it goes back to installation.
     pub since_us: u64,
-    /// The records were made before this time.
+    /// End of the gap.
     pub until_us: u64,
-    /// Whether each coordinator has a database of its own. The records are then in those of the coordinators that were
-    /// the leader at the time.
+    /// Whether each coordinator has its own database. If so, the leaders at the time have the missing records.
     pub other_coordinators: bool,
 }

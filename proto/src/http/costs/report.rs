@@ -17,7 +17,7 @@ pub struct CostReport {
     pub rows: Vec<CostRow>,
     /// Sum of all groups.
     pub total: CostRow,
-    /// The same costs by GPU model and price.
+    /// Cost breakdown by GPU model and price.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rates: Vec<CostRate>,
     /// Currency, as an ISO 4217 code.
@@ -29,7 +29,7 @@ pub struct CostReport {
 /// Costs of one group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct CostRow {
-    /// Value of the key. Empty: runs without the key.
+    /// Value of the grouping key. Empty for runs without it.
     pub key: String,
     /// Number of runs.
     pub runs: u64,
@@ -37,7 +37,7 @@ pub struct CostRow {
     pub gpu_us: u64,
     /// Cost in millionths of the currency.
     pub cost_micro: u64,
-    /// The same cost in the currency, as an exact decimal: `12.500000`.
+    /// Cost as an exact decimal, for example `12.500000`.
     #[serde(default)]
     pub cost: String,
 }

@@ -1,4 +1,4 @@
-//! The bill, split by what the GPUs were used for.
+//! Cost breakdown into useful and wasted GPU time.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,22 +22,22 @@ pub struct WasteReport {
     pub total: WasteRow,
 }
 
-/// One group. The five parts add up to `billed`.
+/// Cost breakdown for one group. The five categories add up to `billed`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct WasteRow {
-    /// Value of the key. Empty: the runs have none.
+    /// Value of the grouping key. Empty for runs without it.
     pub key: String,
-    /// What the cost report has for this group.
+    /// The group's total, as in the cost report.
     pub billed: GpuCost,
-    /// Everything that is in none of the other parts.
+    /// Time that falls in no waste category.
     pub useful: GpuCost,
-    /// From the allocation until the program started.
+    /// Time from allocation until the program started.
     pub starting: GpuCost,
-    /// While all GPUs of a run were idle.
+    /// Time during which all GPUs of a run were idle.
     pub idle: GpuCost,
-    /// From the last activity of a run that stalled and has not recovered.
+    /// Time since the last activity of a run that stalled and has not recovered.
     pub stalled: GpuCost,
-    /// From the last checkpoint until an attempt failed or was preempted.
+    /// Time from the last checkpoint until an attempt failed or was preempted.
     pub lost: GpuCost,
 }
 

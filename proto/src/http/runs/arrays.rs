@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 pub struct SweepRequest {
     /// One set for each run, by name. Values are strings, numbers or booleans, and every set has the same names.
     pub parameters: Vec<BTreeMap<String, Value>>,
-    /// Highest number of runs of the array that may be queued or running at once. Absent: no limit.
+    /// Maximum number of runs queued or running at once. Unlimited by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(alias = "max_concurrent")]
     pub most_alive: Option<u32>,
@@ -24,7 +24,7 @@ pub struct SweepRequest {
 pub struct ElementCount {
     /// Number of runs.
     pub size: u32,
-    /// Highest number of runs of the array that may be queued or running at once. Absent: no limit.
+    /// Maximum number of runs queued or running at once. Absent if unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub most_alive: Option<u32>,
     /// Parameters of the first few runs of a sweep.
@@ -33,7 +33,7 @@ pub struct ElementCount {
 }
 platform_spec::serialize_both_names!(ElementCount: most_alive as "max_concurrent");
 
-/// The place of a run in its array.
+/// A run's position in its array.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ElementView {
     /// Id of the array, for example `array-17`.
@@ -67,10 +67,10 @@ pub struct ArrayView {
     pub state: String,
     /// Number of runs.
     pub size: u32,
-    /// Highest number of runs of the array that may be queued or running at once. Absent: no limit.
+    /// Maximum number of runs queued or running at once. Absent if unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub most_alive: Option<u32>,
-    /// Number of runs that are not queued yet: `most_alive` is reached, or the array waits for other runs to end.
+    /// Number of runs not yet queued because of `max_concurrent` or an unfinished dependency.
     pub held: u32,
     /// Number of runs in the queue.
     pub queued: u32,
@@ -82,7 +82,7 @@ pub struct ArrayView {
     pub failed: u32,
     /// Number of runs that were cancelled.
     pub cancelled: u32,
-    /// When it was submitted.
+    /// Submission time.
     pub submitted_us: u64,
     /// When the last run ended. Absent until then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -100,7 +100,7 @@ pub struct ArrayView {
 platform_spec::serialize_both_names!(ArrayView: most_alive as "max_concurrent");
 
 impl ArrayView {
-    /// Elements that have ended.
+    /// Returns the number of finished runs.
     pub fn ended(&self) -> u32 {
         self.succeeded + self.failed + self.cancelled
     }

@@ -1,30 +1,30 @@
-//! Decisions about runs, and how to check them.
+//! Scheduling decisions and their replay.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Decisions of the scheduler and of admission.
+/// Scheduling and admission decisions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DecisionList {
     /// The newest decisions, oldest first.
     pub decisions: Vec<DecisionView>,
 }
 
-/// One decision about a run: it got devices, lost them, has to wait, or was refused.
+/// A decision to place, preempt, delay or reject a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(remote = "DecisionView")]
 pub struct DecisionView {
     /// Id of the decision.
     pub id: u64,
-    /// When it was recorded.
+    /// Time at which the decision was recorded.
     pub at_us: u64,
     /// Log index of the state on which the decision is based.
     pub index: u64,
-    /// Time for which it was decided.
+    /// Clock time used as input to the decision.
     pub decided_us: u64,
     /// Version of the coordinator that decided.
     pub version: String,
-    /// Id of the run. Absent if the submit was refused.
+    /// Id of the run. Absent if the submission was rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<String>,
     /// Tenant of the run.
@@ -34,7 +34,7 @@ pub struct DecisionView {
     /// With `granted` and `preempted`: number of the attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attempt: Option<u32>,
-    /// With `granted`: the devices of each member, by rank.
+    /// With `granted`: the devices of each rank.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<DecidedMember>,
     /// With `preempted`: the run that gets the devices.
@@ -43,13 +43,13 @@ pub struct DecisionView {
     /// With `preempted`: GPU time since the last checkpoint, in microseconds. This work is lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_gpu_us: Option<u64>,
-    /// With `waits`: what the run waits for, as `tier` of its explanation.
+    /// With `waits`: the wait category, as in `tier` of the run's explanation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tier: Option<String>,
     /// With `waits` and `refused`: the reason, in one sentence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub summary: Option<String>,
-    /// With `waits`: how many nodes lack what, for example `3 of 4 nodes: model mismatch`.
+    /// With `waits`: reasons why nodes do not fit, for example `3 of 4 nodes: model mismatch`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reasons: Vec<String>,
     /// With `refused`: who submitted the run.
@@ -61,7 +61,7 @@ pub struct DecisionView {
 }
 platform_spec::serialize_both_names!(DecisionView: claimant as "preemptor");
 
-/// Devices that one member of a run got.
+/// Devices granted to one rank of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DecidedMember {
     /// Name of the node.
@@ -70,16 +70,16 @@ pub struct DecidedMember {
     pub devices: Vec<String>,
 }
 
-/// Result of making a decision again from the same state, to check it.
+/// Result of replaying a decision from the same state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DecisionReplay {
     /// The recorded decision.
     pub decision: DecisionView,
-    /// Whether the new decision is the same.
+    /// Whether the replay matches the recorded decision.
     pub same: bool,
-    /// The new decision, if it differs.
+    /// The replayed decision, if it differs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instead: Option<String>,
-    /// Version of the coordinator that decided again.
+    /// Version of the coordinator that ran the replay.
     pub version: String,
 }

@@ -1,11 +1,11 @@
-//! Runs of a period, for simulations.
+//! Run history, used as simulation input.
 
 use crate::http::RunSpec;
 use platform_spec::AllocationPeriod;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A page of the runs of a period, for a simulation of it. The runs had not ended when the period began.
+/// A page of run history for simulating a period. Excludes runs that ended before the period.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HistoryPage {
     /// Runs, oldest first.
@@ -18,29 +18,29 @@ pub struct HistoryPage {
     pub next: Option<String>,
 }
 
-/// A run of a period.
+/// A run in the history.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(remote = "HistoryRun")]
 pub struct HistoryRun {
     /// Id of the run, for example `run-17`.
     pub id: String,
-    /// Its specification, without command and environment.
+    /// Run specification, without command and environment.
     pub spec: RunSpec,
     /// Tenant that is charged.
     pub tenant: String,
     /// User who submitted it.
     pub user: String,
-    /// When it was submitted.
+    /// Submission time.
     pub submitted_us: u64,
-    /// Id of its array.
+    /// Id of the run's array, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub array: Option<String>,
-    /// Times in which it held devices, oldest first.
+    /// Intervals during which the run held devices, oldest first.
     pub spells: Vec<AllocationPeriod>,
-    /// `succeeded`, `failed` or `cancelled`. Absent: it has not ended.
+    /// `succeeded`, `failed` or `cancelled`. Absent until the run ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<String>,
-    /// When it ended.
+    /// End time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_us: Option<u64>,
     /// GPU time in the period, in microseconds.
@@ -50,7 +50,7 @@ pub struct HistoryRun {
 }
 platform_spec::serialize_both_names!(HistoryRun: spells as "allocations");
 
-/// An array of a period.
+/// An array in the history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(remote = "HistoryArray")]
 pub struct HistoryArray {
@@ -62,7 +62,7 @@ pub struct HistoryArray {
     pub user: String,
     /// Number of runs.
     pub size: u32,
-    /// Highest number of runs of the array that may be queued or running at once. Absent: no limit.
+    /// Maximum number of runs queued or running at once. Absent if unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub most_alive: Option<u32>,
 }

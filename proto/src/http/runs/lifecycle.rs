@@ -13,17 +13,16 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SubmitRequest {
-    /// What to run.
+    /// Run specification.
     pub spec: RunSpec,
     /// Check the request and return the plan, without submitting anything.
     #[serde(default)]
     pub dry_run: bool,
-    /// With `dry_run`: also return what the run would wait for, and when it would start. This takes the server longer.
+    /// With `dry_run`: also return a start estimate. This makes the request slower.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[serde(alias = "start_estimate")]
     pub outlook: bool,
-    /// Submit an array with these indexes, for example `1,3,7`, `0-10:2` (every second) or `0-99%8` (at most 8 at
-    /// once).
+    /// Array indexes, for example `1,3,7`, `0-10:2` (step 2) or `0-99%8` (at most 8 at once).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub array: Option<String>,
     /// Submit an array with one run for each set of parameters.
@@ -41,41 +40,41 @@ pub struct SubmitResponse {
     /// The array. Absent with `dry_run` and for a single run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub array: Option<ArrayView>,
-    /// Number of runs of an array. Price and position are those of one run.
+    /// Size of the array. The price and queue position refer to a single run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub elements: Option<ElementCount>,
     /// The specification with all defaults filled in.
     pub spec: RunSpec,
     /// Names of the fields that were filled in.
     pub defaulted: Vec<String>,
-    /// Price of the whole run for each hour, in millionths of the currency.
+    /// Total hourly price of the run, in millionths of the currency.
     pub price_per_hour_micro: u64,
-    /// Whether the price may be lower, because cheaper GPU models fit, too.
+    /// Whether the price is an upper bound, because cheaper GPU models also fit.
     #[serde(default)]
     pub price_at_most: bool,
     /// Currency, as an ISO 4217 code.
     pub currency: String,
     /// With `dry_run`: number of runs ahead of it in the queue.
     pub queue_ahead: u64,
-    /// With `dry_run`: whether it would start at once.
+    /// With `dry_run`: whether the run would start immediately.
     pub starts_now: bool,
-    /// Pool in which it would start.
+    /// Pool in which the run would start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub starts_in_pool: Option<String>,
-    /// Why it would wait.
+    /// Reason why the run would wait.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_because: Option<String>,
-    /// Budgets to which it is charged, as far as the caller may read them.
+    /// Budgets that cover the run and that the caller may read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub budgets: Vec<BudgetView>,
-    /// Rules of the policy that the run breaks, but that only warn.
+    /// Violations of warn-only policy rules.
     pub warnings: Vec<String>,
-    /// Whether it may get simulated GPUs.
+    /// Whether the run may get simulated GPUs.
     pub simulated: bool,
-    /// How many nodes lack what, if it would wait.
+    /// Reasons why nodes do not fit, if the run would wait.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reasons: Vec<String>,
-    /// What it would wait for, if `start_estimate` was requested.
+    /// Start estimate, if `start_estimate` was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outlook: Option<StartEstimate>,
 }
@@ -86,7 +85,7 @@ platform_spec::serialize_both_names!(SubmitResponse: outlook as "start_estimate"
 pub struct RunView {
     /// Id of the run, for example `run-17`.
     pub id: String,
-    /// Its specification, with all defaults filled in.
+    /// Run specification, with all defaults filled in.
     pub spec: RunSpec,
     /// Names of the environment variables whose values the caller may not read. `spec` leaves them out.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -98,24 +97,24 @@ pub struct RunView {
     /// `held` (not in the queue yet), `queued`, `assigned` (has devices), `preparing`, `running`, `stopping`,
     /// `succeeded`, `failed` or `cancelled`.
     pub state: String,
-    /// What its node is preparing, why the run waits, or how it ended.
+    /// Status detail: the current preparation step, the reason for waiting, or how the run ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
-    /// When it was submitted.
+    /// Submission time.
     pub submitted_us: u64,
-    /// When its last attempt started.
+    /// Start time of the last attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_us: Option<u64>,
-    /// When it ended.
+    /// End time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_us: Option<u64>,
-    /// Exit code of its program.
+    /// Exit code of the program.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
     /// Exit code of `platform run` and `platform runs wait` for this run. Absent until it has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_exit_code: Option<i32>,
-    /// Its place in an array, if it belongs to one.
+    /// The run's position in its array, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub element: Option<ElementView>,
     /// Attempts, oldest first.
@@ -126,12 +125,12 @@ pub struct RunView {
     pub gpu_us: u64,
     /// Currency, as an ISO 4217 code.
     pub currency: String,
-    /// Whether it uses or used simulated GPUs.
+    /// Whether the run uses or used simulated GPUs.
     pub simulated: bool,
-    /// Present while all its GPUs are idle.
+    /// Idle status. Present while all of the run's GPUs are idle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idle: Option<IdleView>,
-    /// Newest reason that was given for idle GPUs.
+    /// Latest justification for idle GPUs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub justification: Option<Justification>,
     /// Nodes that still have to send files, metrics, models or logs of the ended run. Always empty in lists.
@@ -144,7 +143,7 @@ pub struct RunView {
 pub struct UnsentView {
     /// Name of the node.
     pub node: String,
-    /// Whether the node does not answer. It sends the rest when it is back.
+    /// Whether the node is unreachable. It sends the remaining records when it reconnects.
     pub is_lost: bool,
 }
 
@@ -153,51 +152,50 @@ pub struct UnsentView {
 pub struct AttemptView {
     /// Number of the attempt, from 1.
     pub number: u32,
-    /// Number that grows with each grant of devices. Reports with an older one are refused.
+    /// Fencing token that increases with each placement. Reports with an older epoch are rejected.
     pub epoch: u64,
     /// `assigned` (has devices), `preparing`, `running`, `stopping` or `ended`.
     pub state: String,
-    /// Pool in which it runs.
+    /// Pool in which the attempt runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<String>,
-    /// When it got its devices.
+    /// Time at which devices were allocated.
     pub placed_us: u64,
-    /// When all its members were running.
+    /// Time at which all ranks were running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_us: Option<u64>,
-    /// When it ended.
+    /// End time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_us: Option<u64>,
-    /// When the program last reported that its work is saved.
+    /// Time of the last reported checkpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpointed_us: Option<u64>,
-    /// How it ended, for people.
+    /// Human-readable end reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<String>,
-    /// How it ended, for programs: `exited`, `signaled`, `time-limit`, `out-of-memory`, `launch-failed`, `fenced`,
-    /// `lost`, or why it was stopped: `cancelled`, `preempted`, `evicted`, `quarantined`, `idle`, `member-failed`,
-    /// `stopped`.
+    /// Machine-readable end reason: `exited`, `signaled`, `time-limit`, `out-of-memory`, `launch-failed`, `fenced`,
+    /// `lost`, `cancelled`, `preempted`, `evicted`, `quarantined`, `idle`, `member-failed` or `stopped`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end_kind: Option<String>,
-    /// Members, by rank. A run on one node has one member.
+    /// Ranks in order, one per node.
     pub members: Vec<MemberView>,
 }
 
-/// The part of an attempt on one node.
+/// A rank: the part of an attempt that runs on one node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberView {
     /// Name of the node.
     pub node: String,
     /// `assigned`, `preparing`, `running` or `ended`.
     pub state: String,
-    /// Devices that it holds or held.
+    /// Devices allocated to the rank.
     pub devices: Vec<GrantView>,
-    /// How the node enforces limits of GPU use, and what this does not cover.
+    /// Mechanism that enforces GPU limits on the node, and its limitations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enforcement: Option<String>,
 }
 
-/// A device, or a part of one, that a run was granted.
+/// A device, or a share of one, granted to a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct GrantView {
     /// Id of the device.
@@ -206,7 +204,7 @@ pub struct GrantView {
     pub index: u32,
     /// GPU model.
     pub model: String,
-    /// Granted part of the device, in thousandths.
+    /// Granted share of the device, in thousandths.
     pub share_milli: u32,
     /// Granted memory, in MiB.
     pub memory_mib: u64,
@@ -222,7 +220,7 @@ pub struct RunList {
     /// With `collapse`: arrays, in place of their runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub arrays: Vec<ArrayView>,
-    /// Pass it as `before` for the next page. Absent on the last page.
+    /// Cursor to pass as `before` for the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
     /// Why runs may be missing from the list.
@@ -243,12 +241,12 @@ pub struct WatchLine {
     /// Progress that the program has reported with `log_progress`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<Progress>,
-    /// Whether the run has ended but nodes still send its records. Another line follows.
+    /// Whether the run has ended but nodes are still uploading its records. If so, another line follows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_settling: bool,
 }
 
-/// Why a run waits, runs or has ended.
+/// Explanation of a run's current state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(remote = "Explanation")]
 pub struct Explanation {
@@ -256,20 +254,20 @@ pub struct Explanation {
     pub run: String,
     /// State of the run.
     pub state: String,
-    /// What it waits for: `over-quota`, `over-limit`, `over-budget`, `over-cap`, `waiting-for-preempted`,
-    /// `waiting-for-nodes`, `waiting-for-capacity`, `waiting-for-gang`, `waiting-for-reserved`, `held`, `next-plan` (it
-    /// starts next) or `not-waiting`.
+    /// Wait category: `over-quota`, `over-limit`, `over-budget`, `over-cap`, `waiting-for-preempted`,
+    /// `waiting-for-nodes`, `waiting-for-capacity`, `waiting-for-gang`, `waiting-for-reserved`, `held`, `next-plan`
+    /// (about to start) or `not-waiting`.
     pub tier: String,
     /// The reason, in one sentence.
     pub summary: String,
-    /// How many nodes lack what, for example `3 of 4 nodes: model mismatch`.
+    /// Reasons why nodes do not fit, for example `3 of 4 nodes: model mismatch`.
     pub reasons: Vec<String>,
-    /// Number of its tenant's runs ahead of it in the queue.
+    /// Number of the tenant's runs ahead of this one in the queue.
     pub queue_ahead: u64,
-    /// What it waits for and when it is expected to start.
+    /// Estimated start time, and what the run is waiting for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outlook: Option<StartEstimate>,
-    /// What to do next.
+    /// Suggested next step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
 }
@@ -284,15 +282,15 @@ pub struct CancelRequest {
     pub reason: Option<String>,
 }
 
-/// Tells since when the GPUs of a live run are idle.
+/// Idle status of a live run's GPUs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct IdleView {
-    /// Since when they are idle.
+    /// Time at which the GPUs became idle.
     pub since_us: u64,
     /// When the user was warned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warned_us: Option<u64>,
-    /// When the run is stopped if its GPUs stay idle. Absent: no warning was sent yet, or the policy stops no runs.
+    /// Time at which the run is stopped if still idle. Absent before the warning, or if the policy only warns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop_at_us: Option<u64>,
     /// Cost of the idle time, in millionths of the currency.
@@ -305,7 +303,7 @@ pub struct IdleView {
 pub struct JustifyRequest {
     /// Reason, for the audit log.
     pub reason: String,
-    /// For how long. Absent: the longest time that the policy allows.
+    /// Duration of the exemption. Defaults to the maximum that the policy allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub for_ms: Option<u64>,
     /// Return what would happen, without changing anything.

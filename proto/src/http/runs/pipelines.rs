@@ -1,11 +1,11 @@
-//! Pipelines, their steps, and where a model came from.
+//! Pipelines, steps and model lineage.
 
 use crate::http::{Artifact, RunView};
 use platform_spec::{DataSource, StepOptions};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Request of a pipeline's run for a step.
+/// Request from a pipeline run to start or reuse a step.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StepRequest {
@@ -17,15 +17,15 @@ pub struct StepRequest {
     pub name: String,
     /// Hash of the step's code, inputs and packages. The server adds image, environment variables and names of secrets.
     pub key: String,
-    /// Hash of the step's code alone.
+    /// Hash of the step's code only.
     pub code: String,
     /// Use an earlier result only if its run is newer than this one.
     #[serde(default)]
     pub newer_than: Option<String>,
-    /// Why the step is taken from the cache, or why not. Absent: the newest run with the same key is reused.
+    /// Reason for the cache hit or miss. If omitted, the newest run with the same key is reused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache_reason: Option<String>,
-    /// With `cache_reason`: the cache candidate to reuse. Absent: no run of another pipeline is reused.
+    /// With `cache_reason`: the cache candidate to reuse. If omitted, no run of another pipeline is reused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reuse: Option<String>,
     /// Program and its arguments.
@@ -33,13 +33,13 @@ pub struct StepRequest {
     /// Blobs that the node puts into the project folder of the step.
     #[serde(default)]
     pub files: Vec<Artifact>,
-    /// Runs of the steps whose results it takes.
+    /// Run ids of the upstream steps.
     #[serde(default)]
     pub needs: Vec<String>,
-    /// Data that it reads from outside the platform.
+    /// External data that the step reads.
     #[serde(default)]
     pub data: Vec<DataSource>,
-    /// Its resources.
+    /// Resources for the step.
     #[serde(default)]
     pub options: StepOptions,
 }
@@ -47,72 +47,72 @@ pub struct StepRequest {
 /// One step of a pipeline.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct StepView {
-    /// Id of its run.
+    /// Id of the step's run.
     pub run: String,
-    /// Name of its run: the function with its simple arguments.
+    /// Run name: the function name and its simple arguments.
     pub name: String,
-    /// Name of its function.
+    /// Name of the step's function.
     pub function: String,
-    /// State of its run.
+    /// State of the step's run.
     pub state: String,
-    /// Why it waits, or how it ended.
+    /// Reason why the step is waiting, or how it ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
-    /// Whether another run of a pipeline has started it, and pays for it.
+    /// Whether the step was started by, and is charged to, another pipeline run.
     pub cached: bool,
-    /// Why it was taken from the cache, or why not.
+    /// Reason for the cache hit or miss.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache_reason: Option<String>,
-    /// Runs of the steps whose results it takes.
+    /// Run ids of the upstream steps.
     pub needs: Vec<String>,
     /// Number of attempts.
     pub attempts: usize,
-    /// When its last attempt started.
+    /// Start time of the last attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_us: Option<u64>,
-    /// When it ended.
+    /// End time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_us: Option<u64>,
-    /// Cost of its run, in millionths of the currency.
+    /// Cost of the step, in millionths of the currency.
     pub cost_micro: u64,
-    /// Hash of its function and the project's code that this uses.
+    /// Hash of the step's function and the project code that it uses.
     pub code: String,
-    /// SHA-256 of the packed project folder with which it ran.
+    /// SHA-256 of the project archive that the step ran with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_sha256: Option<String>,
-    /// Data that it read from outside the platform.
+    /// External data that the step read.
     pub data: Vec<DataSource>,
 }
 
 /// One run of a pipeline.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PipelineView {
-    /// Name of its function.
+    /// Name of the pipeline's function.
     pub name: String,
-    /// Its own run, which starts the steps.
+    /// The run that executes the pipeline function and starts the steps.
     pub run: RunView,
-    /// Schedule that started it.
+    /// Schedule that started the pipeline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
-    /// Why the schedule started it.
+    /// Trigger that fired the schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
     /// Number of steps so far.
     pub step_count: usize,
-    /// Number of those that came from the cache.
+    /// Number of cached steps.
     pub cached_count: usize,
-    /// Cost of its own run and of the steps that it started, in millionths of the currency.
+    /// Cost of the pipeline run and the steps that it started, in millionths of the currency.
     pub cost_micro: u64,
-    /// Steps, in the order in which it asked for them. Empty in lists.
+    /// Steps, in request order. Empty in lists.
     pub steps: Vec<StepView>,
-    /// What became of the models that it deployed.
+    /// Outcomes of the pipeline's model deployments.
     pub decisions: Vec<ModelDecisionView>,
 }
 
-/// Runs of pipelines.
+/// Pipeline runs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PipelineList {
-    /// Newest first.
+    /// Pipeline runs, newest first.
     pub pipelines: Vec<PipelineView>,
 }
 
@@ -126,11 +126,11 @@ pub struct CacheCandidates {
 /// Steps that have ended.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct EndedSteps {
-    /// Those of the requested steps that have ended, and whose records have arrived.
+    /// Requested steps that have ended and whose records have been received.
     pub steps: Vec<StepView>,
 }
 
-/// Request of a pipeline's run to record what became of a model.
+/// Request from a pipeline run to record the outcome of a model deployment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ModelDecisionRequest {
@@ -138,44 +138,44 @@ pub struct ModelDecisionRequest {
     pub pipeline: String,
     /// Name of the model.
     pub model: String,
-    /// Its version.
+    /// Version of the model.
     pub version: u64,
-    /// Why the deployment was refused, if it was.
+    /// Rejection reason, if the deployment was rejected.
     #[serde(default)]
     pub refusal: Option<String>,
 }
 
-/// What became of a model that a pipeline deployed.
+/// Outcome of a pipeline's model deployment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ModelDecisionView {
     /// Name of the model.
     pub model: String,
-    /// Its version.
+    /// Version of the model.
     pub version: u64,
     /// `production`, `staging`, `awaiting-approval`, or `kept`: it stays in the registry and is not served.
     pub outcome: String,
-    /// Why it is kept.
+    /// With `kept`: the reason why the model is not served.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// The data and code that made a version of a model.
+/// The data and code that produced a model version.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Lineage {
     /// Name of the model.
     pub model: String,
-    /// The version.
+    /// Version of the model.
     pub version: u64,
     /// Whether it is the version in production.
     pub in_production: bool,
     /// Id of the tracked run that registered it.
     pub tracked_run: String,
-    /// That run, if it ran on the platform.
+    /// The registering run, if it ran on the platform.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<RunView>,
-    /// The pipeline whose step that run was, without its steps.
+    /// Pipeline of the registering run, without its steps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pipeline: Option<PipelineView>,
-    /// That step and all steps from which its inputs came, oldest first.
+    /// The registering step and all upstream steps, oldest first.
     pub steps: Vec<StepView>,
 }

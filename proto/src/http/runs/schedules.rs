@@ -1,4 +1,4 @@
-//! Schedules, and alerts.
+//! Schedules and alerts.
 
 use crate::http::RunSpec;
 use platform_spec::Triggers;
@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScheduleRequest {
-    /// What to run. `{date}` and `{time}` in the command become the time for which it runs.
+    /// Run specification. `{date}` and `{time}` in the command expand to the scheduled time.
     pub spec: RunSpec,
-    /// When to run it.
+    /// Conditions that start a run.
     pub triggers: Triggers,
     /// Check the request and return the schedule, without changing anything.
     #[serde(default)]
@@ -22,86 +22,86 @@ pub struct ScheduleRequest {
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScheduleChangeRequest {
-    /// With `pause`: why.
+    /// Reason for pausing. Only used with `pause`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// A run that starts by itself.
+/// A schedule, which starts runs automatically.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ScheduleView {
-    /// Its name.
+    /// Name of the schedule.
     pub name: String,
-    /// Tenant that it belongs to, and that is charged.
+    /// Tenant that owns the schedule and is charged for its runs.
     pub tenant: String,
-    /// User in whose name it runs.
+    /// User on whose behalf runs are submitted.
     pub owner: String,
-    /// What it runs. Viewers do not see the environment variables.
+    /// Run specification. Environment variables are hidden from viewers.
     pub spec: RunSpec,
-    /// When.
+    /// Conditions that start a run.
     pub triggers: Triggers,
-    /// Who has paused it, and why. Absent: it is active.
+    /// Who paused the schedule and why. Absent if it is active.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<String>,
-    /// The next three times of its cron expression, in its time zone, as RFC 3339.
+    /// Next three cron times in the schedule's time zone, as RFC 3339.
     pub next_times: Vec<String>,
-    /// Its run, until that has ended.
+    /// Id of the run in progress, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current: Option<String>,
-    /// Number of starts that wait for it.
+    /// Number of starts waiting for the current run to end.
     pub waiting: usize,
-    /// Number of runs in a row that failed or were refused.
+    /// Number of consecutive failed or rejected runs.
     pub failures: u32,
-    /// Run of the latest check of its data.
+    /// Id of the run that last checked for new data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_check: Option<String>,
-    /// What became of its latest starts, newest first.
+    /// Recent starts and their outcomes, newest first.
     pub history: Vec<ScheduleEntryView>,
 }
 
-/// What became of a start of a schedule.
+/// A scheduled start and its outcome.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ScheduleEntryView {
-    /// The time for which it was due.
+    /// Scheduled time.
     pub due_us: u64,
-    /// The same in the schedule's time zone, as RFC 3339.
+    /// Scheduled time in the schedule's time zone, as RFC 3339.
     pub due: String,
-    /// Why it was due.
+    /// Trigger that fired.
     pub cause: String,
-    /// Id of its run.
+    /// Id of the run, if one was started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<String>,
-    /// State of that run, or why there is none.
+    /// State of the run, or the reason why none was started.
     pub outcome: String,
 }
 
 /// Schedules.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ScheduleList {
-    /// By tenant and name.
+    /// Schedules, by tenant and name.
     pub schedules: Vec<ScheduleView>,
 }
 
-/// Something that needs attention. An alert ends with its cause.
+/// A condition that needs attention. The alert clears when its cause is resolved.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AlertView {
     /// `drift` or `accuracy` of a model in production, or `schedule` for one that has paused itself.
     pub kind: String,
-    /// Tenant that it concerns.
+    /// Affected tenant.
     pub tenant: String,
     /// Name of the model or schedule.
     pub subject: String,
-    /// Who deployed the model, or owns the schedule.
+    /// User who deployed the model or owns the schedule.
     pub owner: String,
-    /// What is wrong.
+    /// Description of the problem.
     pub message: String,
-    /// The command that tells more.
+    /// Command that shows details.
     pub hint: String,
 }
 
 /// Alerts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AlertList {
-    /// Those of the tenants that the caller may see.
+    /// Alerts of the tenants visible to the caller.
     pub alerts: Vec<AlertView>,
 }

@@ -1,4 +1,4 @@
-//! Searches and counts over all runs, so that no client draws conclusions from one page.
+//! Server-side search and counts over all runs, since a client only sees one page at a time.
 
 use crate::http::{RunView, TrackedRun};
 use schemars::JsonSchema;
@@ -12,15 +12,15 @@ pub struct RunSearchRequest {
     /// `created` (in milliseconds). `name` matches the submitted name or the one that the script has set.
     #[serde(rename = "where")]
     pub filter: Option<String>,
-    /// Only runs whose name contains this text, in any case. Four or more characters also match either end of an id.
+    /// Case-insensitive substring of the run name. Four or more characters also match an id's prefix or suffix.
     pub text: Option<String>,
-    /// Field to sort by: `cost`, or `metrics.accuracy desc`. Absent: newest first.
+    /// Sort field, for example `cost` or `metrics.accuracy desc`. Defaults to newest first.
     pub sort: Option<String>,
     /// Only runs of this array.
     pub array: Option<String>,
     /// Only runs with these ids, at most 1000.
     pub runs: Option<Vec<String>>,
-    /// Maximum number of runs to return, from 1 to 1000. Absent: 50.
+    /// Maximum number of runs to return, from 1 to 1000. Defaults to 50.
     pub limit: Option<usize>,
 }
 
@@ -29,17 +29,17 @@ pub struct RunSearchRequest {
 pub struct RunMatches {
     /// Matches, in the requested order.
     pub runs: Vec<RunMatch>,
-    /// Number of all matches.
+    /// Total number of matches.
     pub total: u64,
 }
 
 /// A run that matches a search.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RunMatch {
-    /// The submitted run. Absent: it is nested, or was tracked outside the platform.
+    /// The submitted run. Absent for nested runs and runs tracked outside the platform.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<RunView>,
-    /// Its parameters, metrics and tags. Absent: it has recorded nothing.
+    /// The run's parameters, metrics and tags, if it recorded any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tracked: Option<TrackedRun>,
 }
@@ -51,7 +51,7 @@ pub struct QueueSummary {
     pub queued: u64,
     /// Number of runs in the state `held`, which wait for other runs.
     pub held: u64,
-    /// The first 50: queued runs before held ones, each oldest first.
+    /// The first 50 runs: queued before held, then oldest first.
     pub runs: Vec<QueuedRun>,
 }
 
@@ -60,7 +60,7 @@ pub struct QueueSummary {
 pub struct QueuedRun {
     /// The run.
     pub run: RunView,
-    /// Why it waits, in one sentence.
+    /// One-sentence reason why the run is waiting.
     pub summary: String,
     /// Details, for example `3 of 4 nodes: model mismatch`.
     pub reasons: Vec<String>,

@@ -12,20 +12,19 @@ use std::collections::BTreeMap;
 pub struct DeploymentRequest {
     /// Name of the registered model.
     pub model: String,
-    /// Version of the model. Absent: the newest.
+    /// Version of the model. Defaults to the latest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
-    /// Whether to bring it into production after staging.
+    /// Whether to promote the version to production after staging.
     #[serde(default)]
     pub production: bool,
-    /// Pool in which its replicas run. Absent: `default`.
+    /// Pool for the replicas. Defaults to `default`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<String>,
     /// Cost tags. Missing ones are taken from the run that trained the model.
     #[serde(default)]
     pub tags: BTreeMap<String, String>,
-    /// Whether the model keeps state between requests. A failed request is then never sent to another replica, and a
-    /// single replica is no mistake.
+    /// Whether the model is stateful. If so, requests are not retried on another replica, and one replica is enough.
     #[serde(default)]
     pub stateful: bool,
     /// Skip validation and canary. Another person has to approve this.
@@ -70,14 +69,14 @@ pub struct DeploymentList {
     pub deployments: Vec<DeploymentView>,
 }
 
-/// A model that is served, or was, with all its releases.
+/// A current or past deployment of a model, with all its releases.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DeploymentView {
     /// Name of the model. Gateways serve it as `/NAME`.
     pub model: String,
-    /// Tenant that serves it.
+    /// Tenant that owns the deployment.
     pub tenant: String,
-    /// Version in production, which answers requests to `/NAME`.
+    /// Production version, which serves requests to `/NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub production: Option<u64>,
     /// URL of the version in production. Absent while no gateway is connected.
@@ -97,27 +96,27 @@ pub struct ReleaseView {
     /// `awaiting-approval`, `validating`, `starting`, `staged`, `promoting`, `serving`, `retiring`, `retired` or
     /// `failed`. With `dry_run`: `planned`.
     pub state: String,
-    /// What it is doing, what it waits for, or why it failed.
+    /// Status detail: the current step, the reason for waiting, or the cause of failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
     /// `staging` or `production`.
     pub goal: String,
-    /// Whether the release has reached its goal or has failed for good. Its state then changes only by request.
+    /// Whether the release has reached its goal or failed permanently. Its state then changes only on request.
     pub settled: bool,
     /// URL of this version, `/NAME/vN`. Absent until a gateway is connected and a replica is ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
-    /// Part of the requests to `/NAME` that this version answers, in percent.
+    /// Percentage of requests to `/NAME` routed to this version.
     pub weight_percent: u32,
-    /// Whether the rollout is paused until somebody resumes it.
+    /// Whether the rollout is paused.
     pub paused: bool,
-    /// Part of the requests to `/NAME` that are copied to this version, in percent. Its responses are discarded.
+    /// Percentage of requests to `/NAME` mirrored to this version. The responses are discarded.
     pub shadow_percent: u32,
-    /// Number of replicas that should run.
+    /// Desired number of replicas.
     pub replicas: u32,
     /// Number of replicas that accept requests.
     pub ready: u32,
-    /// Ids of the runs of its replicas.
+    /// Run ids of the replicas.
     pub runs: Vec<String>,
     /// Id of the run that validates the model.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -129,21 +128,21 @@ pub struct ReleaseView {
     pub user: String,
     /// When the release was requested.
     pub requested_us: u64,
-    /// States that the release has passed, oldest first.
+    /// State history, oldest first.
     pub steps: Vec<ReleaseStepView>,
     /// Whole GPUs for each replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gpus: Option<u32>,
-    /// CPU for each replica, in thousandths of a core. Absent: not reserved.
+    /// CPU reserved for each replica, if any, in thousandths of a core.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu_milli: Option<u64>,
     /// Memory for each replica, in MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_mib: Option<u64>,
-    /// Container image on which its environment is built. Absent: replicas run as processes.
+    /// Base container image. Absent if replicas run as processes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// Condition on the metric of the model, and its value.
+    /// Metric threshold and the model's measured value.
     pub metric: MetricGateView,
     /// Settings that differ from the defaults of the policy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -156,15 +155,15 @@ pub struct ReleaseView {
     pub approval: Option<ApprovalView>,
     /// Cost tags.
     pub tags: BTreeMap<String, String>,
-    /// Columns of requests or predictions whose distribution has moved away from the training data.
+    /// Input or prediction columns that have drifted from the training data.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub drifted: Vec<String>,
-    /// How long the states of recent releases lasted.
+    /// Typical duration of each state in recent releases.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub usual: Vec<UsualStepView>,
 }
 
-/// How long one state of recent releases lasted.
+/// Typical duration of one state in recent releases.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct UsualStepView {
     /// State of the release.
@@ -180,19 +179,19 @@ pub struct UsualStepView {
 pub struct ReleaseStepView {
     /// State of the release.
     pub state: String,
-    /// When it reached the state.
+    /// Time at which the release entered the state.
     pub at_us: u64,
-    /// Part of the requests that the canary received then, in percent.
+    /// Percentage of requests routed to the canary at that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary_percent: Option<u32>,
 }
 
-/// Condition that the metric of a model has to meet, and its value.
+/// A metric threshold that a model must meet, and the measured value.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MetricGateView {
     /// Condition, for example `accuracy>=0.75`.
     pub needed: String,
-    /// Last value that the training run has logged. Absent: it has logged none.
+    /// Last value logged by the training run, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<f64>,
     /// Name of the metric that was compared, for example `val_accuracy`.
@@ -211,8 +210,7 @@ pub struct ApprovalView {
     pub user: String,
     /// Reasons why an approval is required.
     pub needed_for: Vec<String>,
-    /// Hash of the release that is to be approved. An approval with another hash is refused, because the request has
-    /// changed.
+    /// Hash of the release request. An approval with a different hash is rejected as stale.
     pub digest: String,
     /// When the request for approval expires.
     pub expires_us: u64,
@@ -221,7 +219,7 @@ pub struct ApprovalView {
     /// User who approved or denied it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
-    /// Reason that this user gave.
+    /// Reason for the decision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
@@ -237,7 +235,7 @@ pub struct ApprovalList {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ConsentRequest {
-    /// `digest` of the approval that was read.
+    /// `digest` of the approval request that was reviewed.
     pub digest: String,
     /// `true` approves the release, `false` denies it.
     pub agrees: bool,
@@ -262,9 +260,9 @@ pub struct TrafficMinute {
     pub from_us: u64,
     /// End of the minute.
     pub until_us: u64,
-    /// Number of requests that were answered.
+    /// Number of completed requests.
     pub requests: u64,
-    /// Number of those that the model failed to answer.
+    /// Number of failed requests.
     pub errors: u64,
     /// Median latency.
     pub p50_ms: f64,
@@ -276,13 +274,13 @@ pub struct TrafficMinute {
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DeploymentChange {
-    /// Version to change. Absent: the one in production, else the newest that is served. Required for `shadow`.
+    /// Version to change. Defaults to the production version, or else the latest served. Required for `shadow`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
     /// Number of replicas. Required for `scale`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u32>,
-    /// With `shadow`: part of the requests that is copied, in percent. Absent: 100.
+    /// With `shadow`: percentage of requests to mirror. Defaults to 100.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub percent: Option<u32>,
     /// Reason, for the audit log.

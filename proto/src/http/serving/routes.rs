@@ -1,27 +1,27 @@
-//! What gateways read about served models, and what they report.
+//! The routing table that gateways fetch, and the traffic reports that they send.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// All served models with their replicas. Gateways send requests by it.
+/// The gateways' routing table: all served models and their replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct RouteTable {
-    /// Number of this table, which grows with each change. Pass it as `after` to wait for the next one.
+    /// Table version, which increases with each change. Pass it as `after` to wait for the next one.
     pub index: u64,
     /// Models, by name.
     pub models: Vec<ModelRoute>,
 }
 
-/// How long an unchanged [`RouteTable`] is waited for.
+/// Long-poll timeout for a change to the [`RouteTable`].
 pub const ROUTES_WAIT_MS: u64 = 20_000;
 
-/// Where the requests to one model go.
+/// Routes for one model.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ModelRoute {
     /// Name of the model, which is served as `/NAME`.
     pub model: String,
-    /// Tenant that serves it.
+    /// Tenant that owns the deployment.
     pub tenant: String,
     /// Versions with replicas, oldest first. Each is served as `/NAME/vN`.
     pub versions: Vec<VersionRoute>,
@@ -32,20 +32,18 @@ pub struct ModelRoute {
 pub struct VersionRoute {
     /// Version of the model.
     pub version: u64,
-    /// Part of the requests to `/NAME` that it receives, in percent. 0: it answers only `/NAME/vN`.
+    /// Percentage of requests to `/NAME` routed to this version. If 0, it only serves `/NAME/vN`.
     pub weight_percent: u32,
-    /// Whether it is a canary. If it receives too few requests for a comparison, the gateway sends the example inputs
-    /// of the model to all versions.
+    /// Whether this version is a canary. If it gets too little traffic for a comparison, the gateway sends the model's
+    /// example inputs to all versions.
     pub canary: bool,
-    /// Part of the requests to `/NAME` that are copied to it, in percent. Its responses are discarded.
+    /// Percentage of requests to `/NAME` mirrored to this version. The responses are discarded.
     #[serde(default)]
     pub shadow_percent: u32,
-    /// Whether it keeps state between requests. A request that may have reached one replica is then never sent to
-    /// another.
+    /// Whether the model is stateful. If so, a request that may have reached a replica is not retried on another.
     #[serde(default)]
     pub stateful: bool,
-    /// Whether its replicas are stopped because it had no requests, or are starting again. The next request starts
-    /// them.
+    /// Whether the version is scaled to zero for lack of traffic, or is restarting. The next request wakes it.
     #[serde(default)]
     pub asleep: bool,
     /// Replicas that are ready.
@@ -55,35 +53,34 @@ pub struct VersionRoute {
 /// A replica that accepts requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReplicaRoute {
-    /// Id of the replica, for example `run-17-1-0`: run, attempt and member.
+    /// Id of the replica, for example `run-17-1-0`: run, attempt and rank.
     pub id: String,
     /// Endpoint: `unix:/PATH` on the gateway's own machine, or `tls:HOST:PORT/NODE/run-17-1-0` through the agent of its
     /// node.
     pub endpoint: String,
 }
 
-/// How a replica ended that broke a connection.
+/// Exit status of a replica that dropped a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReplicaEnd {
-    /// How its program crashed. The request may be the cause, so that it must not be sent to another replica. Absent:
-    /// it did not crash.
+    /// Crash description, if the replica crashed. The request may be the cause, so it must not be retried.
     pub crash: Option<String>,
 }
 
-/// How long the end of a replica is waited for that broke off.
+/// Maximum wait for the exit status of a replica that dropped a connection.
 pub const REPLICA_END_WAIT_MS: u64 = 2_000;
 
 /// Requests that a gateway has served since its last report.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TrafficReport {
-    /// Id of the gateway, which is new after each start.
+    /// Id of the gateway, regenerated on each start.
     pub gateway: String,
     /// URL of the gateway, for example `http://127.0.0.1:7480`.
     pub url: String,
-    /// `index` of the route table in use. No request is in progress by an older one.
+    /// `index` of the route table in use. No in-flight request uses an older table.
     pub routes: u64,
-    /// Versions that had requests, or have some in progress.
+    /// Versions with completed or in-flight requests.
     pub versions: Vec<VersionTraffic>,
 }
 
@@ -95,11 +92,11 @@ pub struct VersionTraffic {
     pub model: String,
     /// Version of the model.
     pub version: u64,
-    /// Requests answered since the last report, with the gateway's own trials.
+    /// Requests completed since the last report, including the gateway's probes.
     pub requests: u64,
     /// Requests that failed: status 5xx, a broken connection or an unreachable replica.
     pub errors: u64,
-    /// Requests that the gateway has made itself.
+    /// Probe requests sent by the gateway.
     pub trials: u64,
     /// Requests in progress.
     pub in_flight: u64,
@@ -107,13 +104,12 @@ pub struct VersionTraffic {
     pub latencies: BTreeMap<u32, u64>,
 }
 
-/// The bucket of a duration: eight to each doubling, so that neighbours are 9 % apart. Bucket `b` begins at
-/// `2^(b/8)` microseconds.
+/// Returns the histogram bucket for a duration. Bucket `b` starts at `2^(b/8)` microseconds, in steps of 9 %.
 pub fn latency_bucket(duration_us: u64) -> u32 {
     (duration_us.max(1) as f64).log2().mul_add(8.0, 1e-9) as u32
 }
 
-/// Where a bucket ends, in microseconds.
+/// Returns a bucket's upper bound in microseconds.
 pub fn latency_bucket_end_us(bucket: u32) -> f64 {
     (f64::from(bucket + 1) / 8.0).exp2()
 }

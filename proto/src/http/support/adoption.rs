@@ -11,7 +11,7 @@ pub struct AdoptionReport {
     pub since_us: u64,
     /// End of the period.
     pub until_us: u64,
-    /// Number of runs, with those that used no GPU.
+    /// Number of runs, including those that used no GPU.
     pub runs: u64,
     /// Number of users who had runs.
     pub users: u64,
@@ -19,9 +19,9 @@ pub struct AdoptionReport {
     pub gpu_us: u64,
     /// GPU time of processes that belong to no run, in microseconds.
     pub off_platform_gpu_us: u64,
-    /// `gpu_us` of the period before this one, which is as long.
+    /// `gpu_us` for the preceding period of equal length.
     pub earlier_gpu_us: u64,
-    /// `off_platform_gpu_us` of the period before this one.
+    /// `off_platform_gpu_us` for the preceding period.
     pub earlier_off_platform_gpu_us: u64,
     /// GPU time outside the platform by user and command, largest first.
     pub off_platform: Vec<OffPlatformTotal>,

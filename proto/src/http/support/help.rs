@@ -1,4 +1,4 @@
-//! Requests for help, buddies, and the platform team's calendar.
+//! Help requests, onboarding buddies and the platform team's calendar.
 
 use crate::http::{CalendarEntry, Explanation};
 use platform_spec::Buddy;
@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 pub struct AskRequest {
     /// The question, at most 2,000 characters.
     pub question: String,
-    /// Id of the run that it is about, or `last` for the caller's newest run if there is one. Absent: none.
+    /// Id of the related run, or `last` for the caller's latest run, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<String>,
-    /// Return what the team would see, and open no request.
+    /// Preview the help request without opening it.
     #[serde(default)]
     pub dry_run: bool,
 }
@@ -24,42 +24,42 @@ pub struct AskRequest {
 pub struct HelpView {
     /// Number of the request. 0 in a dry run.
     pub id: u64,
-    /// Who asked.
+    /// User who opened the request.
     pub user: String,
-    /// Their tenant.
+    /// Tenant of the user.
     pub tenant: String,
-    /// When they asked.
+    /// Creation time.
     pub asked_us: u64,
     /// The question.
     pub question: String,
-    /// The run that it is about, as it was at that time.
+    /// Snapshot of the related run when the request was opened.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<HelpRun>,
-    /// How it was closed. Absent: it is open.
+    /// Resolution. Absent while the request is open.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed: Option<HelpClosed>,
 }
 
-/// The run of a request for help.
+/// The run attached to a help request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HelpRun {
     /// Name of the run.
     pub name: String,
-    /// Its id and state, and why it waited, ran or had ended.
+    /// The run's id and state, with an explanation.
     pub explanation: Explanation,
-    /// The last lines of its log. Empty in a list.
+    /// Tail of the run's log. Empty in lists.
     pub log: String,
     /// Why the log could not be read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_error: Option<String>,
 }
 
-/// The end of a request for help.
+/// Resolution of a help request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HelpClosed {
-    /// Who closed it.
+    /// User who closed the request.
     pub by: String,
-    /// When it was closed.
+    /// Time at which the request was closed.
     pub at_us: u64,
     /// The answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -73,7 +73,7 @@ pub struct HelpList {
     pub requests: Vec<HelpView>,
 }
 
-/// How a request for help is closed.
+/// Closes a help request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CloseRequest {
@@ -82,18 +82,18 @@ pub struct CloseRequest {
     pub answer: Option<String>,
 }
 
-/// Who helps whom.
+/// Onboarding buddy assignments.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct BuddyList {
     /// Users who have a buddy.
     pub buddies: Vec<Buddy>,
-    /// Users who are given newcomers.
+    /// Users who volunteer as buddies for newcomers.
     pub volunteers: Vec<String>,
     /// Newcomers who have no buddy yet.
     pub waiting: Vec<String>,
 }
 
-/// The buddy that a user is to have.
+/// Assigns a buddy to a user.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BuddyRequest {
@@ -115,10 +115,10 @@ pub struct CalendarView {
     pub id: u64,
     /// The event as it was entered.
     pub entry: CalendarEntry,
-    /// Start of its current or next occurrence. Absent: it is over.
+    /// Start of the current or next occurrence. Absent for past events.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_us: Option<u64>,
-    /// The same time for people, in the platform's time zone, for example `Tue 2027-01-12 14:00 Europe/Berlin`.
+    /// `next_us` formatted in the platform's time zone, for example `Tue 2027-01-12 14:00 Europe/Berlin`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }
@@ -133,26 +133,26 @@ pub enum NoticePlace {
     Console,
 }
 
-/// A client's offer to announce an event.
+/// Request for an upcoming event to announce.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NoticeRequest {
-    /// Where it would be shown.
+    /// Where the client would show the announcement.
     pub place: NoticePlace,
 }
 
-/// What a client is to announce.
+/// An announcement for the client to show.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct CalendarNotice {
-    /// The event. Absent: none is coming, or the caller has seen one in this place within a week.
+    /// Event to announce. Absent if none is upcoming, or the caller saw one in this place in the past week.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event: Option<CalendarView>,
 }
 
-/// Whether friction is counted.
+/// Enables or disables counting of friction events: rejections, failures and help requests.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FrictionCounting {
-    /// Whether it is counted.
+    /// Whether counting is enabled.
     pub on: bool,
 }

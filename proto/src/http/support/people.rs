@@ -4,7 +4,7 @@ use platform_spec::NoteKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// One engineer of an import.
+/// An engineer to import.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PersonRow {
@@ -16,12 +16,12 @@ pub struct PersonRow {
     pub email: Option<String>,
     /// Team.
     pub team: Option<String>,
-    /// User names on the GPU nodes, beside `user` itself. GPU use outside the platform is attributed by them.
+    /// OS user names on the GPU nodes, in addition to `user`. Used to attribute off-platform GPU usage.
     #[serde(default)]
     pub os_users: Vec<String>,
-    /// First day, as `2026-11-02`. Absent: the person is there already.
+    /// Start date, for example `2026-11-02`. Omit if the person has already joined.
     pub joined: Option<String>,
-    /// Last day. Absent: none is known.
+    /// Leaving date, if known.
     pub left: Option<String>,
 }
 
@@ -31,7 +31,7 @@ pub struct PersonRow {
 pub struct PeopleImport {
     /// The engineers.
     pub people: Vec<PersonRow>,
-    /// Whether everybody who was imported earlier and is not in `people` stops counting.
+    /// Whether to mark previously imported engineers who are not in `people` as having left.
     #[serde(default)]
     pub replace: bool,
     /// Only report what would change.
@@ -39,22 +39,22 @@ pub struct PeopleImport {
     pub dry_run: bool,
 }
 
-/// What an import has changed.
+/// Result of an import.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PeopleImported {
-    /// Users who are new, or back.
+    /// New or returning users.
     pub added: Vec<String>,
     /// Users whose details or dates changed.
     pub changed: Vec<String>,
-    /// Users who stop counting.
+    /// Users marked as having left.
     pub left: Vec<String>,
-    /// Whether it is the first import. Only that one counts for past weeks too.
+    /// Whether this is the first import, the only one that also applies to past weeks.
     pub first: bool,
-    /// Whether nothing was changed.
+    /// Whether this was a dry run.
     pub dry_run: bool,
 }
 
-/// An engineer, from an import or from sign-on.
+/// An engineer, from an import or from SSO.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PersonView {
     /// User name on the platform.
@@ -65,59 +65,59 @@ pub struct PersonView {
     pub email: Option<String>,
     /// Team.
     pub team: Option<String>,
-    /// User names on the GPU nodes, beside `user` itself.
+    /// OS user names on the GPU nodes, in addition to `user`.
     pub os_users: Vec<String>,
     /// Where the entry comes from: `import`, `sign-on`, both or neither.
     pub sources: Vec<String>,
-    /// Groups that the sign-on provider has reported.
+    /// Groups reported by the SSO provider.
     pub groups: Vec<String>,
-    /// Whether the person counts as an engineer now.
+    /// Whether the person is currently in the engineer headcount.
     pub counts: bool,
-    /// When the person counts as an engineer, oldest first.
+    /// Periods in which the person is in the headcount, oldest first.
     pub stays: Vec<StayView>,
 }
 
-/// Days on which a person counts as an engineer.
+/// A period in which a person is in the engineer headcount.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StayView {
-    /// First day. Absent: since before the platform's records.
+    /// Start date. Absent if it predates the platform's records.
     pub joined: Option<String>,
-    /// Last day. Absent: none is known.
+    /// Leaving date, if known.
     pub left: Option<String>,
 }
 
-/// The directory.
+/// The directory of engineers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PersonList {
-    /// Engineers by user name, with those who have left.
+    /// Engineers by user name, including those who have left.
     pub people: Vec<PersonView>,
 }
 
-/// What the reports know about one person.
+/// The data that adoption reports hold about one person.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PersonRecord {
     /// The entry in the directory.
     pub person: PersonView,
     /// First login.
     pub first_login_us: Option<u64>,
-    /// When the first model that the person deployed answered requests.
+    /// Time at which the person's first deployment started serving.
     pub first_deployment_us: Option<u64>,
-    /// When the person last submitted a run, logged an experiment or asked for a deployment.
+    /// Time at which the person last submitted a run, logged an experiment or requested a deployment.
     pub last_use_us: Option<u64>,
     /// GPU time of the person's processes outside the platform, in this week and the three before, in microseconds.
     pub off_platform_gpu_us: u64,
-    /// Refusals, failures and calls for help that are kept of the person, oldest first.
+    /// The person's recorded rejections, failures and help requests, oldest first.
     pub friction: Vec<FrictionView>,
 }
 
-/// One time that something got in a person's way.
+/// A friction event: a rejection, failure or help request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FrictionView {
-    /// When it happened.
+    /// Time of the event.
     pub at_us: u64,
     /// The command, without its arguments.
     pub command: String,
-    /// The cause, in words.
+    /// Human-readable cause.
     pub cause: String,
 }
 
@@ -125,13 +125,13 @@ pub struct FrictionView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NoteRequest {
-    /// What is counted.
+    /// Kind of activity.
     pub kind: NoteKind,
-    /// How many.
+    /// Number of occurrences.
     pub count: u32,
-    /// Day on which it happened, as `2026-11-02`. Absent: today.
+    /// Date of the activity, for example `2026-11-02`. Defaults to today.
     pub date: Option<String>,
-    /// What it was.
+    /// Description of the activity.
     #[serde(default)]
     pub text: String,
 }
@@ -141,15 +141,15 @@ pub struct NoteRequest {
 pub struct NoteView {
     /// Number of the note.
     pub number: u64,
-    /// What is counted.
+    /// Kind of activity.
     pub kind: NoteKind,
-    /// How many.
+    /// Number of occurrences.
     pub count: u32,
-    /// Day on which it happened.
+    /// Date of the activity.
     pub date: String,
-    /// What it was.
+    /// Description of the activity.
     pub text: String,
-    /// User who noted it.
+    /// Author of the note.
     pub by: String,
 }
 

@@ -23,13 +23,13 @@ pub struct ModuleTree(Vec<Module>);
 /// A file or an inline module.
 #[derive(Default)]
 pub struct Module {
-    /// The file that contains it.
+    /// Source file that contains the module.
     pub file: String,
-    /// Its path from the crate root.
+    /// Module path from the crate root.
     pub path: Vec<String>,
-    /// The lines of its file without test code. 0 for an inline module.
+    /// Number of non-test lines in the file. 0 for an inline module.
     pub source_lines: usize,
-    /// What it defines and uses.
+    /// Definitions, imports and paths in the module.
     pub syntax: Syntax,
     is_public: bool,
     parent: Option<ModuleId>,
@@ -40,7 +40,7 @@ pub struct Module {
 pub struct Reference<'a> {
     /// The module that uses the item.
     pub from: &'a Module,
-    /// The module that defines it.
+    /// The module that defines the item.
     pub to: &'a Module,
     /// The item's name at its definition.
     pub item: &'a str,
@@ -100,12 +100,12 @@ impl ModuleTree {
         id
     }
 
-    /// All modules, the root first.
+    /// Returns all modules, the root first.
     pub fn modules(&self) -> &[Module] {
         &self.0
     }
 
-    /// All references. Re-exporting an item of one's own descendants is not a reference.
+    /// Returns all references, except re-exports of items from descendant modules.
     pub fn references(&self) -> Vec<Reference<'_>> {
         let mut references = Vec::new();
         for (id, from) in self.0.iter().enumerate() {
@@ -153,7 +153,7 @@ impl ModuleTree {
                     Some(target) => return Some(target),
                     None if index == 0 => return Some(Target::External),
                     None if namespace == Namespace::Modules => return None,
-                    // The code compiles, so a name that is no module must have been defined by a macro.
+                    // The code compiles, so an unresolved name that is not a module must come from a macro.
                     None => {
                         let module = self.look_up(current, name, Namespace::Modules, from, stack);
                         return module.is_none().then_some(Target::Item(current, name));

@@ -33,7 +33,7 @@ fn load(a: &str) -> ModuleTree {
     })
 }
 
-/// Asserts which items the files of the crate use of each other, given the code of `a`.
+/// Asserts the crate's cross-file references, given the source of module `a`.
 #[track_caller]
 fn check(a: &str, expected: &[&str]) {
     let found: BTreeSet<String> = load(a)

@@ -1,4 +1,4 @@
-//! The summary of `scripts/test` is often all that is kept of a CI run, so it must name what failed and why.
+//! The summary of `scripts/test` is often the only record of a CI run, so it must name what failed and why.
 
 use std::fs;
 use std::process::Command;
@@ -40,7 +40,7 @@ FAILED tests/test_run.py::test_tags - assert 1 == 2
 const PASSED: &str = "16 passed, 0 failed\n== released data: ok, 9 s\n";
 const NO_GPU: &str = "skipped: gpu (no NVIDIA device)\n== GPU tests: skipped, 0 s\n";
 
-/// The summary, and whether it reports success.
+/// Returns the summary of `logs`, and whether it reports success.
 fn summary(logs: &[&str], allowed_skips: Option<&str>) -> (String, bool) {
     let folder = tempfile::tempdir().expect("failed to create a folder");
     for (number, log) in logs.iter().enumerate() {

@@ -1,7 +1,7 @@
-//! What nobody would ask for, and somebody will: each has a clear refusal or a bounded effect.
+//! Unusual inputs are either rejected clearly or have a bounded effect.
 //!
-//! Circles in the tree, quotas above the pool, limits below quotas, absurd sizes and gangs larger than
-//! any cluster are refused where they are set or submitted: the tests of `state` hold those.
+//! Tenant cycles, quotas above the pool size, limits below quotas, absurd sizes and oversized gangs are rejected when
+//! they are set or submitted. The `state` tests cover those.
 
 use coordinator_core::commands::{self, Command, Entry};
 use coordinator_core::runs::{EndKind, RunOutcome};
@@ -31,7 +31,7 @@ fn runs_queued_for_emptied_pool_do_not_block_others() {
     let running = world.submit(golden(2));
     world.plan_and_place();
     let queued = world.submit(golden(1));
-    // Its only node moves away.
+    // The pool's only node moves to another pool.
     world.end(running, 0, EndKind::Exited { code: 0 });
     world.join(describe("gold-1", "default", "2xH100-80G"));
     assert!(checked_plan(&world).is_empty());
@@ -45,7 +45,7 @@ fn runs_queued_for_emptied_pool_do_not_block_others() {
     assert_eq!(world.plan_and_place(), [small]);
     world.cancel(queued);
     assert_eq!(world.outcome(queued), Some(RunOutcome::Cancelled));
-    // And when nodes come back, so does what waits.
+    // Scheduling resumes when the pool has a node again.
     let again = world.submit(gpus(1));
     world.join(describe("gold-2", "gold", "H100-80G"));
     let golden = world.submit(golden(1));
@@ -64,7 +64,7 @@ fn run_queued_for_renamed_gpu_model_reports_mismatch() {
     let running = world.submit(gpus(2));
     world.plan_and_place();
     let queued = world.submit(of_model("A100-80G"));
-    // A driver that names the same devices otherwise, as one did between two releases.
+    // A driver upgrade changes the model name of the same devices, as has happened in practice.
     world.join(describe("node-1", "default", "2xA100SXM-80G"));
     world.end(running, 0, EndKind::Exited { code: 0 });
     assert!(
@@ -94,7 +94,7 @@ fn gang_larger_than_shrunken_cluster_does_not_block_queue() {
     let small = world.submit(gpus(2));
     assert_eq!(world.plan_and_place(), [small]);
     world.now_us += 1_000 * MINUTE_US;
-    // However long it waits, nothing is kept for what can never be.
+    // A gang that can never fit gets no reservation, however long it waits.
     world.end(small, 0, EndKind::Exited { code: 0 });
     let next = world.submit(gpus(2));
     assert_eq!(world.plan_and_place(), [next]);
@@ -170,7 +170,7 @@ fn plan_is_stable_when_clock_stalls_or_steps_back() {
     let guest = world.submit_for("guests", gpus(2));
     assert_eq!(world.plan_and_place(), [guest]);
     world.submit_for("nlp", gpus(1));
-    // It is never old enough to give way, and it is said when it will be.
+    // The borrower never reaches its minimum run time, and the plan reports when to retry.
     let first = checked_plan(&world);
     assert!(first.replan_at_us > Some(world.now_us));
     for _ in 0..100 {
@@ -179,13 +179,13 @@ fn plan_is_stable_when_clock_stalls_or_steps_back() {
             placements: first.placements.clone(),
         }));
     }
-    // A leader whose clock is behind the last one's.
+    // Simulate a new leader whose clock is behind the previous leader's.
     world.now_us -= 500_000;
     assert!(checked_plan(&world).is_empty());
     assert_eq!(checked_plan(&world).replan_at_us, first.replan_at_us);
 }
 
-/// Without the checks of every invariant, which read the whole state.
+/// Applies a command without the invariant checks, which scan the entire state.
 fn apply(state: &mut State, command: Command) -> Vec<Event> {
     let entry = Entry {
         stamp_us: 1_000_000,
@@ -208,7 +208,7 @@ fn huge_backlog_does_not_delay_other_tenants() {
     let shapes = [gpus(1), gpus(2), gpus(4), share(500), gang(2)];
     for (number, spec) in (0..BACKLOG_SIZE).zip(shapes.iter().cycle()) {
         apply(&mut state, submit(spec.clone()));
-        // The exporter keeps up.
+        // Drain the outbox, as the exporter would.
         if number % 1_000 == 0 {
             let through = state.outbox_sequence();
             apply(
@@ -229,7 +229,7 @@ fn huge_backlog_does_not_delay_other_tenants() {
     };
     let mut planner = Planner::default();
     assert!(planner.plan(&state, 1_000_000).is_empty());
-    // What comes free next is the other's: it holds nothing, and all its runs are but one turn.
+    // The next free node goes to the tenant with no usage, regardless of the other tenant's queue length.
     let (node, mut report) = world.build_report(running, 0, RankPhase::Ended);
     report.end = Some(end(EndKind::Exited { code: 0 }));
     let ranks = vec![report];

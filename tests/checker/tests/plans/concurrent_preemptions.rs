@@ -1,4 +1,4 @@
-//! Where several claim at once: what the rules promise each of them beside the others, and what they do not.
+//! Guarantees for several preemptors that are pending at once.
 
 use coordinator_core::commands::{Command, QuotaChange};
 use coordinator_core::runs::EndKind;
@@ -13,7 +13,6 @@ fn priority(priority: i32, spec: WorkloadSpec) -> WorkloadSpec {
     WorkloadSpec { priority, ..spec }
 }
 
-/// The plan made now, which is right.
 fn checked_plan(world: &World) -> Plan {
     let plan = plan(&world.state, world.now_us);
     assert_eq!(check_plan(&world.state, &plan, world.now_us), []);
@@ -39,7 +38,7 @@ fn two_preemptors_can_share_a_nominated_node() {
     let valid = checked_plan(&world);
     let placed: Vec<RunId> = valid.placements.iter().map(|placed| placed.run).collect();
     assert_eq!(placed, small);
-    // The same device of either node is what the first is to have.
+    // The first preemptor needs device 0 of one of the two nodes.
     let invalid = Plan {
         placements: vec![
             placement(small[0], 1, &[("node-1", &[0])]),
@@ -64,7 +63,7 @@ fn quota_freed_by_started_preemptors_victim_goes_to_next_preemptor() {
     let preemptors = [0, 1].map(|_| world.submit_for("nlp", gpus(2)));
     assert_eq!(world.plan_and_preempt(), low);
     world.end(low[1], 0, EndKind::Exited { code: 0 });
-    // It would be within the limit now, and keep the second from it for as long as it runs.
+    // This run is within the limit now, but would block the second preemptor until it ends.
     world.submit_for("nlp", priority(-1, gpus(1)));
     let valid = checked_plan(&world);
     let placed: Vec<RunId> = valid.placements.iter().map(|placed| placed.run).collect();
@@ -87,7 +86,7 @@ fn victim_is_necessary_if_earlier_preemptor_may_use_same_model() {
     let low = [0, 1].map(|_| world.submit_for("nlp", priority(-1, gpus(2))));
     world.plan_and_place();
     world.now_us += MINUTE_US;
-    // They take any model.
+    // Both preemptors accept any GPU model.
     let preemptors = [0, 1].map(|_| world.submit_for("nlp", gpus(2)));
     let mut plan = checked_plan(&world);
     let victims: Vec<RunId> = plan.preemptions.iter().map(|stopped| stopped.run).collect();

@@ -1,8 +1,6 @@
-//! Random histories of clusters with a quota tree, in which every plan is judged and then applied:
-//! nothing of a fresh plan may be wrong, and nothing of it may be refused.
+//! Random histories of clusters with a quota tree. Every plan must pass the checker and apply without rejections.
 //!
-//! Others are explored with: PROPTEST_RNG_SEED=7 PROPTEST_CASES=2000 cargo test --package
-//! platform-checker random_histories
+//! To explore other cases, set `PROPTEST_RNG_SEED=7 PROPTEST_CASES=2000`.
 
 use coordinator_admission::NodeDescription;
 use coordinator_core::commands::{self, Command, Entry, ParentChange, QuotaChange, RankReport};
@@ -17,7 +15,7 @@ use platform_spec::{
 };
 use proptest::prelude::*;
 
-/// Each node of a cluster is one of these; the last are a pool of their own.
+/// Pool and devices of each kind of node.
 const NODE_KINDS: [(&str, &str); 6] = [
     ("default", "8xA100-80G"),
     ("default", "4xA100-80G"),
@@ -30,52 +28,51 @@ const NODE_KINDS: [(&str, &str); 6] = [
 const QUOTA_MODELS: [&str; 3] = ["A100-80G", "A100-40G", "T4-16G"];
 const MODELS: [&str; 4] = ["A100", "A100-80G", "T4-16G", "H100-80G"];
 
-/// Guarantee, limit and what is lent, in halves of devices.
+/// Guarantee, limit and lending limit, in units of half a GPU.
 type QuotaEntry = (u8, Option<u8>, Option<u8>);
 
-/// The tenant above (counted from the first; none: at the top), the weight, the lines in the two pools.
+/// Parent index (`None` for a root tenant), weight, and the quotas in the two pools.
 type TenantSetup = (Option<u8>, u8, Option<QuotaEntry>, Option<QuotaEntry>);
 
-/// A cluster and its tenants, at the start.
 #[derive(Debug, Clone)]
 struct ClusterSetup {
-    /// Kinds of nodes.
+    /// Indices into `NODE_KINDS`.
     nodes: Vec<u8>,
-    /// Whether it is known in which racks they stand.
+    /// Whether the nodes have rack labels.
     racks: bool,
-    /// Whether the pools take those first that have had the least.
+    /// Whether the pools use least-attained-service order.
     shares_time: bool,
     tenants: Vec<TenantSetup>,
 }
 
-/// One step of a history. Numbers choose among what is there when the step is taken.
+/// One step of a history. Indices wrap around the items that exist when the step is applied.
 #[derive(Debug, Clone)]
 enum Step {
-    /// A spec for a tenant, so many times.
+    /// Spec, tenant index and number of copies.
     Submit(Box<WorkloadSpec>, u8, u8),
     Plan,
-    /// A member of a live run begins.
+    /// Reports a rank of an active run as running.
     StartRank(u8),
-    /// So many seconds pass.
+    /// Advances the clock by this many seconds.
     AdvanceClock(u16),
-    /// A member of a live run ends.
+    /// Rank index, and whether the rank succeeds.
     EndRank(u8, bool),
-    /// Every member that was told to stop has.
+    /// Ends every rank that is stopping.
     StopAll,
     Cancel(u8),
     Cordon(u8),
     Uncordon(u8),
     Drain(u8),
     Lose(u8),
-    /// Which node, and which of its devices are at fault, by their bits.
+    /// Node index and a bit mask of its faulty devices.
     Fault(u8, u8),
     Register(u8),
     SetQuota(u8, bool, Option<QuotaEntry>),
-    /// The same for one model of the default pool.
+    /// Sets a quota for one GPU model of the default pool.
     SetModelQuota(u8, u8, Option<QuotaEntry>),
     Parent(u8, Option<u8>),
     Cap(Option<u16>),
-    /// What is kept of shared devices, MiB.
+    /// Sets the driver's memory reserve on shared devices, in MiB.
     Reserve(u16),
 }
 
@@ -87,7 +84,7 @@ fn quotas() -> impl Strategy<Value = QuotaEntry> {
     )
 }
 
-/// There are fewer devices of one model than of all.
+/// Generates smaller quotas, because each GPU model is only a part of the pool.
 fn model_quotas() -> impl Strategy<Value = QuotaEntry> {
     (
         0_u8..12,
@@ -196,7 +193,7 @@ fn steps() -> impl Strategy<Value = Step> {
         12 => Just(Step::Plan),
         4 => some().prop_map(Step::StartRank),
         1 => (0_u16..100).prop_map(Step::AdvanceClock),
-        // Long enough for runs to pass into later levels.
+        // Long enough for runs to reach later time-sharing levels.
         1 => (0_u16..5_000).prop_map(Step::AdvanceClock),
         6 => (some(), any::<bool>()).prop_map(|(which, succeeds)| Step::EndRank(which, succeeds)),
         6 => Just(Step::StopAll),
@@ -220,7 +217,7 @@ fn steps() -> impl Strategy<Value = Step> {
 
 struct History {
     state: State,
-    /// Kept through the whole history.
+    /// Reused across all steps, and compared with a fresh planner.
     planner: Planner,
     now_us: u64,
     index: u64,
@@ -234,7 +231,7 @@ impl History {
             let (pool, devices) = NODE_KINDS[usize::from(*kind)];
             let name = format!("node-{position:02}");
             let mut description = describe(&name, pool, devices);
-            // Some are wired in twos, some in fours, some are not known to be; in three racks or none.
+            // Nodes have NVLink islands of two or four GPUs, or an unknown topology.
             if let Some(island) = [None, Some(2), Some(4)][position % 3] {
                 for device in &mut description.devices {
                     device.wiring.nvlink_island = Some(device.index / island);
@@ -264,8 +261,7 @@ impl History {
                 must_exist: None,
             }));
         }
-        // Whatever was placed a few steps ago may be stopped, and what was placed just now may not;
-        // who has waited for twenty steps has devices kept.
+        // Runs become preemptible after a few steps, and get a reservation after about twenty steps in the queue.
         let policy = Policy {
             minimum_run_ms: 20,
             reservation_after_ms: 200,
@@ -326,7 +322,7 @@ impl History {
         }));
     }
 
-    /// Judges a fresh plan, and applies it; whether it proposes anything.
+    /// Checks and applies a fresh plan. Returns whether it was non-empty.
     fn plan(&mut self) -> bool {
         let plan = plan(&self.state, self.now_us);
         assert_eq!(self.planner.plan(&self.state, self.now_us), plan);
@@ -358,7 +354,7 @@ impl History {
         !is_empty
     }
 
-    /// The state in a page, for whoever reads what was found.
+    /// Formats the state for failure messages.
     fn dump_state(&self) -> String {
         let mut lines = vec![format!("at {}", self.now_us)];
         for (name, tenant) in self.state.tenants() {
@@ -413,7 +409,7 @@ impl History {
         lines.join("\n")
     }
 
-    /// Members of live attempts, and whether those are told to stop.
+    /// Returns the ranks of active attempts, and whether each is stopping.
     fn active_ranks(&self) -> Vec<(RankKey, Epoch, NodeName, bool)> {
         self.state
             .active_runs()
@@ -550,7 +546,7 @@ impl History {
                 let faulty = faulty.filter(|(_, bit)| devices >> bit & 1 == 1);
                 let faults = faulty.map(|(device, bit)| Fault {
                     device: Some(device.id.clone()),
-                    // Some go when nobody tells of them any more.
+                    // Some faults clear once the node stops reporting them.
                     name: if bit < 2 { "xid-79" } else { "off-platform" }.to_owned(),
                     words: reason(),
                     since_us: self.now_us,
@@ -617,9 +613,9 @@ proptest! {
             history.now_us += elapsed_us;
             history.apply_step(step);
         }
-        // The state has heard of the moment, as it has from a leader where nothing else happens.
+        // Advance the state's clock, as an idle leader does.
         history.apply(Command::Tick);
-        // Planned again and again at the same moment, it comes to rest, and stays there.
+        // Repeated planning at the same instant must reach a fixed point.
         let max_plans = 2 * history.state.live().len() + 2;
         let converged = (0..max_plans).any(|_| !history.plan());
         prop_assert!(converged, "no fixed point after {} plans", max_plans);

@@ -1,5 +1,5 @@
-//! How long anybody waits when everybody obeys: owners for what they lent, large gangs behind small
-//! runs, and nobody for a neighbour's long queue. Time is played through event by event.
+//! Discrete-event tests of wait time bounds: for owners that reclaim quota, for large gangs behind small runs, and for
+//! tenants that compete with a long queue.
 
 use coordinator_core::commands::{self, Command};
 use coordinator_core::runs::{EndKind, Run};
@@ -11,14 +11,14 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 
 const SECOND_US: u64 = 1_000_000;
-/// How long an attempt takes to stop after it was told to: what the agents grant.
+/// The grace period that agents give a stopping attempt.
 const GRACE_US: u64 = 30 * SECOND_US;
-/// A world in which every run works for a known time, and stops a grace after it is told to.
+/// A simulation in which each run has a fixed duration, and a preempted run stops after the grace period.
 struct Simulation {
     world: World,
-    /// How long each run works.
+    /// Duration of each run.
     durations_us: BTreeMap<RunId, u64>,
-    /// When who was told to stop will have stopped.
+    /// End time of each preempted run.
     stops_us: BTreeMap<RunId, u64>,
 }
 
@@ -45,7 +45,7 @@ impl Simulation {
             .map_or(works_until_us, |stops_us| works_until_us.min(*stops_us))
     }
 
-    /// Plans until a plan proposes nothing, and ends whoever ends now; `None`: nothing more happens.
+    /// Ends due runs and plans until the plan is empty. Returns the time of the next event, if any.
     fn next_us(&mut self) -> Option<u64> {
         loop {
             let due: Vec<RunId> = self
@@ -91,7 +91,6 @@ impl Simulation {
         }
     }
 
-    /// Plays what happens until then.
     fn run_until(&mut self, until_us: u64) {
         while let Some(next_us) = self.next_us().filter(|next_us| *next_us < until_us) {
             self.world.now_us = next_us;
@@ -99,7 +98,7 @@ impl Simulation {
         self.world.now_us = until_us;
     }
 
-    /// Plays until these have all been placed once, and says when that was.
+    /// Simulates until all `runs` have been placed once, and returns the time of the last placement.
     fn all_placed_us(&mut self, runs: &[RunId]) -> u64 {
         loop {
             let next_us = self.next_us();
@@ -143,7 +142,7 @@ proptest! {
             ("node-3", "8xA100-80G"),
             ("node-4", "8xA100-80G"),
         ]);
-        // What the owner asks for fits its quota, and on as many nodes as there are.
+        // The owner's requests fit both its quota and the number of nodes.
         let requested: u32 = owned.iter().map(|(gpus, nodes)| gpus * nodes).sum();
         let whole_nodes: u32 = owned.iter().map(|(gpus, nodes)| gpus.div_ceil(8) * nodes).sum();
         prop_assume!(whole_nodes <= 4);
@@ -162,8 +161,8 @@ proptest! {
             })
             .collect();
         let placed_us = sim.all_placed_us(&runs);
-        // The first has devices kept for it; beside those kept for its equals behind, a run may still
-        // start that is left alone for its own first while.
+        // The first run gets a reservation. A borrower may still start next to the reservations of later runs, and is
+        // then protected for its minimum run time.
         let bound_us = 60 * SECOND_US + GRACE_US;
         prop_assert!(
             placed_us - submitted_us <= bound_us,
@@ -230,8 +229,7 @@ proptest! {
             sim.submit("many", with_limit(MAX_DURATION_US, gpus(count)), length_s * SECOND_US);
         }
         let placed_us = sim.all_placed_us(&[gang]);
-        // Devices are kept after a while; who is there by then ends by its limit, a minute to start
-        // and a minute to stop taken into account.
+        // The bound is the reservation delay, plus the longest time limit, plus one minute each to start and stop.
         let reservation_delay_us = sim.world.state.policy().reservation_after_ms * 1000;
         let bound_us = reservation_delay_us + MAX_DURATION_US + 120 * SECOND_US;
         prop_assert!(
@@ -253,7 +251,7 @@ proptest! {
             ("node-3", "8xA100-80G"),
             ("node-4", "8xA100-80G"),
         ]);
-        // One of them came first with many; both have enough small ones to fill every gap.
+        // One tenant submits many runs first. Both have enough small runs to fill every gap.
         for _ in 0..early {
             world.submit_for("one", gpus(1));
         }

@@ -1,5 +1,4 @@
-//! The checker finds plans that fit and yet break a promise: of wires and racks, of the order of one
-//! tenant's runs, and of devices that are kept.
+//! The checker detects plans that fit but violate topology, queue order or reservation rules.
 
 use coordinator_fixtures::*;
 use coordinator_scheduler::{Plan, plan};
@@ -8,10 +7,10 @@ use platform_spec::{RankPhase, RunId, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
 
-/// What is spoilt, how, and what must be found.
+/// A description, a mutation of the plan, and a predicate for the expected violation.
 type Case = (&'static str, fn(&mut Plan), fn(&Violation) -> bool);
 
-/// The planner's own plan is right, and each way of spoiling it is found.
+/// Asserts that the planner's plan is valid and that each mutation is detected.
 fn check(world: &World, table: &[Case]) {
     let valid = plan(&world.state, world.now_us);
     let found = check_plan(&world.state, &valid, world.now_us);
@@ -24,7 +23,7 @@ fn check(world: &World, table: &[Case]) {
     }
 }
 
-/// A node of eight devices in two islands of four.
+/// Adds a node with two NVLink islands of four GPUs.
 fn join_with_islands(world: &mut World, name: &str) {
     let mut description = describe(name, "default", "8xA100-80G");
     for device in &mut description.devices {

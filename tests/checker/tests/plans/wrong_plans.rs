@@ -1,4 +1,4 @@
-//! The checker is a check that can fail: a right plan passes, and each way of spoiling it is found.
+//! Mutation tests of the checker: a valid plan passes, and each invalid variant is detected.
 
 use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope};
 use coordinator_core::commands::{self, Command, ParentChange};
@@ -11,7 +11,7 @@ use platform_spec::{RunId, TenantName, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
 
-/// What is spoilt, how, and what must be found.
+/// A description, a mutation of the state or plan, and a predicate for the expected violation.
 type Case = (
     &'static str,
     fn(&mut World, &mut Plan),
@@ -40,7 +40,7 @@ fn planned(placements: Vec<Placement>) -> Plan {
     }
 }
 
-/// Two nodes of two A100, one with a T4, one in another pool; a gang of two and a half device wait.
+/// Two 2xA100 nodes, a T4 node and a node in another pool. A two-node gang and a half-GPU run are queued.
 fn two_waiting() -> (World, Plan) {
     let mut world = World::with_nodes(&[
         ("node-1", "2xA100-80G"),
@@ -341,7 +341,7 @@ fn memory_cap_limits_allocation_on_shared_device() {
     world.set_policy(|policy| {
         policy.gpu_memory_caps_mib.insert("bert*".to_owned(), 9_000);
     });
-    // The run was admitted under the old cap, and keeps what it asked then.
+    // The run was admitted under the old cap and keeps its original request.
     assert_eq!(check_plan(&world.state, &plan, world.now_us), []);
     world.set_policy(|policy| {
         policy.gpu_memory_caps_mib.insert("bert-base".to_owned(), 1);
@@ -354,7 +354,7 @@ fn memory_cap_limits_allocation_on_shared_device() {
     );
 }
 
-/// nlp is guaranteed 2 of the 4 and may reach 3; who has no line borrows what is lent.
+/// `nlp` has a guarantee of 2 of the 4 GPUs and a limit of 3. Tenants without a quota borrow.
 fn quotas() -> (World, Plan) {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     world.quota("nlp", 2, Some(3), Some(1));
@@ -478,7 +478,7 @@ fn detects_placements_that_violate_quotas() {
     );
 }
 
-/// nlp is guaranteed 2 of 4 devices on two nodes and waits with 1; two guests hold all.
+/// Two borrowers use all 4 GPUs on two nodes. `nlp` has a guarantee of 2 and a queued 1-GPU run.
 fn reclaimed() -> (World, Plan) {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")]);
     world.quota("nlp", 2, None, None);
@@ -669,7 +669,7 @@ fn detects_forbidden_or_unnecessary_preemptions() {
                         },
                     );
                     let first = plan.preemptions[0].claimant;
-                    // Its victims are on the first's node alone.
+                    // Both preemptors have victims only on node-1.
                     let borrowers = runs_of_tenant(world, "guests");
                     world.cancel(borrowers[0]);
                     world.end(borrowers[0], 0, EndKind::Stopped);

@@ -1,5 +1,4 @@
-//! Every end-to-end test, in one binary so that it links once. Real processes, the real binary; each
-//! test has a platform of its own in a folder of its own.
+//! All end-to-end tests, in one binary to link only once. Each test starts its own platform in a temporary folder.
 
 mod access;
 mod cluster;

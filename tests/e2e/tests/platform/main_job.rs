@@ -1,10 +1,9 @@
-//! The main job as a data scientist does it: three lines, `platform run`, watch, register, cost; and
-//! every way in which a run can end.
+//! The core user workflow (run, follow, register a model, view costs) and every way in which a run can end.
 
 use platform_e2e::{Platform, eventually};
 use serde_json::{Value, json};
 
-/// Plain Python with the SDK's three lines; no requirements, so the node's own python3.
+/// A minimal training script. It has no requirements, so it uses the node's python3.
 const TRAIN: &str = r#"
 import engineersofai_platform as platform
 
@@ -125,7 +124,7 @@ fn each_run_outcome_has_its_exit_code() {
     run(&["--", "sh", "-c", "kill -9 $$"]).expect(137);
     run(&["--", "sh", "-c", "kill -SEGV $$"]).expect(139);
     run(&["--time-limit", "1s", "--", "sleep", "100"]).expect(124);
-    // A program that is not there is the user's error, said in words, never a lost run.
+    // A missing program is reported as a user error, not as a lost run.
     let missing = run(&["--", "no-such-program-anywhere"]);
     assert!(missing.code != 0, "{missing:?}");
     assert!(
@@ -232,7 +231,7 @@ fn detached_run_supports_wait_cancel_and_json_output() {
         Some(143),
         "a cancelled run should exit with 143"
     );
-    // The shell of the script has a word of its own about what was ended.
+    // The script's shell may append its own termination message.
     let log = String::from_utf8_lossy(&followed.stdout);
     assert!(log.starts_with("started\n"), "{log}");
     let shown = platform.wait_for_end(&id);

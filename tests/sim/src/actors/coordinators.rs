@@ -1,7 +1,7 @@
-//! Coordinators: the real replica and the real duties of a leader, on a simulated disk.
+//! Simulated coordinators: the production Raft replica and leader logic on a simulated disk.
 //!
-//! Keeps the order of `coordinator/driver/src/event_loop.rs`: persist, then send, then apply and reply. While a
-//! write is under way a member takes nothing in.
+//! Follows the order of `coordinator/driver/src/event_loop.rs`: persist, send, then apply and reply. A member processes
+//! no input while a write is in flight.
 
 use crate::Defect;
 use crate::network::Endpoint;
@@ -21,13 +21,13 @@ use raft::eraftpb::{Message, MessageType, Snapshot};
 use std::collections::{BTreeMap, BTreeSet};
 
 const TICK_US: u64 = 50_000;
-/// Ticks between looks at what is due by time: half a second.
+/// Interval of the leader's periodic tasks (500 ms).
 const LEADER_TASK_TICKS: u64 = 10;
 const SNAPSHOT_AFTER: u64 = 60;
 const KEEP_ENTRIES: u64 = 20;
 
 impl World {
-    /// Starts a coordinator, unless it runs.
+    /// Starts a coordinator unless it is already running.
     pub fn start_member(&mut self, m: usize) {
         let member = &mut self.members[m];
         if member.running.is_some() {
@@ -35,7 +35,7 @@ impl World {
         }
         member.incarnation += 1;
         let mut config = ReplicaConfig::new(member.id);
-        // Distinct, for raft would draw them from the thread's own random source.
+        // Pin a distinct election timeout per member. Otherwise raft would use its non-deterministic thread RNG.
         config.pinned_election_ticks = Some(14 + 4 * m);
         let replica = member
             .disk
@@ -157,7 +157,7 @@ impl World {
         self.plan(m);
     }
 
-    /// A planted defect: what a peer sent is stamped anew by this member's clock.
+    /// Injects `Defect::LocalClock`: overwrites the timestamps of received entries with this member's clock.
     fn with_local_clock(&self, m: usize, mut message: Message) -> Message {
         if self.planted == Some(Defect::LocalClock) {
             for entry in message.mut_entries().iter_mut() {
@@ -171,25 +171,25 @@ impl World {
         message
     }
 
-    /// Gives a replica something to take, now or once its write is done.
+    /// Passes an input to the replica, or queues it while a write is in flight.
     pub fn feed(&mut self, m: usize, input: Input) {
         let Some(running) = &mut self.members[m].running else {
             return;
         };
-        // A peer gets nothing more before raft knows what became of its snapshot.
+        // Never drop a snapshot status: raft pauses replication to the peer until it gets one.
         let must_queue =
             matches!(input, Input::SnapshotSent { .. }) && running.blocked_effects.is_some();
         if running.is_writing || must_queue {
             running.inbox.push(input);
         } else if running.blocked_effects.is_some() {
-            // Raft takes no input between effects and their persistence, and a full disk may take long.
+            // Raft accepts no input until its effects are persisted, and the disk may stay full for a long time.
             self.reject_input(m, token(&input), None);
         } else {
             self.step_replica(m, input);
         }
     }
 
-    /// The disk takes writes again.
+    /// Ends a disk-full fault and retries the blocked write.
     pub fn free_disk_space(&mut self, m: usize) {
         let member = &mut self.members[m];
         member.is_disk_full = false;
@@ -203,7 +203,7 @@ impl World {
         self.process_effects(m);
     }
 
-    /// Whoever asked for something that was not taken is told so.
+    /// Fails the pending request for an input that the replica did not accept.
     fn reject_input(&mut self, m: usize, token: Option<u64>, leader: Option<u64>) {
         let running = self.members[m].running.as_mut();
         let pending = running.and_then(|running| running.pending.remove(&token?));
@@ -227,7 +227,7 @@ impl World {
         self.reject_input(m, token, leader);
     }
 
-    /// Persist, then send, then apply and reply, until nothing is owed.
+    /// Persists, sends, applies and replies until the replica is idle or waiting for the disk.
     pub fn process_effects(&mut self, m: usize) {
         loop {
             let Some(running) = &mut self.members[m].running else {
@@ -261,8 +261,7 @@ impl World {
         }
     }
 
-    /// Begins to make effects durable. An error of the disk ends the process; a full one is asked again
-    /// when space returns.
+    /// Starts persisting effects. A disk error crashes the member. A full disk defers the write.
     fn write(&mut self, m: usize, effects: Effects) {
         let member = &mut self.members[m];
         let Some(running) = &mut member.running else {
@@ -288,7 +287,7 @@ impl World {
         self.schedule_member_event(m, delay_us, MemberEvent::Written(Some(Box::new(effects))));
     }
 
-    /// What is durable is sent, applied and answered.
+    /// Sends messages, applies entries and resolves requests once their effects are durable.
     fn finish_effects(&mut self, m: usize, mut effects: Effects) {
         for message in std::mem::take(&mut effects.messages) {
             self.send_to_peer(m, message);
@@ -365,7 +364,7 @@ impl World {
     }
 
     fn send_to_peer(&mut self, m: usize, message: Message) {
-        // Nobody is there any more under the number of one that was replaced.
+        // The recipient may have been replaced by a member with a new ID.
         let Some(to) = self.position(message.to) else {
             return;
         };
@@ -373,7 +372,7 @@ impl World {
         let (from, peer) = (Endpoint::Member(m), Endpoint::Member(to));
         let arrivals = self.network.datagram(from, peer, &mut self.random);
         if is_snapshot {
-            // Whoever carries a snapshot knows whether it arrived.
+            // The snapshot transport reports whether delivery succeeded.
             let arrived = !arrivals.is_empty() && self.members[to].running.is_some();
             let to = message.to;
             self.schedule_member_event(m, 60_000, MemberEvent::SnapshotSent { to, arrived });
@@ -383,7 +382,7 @@ impl World {
         }
     }
 
-    /// A new leader has heard nobody yet; one that no longer leads speaks to no agent.
+    /// Resets heartbeat tracking on gaining leadership, and closes agent sessions on losing it.
     fn handle_role_change(&mut self, m: usize) {
         let now = self.instant();
         let leads = self.members[m].is_leader();
@@ -437,7 +436,7 @@ impl World {
     }
 }
 
-/// Who waits for an answer to an input, if anybody does.
+/// Returns the request token of a proposal or read.
 fn token(input: &Input) -> Option<u64> {
     match input {
         Input::Propose { token, .. } | Input::Read(token) => Some(*token),

@@ -1,5 +1,4 @@
-//! What goes wrong: processes die, wires are cut one way or both, disks crawl, clocks jump, nodes are
-//! switched off. Every fault is mended in the end.
+//! Fault injection: crashes, partitions, slow disks, clock jumps and reboots. Every fault is eventually repaired.
 
 use crate::disk::Disk;
 use crate::network::Endpoint;
@@ -8,8 +7,8 @@ use crate::state::faults::Fault;
 use crate::timing::DISK_DELAY_US;
 use crate::world::{SimEvent, World};
 
-/// An agent that is away for longer could not stop what it runs before its lease ends: a quarter of the
-/// lease is its margin to do so, and half of a lease what the coordinator waits beyond it.
+/// An agent paused for longer could not fence its processes in time. Its margin is a quarter of the lease, and the
+/// coordinator waits another half lease after expiry.
 const MAX_AGENT_PAUSE_US: u64 = 4_000_000;
 
 impl World {
@@ -30,7 +29,7 @@ impl World {
                 8_000_000,
             ),
             28..40 => (Fault::Isolated(Endpoint::Member(member)), 8_000_000),
-            // Longer than a lease, often.
+            // These partitions often outlast a lease.
             40..50 => (
                 Fault::Partition(Endpoint::Member(member), Endpoint::Machine(machine)),
                 25_000_000,
@@ -39,7 +38,7 @@ impl World {
             58..63 => (Fault::SlowDisk(member), 5_000_000),
             63..67 => (Fault::DiskError(member), 3_000_000),
             67..70 => (Fault::DiskFull(member), 5_000_000),
-            // One at a time: the others hold what it held.
+            // Lose a disk only while the other members have all of its data.
             70 if self.is_membership_converged() && self.files_tolerate_member_loss() => {
                 (Fault::DiskLost(member), 3_000_000)
             }
@@ -103,7 +102,7 @@ impl World {
         }
     }
 
-    /// An operator removes a coordinator that will not come back, and lets a new one join on an empty disk.
+    /// Replaces a coordinator with a new member on an empty disk, as an operator would.
     pub fn replace_member(&mut self, m: usize) {
         if self.members[m].running.is_some() {
             self.crash_member(m);
@@ -119,7 +118,7 @@ impl World {
         };
     }
 
-    /// Ends a fault.
+    /// Ends an injected fault.
     pub fn repair_fault(&mut self, fault: Fault) {
         match fault {
             Fault::MemberKilled(member) | Fault::DiskError(member) | Fault::DiskLost(member) => {
@@ -128,7 +127,7 @@ impl World {
             }
             Fault::DiskFull(member) => self.free_disk_space(member),
             Fault::ClockStopped(member) => self.members[member].clock_stopped_us = None,
-            // What waited for it happens at the end of the stop.
+            // Deferred events are already scheduled for the end of the pause.
             Fault::Paused(_) => {}
             Fault::Partition(one, other) => self.network.reconnect(one, other),
             Fault::Isolated(endpoint) => {
@@ -142,7 +141,7 @@ impl World {
         }
     }
 
-    /// No fault is left. What was broken at this moment is mended now.
+    /// Repairs all active faults and stops injecting new ones.
     pub fn heal(&mut self) {
         self.has_healed = true;
         self.network.heal();

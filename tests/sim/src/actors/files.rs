@@ -1,6 +1,6 @@
-//! Stored files: uploads, damaged copies, repair, and an operator who replaces coordinators as soon as the product allows it.
+//! File replication: uploads, corruption, repair, and an operator who replaces coordinators as early as allowed.
 //!
-//! The decisions are those of `coordinator_replica::files`. Invariant I14: an acknowledged file always has a copy, and has
+//! Decisions are made by `coordinator_replica::files`. Invariant I14: an acknowledged file always has a copy, and has
 //! one on every coordinator once the faults have healed.
 
 use crate::Defect;
@@ -74,7 +74,7 @@ impl World {
             && (from == to || self.network.is_open(one, other) && self.network.is_open(other, one))
     }
 
-    /// The acknowledged files stand for the references in the database.
+    /// Collects the file lists of reachable members. Acknowledged files stand in for database references.
     fn survey(&self, from: usize) -> FileLocations {
         let reached = self
             .members
@@ -129,7 +129,7 @@ impl World {
         }
     }
 
-    /// Scrubbing sets a copy aside. No rule could save a file whose last copy is damaged, so that one is spared.
+    /// Drops a copy, as scrubbing does on corruption. Skips a file's last copy, whose loss would be unrecoverable.
     fn damage_copy(&mut self, m: usize) {
         let chosen = self.files.random.choice(&self.members[m].files).copied();
         if let Some(file) = chosen.filter(|file| self.copies(file) > 1) {
@@ -145,7 +145,7 @@ impl World {
         else {
             return;
         };
-        // `platform cluster remove` needs a majority of those that remain, which is both of them.
+        // `platform cluster remove` needs a majority of the two remaining members, so both must be reachable.
         if (0..self.members.len()).any(|other| other != m && !self.reaches(leader, other)) {
             return;
         }
@@ -156,7 +156,7 @@ impl World {
             .copied()
             .filter(|other| *other != id)
             .collect();
-        // It is also a command in the log, so those that remain have applied every earlier membership change.
+        // Removal goes through the log, so the remaining members have applied all earlier membership changes.
         let others = self.members.iter().filter(|member| member.id != id);
         let mut groups =
             others.filter_map(|member| Some(member.running.as_ref()?.replica.status().members));

@@ -1,5 +1,5 @@
-//! What a coordinator does for others: it proposes what users and agents ask for, and what a leader does
-//! by itself. Leases, dispatch and plans are the real ones; only the loops that ask for them are here.
+//! Leader tasks: proposing user and agent requests, lease expiry, dispatch and scheduling. The decisions come from
+//! production code, and only the loops that drive it are simulated.
 
 use crate::Defect;
 use crate::network::Endpoint;
@@ -19,7 +19,7 @@ use coordinator_services::agents::dispatch::{AffectedRuns, desired_changes, full
 use platform_spec::{NodeName, RankKey};
 use std::collections::BTreeSet;
 
-/// After a plan of which nothing was accepted, as the shell waits.
+/// Delay after a fully rejected plan, as in the production scheduler loop.
 const REPLAN_DELAY_US: u64 = 100_000;
 const EXPORT_BATCH_SIZE: usize = 64;
 
@@ -55,7 +55,7 @@ impl World {
         self.propose(m, "leader".to_owned(), None, command, pending);
     }
 
-    /// What was asked has come to something.
+    /// Completes a pending request with its result.
     pub fn resolve(
         &mut self,
         m: usize,
@@ -146,7 +146,7 @@ impl World {
         );
     }
 
-    /// An agent speaks to the coordinator of its session.
+    /// Handles a hello, heartbeat or report received on an agent session.
     pub fn handle_agent_message(
         &mut self,
         m: usize,
@@ -164,7 +164,7 @@ impl World {
             if !leads || running.being_lost.contains(&name) {
                 return self.close_session(session);
             }
-            // A sign of life: it is not declared lost while its session opens.
+            // Count the hello as a heartbeat, so that the node is not declared lost during the handshake.
             running.last_seen.insert(name.clone(), now);
             let command = Command::RegisterNode(commands::RegisterNode { description });
             let actor = format!("agent:{name}");
@@ -245,7 +245,7 @@ impl World {
         }
     }
 
-    /// A session has broken under a coordinator.
+    /// Removes a closed agent session from a coordinator.
     pub fn handle_session_loss(&mut self, m: usize, machine: usize, session: u64) {
         let is_believed_dead = self.planted == Some(Defect::LostWithItsSession);
         let Some(running) = &mut self.members[m].running else {
@@ -309,7 +309,7 @@ impl World {
         }
     }
 
-    /// Makes the group what the operator wants it to be, one change at a time.
+    /// Moves the Raft membership one step towards the desired set.
     pub fn reconcile_membership(&mut self, m: usize) {
         let Some(running) = &mut self.members[m].running else {
             return;
@@ -328,7 +328,7 @@ impl World {
         self.process_effects(m);
     }
 
-    /// Whether the group is what the operator wants it to be, as its leader sees it.
+    /// Returns whether the leader's view of the membership matches the desired set.
     pub fn is_membership_converged(&self) -> bool {
         let running = self.members.iter().filter(|member| member.is_leader());
         let leader = running
@@ -342,7 +342,7 @@ impl World {
         })
     }
 
-    /// Sends on what waits for the books. They take each record once, whoever sends it.
+    /// Exports a batch of outbox records to the accounting database, which deduplicates them across leaders.
     pub fn export(&mut self, m: usize) {
         let Some(running) = &mut self.members[m].running else {
             return;
@@ -362,7 +362,7 @@ impl World {
         );
     }
 
-    /// Plans when the state has changed or the plan before said to look again.
+    /// Runs the scheduler if the state has changed or the previous plan's wake-up time has passed.
     pub fn plan(&mut self, m: usize) {
         if !self.members[m].is_leader() {
             return;
@@ -488,7 +488,7 @@ impl World {
         }
     }
 
-    /// I12: a read sees everything that was acknowledged before it was asked.
+    /// Serves a read and checks I12: it must see every write acknowledged before it was issued.
     fn serve_read(&mut self, m: usize, call: usize, request: &Request) {
         let Some(running) = &self.members[m].running else {
             return;
@@ -520,7 +520,7 @@ impl World {
     }
 }
 
-/// A plan for a state where all of this is lifted: a planted defect.
+/// Plans on a copy of the state without the limits that the injected defect bypasses.
 fn plan_with_bypasses(state: &State, bypasses: &[(Command, Command)], now_us: u64) -> Plan {
     let mut state = state.clone();
     for (lifted, _) in bypasses {

@@ -1,4 +1,4 @@
-//! How each part of the simulated cluster handles its events. Their data is in `state`.
+//! Event handlers of the simulated actors. Their data types are in `state`.
 
 mod coordinators;
 mod faults;

@@ -1,7 +1,7 @@
-//! GPU nodes: the real core of the agent, processes that outlive it, and its session to whoever leads.
+//! Simulated GPU nodes: the production agent core, its workload processes, and its session with the leader.
 //!
-//! Stands in for `agent/src/supervisor` and the launcher: what the agent records is on its disk
-//! before it acts, and a process goes on when its agent dies.
+//! Replaces `agent/src/supervisor` and the launcher. The agent persists its records before it acts, and processes
+//! survive an agent crash.
 
 use crate::Defect;
 use crate::network::Endpoint;
@@ -15,7 +15,7 @@ use crate::world::{SimEvent, World};
 use agent_core::{Action, Core, Exit, Key, Now, Observation, Signal};
 use platform_spec::DeviceId;
 
-/// A stream on which nothing is heard for so long is dead: the keep-alive of the real session.
+/// Idle time after which a session is considered dead, as with the production keep-alive.
 const SESSION_TIMEOUT_US: u64 = 10_000_000;
 const WELCOME_TIMEOUT_US: u64 = 5_000_000;
 const RECONNECT_DELAY_US: u64 = 100_000;
@@ -75,13 +75,13 @@ impl World {
         self.schedule(delay_us, SimEvent::Machine(a, incarnation, event));
     }
 
-    /// The agent is killed. What it started goes on.
+    /// Kills the agent. Its workload processes keep running.
     pub fn crash_agent(&mut self, a: usize) {
         self.machines[a].core = None;
         self.close_sessions_of(Endpoint::Machine(a));
     }
 
-    /// The node is switched off and on: nothing that ran there is left.
+    /// Reboots the node, killing the agent and all workload processes.
     pub fn reboot(&mut self, a: usize) {
         self.crash_agent(a);
         let machine = &mut self.machines[a];
@@ -105,7 +105,7 @@ impl World {
         };
         let mut actions = Vec::new();
         match event {
-            // Later than due where the process stood still.
+            // The timer fires late if the agent was paused.
             MachineEvent::Wake if machine.wake_us.is_some_and(|due_us| due_us <= self.now_us) => {
                 machine.wake_us = None;
             }
@@ -155,7 +155,7 @@ impl World {
         self.step_agent(a, actions);
     }
 
-    /// Asks the next coordinator for a session.
+    /// Opens a session with the next coordinator in round-robin order.
     fn connect(&mut self, a: usize) {
         let member = self.machines[a].next_member % self.members.len();
         let machine = &mut self.machines[a];
@@ -216,7 +216,7 @@ impl World {
         }
     }
 
-    /// How long a message on a session takes, behind those before it. None gets through once one is lost.
+    /// Returns a delivery delay that preserves message order, or `None` once the session has lost a message.
     fn session_delay_us(&mut self, id: u64, to_coordinator: bool) -> Option<u64> {
         let session = self.sessions.get(&id)?;
         let machine = Endpoint::Machine(session.machine);
@@ -241,7 +241,7 @@ impl World {
         Some(*last_us - now_us)
     }
 
-    /// Ends a session. Each side learns of it, if anything reaches it.
+    /// Closes a session and notifies each side that is reachable.
     pub fn close_session(&mut self, id: u64) {
         let Some(session) = self.sessions.remove(&id) else {
             return;
@@ -270,7 +270,7 @@ impl World {
         }
     }
 
-    /// A process is gone, and with it its ends of all streams.
+    /// Closes all sessions of a process that has exited.
     pub fn close_sessions_of(&mut self, endpoint: Endpoint) {
         let gone: Vec<u64> = self
             .sessions
@@ -356,7 +356,7 @@ impl World {
         self.step_agent(a, actions);
     }
 
-    /// Does what the core says, then what is due: heartbeats, reports, the next look.
+    /// Executes the core's actions, sends due heartbeats and reports, and schedules the next wake-up.
     fn step_agent(&mut self, a: usize, mut actions: Vec<Action>) {
         let now = self.machines[a].now(self.now_us);
         let Some(core) = &mut self.machines[a].core else {
@@ -389,7 +389,7 @@ impl World {
         let Some(next_us) = [core_us, session_us].into_iter().flatten().min() else {
             return;
         };
-        // Without a session what is due to be reported waits for one; the look after it is enough.
+        // Reports stay overdue while there is no session, so wait at least 1 ms to avoid spinning.
         let next_us = next_us.max(self.now_us + 1_000);
         if machine.wake_us.is_none_or(|wake_us| next_us < wake_us) {
             machine.wake_us = Some(next_us);
@@ -469,7 +469,7 @@ impl World {
                 }
                 let (delay_us, exit) = match signal {
                     Signal::Kill => (5_000, Exit::Signaled { signal: 9 }),
-                    // One in five has no ear for it.
+                    // One process in five ignores SIGTERM.
                     Signal::Terminate if self.random.u8(0..5) > 0 => {
                         (self.random.u64(1_000..900_000), Exit::Exited { code: 143 })
                     }
@@ -477,7 +477,7 @@ impl World {
                 };
                 self.exit_after(a, key, delay_us, exit);
             }
-            // Whatever is killed ends here.
+            // SIGKILL always succeeds in the simulation, so there are no stuck processes to examine.
             Action::Warn { .. }
             | Action::Ended(_)
             | Action::WriteNotice(_)
@@ -492,7 +492,7 @@ impl World {
 
     fn launch(&mut self, a: usize, key: Key) {
         let machine = &mut self.machines[a];
-        // A start is idempotent by its name.
+        // Starting a process is idempotent per key.
         let starts_again = matches!(
             self.planted,
             Some(Defect::ForgetfulAgent | Defect::StartedAgain)
@@ -515,7 +515,7 @@ impl World {
         let devices = assignment.map_or_else(Vec::new, |assignment| assignment.devices.clone());
         self.oracle.process_started(self.now_us, key, a, devices);
         self.schedule_agent_event(a, 1_000, MachineEvent::Started(key));
-        // Some outlive a lease, and nothing keeps whoever waits for the end.
+        // Some processes outlast a lease. After healing they are short, so that the simulation ends quickly.
         let max_duration_us = match self.random.u8(0..4) {
             _ if self.has_healed => 2_000_000,
             0 => 40_000_000,

@@ -1,5 +1,5 @@
-//! Users and operators: they submit, cancel, set quotas, drain and read, at any coordinator, and ask
-//! again with the same key when they are left without an answer.
+//! Simulated users and operators. They submit, cancel, set quotas, drain and read through any coordinator, and retry
+//! with the same idempotency key on timeout.
 
 use crate::Defect;
 use crate::network::Endpoint;
@@ -16,7 +16,7 @@ const REQUEST_TIMEOUT_US: u64 = 3_000_000;
 const RETRY_DELAY_US: u64 = 150_000;
 const LARGE_MODEL_CAP_MIB: u64 = 40 * 1024;
 
-/// The rules of a house where everything goes fast, and no model may have a whole device.
+/// Builds a policy with short delays and a GPU memory cap for `large*` models.
 fn policy() -> Command {
     let mut policy = Policy {
         minimum_run_ms: 1_000,
@@ -34,7 +34,7 @@ fn policy() -> Command {
     })
 }
 
-/// A budget of a few device seconds, after which nothing of the tenant's starts.
+/// Builds a hard budget worth a few GPU-seconds, after which the tenant's runs no longer start.
 fn budget(tenant: TenantName) -> Command {
     Command::SetBudget(commands::SetBudget {
         budget: Box::new(Budget {
@@ -49,7 +49,7 @@ fn budget(tenant: TenantName) -> Command {
     })
 }
 
-/// What gives runs something back that a fault of a node keeps from them.
+/// Returns a command that clears a fault blocking the node or one of its devices, if there is one.
 fn clear_fault_command(node: &Node) -> Option<Command> {
     let name = node.description.name.clone();
     let known = node.faults.iter().find(|known| known.blocks_placement())?;
@@ -65,7 +65,7 @@ fn clear_fault_command(node: &Node) -> Option<Command> {
     })
 }
 
-/// I13: why a run may not be accepted under the policy in force, judged by what the user has written.
+/// Returns the reason why the policy must reject a submission (I13), based on the user's original spec.
 fn inadmissible(command: &Command, policy: &Policy) -> Option<&'static str> {
     let Command::Submit(commands::Submit { spec, .. }) = command else {
         return None;
@@ -79,7 +79,7 @@ fn inadmissible(command: &Command, policy: &Policy) -> Option<&'static str> {
 }
 
 impl World {
-    /// Something new is asked for; after the faults only what lets everything end.
+    /// Issues a random request. After healing, issues only commands that unblock queued runs.
     pub fn step_users(&mut self) {
         let (command, next_us) = if self.has_healed {
             (self.next_unblocking_command(), 300_000)
@@ -114,7 +114,7 @@ impl World {
         self.try_call(self.calls.len() - 1);
     }
 
-    /// What somebody wants now; `None`: to read.
+    /// Picks a random command, or `None` for a read.
     fn random_command(&mut self) -> Option<Command> {
         let node = self.random.usize(0..self.machines.len());
         let node = self.machines[node].name();
@@ -157,7 +157,7 @@ impl World {
         }
     }
 
-    /// What an agent tells of its node: something for good, something for a while, or nothing any more.
+    /// Builds an agent's health report with a permanent fault, a transient fault or no fault.
     fn random_fault_report(&mut self, node: NodeName) -> Command {
         let names = ["xid-143", "off-platform", "disk-full"];
         let name = names[self.random.usize(0..names.len())];
@@ -211,8 +211,7 @@ impl World {
         })
     }
 
-    /// What keeps runs from ever starting is taken back, one thing after another: nodes withdrawn,
-    /// quotas and budgets.
+    /// Returns the next command that removes a cordon, device fault, budget or quota, so that all runs can finish.
     fn next_unblocking_command(&self) -> Option<Command> {
         let state = &self.oracle.reference;
         let mut nodes = state.nodes().values();
@@ -275,7 +274,7 @@ impl World {
     pub fn handle_user_response(&mut self, call: usize, attempt: u32, response: Response) {
         let members = self.members.len();
         let pending = &mut self.calls[call];
-        // Also a late answer to an earlier try is an answer.
+        // A late response to an earlier attempt also completes the call.
         if pending.is_complete {
             return;
         }
@@ -303,7 +302,7 @@ impl World {
                     _ => (pending.member + 1) % members,
                 };
                 let next = pending.attempt;
-                // The same patience, cut short.
+                // Retry by firing the timeout early.
                 self.schedule(
                     RETRY_DELAY_US,
                     SimEvent::RequestTimeout {

@@ -1,5 +1,5 @@
-//! Who follows what happens by log index, and goes on at another coordinator where the last one left off
-//! (I12: a watch neither drops, repeats nor reorders).
+//! A client that watches events by log index and resumes at any coordinator. Checks I12: a watch never drops, repeats
+//! or reorders events.
 
 use crate::Defect;
 use crate::network::Endpoint;
@@ -7,7 +7,7 @@ use crate::state::watchers::WatchUpdate;
 use crate::world::{SimEvent, World};
 
 impl World {
-    /// The watcher turns to a coordinator, the same or another.
+    /// Reconnects the watcher to a random coordinator.
     pub fn watch(&mut self) {
         let reconnect_us = self.random.u64(500_000..6_000_000);
         self.schedule(reconnect_us, SimEvent::Watch);
@@ -25,7 +25,7 @@ impl World {
         }
     }
 
-    /// A coordinator is asked for everything after a log index.
+    /// Starts streaming the events after log index `seen`.
     pub fn handle_watch_request(&mut self, m: usize, session: u64, seen: u64) {
         let planted = self.planted;
         let Some(running) = &mut self.members[m].running else {
@@ -40,7 +40,7 @@ impl World {
         self.notify_watcher(m);
     }
 
-    /// Sends on what has happened since.
+    /// Sends pending updates to this member's watcher.
     pub fn notify_watcher(&mut self, m: usize) {
         let Some(running) = &mut self.members[m].running else {
             return;
@@ -54,13 +54,13 @@ impl World {
         };
         for update in updates {
             let Some(latency_us) = self.link_delay_us(Endpoint::Member(m), Endpoint::Users) else {
-                // The stream has broken, and this coordinator is not listened to any more.
+                // The stream is broken, so drop the subscription.
                 if let Some(running) = &mut self.members[m].running {
                     running.watch_buffer.watcher = None;
                 }
                 return;
             };
-            // In order, as on one connection.
+            // Preserve message order, as a TCP connection would.
             self.watcher.last_delivery_us =
                 (self.now_us + latency_us).max(self.watcher.last_delivery_us + 1);
             let delay_us = self.watcher.last_delivery_us - self.now_us;
@@ -68,7 +68,7 @@ impl World {
         }
     }
 
-    /// The watcher hears of something.
+    /// Checks that an update is the next one expected (I12), and advances the watcher.
     pub fn handle_watch_update(&mut self, session: u64, update: WatchUpdate) {
         let watcher = &mut self.watcher;
         if session != watcher.session {

@@ -12,43 +12,43 @@ use raft::eraftpb::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-/// One coordinator, alive or not.
+/// A coordinator, running or stopped.
 pub struct Member {
     pub id: u64,
-    /// Counts its starts: what was meant for an earlier life does not reach a later one.
+    /// Start count, used to discard events addressed to an earlier process.
     pub incarnation: u64,
     pub disk: Disk,
-    /// Its file store, which survives restarts.
+    /// Stored files, which survive restarts.
     pub files: BTreeSet<FileId>,
     pub running: Option<MemberProcess>,
-    /// How far its wall clock is off.
+    /// Offset of the wall clock from true time.
     pub clock_error_us: i64,
-    /// The longest write.
+    /// Maximum write latency.
     pub disk_delay_us: u64,
-    /// Since when its wall clock stands still.
+    /// Time at which the wall clock froze, if it is frozen.
     pub clock_stopped_us: Option<u64>,
-    /// Its disk answers the next write with an error.
+    /// Whether the next disk write fails.
     pub fails_next_write: bool,
-    /// Its disk takes nothing.
+    /// Whether writes are blocked by a full disk.
     pub is_disk_full: bool,
 }
 
-/// What a coordinator's process holds in memory.
+/// In-memory state of a coordinator process.
 pub struct MemberProcess {
     pub replica: Replica,
     pub is_writing: bool,
-    /// Effects that a full disk did not take.
+    /// Effects that could not be persisted because the disk is full.
     pub blocked_effects: Option<Effects>,
     pub inbox: Vec<Input>,
     pub pending: BTreeMap<u64, PendingRequest>,
-    /// Reads that may be answered once this index is applied.
+    /// Pending reads as (token, read index), each served once its index is applied.
     pub reads: Vec<(u64, u64)>,
     pub next_token: u64,
     pub stamp_us: u64,
     pub ticks: u64,
     pub leading_since: Option<Instant>,
     pub last_seen: BTreeMap<NodeName, Instant>,
-    /// Nodes whose loss is proposed: none is greeted before that has come to something.
+    /// Nodes with a `LoseNode` proposal in flight. They cannot open a session until it resolves.
     pub being_lost: BTreeSet<NodeName>,
     /// Open sessions by machine.
     pub sessions: BTreeMap<usize, u64>,
@@ -60,26 +60,26 @@ pub struct MemberProcess {
     pub watch_buffer: WatchBuffer,
 }
 
-/// What happens to one coordinator.
+/// An event delivered to a coordinator.
 #[derive(Debug)]
 pub enum MemberEvent {
-    /// Raft's clock.
+    /// A tick of Raft's logical clock.
     Tick,
-    /// The disk has confirmed; without effects these were handed back before.
+    /// A disk write completed. `None` if its effects have already been processed.
     Written(Option<Box<Effects>>),
-    /// From a peer.
+    /// A Raft message from a peer.
     Raft(Box<Message>),
-    /// A peer has, or has not, got the snapshot that was sent to it.
+    /// Delivery status of a snapshot sent to a peer.
     SnapshotSent { to: u64, arrived: bool },
-    /// The process of a peer has ended: its machine refuses connections.
+    /// A peer's process has exited, and its host refuses connections.
     PeerGone(u64),
-    /// The other end of a session is gone.
+    /// An agent session was closed.
     SessionGone { machine: usize, session: u64 },
     /// The process is killed.
     Crash,
 }
 
-/// Who waits for what was proposed.
+/// Origin of an in-flight proposal or read, which determines how its result is handled.
 pub enum PendingRequest {
     User {
         call: usize,
@@ -110,7 +110,7 @@ pub enum PendingRequest {
 }
 
 impl Member {
-    /// One that is not running yet.
+    /// Creates a stopped member.
     pub fn new(id: u64, disk: Disk) -> Self {
         Self {
             id,
@@ -131,7 +131,7 @@ impl Member {
             .saturating_add_signed(self.clock_error_us)
     }
 
-    /// Whether it leads, as far as it knows.
+    /// Returns whether this member believes that it is the leader.
     pub fn is_leader(&self) -> bool {
         self.running
             .as_ref()

@@ -2,38 +2,37 @@
 
 use crate::network::Endpoint;
 
-/// Something that is broken.
+/// An injected fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// A coordinator was killed.
     MemberKilled(usize),
-    /// Two parties hear each other no more, or only one of them.
+    /// A one-way or two-way partition between two endpoints.
     Partition(Endpoint, Endpoint),
-    /// A coordinator or a node is cut off from every other coordinator, or can only listen.
+    /// An endpoint is partitioned from all coordinators, either in both directions or outbound only.
     Isolated(Endpoint),
-    /// A disk takes a hundred times as long.
+    /// Disk writes take 100 times as long.
     SlowDisk(usize),
-    /// A disk fails the next write, which ends the process: nobody knows what it holds after that.
+    /// The next write fails, which crashes the process because the disk's contents are then unknown.
     DiskError(usize),
-    /// A disk takes nothing more, for a while.
+    /// A disk temporarily rejects writes.
     DiskFull(usize),
-    /// What a disk held is gone, or not what was written: its coordinator stops for good, and one with a
-    /// new number takes its place.
+    /// A disk is lost or corrupt. Its coordinator is replaced by a member with a new ID.
     DiskLost(usize),
     /// A wall clock has jumped.
     ClockJumped(usize),
-    /// A wall clock stands still.
+    /// A wall clock is frozen.
     ClockStopped(usize),
-    /// A coordinator or an agent does nothing for a while, and does not know of it.
+    /// A coordinator or agent is paused, as if by SIGSTOP.
     Paused(Endpoint),
-    /// An agent was killed, and what it started goes on.
+    /// An agent was killed. Its workload processes keep running.
     AgentKilled(usize),
-    /// A node was switched off.
+    /// A node was power-cycled.
     Rebooted(usize),
 }
 
 impl Fault {
-    /// For the count.
+    /// Returns the label under which this fault is counted.
     pub fn kind(self) -> &'static str {
         match self {
             Self::MemberKilled(_) => "coordinators killed",
@@ -54,7 +53,7 @@ impl Fault {
 }
 
 impl Fault {
-    /// Whom it meets.
+    /// Returns the affected endpoints.
     pub fn endpoints(self) -> Vec<Endpoint> {
         match self {
             Self::Partition(one, other) => vec![one, other],

@@ -4,9 +4,9 @@ use coordinator_replica::files::FileId;
 use fastrand::Rng;
 use std::collections::BTreeSet;
 
-/// What users know of their files.
+/// State of the file upload workload.
 pub struct Files {
-    /// Its own generator, so that file traffic does not change the other events of a seed.
+    /// A separate generator, so that file traffic does not change a seed's other events.
     pub random: Rng,
     pub next_step_us: u64,
     pub replaces_coordinators: bool,

@@ -12,21 +12,21 @@ pub struct Machine {
     pub description: NodeDescription,
     pub boot: u64,
     pub booted_us: u64,
-    /// Counts the starts of its agent.
+    /// Number of times that the agent has started.
     pub incarnation: u64,
-    /// The agent, while it lives.
+    /// Agent state, or `None` while the agent is down.
     pub core: Option<Core>,
-    /// Opened or asked for.
+    /// The agent's session, open or still in its handshake.
     pub session: Option<AgentConnection>,
-    /// Asked next.
+    /// Round-robin counter that selects the next coordinator to connect to.
     pub next_member: usize,
     pub wake_us: Option<u64>,
     pub preparing: BTreeSet<Key>,
-    /// On disk: what it was given, and its standing with the coordinator.
+    /// Assignments persisted on disk.
     pub records: BTreeMap<Key, AssignmentRecord>,
     pub epoch_and_lease: (u64, Option<Lease>),
     pub processes: BTreeMap<Key, Process>,
-    /// What a planted defect tells of no more.
+    /// Exits already reported, which `Defect::EndToldOnce` never resends.
     pub reported_ends: BTreeSet<Key>,
 }
 
@@ -43,7 +43,7 @@ pub struct AssignmentRecord {
     pub assignment: Assignment,
     pub cause: Option<StopCause>,
     pub boot: u64,
-    /// It was started, so that after a reboot it is gone and not merely undone.
+    /// Whether the process was started. If so, it is reported as lost after a reboot.
     pub is_started: bool,
 }
 
@@ -52,7 +52,7 @@ pub struct Process {
     pub exit: Option<(Exit, Now)>,
 }
 
-/// A stream between an agent and a coordinator: in order, and gone whole once something is lost.
+/// An ordered stream between an agent and a coordinator. It breaks on the first lost message.
 pub struct Session {
     pub machine: usize,
     pub machine_incarnation: u64,
@@ -63,7 +63,7 @@ pub struct Session {
     pub last_down_us: u64,
 }
 
-/// From an agent.
+/// A message from an agent to a coordinator.
 #[derive(Debug)]
 pub enum AgentMessage {
     Hello {
@@ -79,7 +79,7 @@ pub enum AgentMessage {
     },
 }
 
-/// To an agent.
+/// A message from a coordinator to an agent.
 #[derive(Debug)]
 pub enum CoordinatorMessage {
     Welcome { session_epoch: u64 },
@@ -88,7 +88,7 @@ pub enum CoordinatorMessage {
     LeaseRenewed { sent_boottime_us: u64 },
 }
 
-/// What happens to an agent.
+/// An event delivered to an agent.
 #[derive(Debug)]
 pub enum MachineEvent {
     Wake,
@@ -123,7 +123,7 @@ impl Machine {
         self.description.name.clone()
     }
 
-    /// Boot time begins at a second, so that zero stays special.
+    /// Returns the node's clocks. Boot time starts at 1 s, because zero is a sentinel.
     pub fn now(&self, now_us: u64) -> Now {
         Now {
             boottime_us: now_us - self.booted_us + 1_000_000,

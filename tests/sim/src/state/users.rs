@@ -4,7 +4,7 @@ use coordinator_core::commands::Command;
 use coordinator_core::state::Event;
 use platform_spec::RunId;
 
-/// One wish, with every try of it.
+/// A user operation, across all its retries.
 #[derive(Debug)]
 pub struct Call {
     pub command: Option<Command>,
@@ -12,30 +12,30 @@ pub struct Call {
     pub attempt: u32,
     pub member: usize,
     pub is_complete: bool,
-    /// Why no coordinator may accept it, if none may.
+    /// Reason why the command must be rejected, if any.
     pub inadmissible: Option<&'static str>,
 }
 
-/// One try, as it reaches a coordinator.
+/// One attempt of a call, as sent to a coordinator.
 #[derive(Debug, Clone)]
 pub struct Request {
-    /// Absent: a linearizable read.
+    /// The command to propose, or `None` for a linearizable read.
     pub command: Option<Box<Command>>,
     pub key: String,
     pub attempt: u32,
-    /// What a read must know of.
+    /// Acknowledged runs that a read must observe.
     pub must_see: Vec<RunId>,
 }
 
-/// What the user hears.
+/// A coordinator's response to a user request.
 #[derive(Debug)]
 pub enum Response {
     Applied(Vec<Event>),
-    /// Surely not done, and who may know better.
+    /// The command was definitely not applied. Includes the leader, if known.
     NotApplied {
         leader: Option<u64>,
     },
-    /// Perhaps done.
+    /// The command may or may not have been applied.
     Unknown,
 }
 

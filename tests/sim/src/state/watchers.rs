@@ -5,41 +5,40 @@ use coordinator_core::state::Event;
 use coordinator_replica::AppliedEntry;
 use std::collections::VecDeque;
 
-/// Commands whose events a coordinator keeps for whoever comes back. Fewer than lie between two
-/// snapshots, so that some watchers must read anew.
+/// Commands buffered for resuming watchers. Less than the snapshot interval, so that some watchers must resync.
 const WATCH_BUFFER_SIZE: usize = 48;
 
-/// Somebody who watches.
+/// Client-side state of a watch.
 #[derive(Debug, Default)]
 pub struct Watcher {
-    /// Counts the coordinators asked: what an earlier one still says is not heard.
+    /// Connection counter, used to ignore updates from earlier connections.
     pub session: u64,
-    /// Everything up to this log index is known.
+    /// Highest log index received.
     pub seen: u64,
     pub last_delivery_us: u64,
 }
 
-/// What a coordinator keeps for watchers.
+/// A coordinator's buffer of recent events for watchers.
 #[derive(Debug, Default)]
 pub struct WatchBuffer {
-    /// Session, and up to where it was told.
+    /// The subscriber's session and the last log index sent to it.
     pub watcher: Option<(u64, u64)>,
     recent: VecDeque<(u64, Vec<Event>)>,
-    /// What came after this log index is in `recent`.
+    /// Log index after which all events are in `recent`.
     known_after: u64,
 }
 
-/// From a coordinator to whoever watches.
+/// A message from a coordinator to a watcher.
 #[derive(Debug)]
 pub enum WatchUpdate {
-    /// What came of one command.
+    /// The log index and events of one command.
     Events(u64, Vec<Event>),
-    /// Too much has happened since: look at everything as it is at this log index.
+    /// The watcher is too far behind and must reload the state at this log index.
     Resync(u64),
 }
 
 impl WatchBuffer {
-    /// Begins with a state as of this log index.
+    /// Creates an empty buffer that starts after log index `index`.
     pub fn since(index: u64) -> Self {
         Self {
             known_after: index,
@@ -47,7 +46,7 @@ impl WatchBuffer {
         }
     }
 
-    /// Takes in what was applied.
+    /// Buffers the events of newly applied entries.
     pub fn add(&mut self, applied: &[AppliedEntry], applied_index: u64, is_restored: bool) {
         if is_restored {
             self.recent.clear();
@@ -55,7 +54,7 @@ impl WatchBuffer {
                 .first()
                 .map_or(applied_index, |applied| applied.index - 1);
         }
-        // A change of the group, and the passing of time, are nothing to tell.
+        // Skip entries without events, such as membership changes and idle ticks.
         let events = applied.iter().filter(|applied| !applied.events.is_empty());
         self.recent
             .extend(events.map(|applied| (applied.index, applied.events.clone())));
@@ -66,7 +65,7 @@ impl WatchBuffer {
         }
     }
 
-    /// What the watcher has not been told yet.
+    /// Returns the subscriber's session and unsent updates, and marks them as sent.
     pub fn take_updates(
         &mut self,
         applied_index: u64,
@@ -74,7 +73,7 @@ impl WatchBuffer {
     ) -> Option<(u64, Vec<WatchUpdate>)> {
         let (session, sent_index) = self.watcher.as_mut()?;
         let before = *sent_index;
-        // A coordinator that lags knows less than whoever comes from another.
+        // A lagging coordinator may be behind a watcher that resumed from another one.
         if applied_index > before || planted == Some(Defect::WatchRepeats) {
             *sent_index = applied_index;
         }

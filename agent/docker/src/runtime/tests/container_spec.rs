@@ -1,11 +1,11 @@
-//! What an engine is asked for, whatever is in an image, and what is told of it. None has to answer here.
+//! Tests of the container specification that need no daemon.
 
 use super::*;
 use crate::container::spec;
 use crate::container::spec::PreparedImage;
 use crate::daemon::capabilities::Capabilities;
 
-/// Of a run that sets these itself, in a container of such an image.
+/// Returns the container's environment for the given image and run variables.
 fn variables(prepared: PreparedImage, overrides: &[(&str, &str)]) -> BTreeMap<String, String> {
     let folder = tempfile::tempdir().unwrap();
     let (context, _events) = context(folder.path(), Binds::default());
@@ -60,7 +60,7 @@ fn nvidia_variables_cannot_expose_extra_devices() {
         "NVIDIA_MOFED",
         "NVIDIA_NVSWITCH",
     ] {
-        // Empty and not absent, or the image's own would count.
+        // Must be empty rather than unset, to override the image's value.
         assert_eq!(found[name], "", "{name}");
     }
 }

@@ -1,5 +1,4 @@
-//! An engine that answers as Docker's API reference says (<https://docs.docker.com/reference/api/engine/>), for what the
-//! engine at hand may not do.
+//! A fake daemon for other Docker versions, based on <https://docs.docker.com/reference/api/engine/>.
 
 use crate::daemon::client::Daemon;
 use http_body_util::Full;
@@ -18,13 +17,13 @@ use tokio_util::task::AbortOnDropHandle;
 
 pub(crate) struct FakeDaemon {
     folder: TempDir,
-    /// Paths that were asked for, without the version of the API in front.
+    /// Requested paths, without the API version prefix.
     requests: Arc<Mutex<Vec<String>>>,
     _serving: AbortOnDropHandle<()>,
 }
 
 impl FakeDaemon {
-    /// One of this version of the API, with answers by path. What has none is not there.
+    /// Starts a fake with the given API version and responses by path. Other paths return 404.
     pub(crate) fn start(version: &str, responses: &[(&str, Value)]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let listener = UnixListener::bind(folder.path().join("docker.sock")).unwrap();
@@ -82,7 +81,7 @@ async fn serve(
     }
 }
 
-/// What `GET /info` says of an engine of 29 and later that was newly installed.
+/// Returns the `GET /info` response of a new installation of Docker 29.
 pub(crate) fn with_containerd() -> Value {
     json!({
         "ServerVersion": "29.2.0",
@@ -98,7 +97,7 @@ async fn locally_built_image_skips_registry_lookup() {
     const NAME: &str = "team/train:latest";
     let digest = |digit: &str| format!("sha256:{}", digit.repeat(64));
     let image = |pull: Option<Value>| {
-        // A build has a digest in its own name, and names itself by that.
+        // With containerd, a local build has a repository digest equal to its id.
         json!({
             "Id": digest("a"),
             "RepoTags": [NAME],
@@ -113,7 +112,7 @@ async fn locally_built_image_skips_registry_lookup() {
     for (version, identity, is_pulled, is_outdated) in [
         ("1.53", Some(built), false, false),
         ("1.53", Some(pulled), false, true),
-        // Engines before 29.2 do not say where an image came from, and this agent knows what it has pulled.
+        // Docker before 29.2 does not report an image's origin, so the agent's own pull record decides.
         ("1.52", None, false, false),
         ("1.52", None, true, true),
     ] {

@@ -30,7 +30,6 @@ impl BlobSource for NoBlobs {
     }
 }
 
-/// Knows one secret.
 #[derive(Debug)]
 struct OneSecret;
 
@@ -45,7 +44,7 @@ impl SecretSource for OneSecret {
     }
 }
 
-/// What a node has in a folder, and what is told there.
+/// Creates a node context in `folder`, with the receiver of its events.
 fn context(
     folder: &Path,
     binds: Binds,
@@ -72,7 +71,6 @@ fn context(
     (Arc::new(context), events)
 }
 
-/// An attempt of a node with this folder.
 pub(crate) fn attempt(folder: &Path, run: u64, image: &str, command: &[&str]) -> Attempt {
     let key = Key {
         run,
@@ -119,7 +117,7 @@ fn inspects_container_from_record_and_proc_without_daemon() {
     let gone = ContainerRecord::now("0f0f0f");
     gone.write(attempt.path()).unwrap();
     assert_eq!(found(), Some((gone.running(), None)));
-    // Every process has this in its control groups, and the first of the machine is the first of its namespace.
+    // Every cgroup file contains this string, so the host's PID 1 matches as the container's init.
     let alive = ContainerRecord::now(":/");
     alive.write(attempt.path()).unwrap();
     assert_eq!(found(), Some((alive.running(), Some(1))));

@@ -1,4 +1,4 @@
-//! What a hostile or broken list of files may not name, each refusal in its own words.
+//! Validation of malicious and malformed file lists.
 
 use crate::cache::files::{FileListError, parse};
 
@@ -49,7 +49,7 @@ fn rejects_duplicate_and_nested_paths() {
     assert!(
         matches!(parse_paths(&["a", "b", "a"]), Err(FileListError::Duplicate(path)) if path == "a")
     );
-    // Between the two comes what sorts between them as text.
+    // In string order, `a-b` would separate the two conflicting paths.
     let result = parse_paths(&["a/b/c", "a-b", "a"]);
     assert!(
         matches!(&result, Err(FileListError::ParentIsFile { path, file }) if path == "a/b/c" && file == "a"),

@@ -1,4 +1,4 @@
-//! What a hostile or broken package may not do, each refusal in its own words.
+//! Extraction of malicious and corrupt packages.
 
 use crate::cache::package::{PackageError, unpack, unpack_from};
 use std::fs;
@@ -10,7 +10,7 @@ fn entry(kind: EntryType, path: &str, link: &str, content: &[u8]) -> (Header, Ve
     header.set_entry_type(kind);
     header.set_size(content.len() as u64);
     header.set_mode(0o755);
-    // By hand: the builder itself refuses what an attacker would write.
+    // Write the raw header, because the builder rejects malicious paths.
     let name = &mut header.as_old_mut().name;
     name[..path.len()].copy_from_slice(path.as_bytes());
     let target = &mut header.as_old_mut().linkname;
@@ -32,7 +32,7 @@ fn unpack_entries(entries: Vec<(Header, Vec<u8>)>) -> Result<(), PackageError> {
     let work = root.path().join("work");
     fs::create_dir(&work).unwrap();
     let result = unpack_from(archive(entries).as_slice(), &work, 1000, 5);
-    // Whatever was refused, nothing came to lie beside the folder.
+    // Nothing may be written outside the root.
     assert_eq!(fs::read_dir(root.path()).unwrap().count(), 1);
     result
 }
@@ -106,7 +106,7 @@ fn rejects_oversized_header_without_buffering_it() {
         let (mut header, _) = entry(kind, "name", "", b"");
         header.set_size(SIZE_BYTES);
         header.set_cksum();
-        // A stream of zstd may be of many parts.
+        // A zstd stream may consist of many frames.
         let head = zstd::encode_all(header.as_bytes().as_slice(), 1).unwrap();
         let zeros = zstd::encode_all(vec![0; PART_BYTES].as_slice(), 1).unwrap();
         let parts = usize::try_from(SIZE_BYTES).unwrap() / PART_BYTES;
@@ -135,7 +135,7 @@ fn corrupt_archive_is_user_fault_and_full_disk_is_node_fault() {
         .unwrap();
     let error = unpack(&path, &root.path().join("work")).unwrap_err();
     assert!(!error.node_fault, "{error}");
-    // /dev/full says what a full disk says.
+    // Writes to /dev/full fail with ENOSPC.
     let full = fs::OpenOptions::new()
         .write(true)
         .open("/dev/full")

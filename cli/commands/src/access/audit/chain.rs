@@ -1,15 +1,15 @@
-//! Verifies the hash chain of audit entries, page by page. Every hash is computed here, so the database need not be
-//! trusted; the last one is compared with the hash in the replicated state. Pure.
+//! Verifies the audit log's hash chain page by page. All hashes are recomputed locally, so the database need not be
+//! trusted, and the last one is compared with the hash in the replicated state.
 
 use cli_views::audit::ChainBreak;
 use platform_proto::http::{AuditEntry, AuditHead};
 use std::cmp::Ordering;
 
-/// As far as the chain was followed.
+/// Incremental verifier of the hash chain.
 #[derive(Debug, Default)]
 pub struct ChainVerifier {
     last: Option<AuditEntry>,
-    /// How far it had been followed before the newest page.
+    /// Last verified sequence number before the current page.
     before_page: u64,
 }
 
@@ -22,23 +22,23 @@ fn mismatch(sequence: u64, reason: impl Into<String>) -> ChainBreak {
 }
 
 impl ChainVerifier {
-    /// Number of the last entry that fits; 0: none was read yet.
+    /// Returns the sequence number of the last verified entry, or 0 if there is none.
     pub fn last_sequence(&self) -> u64 {
         self.last.as_ref().map_or(0, |last| last.sequence)
     }
 
-    /// Its hash; empty before the first.
+    /// Returns the hash of the last verified entry, or an empty string if there is none.
     pub fn hash(&self) -> &str {
         self.last.as_ref().map_or("", |last| &last.hash)
     }
 
-    /// Behind which entry to read on: the last is asked for once more, or a second one with its number
-    /// could hide between two pages.
+    /// Returns the cursor for the next page. Pages overlap by one entry, so that a duplicate sequence number cannot
+    /// hide at a page boundary.
     pub fn cursor(&self) -> u64 {
         self.last_sequence().saturating_sub(1)
     }
 
-    /// Follows the next page.
+    /// Verifies the next page of entries.
     pub fn verify_page(&mut self, page: Vec<AuditEntry>) -> Result<(), ChainBreak> {
         self.before_page = self.last_sequence();
         let mut entries = page.into_iter();
@@ -95,11 +95,11 @@ impl ChainVerifier {
         Ok(())
     }
 
-    /// Compares the end with what the cluster says that the books must have, as it was just before the
-    /// newest page was read. True: all of it was followed, and is what the cluster made. False: read on.
+    /// Compares the chain with `head`, which the cluster reported just before the latest page was read. Returns `true`
+    /// if the entire chain is verified, and `false` if another page is needed.
     pub fn is_complete(&self, head: &AuditHead, page_was_full: bool) -> Result<bool, ChainBreak> {
         let last_sequence = self.last_sequence();
-        // Entries of earlier pages were there before the cluster was asked: it must know of them.
+        // Entries on earlier pages existed before `head` was read, so `head` must cover them.
         if head.sequence < self.before_page {
             return Err(mismatch(
                 head.sequence + 1,
@@ -107,11 +107,11 @@ impl ChainVerifier {
             ));
         }
         match head.sequence.cmp(&last_sequence) {
-            // Some were made since it was asked.
+            // Entries were appended after `head` was read.
             Ordering::Less => Ok(false),
             Ordering::Equal => {
                 if self.hash() == head.hash {
-                    // Behind a full page there may be one that nobody made.
+                    // A forged entry could follow a full page.
                     return Ok(!page_was_full);
                 }
                 Err(mismatch(
@@ -133,7 +133,6 @@ impl ChainVerifier {
 mod tests {
     use super::*;
 
-    /// Entries 1 to `length`, as a cluster makes them.
     fn valid_chain(length: u64) -> Vec<AuditEntry> {
         let mut chain: Vec<AuditEntry> = Vec::new();
         for sequence in 1..=length {
@@ -165,7 +164,7 @@ mod tests {
         }
     }
 
-    /// Reads books in pages, as the server gives them.
+    /// Verifies `stored` in pages, as the server would return them.
     fn verify_paged(
         stored: &[AuditEntry],
         head: &AuditHead,
@@ -278,7 +277,7 @@ mod tests {
         chain
             .verify_page(stored.clone())
             .expect("page should verify");
-        // The cluster was asked when it had made four.
+        // The head was read when the log had only four entries.
         assert_eq!(chain.is_complete(&head(&stored[..4]), false), Ok(false));
         chain
             .verify_page(stored[5..].to_vec())

@@ -1,4 +1,4 @@
-//! `platform audit`: who changed what, and whether the telling was changed afterwards.
+//! `platform audit`: lists, verifies and exports the audit log.
 
 mod chain;
 mod verify;
@@ -27,13 +27,13 @@ Examples:
 
 Users see their own actions. Platform administrators see all actions.")]
     List {
-        /// Which
+        /// Entry filters.
         #[command(flatten)]
         which: AuditFilter,
-        /// How many
+        /// Maximum number of entries
         #[arg(long, short = 'n', value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1000))]
         limit: u32,
-        /// Only older than this entry; the page before ends by naming it
+        /// Only entries older than this one, as printed at the end of the previous page
         #[arg(long, value_name = "ENTRY")]
         before: Option<u64>,
     },
@@ -49,45 +49,45 @@ Examples:
   platform audit export --since 2026-11-01 --until 2026-12-01 > november.csv
   platform audit export --format jsonl --actor user:ana | jq .action")]
     Export {
-        /// Which
+        /// Entry filters.
         #[command(flatten)]
         which: AuditFilter,
-        /// For spreadsheets, or one JSON object a line, exactly as it was hashed
+        /// Output format; jsonl prints one object per line, exactly as it was hashed
         #[arg(long, value_name = "FORMAT", default_value = "csv")]
         format: Format,
     },
 }
 
-/// Which entries.
+/// Filters for audit entries.
 #[derive(Debug, Args)]
 pub struct AuditFilter {
-    /// Only what this one did: user:ana, agent:node-1, leader
+    /// Filter by actor: user:ana, agent:node-1, leader
     #[arg(long, value_name = "ACTOR")]
     pub actor: Option<String>,
-    /// Only this kind of change: run.submit, quota.set, node.drain
+    /// Filter by action: run.submit, quota.set, node.drain
     #[arg(long, value_name = "ACTION")]
     pub action: Option<String>,
-    /// Only what was done to this one: run-17, a node, a tenant
+    /// Filter by subject: run-17, a node, a tenant
     #[arg(long, value_name = "SUBJECT")]
     pub subject: Option<String>,
-    /// From when: 7d, 12h, 2026-11-01, 2026-11-01T08:30 (the platform's time zone)
+    /// Start time: 7d, 12h, 2026-11-01, 2026-11-01T08:30 (the platform's time zone)
     #[arg(long, value_name = "WHEN", value_parser = parse::timestamp_text)]
     pub since: Option<String>,
-    /// Until when [default: now]
+    /// End time [default: now]
     #[arg(long, value_name = "WHEN", value_parser = parse::timestamp_text)]
     pub until: Option<String>,
 }
 
-/// How to write exported entries.
+/// Output format of an export.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// For spreadsheets.
+    /// CSV, for spreadsheets.
     Csv,
-    /// For programs.
+    /// One JSON object per line.
     Jsonl,
 }
 
-/// Runs one of its subcommands.
+/// Runs a `platform audit` subcommand.
 pub async fn run(client: &Client, printer: &Printer, command: Audit) -> Outcome {
     match command {
         Audit::List {
@@ -104,7 +104,6 @@ pub async fn run(client: &Client, printer: &Printer, command: Audit) -> Outcome 
 }
 
 impl AuditFilter {
-    /// As query parameters.
     async fn query(&self, client: &Client) -> Result<Vec<(&'static str, Option<String>)>, Failure> {
         let now_us = amounts::now_us();
         let mut query = vec![
@@ -138,7 +137,7 @@ async fn list(
     Ok(exit::DONE)
 }
 
-/// Reads page by page, so that a year needs no more memory than a day.
+/// Exports page by page to bound memory use.
 async fn export(
     client: &Client,
     printer: &Printer,

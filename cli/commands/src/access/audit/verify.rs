@@ -1,4 +1,4 @@
-//! `platform audit verify`: reads the whole chain and judges it here.
+//! `platform audit verify`: downloads the audit log and verifies its hash chain locally.
 
 use super::chain::ChainVerifier;
 use cli_client::{Client, with_query};
@@ -7,10 +7,10 @@ use cli_output::failure::{Failure, Outcome, exit};
 use cli_views::audit::{self, AuditVerification};
 use platform_proto::http::{AuditPage, ReportWithGaps};
 
-/// Entries that one request asks for: the most that the server gives.
+/// Entries per request, which is the server's maximum.
 pub const PAGE_SIZE: u32 = 5_000;
 
-/// Reads every entry; exits with 1 when one does not fit.
+/// Verifies every entry. Exits with 1 on a mismatch.
 pub async fn verify(client: &Client, printer: &Printer) -> Outcome {
     let mut chain = ChainVerifier::default();
     let bar = printer.bar(0, "checking {wide_bar} {pos} of {len} entries");

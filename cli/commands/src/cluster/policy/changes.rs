@@ -1,4 +1,4 @@
-//! What `platform policy set` and `test` change, and how it changes the policy that was read.
+//! The flags of `platform policy set` and `platform policy test`, and how they modify a policy.
 
 use super::entries::edit;
 use super::finance::FinanceChanges;
@@ -10,44 +10,44 @@ use cli_project::dependencies::{self, normalise_package_name};
 use platform_proto::http::{PolicyView, PriorityClassView, ScheduledPriceView, TagRule};
 use platform_spec::Zone;
 
-/// What of the policy is changed.
+/// Requested changes to the policy.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub struct PolicyChanges {
-    /// Require a cost tag, with the values it may have: team, team=nlp,vision
+    /// Require a cost tag, optionally with its allowed values: team, team=nlp,vision
     #[arg(long = "require-tag", value_name = "KEY[=VALUES]", value_parser = parse::tag_rule)]
     pub require_tags: Vec<(String, Vec<String>)>,
-    /// Require a cost tag no longer
+    /// Stop requiring a cost tag
     #[arg(long = "no-require-tag", value_name = "KEY")]
     pub no_require_tags: Vec<String>,
-    /// What a missing tag does
+    /// How to handle a missing required tag
     #[arg(long, value_name = "MODE", value_parser = ["off", "warn", "enforce"])]
     pub tag_mode: Option<String>,
-    /// Most GPU memory on a device for a model: bert=20G, 'bert*=20G'
+    /// Maximum GPU memory per device for a model: bert=20G, 'bert*=20G'
     #[arg(long = "gpu-memory-cap", value_name = "MODEL=SIZE", value_parser = parse::model_size)]
     pub caps: Vec<(String, u64)>,
-    /// Take a cap away
+    /// Remove a per-device GPU memory cap
     #[arg(long = "no-gpu-memory-cap", value_name = "MODEL")]
     pub no_caps: Vec<String>,
-    /// Most GPU memory that all runs of a model hold together: 'bert*=160G'
+    /// Maximum total GPU memory across all runs of a model: 'bert*=160G'
     #[arg(long = "gpu-memory-cap-sum", value_name = "MODEL=SIZE", value_parser = parse::model_size)]
     pub cap_sums: Vec<(String, u64)>,
-    /// Take a cap in sum away
+    /// Remove a total GPU memory cap
     #[arg(long = "no-gpu-memory-cap-sum", value_name = "MODEL")]
     pub no_cap_sums: Vec<String>,
-    /// Memory of each GPU that is kept for its driver where runs share the GPU: 1536M; 0: none
+    /// Memory reserved for the driver on each shared GPU: 1536M, or 0 for none
     #[arg(long = "gpu-memory-reserve", value_name = "SIZE", value_parser = parse::size_or_zero_mib)]
     pub gpu_memory_reserve_mib: Option<u64>,
     /// Price of a GPU-hour by GPU model: A100-80G=2.50
     #[arg(long = "price", value_name = "GPU=MONEY", value_parser = parse::model_money)]
     pub prices: Vec<(String, u64)>,
-    /// Take a price away: the default price is used
+    /// Remove a price, so that the default price applies
     #[arg(long = "no-price", value_name = "GPU")]
     pub no_prices: Vec<String>,
-    /// When --price comes into effect, or which one --no-price takes back: 2027-01-01 is that day's
-    /// beginning in the platform's time zone [default: now]
+    /// Effective time of the price that --price adds or --no-price removes; 2027-01-01 means the start of that day in
+    /// the platform's time zone [default: now]
     #[arg(long = "from", value_name = "WHEN", value_parser = parse::date_text, conflicts_with = "default_price")]
     pub prices_from: Option<String>,
-    /// Price of a GPU-hour of every other GPU model
+    /// Price of a GPU-hour for GPU models without their own price
     #[arg(long, value_name = "MONEY", value_parser = parse::money_micro)]
     pub default_price: Option<u64>,
     /// Currency of every price
@@ -59,74 +59,72 @@ pub struct PolicyChanges {
     /// Discounts, cost centres and shared cost.
     #[command(flatten)]
     pub finance: FinanceChanges,
-    /// How long a run is left alone before it may be stopped for another: 30s
+    /// Minimum runtime before a run can be preempted: 30s
     #[arg(long = "min-runtime", alias = "minimum-run", value_name = "TIME", value_parser = parse::duration_ms)]
     pub minimum_run_ms: Option<u64>,
-    /// After how long what a tenant held counts half as much in its turns: 24h; 0s: only what it
-    /// holds now counts
+    /// Half-life of a tenant's past usage in fair-share ordering: 24h
     #[arg(long = "fair-share-half-life", value_name = "TIME", value_parser = parse::duration_ms)]
     pub fair_share_half_life_ms: Option<u64>,
-    /// How long a run may find no room in its turn before devices are kept for it: 5m
+    /// Time that a run waits for capacity before devices are reserved for it: 5m
     #[arg(long = "reservation-after", value_name = "TIME", value_parser = parse::duration_ms)]
     pub reservation_after_ms: Option<u64>,
-    /// Time limit of runs that name none: 24h, or off
+    /// Time limit for runs that do not set one: 24h, or off
     #[arg(long, value_name = "TIME", value_parser = parse::optional_duration)]
     pub default_time_limit: Option<OptionalDuration>,
-    /// Limit of the outputs that a node uploads for each attempt of a run: 1G
+    /// Maximum size of the outputs that a node uploads per attempt: 1G
     #[arg(long = "outputs-limit", value_name = "SIZE", value_parser = parse::size_bytes)]
     pub outputs_limit_bytes: Option<u64>,
     /// The company's own project templates: /srv/templates, https://git.example/templates.git#COMMIT, or off
     #[arg(long, value_name = "PLACE")]
     pub templates: Option<String>,
-    /// GPUs are idle while they are used less than this, in percent, on average: 5
+    /// Average utilization, in percent, below which a GPU counts as idle: 5
     #[arg(long = "idle-below", value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(1..=50))]
     pub idle_below_percent: Option<u32>,
-    /// How long all GPUs of a run idle until it is warned: 30m, or off
+    /// Warn a run after all its GPUs have been idle this long: 30m, or off
     #[arg(long, value_name = "TIME", value_parser = parse::optional_duration)]
     pub idle_warn_after: Option<OptionalDuration>,
-    /// How long they idle until it is stopped: 2h, or off
+    /// Stop a run after all its GPUs have been idle this long: 2h, or off
     #[arg(long, value_name = "TIME", value_parser = parse::optional_duration)]
     pub idle_stop_after: Option<OptionalDuration>,
-    /// The longest that one `platform runs justify` holds: 24h
+    /// Maximum duration of an exemption from `platform runs justify`: 24h
     #[arg(long = "max-idle-exemption", alias = "longest-justification", value_name = "TIME", value_parser = parse::duration_ms)]
     pub longest_justification_ms: Option<u64>,
-    /// How long a run waits after a failure before it is tried again, doubled with each: 5s
+    /// Delay before a failed run is retried, doubled after each failure: 5s
     #[arg(long = "retry-wait", value_name = "TIME", value_parser = parse::duration_ms)]
     pub retry_wait_ms: Option<u64>,
-    /// The longest that a run waits before it is tried again: 5m
+    /// Maximum delay before a retry: 5m
     #[arg(long = "max-retry-wait", alias = "retry-wait-longest", value_name = "TIME", value_parser = parse::duration_ms)]
     pub retry_wait_longest_ms: Option<u64>,
-    /// Image of runs that name none: registry.example/python:3.12; empty: they have no container
+    /// Image for runs that do not set one: registry.example/python:3.12, or empty for no container
     #[arg(long, value_name = "IMAGE")]
     pub default_image: Option<String>,
-    /// Have runs install Python packages from one index alone, so that nobody else's of the same name comes in
-    /// their place: 'acme-*=https://packages.example/simple'
+    /// Pin Python packages to one index, to prevent dependency confusion: 'acme-*=https://packages.example/simple'
     #[arg(long = "package-index", value_name = "PACKAGE=URL", value_parser = package_index)]
     pub package_indexes: Vec<(String, String)>,
-    /// Let packages come from any index again that a node or a run names
+    /// Unpin packages, so that they can come from any index configured for the node or run
     #[arg(long = "no-package-index", value_name = "PACKAGE")]
     pub no_package_indexes: Vec<String>,
-    /// What deployments are made with, and what bounds them: replicas=2, max-replicas=20, gpus=1, cpu=4,
-    /// memory=16G, min-accuracy=0.75, approval-timeout=24h
+    /// Defaults and limits for deployments: replicas=2, max-replicas=20, gpus=1, cpu=4, memory=16G, min-accuracy=0.75,
+    /// approval-timeout=24h
     #[arg(long, value_name = "KEY=VALUE", value_parser = serving_setting)]
     pub serving: Vec<ServingSetting>,
-    /// What is done about a fault, as platform nodes show names it: xid-31=notify, 'xid-*=quarantine'
+    /// Response to a fault, named as in `platform nodes show`: xid-31=notify, 'xid-*=quarantine'
     #[arg(long = "on-fault", value_name = "FAULT=RESPONSE", value_parser = parse::key_value)]
     pub fault_responses: Vec<(String, String)>,
-    /// Take a fault's line away: it is answered by the longest prefix*, or only shown
+    /// Remove a fault rule; the longest matching prefix* then applies, or the fault is only shown
     #[arg(long = "no-on-fault", value_name = "FAULT")]
     pub no_fault_responses: Vec<String>,
-    /// Name a priority, and say who may use it and every number down to the next class: high=50,
+    /// Define a priority class; its restrictions also cover the numbers down to the next class: high=50,
     /// urgent=100:role=tenant-admin, burst=80:tenants=nlp,vision, patient=20:preempts=no
     #[arg(long = "priority-class", value_name = "NAME=N[:...]", value_parser = priorities::class)]
     pub priority_classes: Vec<(String, PriorityClassView)>,
-    /// Take a priority class away; its runs keep the priority that they have
+    /// Remove a priority class; existing runs keep their priority
     #[arg(long = "no-priority-class", value_name = "NAME")]
     pub no_priority_classes: Vec<String>,
 }
 
 impl PolicyChanges {
-    /// Refuses changes that change nothing.
+    /// Rejects an empty set of changes, and `--from` without a price.
     pub fn check(&self) -> Result<(), Failure> {
         let has_price = !self.prices.is_empty() || !self.no_prices.is_empty();
         if self.prices_from.is_some() && !has_price {
@@ -141,7 +139,7 @@ impl PolicyChanges {
         Ok(())
     }
 
-    /// The policy with these changes; everything else stays as it is.
+    /// Returns `policy` with these changes applied.
     pub fn apply(self, mut policy: PolicyView, zone: &Zone) -> Result<PolicyView, Failure> {
         let rule = |(key, allowed)| (key, TagRule { allowed });
         let tags = self.require_tags.into_iter().map(rule);
@@ -171,7 +169,7 @@ impl PolicyChanges {
         edit(responses, "rule for fault", self.fault_responses, removed)?;
         let changes_indexes =
             !self.package_indexes.is_empty() || !self.no_package_indexes.is_empty();
-        // A server of an earlier release does not know this field and refuses a policy that has it.
+        // Older servers reject a policy that contains this field.
         if changes_indexes || policy.package_indexes.is_some() {
             let indexes = policy.package_indexes.get_or_insert_default();
             let removed = self.no_package_indexes.iter();
@@ -236,7 +234,7 @@ fn set<T>(field: &mut T, new: Option<T>) {
     }
 }
 
-/// Adds scheduled prices and removes others.
+/// Adds and removes prices that take effect at `from_us`.
 fn schedule_prices(
     policy: &mut PolicyView,
     zone: &Zone,
@@ -276,7 +274,7 @@ fn schedule_prices(
     Ok(())
 }
 
-/// `PACKAGE=URL`, or `PREFIX*=URL`.
+/// Parses `PACKAGE=URL` or `PREFIX*=URL`.
 pub fn package_index(text: &str) -> Result<(String, String), Failure> {
     let (name, url) = text.split_once('=').unwrap_or((text, ""));
     if name.trim().is_empty() || url.trim().is_empty() {

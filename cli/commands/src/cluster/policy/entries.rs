@@ -3,7 +3,7 @@
 use cli_output::failure::Failure;
 use std::collections::BTreeMap;
 
-/// Adds entries and removes others by name; a name that is not there is refused with those that are.
+/// Adds and removes entries by name. Removing an unknown name fails with a list of the existing names.
 pub fn edit<T>(
     entries: &mut BTreeMap<String, T>,
     label: &str,

@@ -6,16 +6,16 @@ use cli_client::parse;
 use cli_output::failure::Failure;
 use platform_proto::http::{FinancePolicy, SharedCost};
 
-/// What of the policy for finance is changed.
+/// Requested changes to the finance policy.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub struct FinanceChanges {
-    /// Discount in percent on the list price; a run gets its largest: tenant:research=20, priority:low=50
+    /// Percent discount on the list price; the largest match applies: tenant:research=20, priority:low=50
     #[arg(long = "discount", value_name = "RUNS=PERCENT", value_parser = discount)]
     discounts: Vec<(String, u32)>,
-    /// End a discount: tenant:research
+    /// Remove a discount: tenant:research
     #[arg(long = "no-discount", value_name = "RUNS")]
     no_discounts: Vec<String>,
-    /// Cost centre that pays for runs; a tag goes before a tenant: tenant:nlp=4711, tag:project=atlas=4712
+    /// Cost centre that pays for runs; tag rules override tenant rules: tenant:nlp=4711, tag:project=atlas=4712
     #[arg(long = "cost-centre", alias = "cost-center", value_name = "RUNS=CENTRE", value_parser = cost_centre)]
     cost_centres: Vec<(String, String)>,
     /// Remove the rule for a cost centre: tenant:nlp
@@ -25,13 +25,13 @@ pub struct FinanceChanges {
     /// cost), even (cost centres, in equal parts)
     #[arg(long, value_name = "RULE", value_parser = shared_cost)]
     shared_cost: Option<SharedCost>,
-    /// What the platform itself costs each month: 1500
+    /// Monthly cost of the platform itself: 1500
     #[arg(long, value_name = "MONEY", value_parser = parse::money_micro)]
     platform_cost: Option<u64>,
 }
 
 impl FinanceChanges {
-    /// Changes what was named. Without any flag the field stays absent: servers of earlier releases refuse it.
+    /// Applies the given flags. Without any, `policy` stays unset, because older servers reject the field.
     pub fn apply(self, policy: &mut Option<FinancePolicy>) -> Result<(), Failure> {
         if self == Self::default() {
             return Ok(());

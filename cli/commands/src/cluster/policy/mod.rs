@@ -1,4 +1,4 @@
-//! `platform policy`: reads the policy, changes what was named, and writes it back under the version that was read.
+//! `platform policy`. Updates are read-modify-write, guarded by the policy version.
 
 mod changes;
 mod entries;
@@ -41,10 +41,10 @@ Examples:
 /// `platform policy test`.
 #[derive(Debug, Args)]
 pub struct Test {
-    /// What would be changed.
+    /// Changes to test.
     #[command(flatten)]
     pub changes: PolicyChanges,
-    /// Judge what was submitted since then: 7d, 2026-11-01 (the platform's time zone)
+    /// Test the runs submitted since this time: 7d, 2026-11-01 (the platform's time zone)
     #[arg(long, value_name = "WHEN", default_value = "7d")]
     pub since: String,
 }
@@ -52,18 +52,18 @@ pub struct Test {
 /// `platform policy set`.
 #[derive(Debug, Args)]
 pub struct Set {
-    /// What is changed.
+    /// Changes to apply.
     #[command(flatten)]
     pub changes: PolicyChanges,
-    /// Refuse when the policy is no longer at this version
+    /// Fail unless the policy is still at this version
     #[arg(long, value_name = "N")]
     pub version: Option<u64>,
-    /// Print the policy as it would be, change nothing
+    /// Print the resulting policy without applying it
     #[arg(long)]
     pub dry_run: bool,
 }
 
-/// Runs one of its subcommands.
+/// Runs a `platform policy` subcommand.
 pub async fn run(client: &Client, printer: &Printer, command: Policy) -> Outcome {
     match command {
         Policy::Show => show(client, printer).await,
@@ -95,7 +95,7 @@ async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
     }
     let (updated, zone) = apply_changes(client, current, changes).await?;
     if args.dry_run {
-        // The server checks the policy as it would check the change; no submitted run is that new.
+        // Use the test route only to validate the policy: `u64::MAX` matches no submitted run.
         let test = PolicyTest {
             policy: updated,
             since_us: u64::MAX,
@@ -113,7 +113,7 @@ async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
     Ok(exit::DONE)
 }
 
-/// The changed policy and its time zone, in which `--from` is read.
+/// Returns the updated policy and its time zone, in which `--from` is interpreted.
 async fn apply_changes(
     client: &Client,
     current: PolicyView,

@@ -32,7 +32,7 @@ The schedule stores a snapshot of the folder: repeat the command to change code 
 or script, or by --name. {date} and {time} in arguments become the scheduled time.";
 
 const WHEN: &str = "When";
-/// Flags of `platform run` that mean nothing for a schedule.
+/// Flags of `platform run` that do not apply to schedules.
 const HIDDEN_RUN_FLAGS: [&str; 9] = [
     "after",
     "array",
@@ -75,13 +75,13 @@ fn adapt_run_arg(arg: clap::Arg) -> clap::Arg {
 /// The triggers, and what to do when a run cannot start.
 #[derive(Debug, Args)]
 struct TriggerArgs {
-    /// Times: minute, hour, day, month and weekday, as in '30 2 * * mon-fri'; or @daily, @hourly
+    /// Cron expression (minute, hour, day, month, weekday): '30 2 * * mon-fri', @daily, @hourly
     #[arg(long, value_name = "EXPRESSION", help_heading = WHEN)]
     cron: Option<String>,
     /// Time zone of --cron, {date} and {time}: Europe/Berlin [default: this machine's]
     #[arg(long, visible_alias = "timezone", value_name = "ZONE", help_heading = WHEN)]
     time_zone: Option<String>,
-    /// Times that pass while the platform is down: skip them, run once for the latest, or run all in turn [default: once]
+    /// Starts missed while the platform is down: skip them, run once for the latest, or run all [default: once]
     #[arg(long, value_name = "RULE", requires = "cron", help_heading = WHEN,
         value_parser = PossibleValuesParser::new(["skip", "once", "all"]).map(|rule| match rule.as_str() {
             "skip" => Missed::Skip,
@@ -89,19 +89,19 @@ struct TriggerArgs {
             _ => Missed::Once,
         }))]
     missed: Option<Missed>,
-    /// When this data changes: an absolute path, a URL, or FILE.py:FUNCTION for a value that changes with a table
+    /// Run when this data changes: an absolute path, a URL, or FILE.py:FUNCTION that returns a version of the data
     #[arg(long, value_name = "ADDRESS", help_heading = WHEN)]
     on_change: Option<String>,
-    /// Time between two checks of that data [default: 15m]
+    /// Polling interval for --on-change [default: 15m]
     #[arg(long = "check-every", value_name = "TIME", value_parser = parse::duration_ms, requires = "on_change", help_heading = WHEN)]
     check_every_ms: Option<u64>,
-    /// When this model drifts in production, or its live accuracy falls; repeatable
+    /// Run when this model drifts in production or its live accuracy falls; repeatable
     #[arg(long, value_name = "MODEL", help_heading = WHEN)]
     on_alert: Vec<String>,
-    /// When a run of this pipeline has succeeded
+    /// Run after each successful run of this pipeline
     #[arg(long, value_name = "NAME", help_heading = WHEN)]
     after_pipeline: Option<String>,
-    /// While the previous run has not ended: refuse the new one, queue it, or replace the previous one [default: refuse]
+    /// If the previous run is still active: refuse the new run, queue it, or replace the old one [default: refuse]
     #[arg(long, value_name = "RULE", help_heading = WHEN,
         value_parser = PossibleValuesParser::new(["refuse", "queue", "replace"]).map(|rule| match rule.as_str() {
             "queue" => Overlap::Queue,
@@ -109,12 +109,11 @@ struct TriggerArgs {
             _ => Overlap::Refuse,
         }))]
     overlap: Option<Overlap>,
-    /// Pause after so many failures in a row
+    /// Pause after this many consecutive failures
     #[arg(long, value_name = "N", default_value_t = 3, help_heading = WHEN)]
     max_failures: u32,
 }
 
-/// What is done with schedules that exist.
 #[derive(Debug, Subcommand)]
 enum ScheduleCommand {
     /// List schedules with their next start and last run
@@ -125,7 +124,7 @@ enum ScheduleCommand {
     Pause {
         #[command(flatten)]
         named: ScheduleSelector,
-        /// Why
+        /// Reason for pausing
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
     },
@@ -139,19 +138,18 @@ enum ScheduleCommand {
     Remove {
         #[command(flatten)]
         named: ScheduleSelector,
-        /// Say what would be removed, change nothing
+        /// Show the schedule without removing it
         #[arg(long)]
         dry_run: bool,
     },
 }
 
-/// One schedule.
 #[derive(Debug, Args)]
 struct ScheduleSelector {
     /// Schedule
     #[arg(value_name = "NAME")]
     name: String,
-    /// Its tenant [default: yours]
+    /// Tenant that owns the schedule [default: yours]
     #[arg(long, value_name = "TENANT")]
     tenant: Option<String>,
 }
@@ -174,7 +172,7 @@ impl ScheduleSelector {
     }
 }
 
-/// Sets a schedule, or runs one of the subcommands.
+/// Creates or updates a schedule, or runs a subcommand.
 pub async fn run(global: &Global, printer: &Printer, args: ScheduleArgs) -> Outcome {
     let Some(verb) = args.verb else {
         return set(global, printer, args.when, args.run).await;
@@ -227,7 +225,7 @@ async fn set(global: &Global, printer: &Printer, when: TriggerArgs, args: RunArg
         )
         .hint("for many runs, schedule a pipeline that maps a step"));
     }
-    // A mistaken word would be taken for a program, and fail only at night.
+    // A mistyped subcommand would be treated as a program, and would fail only when the schedule fires.
     if let Some(word) = args
         .command
         .first()
@@ -309,7 +307,7 @@ impl TriggerArgs {
     }
 }
 
-/// Refuses data in the project's folder: a schedule has a copy of that, which never changes.
+/// Rejects data paths inside the project folder, because the schedule's snapshot of it never changes.
 fn check_address(address: &str, folder: &Path) -> Result<(), Failure> {
     let file = address.rsplit_once(':').map(|(file, _)| file);
     match file.filter(|file| file.ends_with(".py")) {

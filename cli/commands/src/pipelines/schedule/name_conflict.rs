@@ -1,11 +1,11 @@
-//! Tells an update of a schedule from another project that has the same default name.
+//! Distinguishes a schedule update from a collision with another project that has the same default name.
 
 use cli_output::failure::Failure;
 use platform_proto::http::ScheduleView;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Says what `new`, from `folder`, replaces. Replacing another project's schedule needs `--name`.
+/// Returns a note about the schedule that `new` replaces. Replacing another project's schedule requires `--name`.
 pub(super) fn check(
     old: &ScheduleView,
     new: &ScheduleView,
@@ -46,7 +46,7 @@ pub(super) fn record_origin(schedule: &ScheduleView, folder: &Path) {
     }
 }
 
-/// The folder that was scheduled, unless it was moved or was a temporary checkout.
+/// Returns the recorded source folder of a schedule, if it still exists.
 fn origin(schedule: &ScheduleView) -> Option<PathBuf> {
     let folder = PathBuf::from(fs::read_to_string(record_path(schedule)?).ok()?);
     folder.is_dir().then_some(folder)

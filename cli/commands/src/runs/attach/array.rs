@@ -1,4 +1,4 @@
-//! Watches an array to its end: how many of its runs are where. Ctrl-C leaves; they go on.
+//! Shows the progress of an array until it ends. Ctrl-C detaches without stopping the runs.
 
 use super::follow::{RECONNECT_TIMEOUT, client_code, watch_array};
 use cli_client::Client;
@@ -7,11 +7,10 @@ use cli_output::failure::{Outcome, exit};
 use platform_proto::http::ArrayView;
 use std::time::{Duration, Instant};
 
-/// Plain lines come no faster than this: a log file is to be read.
+/// Minimum time between progress lines without a terminal, to keep log files readable.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Shows an array until all of its runs have ended or Ctrl-C is pressed. Not 0 when any has not
-/// succeeded.
+/// Follows an array until it ends or Ctrl-C is pressed. The exit code is non-zero unless all runs succeeded.
 pub async fn attach(client: &Client, printer: &Printer, id: &str) -> Outcome {
     let bar = printer
         .live

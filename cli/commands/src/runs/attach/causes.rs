@@ -1,4 +1,4 @@
-//! What the log of a failed run names that whoever started it can mend: a module that is not there, a file that was not sent.
+//! Detects fixable failures in a run's log, such as a missing module or a file that was not uploaded.
 
 use cli_output::escapes::EscapeFilter;
 use cli_output::tables::plain;
@@ -7,16 +7,15 @@ use cli_project::pack::Listing;
 use platform_proto::http::RunSpec;
 use std::path::Path;
 
-/// As Python says it, in the last line of a traceback, and of `python -m NAME`.
+/// Python's error messages, from the last line of a traceback or from `python -m NAME`.
 const NO_MODULE: &str = "ModuleNotFoundError: No module named '";
 const NO_PROGRAM: &str = ": No module named ";
 const NO_FILE: &str = "FileNotFoundError: [Errno 2] No such file or directory: '";
-/// As pip says it of a list that another one names.
+/// pip's error for a missing nested requirements file.
 const NO_REQUIREMENTS_FILE: &str =
     "ERROR: Could not open requirements file: [Errno 2] No such file or directory: '";
-/// No line that says one of these is longer.
 const MAX_LINE_BYTES: usize = 4_096;
-/// Modules whose package has another name. What is on an index by the module's own name is often a stranger's.
+/// Modules whose package has a different name. A package with the module's name is often from a third party.
 const PACKAGES: [(&str, &str); 24] = [
     ("Crypto", "pycryptodome"),
     ("OpenSSL", "pyopenssl"),
@@ -44,7 +43,7 @@ const PACKAGES: [(&str, &str); 24] = [
     ("zmq", "pyzmq"),
 ];
 
-/// Reads a log as it comes.
+/// Scans a streamed log for known failure causes.
 #[derive(Debug, Default)]
 pub struct FailureScanner {
     line: Vec<u8>,
@@ -58,7 +57,7 @@ enum FailureCause {
 }
 
 impl FailureScanner {
-    /// The next bytes of the log.
+    /// Scans the next chunk of the log.
     pub fn scan(&mut self, log: &[u8]) {
         for part in log.split_inclusive(|byte| *byte == b'\n') {
             if self.line.len() < MAX_LINE_BYTES {
@@ -92,8 +91,7 @@ impl FailureScanner {
         }
     }
 
-    /// What to do, if the log says why the run failed and that can be mended here. `sent` is the folder that the run was
-    /// started from.
+    /// Returns a suggested fix if a known cause was found. `uploaded` lists the files that the run was submitted with.
     pub fn hint(&mut self, spec: &RunSpec, uploaded: Option<&Listing>) -> Option<String> {
         self.end_line();
         match self.found.as_ref()? {
@@ -121,7 +119,7 @@ fn file_hint(path: &str, uploaded: &Listing) -> Option<String> {
     })
 }
 
-/// A path as it is in the folder that was sent, also where a script made it from its own place on the node.
+/// Strips the working folder on the node from `path`, making it relative to the uploaded folder.
 fn project_relative(path: &str) -> &str {
     let in_attempt = path.strip_prefix("/platform/").or_else(|| {
         let (_, attempt) = path.split_once("/attempts/run-")?;
@@ -132,7 +130,6 @@ fn project_relative(path: &str) -> &str {
         .unwrap_or(path)
 }
 
-/// What to do about a module that lies in the folder itself.
 fn local_module_hint(module: &str, uploaded: &Listing) -> Option<String> {
     let names = [format!("{module}.py"), module.to_owned()];
     let ignored = names
@@ -153,7 +150,7 @@ fn local_module_hint(module: &str, uploaded: &Listing) -> Option<String> {
 fn package_hint(module: &str, spec: &RunSpec) -> String {
     let known = PACKAGES.iter().find(|(name, _)| *name == module);
     let package = plain(known.map_or(module, |(_, package)| package));
-    // A new requirements.txt would be read in place of what declares the others.
+    // Point to the existing dependency file, because a new requirements.txt would override it.
     let listed = spec.requirements_path.as_deref();
     let text = match listed.and_then(dependencies::source_file) {
         Some(dependencies::UV_LOCK) => format!("add it with: uv add '{package}'"),
@@ -184,7 +181,7 @@ mod tests {
     use cli_project::dependencies::UV_LOCK;
     use std::fs;
 
-    /// A folder of which `.gitignore` leaves out what is in `data`, and a module; beside it lies another file.
+    /// Creates a project that ignores `data/` and `private.py`, and one file outside the project.
     fn folder() -> (tempfile::TempDir, Listing) {
         let parent = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| {
@@ -287,7 +284,7 @@ mod tests {
         };
         assert!(missing("churn.models").ends_with("add --env PYTHONPATH=src"));
         assert!(missing("train").ends_with("add --env PYTHONPATH=."));
-        // Its folder holds no module.
+        // `settings/yaml` contains no Python module.
         assert!(missing("yaml").contains("`pyyaml`"));
     }
 

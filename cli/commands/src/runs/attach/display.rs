@@ -1,5 +1,5 @@
-//! How an attached run is shown. On a terminal: the log, and below it one moving line with the newest
-//! metrics. Elsewhere: the log on standard output, and plain lines beside it on standard error.
+//! Renders an attached run. On a terminal, a live status line with the latest metrics follows the log. Otherwise the
+//! log goes to standard output and status lines go to standard error.
 
 use super::causes::FailureScanner;
 use super::follow::FollowOptions;
@@ -14,12 +14,12 @@ use platform_spec::duration;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Plain lines of metrics come no faster than this: a log file is to be read.
+/// Minimum time between metric lines without a terminal, to keep log files readable.
 const METRICS_INTERVAL: Duration = Duration::from_secs(1);
-/// A line longer than this is printed in pieces on a terminal, so that memory has a bound.
+/// Longer lines are printed in chunks on a terminal, to bound memory use.
 const MAX_LINE_BYTES: usize = 64 << 10;
 
-/// Shows one run.
+/// Renders the state, metrics and log of one run.
 pub struct RunDisplay<'a> {
     printer: &'a Printer,
     run: RunView,
@@ -27,7 +27,7 @@ pub struct RunDisplay<'a> {
     raw: bool,
     strip: EscapeFilter,
     bar: Option<ProgressBar>,
-    /// On a terminal: what has no newline yet, for the bar must not stand on the same line.
+    /// Unterminated last line, buffered so that it does not share a terminal line with the progress bar.
     partial_line: Vec<u8>,
     last_byte: u8,
     shown_state: String,
@@ -42,7 +42,7 @@ pub struct RunDisplay<'a> {
 }
 
 impl<'a> RunDisplay<'a> {
-    /// Shows `run` from here on.
+    /// Creates the display and prints the run's initial state.
     pub fn new(printer: &'a Printer, run: &RunView, follow: &FollowOptions) -> RunDisplay<'a> {
         let bar = (printer.live && follow.summary).then(|| {
             let bar = printer.bar(0, "{spinner} {wide_msg}");
@@ -71,7 +71,7 @@ impl<'a> RunDisplay<'a> {
         display
     }
 
-    /// The run has changed.
+    /// Applies an update from the watch stream.
     pub fn update(&mut self, line: WatchLine) -> Result<(), Failure> {
         if self.disconnected {
             self.disconnected = false;
@@ -99,7 +99,7 @@ impl<'a> RunDisplay<'a> {
         Ok(())
     }
 
-    /// Bytes of the log.
+    /// Prints a chunk of the log.
     pub fn log(&mut self, chunk: &[u8]) {
         self.scanner.scan(chunk);
         let shown = if self.raw {
@@ -128,13 +128,13 @@ impl<'a> RunDisplay<'a> {
         self.tick();
     }
 
-    /// The log of a further attempt begins.
+    /// Marks the start of a new attempt's log.
     pub fn attempt(&mut self, number: u32) {
         self.flush();
         self.note(&format!("attempt {number}"));
     }
 
-    /// Some of the log could not be had.
+    /// Warns that part of the log could not be fetched.
     pub fn log_incomplete(&mut self) {
         let id = self.run.id.clone();
         self.note(&format!(
@@ -142,7 +142,7 @@ impl<'a> RunDisplay<'a> {
         ));
     }
 
-    /// The connection is gone.
+    /// Reports a lost connection, once per outage.
     pub fn connection_lost(&mut self) {
         if !self.disconnected {
             self.disconnected = true;
@@ -150,7 +150,7 @@ impl<'a> RunDisplay<'a> {
         }
     }
 
-    /// Time has passed: what moves is brought up to date.
+    /// Refreshes the status line, or prints the metrics if they are due.
     pub fn tick(&mut self) {
         if let Some(bar) = &self.bar {
             bar.set_message(status_line(
@@ -173,13 +173,13 @@ impl<'a> RunDisplay<'a> {
         }
     }
 
-    /// Nothing more is shown. What the log says can be mended, where the run was started with these files.
+    /// Finishes the output. Returns a hint if the log shows a known failure cause.
     pub fn close(&mut self, uploaded: Option<&Listing>) -> Option<String> {
         self.flush();
         if let Some(bar) = self.bar.take() {
             bar.finish_and_clear();
         }
-        // The next words begin on a line of their own; a file gets exactly the log's bytes from `logs`.
+        // End the last line, except when `logs` is redirected: a file must get exactly the log's bytes.
         if self.last_byte != b'\n' && (self.show_status || self.printer.live) {
             self.write(b"\n");
             self.last_byte = b'\n';
@@ -189,7 +189,7 @@ impl<'a> RunDisplay<'a> {
 
     fn write(&self, log: &[u8]) {
         if self.printer.json && self.show_status {
-            // Standard output is for JSON alone.
+            // Standard output is reserved for JSON.
             self.printer.stderr_bytes(log);
         } else {
             self.printer.bytes(log);
@@ -247,7 +247,7 @@ impl<'a> RunDisplay<'a> {
     }
 }
 
-/// A line that a bar of the workload's own (tqdm) wrote over and over: only its last state.
+/// Keeps only the final state of lines that were redrawn with carriage returns, as tqdm does.
 fn collapse_redraws(lines: &[u8]) -> Vec<u8> {
     let mut shown = Vec::with_capacity(lines.len());
     for line in lines.split_inclusive(|byte| *byte == b'\n') {
@@ -265,7 +265,7 @@ fn collapse_redraws(lines: &[u8]) -> Vec<u8> {
     shown
 }
 
-/// `metrics: step 3  accuracy=0.91 loss=0.2  (3 of 10)`.
+/// Formats a line such as `metrics: step 3  accuracy=0.91 loss=0.2  (3 of 10)`.
 fn metrics_text(metrics: &BTreeMap<String, MetricLatest>, progress: Option<&Progress>) -> String {
     let step = metrics
         .iter()
@@ -306,7 +306,7 @@ fn status_line(
     if !line.is_empty() {
         parts.push(line);
     } else if progress.is_none() && !partial_line.is_empty() {
-        // A log with no newline is still seen.
+        // Show the unterminated log line, which would otherwise stay invisible.
         let tail = EscapeFilter::new(false).push(&collapse_redraws(partial_line));
         parts.push(
             plain(&String::from_utf8_lossy(&tail))

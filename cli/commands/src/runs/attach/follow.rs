@@ -1,5 +1,5 @@
-//! The two connections of an attached client. Each takes itself up again where it broke: the watch by
-//! asking for the run as it is, the log by the byte it stopped at.
+//! The watch and log streams of an attached client. Both reconnect automatically: the watch restarts from the run's
+//! current state, and the log resumes at its last byte offset.
 
 use bytes::{Bytes, BytesMut};
 use cli_client::{Client, describe_transport_error, with_query};
@@ -13,63 +13,60 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch as latest};
 
-/// How long an attached client waits for a platform that has gone: a restart takes seconds, an
-/// upgrade minutes. The run goes on meanwhile either way.
+/// How long an attached client keeps reconnecting. Covers a server upgrade, which can take minutes.
 pub const RECONNECT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What is shown of a run.
+/// Options for following a run.
 #[derive(Debug, Clone)]
 pub struct FollowOptions {
-    /// Only this try's log; each in turn where absent.
+    /// Attempt whose log to show. `None` follows the latest attempt and all later ones.
     pub attempt: Option<u32>,
-    /// Which member's log.
+    /// Rank whose log to show.
     pub rank: u32,
-    /// Keep terminal escapes.
+    /// Whether to keep terminal escape sequences.
     pub raw: bool,
-    /// States, metrics and a summary too, not the log alone.
+    /// Whether to show state changes, metrics and a summary in addition to the log.
     pub summary: bool,
-    /// It runs already, and whoever asks was not with it from the start.
+    /// Whether the user is attaching to a run that was submitted earlier.
     pub is_attach: bool,
-    /// What of this machine's files it was started with, where it was started here.
+    /// Uploaded files, if this process submitted the run.
     pub uploaded: Option<Arc<Listing>>,
 }
 
-/// What the two connections tell the one that prints.
+/// An event from the watch or log stream to the display loop.
 #[derive(Debug)]
 pub enum Event {
     /// The run has changed.
     Updated(Box<WatchLine>),
-    /// Bytes of the log.
+    /// A chunk of the log.
     Log(Bytes),
-    /// The log of a further attempt begins.
+    /// The log of a new attempt begins.
     Attempt(u32),
-    /// Nothing more comes of the log; false: some of it could not be had.
+    /// The log has ended. The value is `false` if part of it could not be fetched.
     LogEnded(bool),
-    /// The connection is gone; it is being made again.
+    /// The connection was lost and is being re-established.
     Disconnected,
     /// The run has ended, or cannot be watched.
     Ended(Box<Result<RunView, Failure>>),
 }
 
-/// Between two connections: short enough not to be felt, long enough not to be a storm.
 const RECONNECT_DELAY: Duration = Duration::from_millis(150);
-/// One line of a watch holds one run; a longer one is no line.
 const MAX_LINE_BYTES: usize = 16 << 20;
-/// Times that the log of an ended attempt is asked for before some of it counts as lost.
+/// Failed requests for an ended attempt's log before it is reported as incomplete.
 const MAX_FAILURES_AFTER_END: u32 = 5;
 
-/// How far a log is read.
+/// How far to read a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadUntil {
-    /// What there is.
+    /// Up to the current end of the log.
     Now,
-    /// Until its member ends.
+    /// Until the rank ends.
     Ended,
-    /// The same for somebody who attaches to the run, which the audit log records.
+    /// Like `Ended`, but recorded in the audit log as an attach.
     Detached,
 }
 
-/// URL path of the log of a member, from the byte `offset` on.
+/// Returns the API path of a rank's log, starting at byte `offset`.
 pub fn log_path(
     run: &str,
     attempt: Option<u32>,
@@ -93,7 +90,7 @@ pub fn log_path(
     with_query(&format!("/v1/runs/{run}/logs"), &query)
 }
 
-/// What `platform run` and `wait` exit with for a run that has ended.
+/// Returns the exit code of `platform run` and `platform runs wait` for an ended run.
 pub fn client_exit(run: &RunView) -> u8 {
     let code = run
         .client_exit_code
@@ -106,13 +103,13 @@ pub fn client_exit(run: &RunView) -> u8 {
     client_code(Some(code))
 }
 
-/// An exit code as a process can give it.
+/// Converts a reported exit code to a process exit code.
 pub fn client_code(code: Option<i32>) -> u8 {
-    // A code that does not fit is still not success.
+    // An out-of-range code must not wrap around to success.
     u8::try_from(code.unwrap_or(125)).unwrap_or(exit::ERROR)
 }
 
-/// Watches an array until all of its runs have ended, through any number of connections.
+/// Watches an array until all of its runs have ended, reconnecting as needed.
 pub async fn watch_array(
     client: &Client,
     array: &str,
@@ -126,7 +123,7 @@ pub async fn watch_array(
     .await
 }
 
-/// Reads the lines of a watch until one is the last that is wanted, through any number of connections.
+/// Reads a watch stream until `is_last` accepts an item, reconnecting as needed.
 pub async fn watch_until<T: DeserializeOwned>(
     client: &Client,
     path: &str,
@@ -149,8 +146,8 @@ pub async fn watch_until<T: DeserializeOwned>(
     }
 }
 
-/// Watches a run to its end, through any number of connections; `until_sent`: until its nodes have sent all that it
-/// recorded, too, or are lost.
+/// Watches a run until it ends, reconnecting as needed. With `wait_for_uploads`, also waits until each of its nodes has
+/// finished uploading or is lost.
 pub async fn watch(
     client: &Client,
     run: &str,
@@ -182,16 +179,16 @@ pub async fn watch(
     }
 }
 
-/// What a watch says as it goes.
+/// An event on a watch stream.
 #[derive(Debug)]
 pub enum WatchEvent {
-    /// A line.
+    /// An update of the run.
     Line(Box<WatchLine>),
-    /// The connection broke; another is made.
+    /// The connection was lost and is being re-established.
     Disconnected,
 }
 
-/// Tells every change of a run.
+/// Sends every update of a run to `events`.
 pub async fn watch_events(
     client: Client,
     run: String,
@@ -200,8 +197,7 @@ pub async fn watch_events(
     events: mpsc::Sender<Event>,
 ) {
     let (forward, mut forwarded) = mpsc::unbounded_channel();
-    // A watch line is small and comes at most a few times a second, so this queue needs no bound of
-    // its own; the one behind it has one.
+    // This queue can be unbounded: watch lines are small and arrive at most a few times per second.
     let sending = async {
         while let Some(event) = forwarded.recv().await {
             let event = match event {
@@ -223,11 +219,11 @@ pub async fn watch_events(
         .await
     };
     let (result, ()) = futures::join!(watching, sending);
-    // The receiver goes only when the whole command does.
+    // The receiver is dropped only when the command exits.
     let _ = events.send(Event::Ended(Box::new(result))).await;
 }
 
-/// Tells the log of each attempt in turn, every byte once.
+/// Sends the log of each attempt to `events` in order, without gaps or duplicates.
 pub async fn log_events(
     client: Client,
     run: String,
@@ -255,12 +251,12 @@ struct LogReader {
 }
 
 impl LogReader {
-    /// False when some of the log could not be had.
+    /// Streams the log. Returns `false` if part of it could not be fetched.
     async fn read(&mut self) -> bool {
         if let Some(number) = self.follow.attempt {
             return self.read_attempt(number).await;
         }
-        // `logs -f` of a run at its third try shows that one; who is attached from the start sees all.
+        // Start at the latest attempt. A client that is attached from the start therefore sees all attempts.
         let newest = self
             .run_state
             .borrow()
@@ -289,7 +285,8 @@ impl LogReader {
         let mut offset = 0;
         let mut failures_after_end = 0;
         loop {
-            // Read before asking: only a log asked for after the end is known to be whole.
+            // Check before the request: the log is known to be complete only if it is requested after the attempt
+            // ended.
             let ended = attempt_ended(&self.run_state.borrow_and_update(), number);
             let until = match (ended, self.follow.is_attach) {
                 (true, _) => ReadUntil::Now,
@@ -304,14 +301,14 @@ impl LogReader {
             match result {
                 Ok(()) if ended => return true,
                 Ok(()) => {}
-                // An older coordinator does not know what it is to attach.
+                // Older coordinators reject the `attach` parameter.
                 Err(failure)
                     if self.follow.is_attach
                         && matches!(failure.exit, exit::ERROR | exit::USAGE) =>
                 {
                     self.follow.is_attach = false;
                 }
-                // No log, and none will come: it ended before it wrote anything.
+                // The attempt ended without writing a log.
                 Err(failure) if ended && failure.exit == exit::NOT_FOUND => return true,
                 Err(_) if ended => {
                     failures_after_end += 1;
@@ -321,7 +318,7 @@ impl LogReader {
                 }
                 Err(_) => {}
             }
-            // Whatever comes first: news of the run, or a moment.
+            // Retry after a short delay, or sooner if the run changes.
             let _ = tokio::time::timeout(RECONNECT_DELAY, self.run_state.changed()).await;
             if self.events.is_closed() {
                 return false;
@@ -352,15 +349,14 @@ fn attempt_ended(run: &RunView, number: u32) -> bool {
     run.ended_us.is_some() || attempt(run, number).is_some_and(|attempt| attempt.ended_us.is_some())
 }
 
-/// Whole lines of a body.
 struct LineReader {
     body: Incoming,
     buffer: BytesMut,
 }
 
 impl LineReader {
-    /// The next whole line; `None` when the connection has ended or broken. A torn line is dropped: the
-    /// next connection begins with the run as it is.
+    /// Returns the next complete line, or `None` once the connection has closed. A partial line is dropped, because the
+    /// next connection starts with the run's current state.
     async fn next(&mut self) -> Result<Option<BytesMut>, Failure> {
         loop {
             if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {

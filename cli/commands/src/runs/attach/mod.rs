@@ -1,5 +1,5 @@
-//! Watches a run to its end: its states, its metrics and its log, through restarts of the platform,
-//! with no byte of the log lost or repeated. Ctrl-C leaves; the run goes on.
+//! Follows a run's state, metrics and log until it ends. No log bytes are lost or repeated across server restarts.
+//! Ctrl-C detaches without stopping the run.
 
 pub mod array;
 mod causes;
@@ -22,10 +22,10 @@ use platform_proto::http::{CostReport, PipelineView, RunView, TrackedRun};
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch as latest};
 
-/// After a run has ended its log follows within moments; a node that is gone never sends the rest.
+/// How long to wait for more log output after a run has ended. A lost node never sends the rest.
 const LOG_DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Shows a run until it ends or Ctrl-C is pressed; answers with the run's own exit code.
+/// Follows a run until it ends or Ctrl-C is pressed. Returns the run's exit code.
 pub async fn attach(
     client: &Client,
     printer: &Printer,
@@ -33,14 +33,14 @@ pub async fn attach(
     follow: FollowOptions,
 ) -> Outcome {
     let id = run.id.clone();
-    // Enough to keep both connections busy while a terminal scrolls; beyond it they wait.
+    // The buffer absorbs slow terminal output; when it is full, both streams get backpressure.
     let (events, mut receiver) = mpsc::channel(64);
     let (newest, run_state) = latest::channel(run.clone());
     let retrying_client = client.with_retry_timeout(RECONNECT_TIMEOUT);
     let watch_task = tokio::spawn(follow::watch_events(
         retrying_client,
         id.clone(),
-        // Who reads the log alone has it all before that.
+        // Only the summary needs to wait for uploads.
         follow.summary,
         newest,
         events.clone(),
@@ -77,7 +77,7 @@ pub async fn attach(
                 printer.note(&cli_views::unsent(&ended));
             }
             if printer.quiet && ended.exit_code.is_none() && ended.state == "failed" {
-                // It never spoke for itself, so its log does not say why.
+                // The workload has no exit code, so its log will not explain the failure.
                 let reason = ended.detail.as_deref().unwrap_or("no reason was reported");
                 printer.failure(
                     &Failure::error(format!("{id} failed: {reason}"))
@@ -89,7 +89,7 @@ pub async fn attach(
     }
 }
 
-/// The one loop that prints. `None`: detached.
+/// Prints events until the run and its log have ended. Returns `None` if the user detached.
 async fn display_loop(
     receiver: &mut mpsc::Receiver<Event>,
     display: &mut RunDisplay<'_>,
@@ -108,7 +108,7 @@ async fn display_loop(
                 Some(Event::Updated(line)) => display.update(*line)?,
                 Some(Event::Log(chunk)) => {
                     display.log(&chunk);
-                    // The rest is still coming: only silence counts against it.
+                    // The log is still arriving, so restart the idle timeout.
                     if let Some((_, since)) = &mut ended {
                         *since = Instant::now();
                     }
@@ -138,11 +138,10 @@ async fn display_loop(
     }
 }
 
-/// The last words. Tracking may be a moment behind the run's end, and may be down: it is waited for
-/// briefly and done without.
+/// Prints the final summary. Waits briefly for tracking data, and omits it if it lags or is unavailable.
 async fn summarise(client: &Client, printer: &Printer, ended: &RunView) {
     let short_timeout_client = client.with_retry_timeout(Duration::from_millis(300));
-    // What a pipeline has done and cost is in its steps.
+    // A pipeline's results and costs are recorded on its steps.
     if ended.spec.launch.pipeline.is_some()
         && let Ok(pipeline) = short_timeout_client
             .get::<PipelineView>(&format!("/v1/pipelines/{}", ended.id))

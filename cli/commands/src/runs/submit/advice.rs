@@ -1,4 +1,4 @@
-//! Warnings about runs that would waste their GPUs or their work, from a look at the script's text.
+//! Heuristic warnings, based on a script's source, about runs that would waste GPUs or lose work.
 
 use cli_project::launcher;
 use platform_proto::http::RunSpec;
@@ -20,7 +20,7 @@ const FRAMEWORKS: [(&str, &str); 8] = [
     ("torch.nn.parallel", "torchrun"),
 ];
 
-/// The text of a script, and of the modules next to it that it imports.
+/// Source text of a script and of the local modules that it imports.
 #[derive(Debug, Default)]
 pub struct ScriptSource {
     text: String,

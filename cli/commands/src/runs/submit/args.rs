@@ -1,4 +1,4 @@
-//! Flags of `platform run`, and the spec that they make. `platform.toml` fills in what they leave open.
+//! The flags of `platform run` and their conversion to a run spec. `platform.toml` supplies defaults.
 
 use super::command::{self, ResolvedCommand};
 use super::pipeline::PipelineArgs;
@@ -56,19 +56,19 @@ pub struct RunArgs {
     #[arg(value_name = "COMMAND", trailing_var_arg = true)]
     pub command: Vec<String>,
 
-    /// Whole GPUs for each node [default: 1 where the pool has GPUs]
+    /// Whole GPUs per node [default: 1 where the pool has GPUs]
     #[arg(long, value_name = "N", value_parser = parse::gpus, conflicts_with = "gpu_share_milli", help_heading = DEVICES)]
     pub gpus: Option<u32>,
-    /// A part of one GPU, 0.01 to 0.99
+    /// Fraction of one GPU, 0.01 to 0.99
     #[arg(long = "gpu-fraction", value_name = "PART", value_parser = parse::gpu_fraction_milli, help_heading = DEVICES)]
     pub gpu_share_milli: Option<u32>,
-    /// Cap on GPU memory for each device: 20G, 512M
+    /// GPU memory limit per device: 20G, 512M
     #[arg(long = "gpu-memory", value_name = "SIZE", value_parser = parse::size_mib, help_heading = DEVICES)]
     pub gpu_memory_mib: Option<u64>,
     /// GPU model, as `platform nodes list` shows it
     #[arg(long, value_name = "MODEL", help_heading = DEVICES)]
     pub gpu_model: Option<String>,
-    /// Nodes that start together or not at all [default: 1]
+    /// Number of nodes, which all start together [default: 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), help_heading = DEVICES)]
     pub nodes: Option<u32>,
     /// Start one process per GPU with torchrun, accelerate or deepspeed
@@ -81,29 +81,29 @@ pub struct RunArgs {
     #[arg(long = "memory", value_name = "SIZE", value_parser = parse::size_mib, help_heading = DEVICES)]
     pub memory_mib: Option<u64>,
 
-    /// Pool, or several in the order in which they are tried: a100,t4 [default: the server's default pool]
+    /// Pool, or several in order of preference: a100,t4 [default: the server's default pool]
     #[arg(long, value_name = "POOL[,POOL]", value_parser = parse::pools, help_heading = SCHEDULING)]
     pub pool: Option<parse::Pools>,
     /// Higher starts first: low, normal, high or another class of the policy, or -100 to 100
     #[arg(long, value_name = "CLASS|N", allow_negative_numbers = true, value_parser = priorities::priority, help_heading = SCHEDULING)]
     pub priority: Option<priorities::Priority>,
-    /// Never stop it for another run; then it borrows no idle quota either
+    /// Never preempt the run; it then cannot borrow idle quota
     #[arg(long, help_heading = SCHEDULING)]
     pub no_preempt: bool,
     /// `preemptible` of platform.toml, which --no-preempt overrides.
     #[arg(skip)]
     pub preemptible: Option<bool>,
-    /// Give it up when it has not started by then, from now: 2h
+    /// Give up if the run has not started within this time: 2h
     #[arg(long = "start-within", value_name = "TIME", value_parser = parse::duration_ms, help_heading = SCHEDULING)]
     pub start_within_ms: Option<u64>,
     /// Start once RUN has succeeded, or with RUN:any once it has ended; repeatable
     #[arg(long = "after", value_name = "RUN[:ok|:any]", value_parser = parse::dependency, conflicts_with = "dev", help_heading = SCHEDULING)]
     pub after: Vec<String>,
-    /// Put the nodes of a gang into as many racks as there are, instead of into as few
+    /// Spread the nodes across as many racks as possible, instead of as few
     #[arg(long, help_heading = SCHEDULING)]
     pub spread: bool,
-    /// When its node is cut off: fence (stopped there, started elsewhere), keep (goes on there, and nowhere
-    /// else), wait (stopped, and started there again), wait:2h (elsewhere after that) [default: fence]
+    /// If the node disconnects: fence (stop, and restart elsewhere), keep (continue on that node only), wait (stop, and
+    /// restart on that node), wait:2h (restart elsewhere after 2h) [default: fence]
     #[arg(long, value_name = "MODE", value_parser = parse::on_disconnect, help_heading = SCHEDULING)]
     pub on_disconnect: Option<DisconnectSpec>,
     /// Tenant to charge [default: yours]
@@ -113,38 +113,38 @@ pub struct RunArgs {
     /// Cost tag, repeatable: --tag team=nlp --tag project=search
     #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = parse::tag, help_heading = COST)]
     pub tags: Vec<(String, String)>,
-    /// Name of the model this run is for: caps and cost by model
+    /// Model that the run is for, used for memory caps and cost reports
     #[arg(long, value_name = "NAME", help_heading = COST)]
     pub model: Option<String>,
 
-    /// Name for people [default: the script and its folder]
+    /// Display name [default: the script and its folder]
     #[arg(long, value_name = "NAME", help_heading = WORKLOAD)]
     pub name: Option<String>,
     /// Environment variable, repeatable
     #[arg(long = "env", value_name = "KEY=VALUE", value_parser = parse::environment, help_heading = WORKLOAD)]
     pub environment: Vec<(String, String)>,
-    /// Secret that it reads, from `platform secrets list`; repeatable
+    /// Secret to provide to the run, from `platform secrets list`; repeatable
     #[arg(long = "secret", value_name = "NAME", help_heading = WORKLOAD)]
     pub secrets: Vec<String>,
-    /// Longest time to run: 2h, 90m
+    /// Maximum runtime: 2h, 90m
     #[arg(long = "time-limit", value_name = "TIME", value_parser = parse::duration_ms, help_heading = WORKLOAD)]
     pub time_limit_ms: Option<u64>,
-    /// Signal to send that long before the time limit, so that it can save: 5m, 5m:SIGUSR2
+    /// Signal the run this long before its time limit, so that it can checkpoint: 5m, 5m:SIGUSR2
     #[arg(long, value_name = "TIME[:SIGNAL]", value_parser = parse::warning, help_heading = WORKLOAD)]
     pub warn_before: Option<Warning>,
-    /// How often to try again when it fails
+    /// Number of retries after a failure
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=100), help_heading = WORKLOAD)]
     pub retries: Option<u32>,
     /// Container image to run in [default: the policy's, or else none and the node's own Python]
     #[arg(long, value_name = "IMAGE", help_heading = WORKLOAD)]
     pub image: Option<String>,
-    /// Size of /dev/shm in its container, which data loaders use: 8G [default: its memory]
+    /// Size of the container's /dev/shm, which data loaders use: 8G [default: the run's memory]
     #[arg(long = "shm-size", value_name = "SIZE", value_parser = parse::size_mib, help_heading = WORKLOAD)]
     pub shm_size_mib: Option<u64>,
     /// Requirements file in the folder [default: requirements.txt, or what pyproject.toml names]
     #[arg(long, value_name = "FILE", conflicts_with = "no_requirements", help_heading = WORKLOAD)]
     pub requirements: Option<String>,
-    /// Install nothing, whatever the folder names
+    /// Do not install the project's requirements
     #[arg(long, help_heading = WORKLOAD)]
     pub no_requirements: bool,
 
@@ -152,36 +152,36 @@ pub struct RunArgs {
     #[command(flatten)]
     pub saving: StorageArgs,
 
-    /// Many runs of it: 0-99, 0-99%8 (8 at once), 1,3,7 or 0-10:2
+    /// Submit an array with these indexes: 0-99, 0-99%8 (8 at once), 1,3,7 or 0-10:2
     #[arg(long, value_name = "INDEXES[%N]", conflicts_with_all = ["parameters", "dev"], help_heading = SWEEP_HEADING)]
     pub array: Option<String>,
-    /// A sweep.
+    /// Sweep options.
     #[command(flatten)]
     pub sweep: Option<Sweep>,
-    /// A pipeline.
+    /// Pipeline options.
     #[command(flatten)]
     pub pipeline: PipelineArgs,
 
     /// Folder to pack and run in
     #[arg(long, short = 'C', value_name = "DIR", default_value = ".", help_heading = FOLDER)]
     pub folder: PathBuf,
-    /// Largest folder to upload, before compression [default: 500M]
+    /// Maximum upload size, before compression [default: 500M]
     #[arg(long = "max-upload", value_name = "SIZE", value_parser = parse::size_bytes, help_heading = FOLDER)]
     pub max_upload_bytes: Option<u64>,
 
-    /// Print the run's id and return; come back with `platform logs -f RUN`
+    /// Print the run id and exit; follow it with `platform logs -f RUN`
     #[arg(long, short, help_heading = EXECUTION)]
     pub detach: bool,
-    /// Print the plan, submit nothing
+    /// Print the plan without submitting
     #[arg(long, conflicts_with_all = ["detach", "dev"], help_heading = EXECUTION)]
     pub dry_run: bool,
-    /// Run here and now without the platform, with the same environment variables
+    /// Run locally without the platform, with the same environment variables
     #[arg(long, conflicts_with = "detach", help_heading = EXECUTION)]
     pub dev: bool,
 }
 
 impl RunArgs {
-    /// The spec, with defaults left to the server. Its package has no address before it is packed.
+    /// Builds the run spec, leaving defaults to the server. `source_sha256` is set after packing.
     pub fn spec(
         self,
         folder: &Path,

@@ -1,6 +1,5 @@
-//! Which command a run starts: `train.py` means `python train.py`, a shell script is run as its first line says, a
-//! notebook is executed as it is,
-//! and a script that is not there is found out here, not on the node.
+//! Resolves a run's command: Python scripts get `python`, shell scripts use their shebang, and notebooks use the SDK's
+//! runner. A missing script is reported before submission.
 
 use cli_client::parse;
 use cli_output::failure::Failure;
@@ -9,7 +8,7 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::{Component, Path, PathBuf};
 
-/// The command to run, and the script within the folder that it names.
+/// A command to run, and the project script that it refers to.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ResolvedCommand {
     /// Program and arguments.
@@ -18,7 +17,7 @@ pub struct ResolvedCommand {
     pub script: Option<PathBuf>,
 }
 
-/// Resolves what stands on the command line. `folder` is canonical.
+/// Resolves the command given on the command line. `folder` must be canonical.
 pub fn resolve(folder: &Path, input: &[String]) -> Result<ResolvedCommand, Failure> {
     let Some((program, arguments)) = input.split_first() else {
         return Err(Failure::usage("nothing to run").hint("platform run train.py"));
@@ -46,7 +45,7 @@ pub fn resolve(folder: &Path, input: &[String]) -> Result<ResolvedCommand, Failu
         });
     }
     let mut command = input.to_vec();
-    // A program by a relative path is the folder's own; a bare name is the node's.
+    // A relative path refers to the project folder; a bare name is looked up on the node.
     if program.contains('/') && !Path::new(program).is_absolute() {
         let script = relative_script_path(folder, program)?;
         command[0] = format!("./{}", text(&script));
@@ -69,8 +68,8 @@ pub fn resolve(folder: &Path, input: &[String]) -> Result<ResolvedCommand, Failu
     })
 }
 
-/// What runs a shell script: what its first line says, and bash where that is `sh` or nothing, for people write for bash
-/// and say `sh`. An image without bash has the script run by its `sh`.
+/// Returns a shell script's interpreter from its shebang. Uses bash for `sh` or no shebang, because such scripts often
+/// contain bash syntax. Images without bash fall back to `sh`.
 fn shell(folder: &Path, input: &str) -> Result<Vec<String>, Failure> {
     let script = folder.join(relative_script_path(folder, input)?);
     let mut start = Vec::new();
@@ -93,8 +92,8 @@ fn shell(folder: &Path, input: &str) -> Result<Vec<String>, Failure> {
     Ok([program.to_owned()].into_iter().chain(words).collect())
 }
 
-/// Refuses an interpreter that would read its program from standard input: a run has none, so that it would succeed and
-/// have done nothing.
+/// Rejects an interpreter that would read its program from standard input. Runs have no input, so it would exit
+/// successfully without doing anything.
 pub fn reject_stdin_program(resolved: &ResolvedCommand) -> Result<(), Failure> {
     let Some((program, arguments)) = resolved.command.split_first() else {
         return Ok(());
@@ -112,7 +111,7 @@ pub fn reject_stdin_program(resolved: &ResolvedCommand) -> Result<(), Failure> {
     .hint("save the program to a file in the folder, then use: platform run SCRIPT"))
 }
 
-/// What a script was saved as that its interpreter does not read as meant, as editors and shells of Windows do.
+/// Returns a warning if the script is UTF-16, or is a shell script with CRLF line endings.
 pub fn encoding_warning(folder: &Path, resolved: &ResolvedCommand) -> Option<String> {
     let script = resolved.script.as_ref()?;
     let kind = script.extension().and_then(|kind| kind.to_str());
@@ -135,7 +134,7 @@ pub fn encoding_warning(folder: &Path, resolved: &ResolvedCommand) -> Option<Str
     })
 }
 
-/// What `platform run` alone runs: `train.py`, or the folder's only script or notebook.
+/// Returns the script to run when none is given: `train.py`, or the folder's only script or notebook.
 pub fn default_script(folder: &Path) -> Result<String, Failure> {
     if folder.join("train.py").is_file() {
         return Ok("train.py".to_owned());
@@ -159,7 +158,7 @@ pub fn default_script(folder: &Path) -> Result<String, Failure> {
     }
 }
 
-/// Where an interpreter's script stands among its arguments, when it has one.
+/// Returns the index of the script among an interpreter's arguments, if there is one.
 fn script_argument(program: &str, arguments: &[String]) -> Option<usize> {
     let name = Path::new(program).file_name()?.to_str()?;
     let arity: fn(&str) -> Option<usize> = match name {
@@ -174,7 +173,7 @@ fn script_argument(program: &str, arguments: &[String]) -> Option<usize> {
     Some(index)
 }
 
-/// How many words behind an option of a shell are its values, as one is of `-euo pipefail`; absent where no file follows.
+/// Returns how many arguments a shell option consumes (1 for `-euo pipefail`), or `None` if no script can follow.
 fn shell_option_arity(option: &str) -> Option<usize> {
     match option {
         "" => None,
@@ -184,7 +183,7 @@ fn shell_option_arity(option: &str) -> Option<usize> {
     }
 }
 
-/// The same of Python, which takes what stands behind such a letter for its value: `-um pytest`, `-Wignore`.
+/// Like [`shell_option_arity`] for Python, where a value may be attached to its option: `-Wignore`.
 fn python_option_arity(option: &str) -> Option<usize> {
     let valued = option.find(['c', 'm', 'W', 'X']);
     match valued.map_or("", |index| &option[index..]) {
@@ -199,7 +198,7 @@ fn text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
-/// The path of a script relative to the folder, when it is there and within.
+/// Returns a script's path relative to `folder`. Fails if the script is missing or outside the folder.
 fn relative_script_path(folder: &Path, input: &str) -> Result<PathBuf, Failure> {
     let path = folder.join(input);
     let outside = || {
@@ -210,7 +209,7 @@ fn relative_script_path(folder: &Path, input: &str) -> Result<PathBuf, Failure> 
         .allowed("a script inside the uploaded folder")
         .hint("run in its folder: platform run -C DIR SCRIPT")
     };
-    // By its text first: what is outside is said to be outside even where it does not exist.
+    // Check the path lexically first, so that a nonexistent outside path is also reported as outside.
     let mut depth = 0i64;
     if !Path::new(input).is_absolute() {
         for part in Path::new(input).components() {
@@ -240,7 +239,6 @@ fn relative_script_path(folder: &Path, input: &str) -> Result<PathBuf, Failure> 
     }
 }
 
-/// What could have been meant.
 fn suggest_scripts(folder: &Path, input: &str) -> String {
     let scripts = scripts(folder);
     if let Some(suggestion) = parse::nearest(input, scripts.iter().map(String::as_str)) {
@@ -257,7 +255,7 @@ fn suggest_scripts(folder: &Path, input: &str) -> String {
     }
 }
 
-/// Scripts and notebooks at the top of a folder.
+/// Lists the scripts and notebooks at the top level of a folder.
 fn scripts(folder: &Path) -> Vec<String> {
     let mut scripts: Vec<String> = std::fs::read_dir(folder)
         .into_iter()
@@ -274,7 +272,7 @@ fn scripts(folder: &Path) -> Vec<String> {
     scripts
 }
 
-/// The name a run has by default: its script, and its folder.
+/// Derives a run's default name from its script and folder.
 pub fn default_name(folder: &Path, resolved: &ResolvedCommand) -> String {
     let script = match &resolved.script {
         Some(script) => script.file_stem(),

@@ -1,4 +1,4 @@
-//! Whom a run is charged to, where the policy wants that and neither flags nor `platform.toml` say it.
+//! Infers required cost tags that neither the flags nor `platform.toml` set.
 
 use cli_client::Client;
 use cli_output::Printer;
@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use tokio::process::Command;
 
-/// The tag whose value is the caller's tenant where nobody says more.
+/// Tag that defaults to the caller's tenant.
 const TEAM: &str = "team";
 
-/// Prints the tags that a script gives to `training_run`, or to the decorator of the pipeline that is named, as far as they are written out.
+/// Python program that prints the literal tags passed to `training_run` or to the named pipeline's decorator.
 const READ_TAGS: &str = r#"
 import ast, json, sys
 
@@ -32,7 +32,7 @@ for call in calls:
 print(json.dumps(tags))
 "#;
 
-/// Adds the missing cost tags that the script or the caller's tenant tells, and says so. Whether there were any.
+/// Fills in and reports missing cost tags from the script or the caller's tenant. Returns whether any were added.
 pub async fn infer_required_tags(
     client: &Client,
     printer: &Printer,
@@ -69,7 +69,7 @@ pub async fn infer_required_tags(
     spec.tags.len() > before
 }
 
-/// Gives the run of a pipeline the tags of its decorator and its name, unless it has others for their keys.
+/// Adds a pipeline's name and its decorator's tags to the spec, without overriding existing tags.
 pub async fn add_pipeline_tags(script: Option<&Path>, spec: &mut RunSpec) {
     let (Some(script), Some(name)) = (script, &spec.launch.pipeline) else {
         return;
@@ -85,7 +85,7 @@ pub async fn add_pipeline_tags(script: Option<&Path>, spec: &mut RunSpec) {
     }
 }
 
-/// Nothing where there is no Python, or the script is none.
+/// Extracts the literal tags from a script. Returns `None` if Python is unavailable or the script does not parse.
 async fn read_script_tags(
     script: &Path,
     pipeline: Option<&str>,

@@ -1,5 +1,4 @@
-//! Flags of `platform run` that were typed behind the script. They are the script's, which whoever typed them there may
-//! not know.
+//! Detects `platform run` flags placed after the script, where they are passed to the script instead.
 
 use super::args::RunArgs;
 use super::command::ResolvedCommand;
@@ -8,7 +7,7 @@ use cli_output::failure::Failure;
 use cli_views::spec::command_line;
 use std::collections::BTreeMap;
 
-/// Flags that few scripts have.
+/// Platform flags that a script is unlikely to define itself.
 const RARE_IN_SCRIPTS: [&str; 11] = [
     "--detach",
     "--fresh",
@@ -23,16 +22,16 @@ const RARE_IN_SCRIPTS: [&str; 11] = [
     "--time-limit",
 ];
 
-/// Such flags.
+/// Platform flags found among the script's arguments.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct MisplacedFlags {
     script: String,
-    /// By name, as they were typed: of `--tag` also `team=nlp`.
+    /// Arguments as typed, including values, keyed by flag name.
     flags: BTreeMap<String, Vec<String>>,
 }
 
 impl MisplacedFlags {
-    /// Looks for them in a command that was typed without a `--`.
+    /// Finds platform flags in a command that was given without `--`.
     pub fn detect(command: &[String], resolved: &ResolvedCommand) -> MisplacedFlags {
         let run = RunArgs::augment_args(clap::Command::new("run"));
         let mut flags: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -46,7 +45,7 @@ impl MisplacedFlags {
             }) else {
                 continue;
             };
-            // Its value is the next word, unless it stands in this one.
+            // The value is the next argument, unless it is attached with `=`.
             let has_separate_value = flag == word && known.get_action().takes_values();
             let typed = command[index..]
                 .iter()
@@ -61,7 +60,7 @@ impl MisplacedFlags {
         MisplacedFlags { script, flags }
     }
 
-    /// What is wrong with one that is there, and how it is meant for the platform.
+    /// Returns a description of the problem and the corrected command, if `flag` is misplaced.
     fn diagnose(&self, flag: &str) -> Option<(String, String)> {
         let typed = command_line(self.flags.get(flag)?);
         let script = &self.script;
@@ -71,7 +70,7 @@ impl MisplacedFlags {
         ))
     }
 
-    /// Refuses what would start a run for somebody who only asked.
+    /// Rejects a misplaced `--dry-run`, which would start a real run.
     pub fn check(&self) -> Result<(), Failure> {
         match self.diagnose("--dry-run") {
             None => Ok(()),
@@ -81,10 +80,10 @@ impl MisplacedFlags {
         }
     }
 
-    /// A refusal that asks for a flag which was typed, but behind the script, says so.
+    /// Rewrites the hint of an error that asks for a flag which was given after the script.
     pub fn explain(&self, mut error: Failure) -> Failure {
         let hint = error.body.hint.as_deref().unwrap_or_default();
-        // What else is wrong with a flag has its own hint.
+        // Only hints of the form "add --flag" indicate a missing flag.
         let suggested = hint.strip_prefix("add ").unwrap_or_default();
         let diagnosis = suggested
             .split_whitespace()
@@ -95,7 +94,7 @@ impl MisplacedFlags {
         error
     }
 
-    /// What a person should know of a run that starts all the same. A seed, for instance, is every script's own.
+    /// Warns about flags that were probably meant for the platform. Common script flags such as `--seed` are ignored.
     pub fn warning(&self) -> Option<String> {
         let flags = self.flags.keys().map(String::as_str);
         let flags: Vec<&str> = flags

@@ -1,4 +1,4 @@
-//! `platform run`: from a folder and a command to a run that is watched to its end.
+//! `platform run`: packs a folder, submits the run and follows it.
 
 mod advice;
 pub mod args;
@@ -23,9 +23,9 @@ use platform_proto::http::{SubmitRequest, SubmitResponse};
 use prepare::PreparedRun;
 use std::sync::Arc;
 
-/// `platform run` without `--dev`.
+/// Runs `platform run` without `--dev`.
 pub async fn run(global: &Global, printer: &Printer, args: RunArgs) -> Outcome {
-    // What is wrong with the folder is said before a server is looked for.
+    // Report problems with the folder before contacting the server.
     let prepared = prepare::prepare(args, has_separator())?;
     let (client, dry_run) = (&global.client()?, prepared.args.dry_run);
     let code = submit(client, printer, prepared).await?;
@@ -35,25 +35,25 @@ pub async fn run(global: &Global, printer: &Printer, args: RunArgs) -> Outcome {
     Ok(code)
 }
 
-/// Whether the command line has a `--`. The parser leaves no trace of it.
+/// Returns whether the command line contains `--`, which clap does not expose.
 pub fn has_separator() -> bool {
     std::env::args_os().any(|word| word == "--")
 }
 
-/// A packed folder, and a request that the platform would admit.
+/// A packed folder and a submit request that passed a dry run.
 pub struct PlannedSubmission {
-    /// The request, as a dry run.
+    /// Submit request, with `dry_run` set.
     pub request: SubmitRequest,
-    /// The answer to it.
+    /// Response to the dry run.
     pub plan: SubmitResponse,
-    /// The folder.
+    /// Packed folder.
     pub package: Package,
-    /// Its size, and whether the platform has it.
+    /// Package size, and whether the server already has the package.
     pub upload: plan_output::Upload,
     listing: Listing,
 }
 
-/// Packs the folder, completes the cost tags, and asks for the plan.
+/// Packs the folder, fills in the cost tags and requests a plan.
 pub async fn plan_with_package(
     client: &Client,
     printer: &Printer,
@@ -93,7 +93,7 @@ pub async fn plan_with_package(
         outlook: args.dry_run,
     };
     let mut planned = plan(client, &request, stored).await;
-    // A coordinator of an earlier release rejects the field.
+    // Older coordinators reject the `git` field.
     if planned
         .as_ref()
         .is_err_and(|failure| failure.body.message.contains("unknown field"))
@@ -123,7 +123,7 @@ pub async fn plan_with_package(
     })
 }
 
-/// Plans, uploads what is missing, submits, and watches.
+/// Plans the run, uploads its code if needed, submits it and follows it.
 async fn submit(client: &Client, printer: &Printer, prepared: PreparedRun) -> Outcome {
     let (dry_run, detach) = (prepared.args.dry_run, prepared.args.detach);
     let PlannedSubmission {
@@ -152,7 +152,6 @@ async fn submit(client: &Client, printer: &Printer, prepared: PreparedRun) -> Ou
     watch(client, printer, submitted, Some(listing)).await
 }
 
-/// The id of the run or array that the platform took.
 fn submitted_id(submitted: &SubmitResponse) -> Result<&str, Failure> {
     let array = submitted.array.as_ref().map(|array| array.id.as_str());
     let run = submitted.run.as_ref().map(|run| run.id.as_str());
@@ -161,7 +160,7 @@ fn submitted_id(submitted: &SubmitResponse) -> Result<&str, Failure> {
     })
 }
 
-/// Names what was submitted, and how to come back to it.
+/// Prints the id of the submitted run or array and the command to follow it.
 pub fn print_detached(printer: &Printer, submitted: &SubmitResponse) -> Outcome {
     let id = submitted_id(submitted)?;
     printer.result(submitted, |_| id.to_owned())?;
@@ -172,7 +171,7 @@ pub fn print_detached(printer: &Printer, submitted: &SubmitResponse) -> Outcome 
     Ok(exit::DONE)
 }
 
-/// Watches what was submitted to its end.
+/// Follows the submitted run or array until it ends.
 pub async fn watch(
     client: &Client,
     printer: &Printer,
@@ -199,15 +198,15 @@ pub async fn watch(
     attach::attach(client, printer, run, follow).await
 }
 
-/// What a drawn sweep begins with when nothing was said.
+/// Generates a seed for a random sweep without `--seed`.
 fn random_seed() -> Result<u64, Failure> {
-    // Short enough to be typed again.
+    // 32 bits keep the seed short enough to retype.
     getrandom::u32()
         .map(u64::from)
         .map_err(|error| Failure::error(format!("failed to generate a random seed: {error}")))
 }
 
-/// Compression is work for a thread of its own: the connection is not kept waiting by it.
+/// Packs the folder on a blocking thread, so that compression does not stall the connection.
 async fn pack_off_thread(listing: Listing) -> Result<(Listing, Package), Failure> {
     tokio::task::spawn_blocking(move || pack::pack(&listing).map(|package| (listing, package)))
         .await
@@ -219,8 +218,7 @@ async fn plan(
     request: &SubmitRequest,
     stored: bool,
 ) -> Result<SubmitResponse, Failure> {
-    // A package that is not stored yet cannot be named to the server, and is not worth sending before
-    // the plan is known to stand.
+    // The request cannot reference a package that is not stored yet, and the upload waits until the plan is accepted.
     let mut dry_run = request.clone();
     if !stored {
         dry_run.spec.source_sha256 = None;

@@ -1,4 +1,4 @@
-//! Scripts that are pipelines: which one a script has, and the command that runs it.
+//! Detects the pipeline in a script and builds the command that runs it.
 
 use clap::Args;
 use cli_client::parse;
@@ -6,31 +6,31 @@ use cli_output::failure::{Failure, read_text};
 use std::path::Path;
 
 const HEADING: &str = "Pipeline";
-/// The program of a pipeline's own run.
+/// Command prefix of the run that drives a pipeline.
 const RUNNER: [&str; 3] = ["python", "-m", "engineersofai_platform.pipelines"];
 
-/// Flags for a script that is a pipeline, and what is found out about it.
+/// Pipeline flags and the result of pipeline detection.
 #[derive(Debug, Clone, Default, Args)]
 pub struct PipelineArgs {
-    /// Argument of the pipeline's function, as JSON or as text; repeatable
+    /// Argument for the pipeline function, as JSON or text; repeatable
     #[arg(long = "param", value_name = "NAME=VALUE", value_parser = parse::key_value, help_heading = HEADING)]
     pub arguments: Vec<(String, String)>,
-    /// Run every step, also those that are in the cache
+    /// Run every step, ignoring cached results
     #[arg(long, help_heading = HEADING)]
     pub fresh: bool,
-    /// Whether anything but a pipeline is refused.
+    /// Whether to reject a script that has no pipeline.
     #[arg(skip)]
     pub is_required: bool,
-    /// Name of the pipeline. Absent: the script is none.
+    /// Name of the pipeline function, or `None` for a plain script.
     #[arg(skip)]
     pub function: Option<String>,
-    /// Whether the user has named it. Then the script's own call of a pipeline is left out.
+    /// Whether the user named the pipeline. If so, any pipeline call in the script itself is skipped.
     #[arg(skip)]
     pub is_named: bool,
 }
 
 impl PipelineArgs {
-    /// Takes the name from a command that begins with `FILE.py:NAME`.
+    /// Splits the pipeline name off a command that starts with `FILE.py:NAME`.
     pub fn take_name(&mut self, command: &mut [String]) {
         let Some(first) = command.first_mut() else {
             return;
@@ -44,7 +44,7 @@ impl PipelineArgs {
         }
     }
 
-    /// Looks for the pipeline in the script that `command` runs.
+    /// Detects the pipeline in the script that `command` runs.
     pub fn find(&mut self, folder: &Path, command: &[String]) -> Result<(), Failure> {
         if self.is_named {
             return Ok(());
@@ -70,7 +70,7 @@ impl PipelineArgs {
         }
     }
 
-    /// The command for the script's own: the same, unless the script is a pipeline.
+    /// Wraps the command in the pipeline runner, or returns it unchanged for a plain script.
     pub fn command(&self, script_command: &[String]) -> Vec<String> {
         let Some(name) = &self.function else {
             return script_command.to_vec();
@@ -88,7 +88,7 @@ impl PipelineArgs {
     }
 }
 
-/// The script of `python SCRIPT.py ARGUMENTS`.
+/// Extracts the script from `python SCRIPT.py ARGUMENTS`.
 fn python_script(command: &[String]) -> Option<&str> {
     match command {
         [python, script, ..] if python.starts_with("python") && script.ends_with(".py") => {
@@ -98,7 +98,7 @@ fn python_script(command: &[String]) -> Option<&str> {
     }
 }
 
-/// The functions at the top level of a script that are pipelines.
+/// Returns the top-level functions that have the SDK's `pipeline` decorator.
 fn pipeline_functions(text: &str) -> Vec<&str> {
     let is_identifier_char = |ch: char| ch.is_alphanumeric() || ch == '_';
     let mut names = Vec::new();
@@ -123,7 +123,7 @@ fn pipeline_functions(text: &str) -> Vec<&str> {
     names
 }
 
-/// Whether a name comes from the platform's package.
+/// Returns whether the script imports `name` from the SDK.
 fn is_imported(text: &str, name: &str) -> bool {
     text.match_indices("engineersofai_platform").any(|(at, _)| {
         let rest = &text[at..];

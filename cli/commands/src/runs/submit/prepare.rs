@@ -1,4 +1,4 @@
-//! From flags, `platform.toml` and the folder to the spec that is submitted.
+//! Builds the run spec from flags, `platform.toml` and the project folder.
 
 use super::args::RunArgs;
 use super::misplaced_flags::MisplacedFlags;
@@ -10,23 +10,23 @@ use cli_project::{git, launcher};
 use platform_proto::http::RunSpec;
 use std::path::{Path, PathBuf};
 
-/// A spec, and what of the folder goes with it.
+/// A run spec and the files to upload with it.
 #[derive(Debug)]
 pub struct PreparedRun {
-    /// The flags.
+    /// Command-line arguments.
     pub args: RunArgs,
-    /// Without the address of the package: it is not packed yet.
+    /// The spec. Its package hash is set later, after packing.
     pub spec: RunSpec,
-    /// The script, where it is.
+    /// Absolute path of the script.
     pub script: Option<PathBuf>,
-    /// What is packed.
+    /// Files to pack.
     pub listing: Listing,
-    /// Flags that may not be meant for the script.
+    /// Script arguments that may have been intended as platform flags.
     pub misplaced: MisplacedFlags,
 }
 
-/// Finds everything that can be wrong without a server. `is_separated`: a `--` on the command line says that all
-/// flags behind it are the script's.
+/// Builds the spec and runs all checks that need no server. `is_separated` means that the command line has a `--`, so
+/// all flags after it belong to the script.
 pub fn prepare(mut args: RunArgs, is_separated: bool) -> Result<PreparedRun, Failure> {
     let folder = canonical_folder(&args.folder)?;
     let resolved = resolve(&mut args, &folder)?;
@@ -87,7 +87,7 @@ pub fn prepare(mut args: RunArgs, is_separated: bool) -> Result<PreparedRun, Fai
     })
 }
 
-/// What the flags say to run, and whether that is a pipeline.
+/// Resolves the command to run and detects whether it is a pipeline.
 pub fn resolve(args: &mut RunArgs, folder: &Path) -> Result<command::ResolvedCommand, Failure> {
     if args.command.is_empty() {
         args.command.push(command::default_script(folder)?);
@@ -98,7 +98,7 @@ pub fn resolve(args: &mut RunArgs, folder: &Path) -> Result<command::ResolvedCom
     Ok(resolved)
 }
 
-/// The folder, by its real path.
+/// Canonicalises `folder`. Fails if it is not a directory.
 pub fn canonical_folder(folder: &Path) -> Result<PathBuf, Failure> {
     let real_path = folder.canonicalize().map_err(on_path("open", folder))?;
     if real_path.is_dir() {
@@ -111,7 +111,7 @@ pub fn canonical_folder(folder: &Path) -> Result<PathBuf, Failure> {
     }
 }
 
-/// The spec: flags over platform.toml.
+/// Builds the spec. Flags override `platform.toml`.
 pub fn spec(
     args: &RunArgs,
     folder: &Path,
@@ -120,7 +120,7 @@ pub fn spec(
     let flags = args;
     let mut args = project_file::apply_defaults(flags.clone(), folder)?;
     if args.pipeline.function.is_some() && !args.dev {
-        // Its own run only waits for its steps. Devices that platform.toml names are those of a training script.
+        // A pipeline run only waits for its steps, so ignore the training resources in platform.toml.
         args = RunArgs {
             gpus: flags.gpus.or(flags.gpu_share_milli.is_none().then_some(0)),
             gpu_share_milli: flags.gpu_share_milli,
@@ -152,8 +152,7 @@ pub fn spec(
     Ok(spec)
 }
 
-/// A requirements file is within the folder, and is text: a wheel or an archive named so would fail on
-/// the node, minutes later.
+/// Checks that a requirements file is inside the folder and is text, so that it cannot fail later on the node.
 fn check_requirements_file(folder: &Path, file_name: &str) -> Result<String, Failure> {
     let path = folder.join(file_name);
     let real_path = path.canonicalize().map_err(|_| {

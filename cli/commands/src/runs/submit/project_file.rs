@@ -1,5 +1,5 @@
-//! `platform.toml`: defaults of `platform run` for one folder. The keys are the long flags with
-//! underscores; an unknown key is refused with the one that was meant, never ignored.
+//! `platform.toml`: per-project defaults for `platform run`. Keys are the long flags with underscores. An unknown key
+//! is an error, with a spelling suggestion.
 
 use super::args::RunArgs;
 use super::storage_args::relative_path;
@@ -9,7 +9,7 @@ use cli_project::launcher;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Name of the file.
+/// Name of the project file.
 pub const FILE: &str = "platform.toml";
 
 const KEYS: [&str; 32] = [
@@ -47,7 +47,7 @@ const KEYS: [&str; 32] = [
     "env",
 ];
 
-/// Fills in what the flags leave open from the file of a folder, if there is one.
+/// Fills unset flags from the folder's `platform.toml`, if it exists.
 pub fn apply_defaults(args: RunArgs, folder: &Path) -> Result<RunArgs, Failure> {
     let path = folder.join(FILE);
     match path.exists() {
@@ -56,7 +56,7 @@ pub fn apply_defaults(args: RunArgs, folder: &Path) -> Result<RunArgs, Failure> 
     }
 }
 
-/// The same with the text of the file. Flags win; tags, environment and secrets of both count.
+/// Applies the file's defaults to `args`. Flags take precedence; tags, environment and secrets are merged.
 fn parse(text: &str, mut args: RunArgs) -> Result<RunArgs, Failure> {
     let table: toml::Table = toml::from_str(text).map_err(|error| {
         Failure::usage(format!(
@@ -64,7 +64,7 @@ fn parse(text: &str, mut args: RunArgs) -> Result<RunArgs, Failure> {
             error.to_string().trim_end()
         ))
     })?;
-    // Whole GPUs and a part of one are one choice.
+    // Either GPU flag overrides both `gpus` and `gpu_fraction`.
     let has_gpus = args.gpus.is_some() || args.gpu_share_milli.is_some();
     for (key, value) in &table {
         let entry = TomlEntry { key, value };
@@ -140,7 +140,7 @@ fn parse(text: &str, mut args: RunArgs) -> Result<RunArgs, Failure> {
                 }
             }
             "no_keep" => args.saving.no_keep |= entry.boolean()?,
-            // What stands behind counts, so the flags do.
+            // Prepend, so that flags come last and take precedence.
             "secrets" => drop(args.secrets.splice(0..0, entry.list("HF_TOKEN")?)),
             "tags" => drop(args.tags.splice(0..0, entry.string_table()?)),
             "env" => {
@@ -213,7 +213,7 @@ impl TomlEntry<'_> {
             .ok_or_else(|| self.invalid("true or false"))
     }
 
-    /// A value written as on the command line; a bare number is read as its text.
+    /// Parses a string or number with the parser of the corresponding flag.
     fn parse_with<T>(&self, parse: impl Fn(&str) -> Result<T, Failure>) -> Result<T, Failure> {
         let text = match self.value {
             toml::Value::String(text) => text.clone(),

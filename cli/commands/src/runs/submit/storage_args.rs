@@ -7,13 +7,13 @@ use platform_proto::http::LaunchOptions;
 
 const HEADING: &str = "Checkpoints and outputs";
 
-/// How a run saves its work.
+/// Checkpoint and output flags.
 #[derive(Debug, Clone, Default, Args)]
 pub struct StorageArgs {
     /// Save this folder as a checkpoint, and restore it before a later attempt
     #[arg(long, value_name = "DIR", value_parser = relative_path, help_heading = HEADING)]
     pub checkpoint_dir: Option<String>,
-    /// Upload that folder at most this often [default: 5m]
+    /// Minimum interval between checkpoint uploads [default: 5m]
     #[arg(long = "checkpoint-every", value_name = "TIME", value_parser = parse::duration_ms, help_heading = HEADING)]
     pub checkpoint_every_ms: Option<u64>,
     /// Number of checkpoints to retain [default: 2]
@@ -37,7 +37,7 @@ pub struct StorageArgs {
 }
 
 impl StorageArgs {
-    /// The options, with defaults for all others.
+    /// Converts the flags to launch options, leaving other fields at their defaults.
     pub fn options(self) -> LaunchOptions {
         LaunchOptions {
             checkpoint_dir: self.checkpoint_dir,

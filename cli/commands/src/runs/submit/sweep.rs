@@ -1,6 +1,4 @@
-//! From the values of a sweep to one set of parameters for each run: every combination, or some drawn.
-//!
-//! Pure but for the seed: the same values and seed give the same sets, so that a sweep can be repeated.
+//! Expands a sweep into one parameter set per run, by grid or random search. Deterministic for a given seed.
 
 use clap::{Args, ValueEnum};
 use cli_output::failure::Failure;
@@ -8,56 +6,56 @@ use platform_proto::http::SweepRequest;
 use serde_json::{Number, Value};
 use std::collections::BTreeMap;
 
-/// The server takes no more; said before a list as long as a product of many is made.
+/// The server's limit, checked here before a large grid is expanded.
 const MAX_SWEEP_RUNS: u64 = 10_000;
-/// Digits of a drawn decimal: more say nothing to a reader, and nothing to a learning rate.
+/// Significant digits of a sampled float.
 const SIGNIFICANT_DIGITS: usize = 6;
 
-/// What a parameter may be.
+/// Search space of one parameter.
 #[derive(Debug, Clone, PartialEq)]
 pub enum SearchSpace {
-    /// One of these.
+    /// Explicit values.
     List(Vec<Value>),
-    /// Whole numbers, both ends included.
+    /// Inclusive integer range.
     IntegerRange(i64, i64),
-    /// A number between the two; `true`: even in its logarithm.
+    /// Float range, sampled log-uniformly if the flag is set.
     FloatRange(f64, f64, bool),
 }
 
-/// How the values of several sweeps are joined.
+/// Search strategy of a sweep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum SweepMode {
     /// Every combination.
     #[default]
     Grid,
-    /// Some, drawn.
+    /// Random samples.
     Random,
 }
 
-/// Heading of the flags for many runs.
+/// Help heading for array and sweep flags.
 pub const SWEEP_HEADING: &str = "Arrays and sweeps";
 
 /// Flags of a sweep.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub struct Sweep {
-    /// A run for each value, repeatable: lr=0.1,0.01 or depth=2..6; {lr} in the command is filled in
+    /// Run once per value, such as lr=0.1,0.01 or depth=2..6, and substitute {lr} in the command; repeatable
     #[arg(long = "sweep", value_name = "NAME=VALUES", value_parser = parse, conflicts_with = "dev", help_heading = SWEEP_HEADING)]
     pub parameters: Vec<(String, SearchSpace)>,
-    /// Every combination of the values, or some drawn [default: grid]
+    /// Search strategy [default: grid]
     #[arg(long = "sweep-mode", value_name = "MODE", requires = "parameters", help_heading = SWEEP_HEADING)]
     pub mode: Option<SweepMode>,
-    /// How many a random sweep draws
+    /// Number of samples in a random sweep
     #[arg(long, value_name = "N", requires = "parameters", help_heading = SWEEP_HEADING)]
     pub samples: Option<u32>,
-    /// Draw the same ones again [default: fresh, and told]
+    /// Seed for a random sweep [default: random, and printed]
     #[arg(long, value_name = "N", requires = "parameters", help_heading = SWEEP_HEADING)]
     pub seed: Option<u64>,
-    /// How many of a sweep run at once [default: all]
+    /// Maximum number of concurrent sweep runs [default: all]
     #[arg(long = "max-concurrent", alias = "at-most", value_name = "N", requires = "parameters", help_heading = SWEEP_HEADING)]
     pub at_most: Option<u32>,
 }
 
-/// Reads `lr=0.1,0.01`, `depth=2..6`, `lr=0.0001..0.1` and `lr=0.0001..0.1:log`.
+/// Parses `lr=0.1,0.01`, `depth=2..6`, `lr=0.0001..0.1` and `lr=0.0001..0.1:log`.
 fn parse(text: &str) -> Result<(String, SearchSpace), Failure> {
     let invalid = |reason: &str| {
         Failure::usage(format!("invalid sweep `{text}`: {reason}")).allowed(
@@ -84,7 +82,7 @@ fn parse_list(text: &str) -> Option<SearchSpace> {
         .map(SearchSpace::List)
 }
 
-/// A number, true and false are what they look like; everything else is text.
+/// Parses numbers and booleans as JSON, and anything else as a string.
 fn parse_scalar(text: &str) -> Value {
     match serde_json::from_str(text) {
         Ok(value @ (Value::Number(_) | Value::Bool(_))) => value,
@@ -105,7 +103,7 @@ fn parse_range(first: &str, last: &str) -> Option<SearchSpace> {
     is_valid.then_some(SearchSpace::FloatRange(first, last, log))
 }
 
-/// One set of parameters for each run. `fresh_seed` is drawn when none was given, and told.
+/// Builds one parameter set per run. For a random sweep, also returns the seed: `--seed`, or else `default_seed`.
 pub fn request(sweep: &Sweep, default_seed: u64) -> Result<(SweepRequest, Option<u64>), Failure> {
     let mut seen = std::collections::BTreeSet::new();
     if let Some((duplicate, _)) = sweep.parameters.iter().find(|(name, _)| !seen.insert(name)) {
@@ -213,12 +211,12 @@ impl SplitMix64 {
         mixed ^ (mixed >> 31)
     }
 
-    /// Below a bound, which is not 0; the tiny bias of a remainder is no matter here.
+    /// Returns a value in `0..bound`, which must not be empty. The modulo bias is negligible here.
     fn below(&mut self, bound: u128) -> u128 {
         u128::from(self.next()) % bound
     }
 
-    /// From 0 to below 1.
+    /// Returns a value in [0, 1).
     fn unit(&mut self) -> f64 {
         (self.next() >> 11) as f64 / (1_u64 << 53) as f64
     }
@@ -341,7 +339,7 @@ mod tests {
             assert!(["a", "b"].contains(&set["kind"].as_str().expect("text")));
             below_a_hundredth += u32::from(lr < 0.01);
         }
-        // Two of the three decades lie below a hundredth.
+        // Two of the three decades are below 0.01.
         assert!(
             (280..390).contains(&below_a_hundredth),
             "{below_a_hundredth}"

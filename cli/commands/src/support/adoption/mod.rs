@@ -27,13 +27,13 @@ Examples:
 pub struct Adoption {
     #[command(subcommand)]
     verb: Option<AdoptionCommand>,
-    /// From when: 7d, 12h, 2026-11-01, 2026-11-01T08:30 (the platform's time zone)
+    /// Start time: 7d, 12h, 2026-11-01, 2026-11-01T08:30 (the platform's time zone)
     #[arg(long, value_name = "WHEN", default_value = "7d", value_parser = parse::timestamp_text)]
     pub since: String,
-    /// Until when [default: now]
+    /// End time [default: now]
     #[arg(long, value_name = "WHEN", value_parser = parse::timestamp_text)]
     pub until: Option<String>,
-    /// How to print it
+    /// Output format
     #[arg(long, value_name = "FORMAT", default_value = "table")]
     pub format: ReportFormat,
 }
@@ -47,7 +47,7 @@ enum AdoptionCommand {
     Note(note::Note),
 }
 
-/// Runs one of its subcommands, or without one prints the share of GPU time.
+/// Runs a `platform adoption` subcommand, or prints the GPU time report by default.
 pub async fn run(client: &Client, printer: &Printer, args: Adoption) -> Outcome {
     match args.verb {
         Some(AdoptionCommand::Report(args)) => report::run(client, printer, args).await,
@@ -56,7 +56,7 @@ pub async fn run(client: &Client, printer: &Printer, args: Adoption) -> Outcome 
     }
 }
 
-/// Prints how much of the GPUs' time was runs.
+/// Prints the share of GPU time used by platform runs.
 async fn gpu_time(client: &Client, printer: &Printer, args: Adoption) -> Outcome {
     let (since_us, until_us) = window(client, &args.since, args.until.as_deref()).await?;
     let query = [

@@ -1,4 +1,4 @@
-//! `platform adoption note`: manual entries of what the platform cannot see.
+//! `platform adoption note`: manual records of activity outside the platform.
 
 use clap::{Args, Subcommand};
 use cli_client::Client;
@@ -29,27 +29,27 @@ pub enum Note {
     List,
     /// Remove a note
     Remove {
-        /// Its number
+        /// Note number
         #[arg(value_name = "NUMBER")]
         number: u64,
     },
 }
 
-/// What a note says.
+/// Arguments for adding a note.
 #[derive(Debug, Args)]
 pub struct NoteArgs {
-    /// What it was
+    /// Description of the activity
     #[arg(value_name = "TEXT")]
     text: Option<String>,
-    /// How many
+    /// Number of occurrences
     #[arg(long, value_name = "N", default_value_t = 1)]
     count: u32,
-    /// The day, as 2026-11-20 [default: today]
+    /// Date, such as 2026-11-20 [default: today]
     #[arg(long, value_name = "DATE")]
     date: Option<String>,
 }
 
-/// Runs one of its subcommands.
+/// Runs a `platform adoption note` subcommand.
 pub async fn run(client: &Client, printer: &Printer, subcommand: Note) -> Outcome {
     let (kind, args) = match subcommand {
         Note::Deployment(args) => (NoteKind::Deployment, args),

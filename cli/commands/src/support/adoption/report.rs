@@ -20,16 +20,16 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Report {
-    /// 2026-W51, a day in the week, this or last [default: last]
+    /// Week to report: 2026-W51, a date in that week, `this` or `last` [default: last]
     #[arg(long, value_name = "WEEK")]
     week: Option<String>,
-    /// The page for leadership instead: 2026-Q4, a day in the quarter, this or last
+    /// Print the quarterly leadership report: 2026-Q4, a date in that quarter, `this` or `last`
     #[arg(long, value_name = "QUARTER", conflicts_with = "week", num_args = 0..=1, default_missing_value = "last")]
     quarter: Option<String>,
-    /// What one deployment by hand costs more, for the cost avoided in a quarter
+    /// Extra cost of one manual deployment, used to estimate quarterly savings
     #[arg(long, value_name = "AMOUNT", requires = "quarter", value_parser = parse::money_micro)]
     deployment_cost: Option<u64>,
-    /// Leave out the names of people, to pass the report on
+    /// Omit people's names so that the report can be shared
     #[arg(long)]
     no_names: bool,
     /// Output format; without this option, a terminal shows the Markdown rendered [default: md]
@@ -43,9 +43,9 @@ enum Format {
     Md,
     /// One page with charts
     Html,
-    /// For programs
+    /// Machine-readable JSON
     Json,
-    /// For spreadsheets: a row for each week
+    /// CSV with one row per week
     Csv,
 }
 

@@ -1,4 +1,4 @@
-//! Reads a list of people as spreadsheets and personnel systems export it.
+//! Parses CSV lists of people exported from spreadsheets and HR systems.
 
 use cli_output::failure::{Failure, on_path, read_text};
 use csv::StringRecord;
@@ -8,10 +8,9 @@ use platform_spec::UserName;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Far more than the largest directory takes.
 const MAX_FILE_BYTES: u64 = 16 << 20;
 const SEPARATORS: [u8; 4] = *b",;\t|";
-/// Rows within which the heading must come: exports often begin with a title.
+/// Number of rows to search for the header, since exports often start with a title.
 const HEADER_SEARCH_ROWS: usize = 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,7 +25,7 @@ enum Column {
 }
 
 impl Column {
-    /// Letter case, spaces and punctuation of a heading do not matter.
+    /// Matches a header cell, ignoring case, spaces and punctuation.
     fn from_header(header: &str) -> Option<Self> {
         let chars = header.chars().filter(|ch| ch.is_alphanumeric());
         Some(match chars.collect::<String>().to_lowercase().as_str() {
@@ -46,16 +45,16 @@ impl Column {
     }
 }
 
-/// The content of a file.
+/// A parsed list of people.
 #[derive(Debug, PartialEq)]
 pub struct PeopleFile {
-    /// Each person once.
+    /// One entry per person.
     pub people: Vec<PersonRow>,
-    /// Headings that mean nothing here.
+    /// Names of unrecognised columns.
     pub ignored: Vec<String>,
 }
 
-/// Reads a file. Errors name it.
+/// Reads and parses a file. Errors include its path.
 pub fn read(path: &Path) -> Result<PeopleFile, Failure> {
     let bytes = path.metadata().map_err(on_path("read", path))?.len();
     let parsed = match bytes > MAX_FILE_BYTES {
@@ -73,7 +72,7 @@ fn with_context(context: String) -> impl FnOnce(Failure) -> Failure {
     }
 }
 
-/// The rows that are not empty, each with its line.
+/// Returns the non-empty rows with their line numbers.
 fn rows(text: &str, separator: u8) -> impl Iterator<Item = (u64, StringRecord)> {
     let mut builder = csv::ReaderBuilder::new();
     builder
@@ -81,7 +80,7 @@ fn rows(text: &str, separator: u8) -> impl Iterator<Item = (u64, StringRecord)> 
         .has_headers(false)
         .flexible(true)
         .trim(csv::Trim::All);
-    // Text in memory with rows of any length gives no errors.
+    // Reading from memory in flexible mode cannot fail.
     let rows = builder
         .from_reader(text.as_bytes())
         .into_records()
@@ -90,7 +89,7 @@ fn rows(text: &str, separator: u8) -> impl Iterator<Item = (u64, StringRecord)> 
     rows.map(|row| (row.position().map_or(0, csv::Position::line), row))
 }
 
-/// The separator and the row with the most known headings; of equal ones the first.
+/// Returns the separator and index of the row with the most known column names. The earliest row wins ties.
 fn find_header(text: &str) -> Option<(u8, usize)> {
     let candidates = SEPARATORS.into_iter().flat_map(|separator| {
         let rows = rows(text, separator).take(HEADER_SEARCH_ROWS).enumerate();
@@ -166,7 +165,7 @@ fn parse_person(
         ))
         .hint("put quotes around a cell that contains the separator"));
     }
-    // A quote that is never closed would take all rows below it into one cell.
+    // An unclosed quote would merge all following rows into one cell.
     if columns
         .values()
         .any(|position| row.get(*position).is_some_and(|cell| cell.contains('\n')))
@@ -202,7 +201,7 @@ fn parse_person(
     })
 }
 
-/// Only forms with one meaning: 01/02/2026 is refused. A time of day is dropped.
+/// Parses a date and drops any time of day. Rejects ambiguous formats such as 01/02/2026.
 fn parse_date(text: &str) -> Result<String, Failure> {
     let day = text.split(['T', ' ']).next().unwrap_or(text);
     let formats = ["%Y-%m-%d", "%Y/%m/%d", "%d.%m.%Y"].into_iter();

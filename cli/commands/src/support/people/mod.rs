@@ -31,7 +31,7 @@ pub enum People {
     Import(Import),
     /// List the engineers who were imported or used single sign-on
     List {
-        /// Also people who do not count now
+        /// Include people who are not currently counted as engineers
         #[arg(long)]
         all: bool,
     },
@@ -79,7 +79,7 @@ pub struct Remove {
     /// Revoke their tokens, sessions and invitations, and pause their schedules
     #[arg(long)]
     revoke_access: bool,
-    /// Their tenant, if several have a user of this name
+    /// Tenant of the user, if the name exists in several tenants
     #[arg(long, value_name = "TENANT", requires = "revoke_access")]
     tenant: Option<String>,
     /// Erase the imported entry, which takes the person out of past reports too
@@ -90,7 +90,7 @@ pub struct Remove {
     dry_run: bool,
 }
 
-/// Runs one of its subcommands.
+/// Runs a `platform people` subcommand.
 pub async fn run(client: &Client, printer: &Printer, subcommand: People) -> Outcome {
     match subcommand {
         People::Import(args) => import(client, printer, args).await,
@@ -175,7 +175,7 @@ async fn remove(client: &Client, printer: &Printer, args: Remove) -> Outcome {
     Ok(exit::DONE)
 }
 
-/// Removes the person from the directory. Returns their entry, and a sentence about the result.
+/// Removes the person from the directory. Returns their entry and a status message.
 async fn remove_entry(client: &Client, args: &Remove) -> Result<(PersonView, String), Failure> {
     let query = [
         ("forget", Some(args.forget.to_string())),

@@ -1,4 +1,4 @@
-//! The files of a folder that somebody brings as a model: listed without leaving it, and looked at.
+//! Lists the files of a model folder and detects their formats.
 
 use cli_output::amounts::bytes;
 use cli_output::failure::{Failure, on_path};
@@ -8,9 +8,9 @@ use ignore::WalkBuilder;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-/// A version names each of its files in one record of the journal, which has 4 MiB.
+/// A version's file list must fit in one 4 MiB journal record.
 const MAX_FILES: usize = 10_000;
-/// What tools leave beside a model.
+/// Tool metadata and caches that are not part of a model.
 const SKIPPED_NAMES: [&str; 5] = [
     ".git",
     ".cache",
@@ -22,13 +22,13 @@ const SKIPPED_NAMES: [&str; 5] = [
 /// One file to register.
 #[derive(Debug)]
 pub struct ModelFile {
-    /// Where its bytes are.
+    /// Location on disk.
     pub disk_path: PathBuf,
-    /// Its path within the model, and what it holds.
+    /// Relative path, size and detected format.
     pub info: FileInfo,
 }
 
-/// Lists a folder, or a single file, and looks at what each file holds.
+/// Lists a folder, or a single file, and detects the format of each file.
 pub fn scan(folder: &Path) -> Result<Vec<ModelFile>, Failure> {
     let root = folder.canonicalize().map_err(on_path("open", folder))?;
     if root.is_file() {
@@ -40,7 +40,7 @@ pub fn scan(folder: &Path) -> Result<Vec<ModelFile>, Failure> {
         let name = entry.file_name().to_str();
         entry.depth() == 0 || !name.is_some_and(|name| SKIPPED_NAMES.contains(&name))
     };
-    // Weights are what a .gitignore leaves out, and here they are what matters.
+    // Disable ignore rules, because .gitignore usually excludes the weights.
     let mut walker = WalkBuilder::new(&root);
     walker.standard_filters(false).follow_links(true);
     for entry in walker.filter_entry(is_included).build() {
@@ -75,7 +75,7 @@ pub fn scan(folder: &Path) -> Result<Vec<ModelFile>, Failure> {
     Ok(files)
 }
 
-/// Refuses a link out of the folder: what it points to may be anything on this machine.
+/// Rejects a symlink that points outside the folder, since it could expose any local file.
 fn check_symlink(root: &Path, link: &Path, path: &Path) -> Result<(), Failure> {
     let target = link.canonicalize().map_err(on_path("follow", link))?;
     if target.starts_with(root) {

@@ -1,25 +1,25 @@
-//! The manifest of an imported model: the fields that the SDK writes when it saves one.
+//! Builds the manifest of an imported model, with the same fields that the SDK writes.
 
 use cli_project::detect::{Candidate, LoadPlan};
 use serde_json::{Map, Value, json};
 
-/// The name of the file.
+/// File name of the manifest.
 pub const FILE: &str = "manifest.json";
 
-/// What differs with every registration.
+/// Manifest fields that are specific to one registration.
 #[derive(Debug, Clone)]
 pub struct Registration {
     /// Name of the model.
     pub name: String,
-    /// Run that registers it.
+    /// ID of the registering run.
     pub run: String,
-    /// Tells this registration from every other one, also from one of the same bytes.
+    /// Unique ID, which differs even between registrations of identical files.
     pub id: String,
-    /// When.
+    /// Creation time, in microseconds since the epoch.
     pub created_us: u64,
 }
 
-/// The manifest of a model that came without one.
+/// Generates a manifest for a model that has none.
 pub fn generate(
     chosen: &Candidate,
     plan: &LoadPlan,
@@ -53,7 +53,7 @@ pub fn generate(
     manifest
 }
 
-/// The manifest that the SDK wrote when it saved the model, if this is one.
+/// Parses a manifest. Returns `None` unless the SDK wrote it.
 pub fn parse_sdk_manifest(text: &[u8]) -> Option<Map<String, Value>> {
     let Ok(Value::Object(manifest)) = serde_json::from_slice(text) else {
         return None;
@@ -63,7 +63,7 @@ pub fn parse_sdk_manifest(text: &[u8]) -> Option<Map<String, Value>> {
     (has_version && is_string("framework") && is_string("format")).then_some(manifest)
 }
 
-/// The same for this registration.
+/// Adds the registration fields to a manifest.
 pub fn with_registration(
     mut manifest: Map<String, Value>,
     registration: &Registration,
@@ -77,8 +77,7 @@ pub fn with_registration(
     manifest
 }
 
-/// Lines of a requirements file for what a model is seen to need. Only what a pickle was written by is
-/// pinned: other releases of scikit-learn may not read it.
+/// Returns the detected requirements. Only scikit-learn is pinned, because its pickles are version-specific.
 pub fn requirements(plan: &LoadPlan) -> Vec<String> {
     let line = |package: &&'static str| match plan.versions.get(package) {
         Some(version) if *package == "scikit-learn" => format!("{package}=={version}"),

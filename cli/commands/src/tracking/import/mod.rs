@@ -1,9 +1,7 @@
-//! `platform models import`: registers a folder that was saved without the SDK as the next version of a
-//! model.
+//! `platform models import`: registers a folder saved without the SDK as a new model version.
 //!
-//! It travels as the SDK's own registrations do from a laptop: the files first, each by its content, then
-//! the record of a run outside the platform. So nothing is registered whose bytes are not there, and a
-//! second try sends only what is missing.
+//! Like the SDK, it first uploads the content-addressed files, then sends the journal of a local run. A version
+//! therefore never references missing files, and a retry uploads only the remaining ones.
 
 mod folder;
 mod manifest;
@@ -29,26 +27,25 @@ use std::sync::Arc;
 /// `platform models import`.
 #[derive(Debug, Args)]
 pub struct Import {
-    /// Folder of the model, or its one file
+    /// Model folder or file
     #[arg(value_name = "DIR")]
     pub folder: PathBuf,
-    /// Name to register it under
+    /// Name to register the model under
     #[arg(value_name = "NAME")]
     pub name: String,
-    /// What it is, where its files leave that open: pytorch, tensorflow, sklearn, …
+    /// Framework, if detection is ambiguous: pytorch, tensorflow, sklearn, …
     #[arg(long, value_name = "FRAMEWORK", value_parser = framework)]
     pub framework: Option<Framework>,
-    /// Say what would be registered, send nothing
+    /// Show what would be registered without uploading anything
     #[arg(long)]
     pub dry_run: bool,
 }
 
-/// Which record of the journal registers the model.
+/// Sequence number of the journal record that registers the model.
 const MODEL_RECORD_SEQUENCE: u64 = 2;
-/// What the store takes at once.
+/// Maximum size of one journal request to the tracking store.
 const MAX_JOURNAL_BYTES: usize = 4 << 20;
 
-/// What would be registered, known without a server.
 #[derive(Debug)]
 struct PreparedImport {
     name: String,
@@ -57,7 +54,7 @@ struct PreparedImport {
     summary: ImportSummary,
 }
 
-/// `platform models import`. What is wrong with the folder is said before a server is looked for.
+/// Runs `platform models import`. Validates the folder before connecting to a server.
 pub async fn run(global: &Global, printer: &Printer, args: Import) -> Outcome {
     let prepared = prepare(&args.folder, &args.name, args.framework)?;
     let client = match args.dry_run {
@@ -67,7 +64,7 @@ pub async fn run(global: &Global, printer: &Printer, args: Import) -> Outcome {
     import(client.as_ref(), printer, prepared).await
 }
 
-/// Looks at a folder and says what it is, or why it cannot be served.
+/// Scans the folder, detects the model and builds its manifest.
 fn prepare(
     folder: &Path,
     name: &str,
@@ -158,7 +155,7 @@ fn string_field(manifest: &Map<String, Value>, key: &str) -> Option<String> {
     manifest.get(key)?.as_str().map(str::to_owned)
 }
 
-/// Registers what was prepared; without a client it only says what that is.
+/// Registers the model. Without a client (dry run), only prints the summary.
 async fn import(client: Option<&Client>, printer: &Printer, prepared: PreparedImport) -> Outcome {
     let PreparedImport {
         name,
@@ -205,7 +202,7 @@ async fn import(client: Option<&Client>, printer: &Printer, prepared: PreparedIm
     Ok(exit::DONE)
 }
 
-/// Says before any upload what the server would say after it.
+/// Fails before the upload if the model belongs to another tenant.
 async fn check_owner(client: &Client, name: &str) -> Result<(), Failure> {
     let path = format!("/v1/models/{}", escape(name));
     let owner = match client.get::<ModelView>(&path).await {
@@ -226,7 +223,7 @@ async fn check_owner(client: &Client, name: &str) -> Result<(), Failure> {
     )))
 }
 
-/// Reads every file but a manifest, whose place ours takes.
+/// Hashes all files except an existing manifest, which the import replaces.
 fn hash_files(
     printer: &Printer,
     files: Vec<ModelFile>,
@@ -253,7 +250,6 @@ fn hash_files(
     Ok(hashed)
 }
 
-/// Stores what the platform does not have yet.
 async fn upload_missing(
     client: &Client,
     printer: &Printer,
@@ -280,7 +276,7 @@ async fn upload_missing(
     Ok(())
 }
 
-/// The journal of a run outside the platform that does nothing but register the model.
+/// Builds the journal of a local run that only registers the model.
 fn build_journal(
     registration: &Registration,
     manifest: &Map<String, Value>,
@@ -312,7 +308,7 @@ fn build_journal(
     Ok(lines)
 }
 
-/// Sends the journal, and answers the version that the model became.
+/// Sends the journal and returns the new model version.
 async fn send_journal(
     client: &Client,
     registration: &Registration,
@@ -338,8 +334,7 @@ async fn send_journal(
     }
 }
 
-/// An id for a run outside the platform, as the SDK makes them: in the order of time, and unique without
-/// asking anybody.
+/// Generates a local run ID in the SDK's format: time-ordered, and unique without coordination.
 fn new_local_run_id() -> Result<String, Failure> {
     const DIGITS: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
     let mut random = [0; 16];
@@ -353,7 +348,7 @@ fn new_local_run_id() -> Result<String, Failure> {
     ))
 }
 
-/// A framework, by any of its names.
+/// Parses a framework name or alias.
 pub fn framework(text: &str) -> Result<Framework, Failure> {
     Framework::parse(&text.to_ascii_lowercase()).ok_or_else(|| {
         Failure::usage(format!("unknown framework `{text}`")).allowed(Framework::names())

@@ -1,13 +1,13 @@
-//! `requirements.txt` as a model's manifest has it: one package a line, that any node can install.
+//! Converts `requirements.txt` to manifest requirements that any node can install.
 
 use cli_output::failure::Failure;
 
-/// Lines of a requirements file, without comments. What only this machine can install is refused.
+/// Returns the requirement lines without comments. Rejects references to local files.
 pub fn read(text: &str) -> Result<Vec<String>, Failure> {
     let joined = text.replace("\\\r\n", " ").replace("\\\n", " ");
     let mut lines = Vec::new();
     for line in joined.lines() {
-        // A `#` within an address is a part of it.
+        // A `#` with no space before it may be a URL fragment.
         let line = match line.find(" #") {
             Some(comment) => &line[..comment],
             None => line,

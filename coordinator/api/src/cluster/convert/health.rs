@@ -1,11 +1,11 @@
-//! Converts faults of nodes and devices to their HTTP form.
+//! Converts node and device faults to their HTTP form.
 
 use coordinator_core::health::KnownFault;
 use coordinator_core::nodes::Node;
 use platform_proto::http::FaultView;
 use platform_spec::DeviceId;
 
-/// A fault as clients read it.
+/// Builds a fault's HTTP view.
 pub fn fault_view(node: &Node, known: &KnownFault) -> FaultView {
     let mut devices = node.description.devices.iter();
     let response = if known.is_released {
@@ -25,8 +25,7 @@ pub fn fault_view(node: &Node, known: &KnownFault) -> FaultView {
     }
 }
 
-/// A device of a node by its index there or its id; what names none is passed on as an id, to be refused with those
-/// that there are.
+/// Resolves a device index or id. Unknown values are returned as ids, for the caller to reject.
 pub fn resolve_device(node: &Node, text: &str) -> DeviceId {
     let index = text.parse::<u32>().ok();
     let mut devices = node.description.devices.iter();

@@ -7,7 +7,7 @@ use platform_proto::http::{DeviceView, NodeView};
 use platform_spec::RunId;
 use std::collections::BTreeSet;
 
-/// What a lost node had to send, behind the reason for its state.
+/// Lists the runs with data still on a lost node, as a suffix for the node's status reason.
 fn unsent_data_suffix(node: &Node) -> String {
     const MAX_LISTED_RUNS: usize = 3;
     let runs: BTreeSet<RunId> = node.unsent.iter().map(|key| key.run).collect();
@@ -23,10 +23,10 @@ fn unsent_data_suffix(node: &Node) -> String {
     }
 }
 
-/// One node as clients read it, with what was last heard of it.
+/// Builds a node's HTTP view, including its latest telemetry.
 pub fn node_view(node: &Node, seen: Option<&NodeTelemetry>) -> NodeView {
     let description = &node.description;
-    // An operator's word outlives the loss, and must not hide it.
+    // A lost node stays cordoned or draining, so show both reasons.
     let lost_reason = if node.is_lost() {
         Some(format!(
             "no heartbeat within its lease{}",

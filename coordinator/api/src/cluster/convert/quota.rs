@@ -7,8 +7,8 @@ use coordinator_core::state::State;
 use platform_proto::http::{PreemptedView, QuotaView};
 use platform_spec::{PoolName, PoolOrder, TenantName};
 
-/// A tenant's lines in a pool as clients read them: that over all models, and of each model for which
-/// it has a line or holds devices that others have one for.
+/// Returns a tenant's quota entries in a pool: the pool-wide entry, then one per GPU model with quotas for which the
+/// tenant has an entry or any usage.
 pub fn quota_views(state: &State, tenant: &TenantName, pool: &PoolName) -> Vec<QuotaView> {
     let per_model = state
         .tenants()
@@ -24,7 +24,7 @@ pub fn quota_views(state: &State, tenant: &TenantName, pool: &PoolName) -> Vec<Q
         .collect()
 }
 
-/// One such line, with what its tenant holds, borrows and lends now.
+/// Builds the view of one quota entry, with the tenant's current usage, borrowing and lending.
 pub fn quota_view(state: &State, tenant: &TenantName, dimension: QuotaDimension<'_>) -> QuotaView {
     let pool = dimension.pool;
     let waiting_milli = state
@@ -45,7 +45,7 @@ pub fn quota_view(state: &State, tenant: &TenantName, dimension: QuotaDimension<
         limit_milli: entry.and_then(|entry| entry.limit_milli),
         lend_milli: entry.and_then(|entry| entry.lend_milli),
         used_milli: state.used_on(tenant, dimension),
-        // What was held of late is remembered of a pool, for the turns, and of no model.
+        // Recent usage, which drives fair-share ordering, is tracked per pool and not per GPU model.
         recent_milli: dimension
             .model
             .map_or_else(|| state.recent_milli(tenant, pool), |_| 0),
@@ -56,7 +56,7 @@ pub fn quota_view(state: &State, tenant: &TenantName, dimension: QuotaDimension<
     }
 }
 
-/// A run that gives way, as clients read it.
+/// Builds the HTTP view of a preempted run.
 pub fn preempted_view(state: &State, preemption: Preemption) -> PreemptedView {
     let find = |id| state.runs().get(&id);
     let tenant = |id| find(id).map_or_else(String::new, |run| run.tenant.to_string());
@@ -69,7 +69,7 @@ pub fn preempted_view(state: &State, preemption: Preemption) -> PreemptedView {
     }
 }
 
-/// The order of a pool, as clients write it.
+/// Parses a pool's scheduling order.
 pub fn parse_pool_order(text: &str) -> Result<PoolOrder, ApiError> {
     PoolOrder::parse(text).ok_or_else(|| {
         ApiError::invalid(format!("invalid pool order {text:?}"))

@@ -1,4 +1,4 @@
-//! Between the core's arrays and the HTTP types.
+//! Converts arrays between their HTTP and stored forms.
 
 use super::spec::redacted_spec;
 use crate::costs::report::milli_to_gpu_us;
@@ -12,14 +12,14 @@ use platform_proto::http::{ArrayView, ElementCount, ElementView, SweepRequest};
 use platform_spec::{ArrayRequest, LedgerRow, SweepParameter};
 use serde_json::Value;
 
-/// Exit code of an attached client when an element failed, whatever that one's own was.
+/// Exit code of an attached client if any element failed, regardless of that element's exit code.
 const EXIT_FAILED: i32 = 1;
-/// Sets of parameters that a plan shows.
+/// Number of parameter sets shown in a dry run.
 const PREVIEW_PARAMETER_SETS: usize = 3;
-/// As for a run that was cancelled: 128 and SIGTERM.
+/// 128 + SIGTERM, as for a cancelled run.
 const EXIT_CANCELLED: i32 = 143;
 
-/// The array that a submit asks for, if any.
+/// Parses a submission's array or sweep, if it has one.
 pub fn array_request(
     array: Option<&str>,
     sweep: Option<SweepRequest>,
@@ -60,7 +60,7 @@ fn parameter(element: usize, name: &str, value: Value) -> Result<SweepParameter,
     }
 }
 
-/// How many elements a submit makes; `None`: it is no array.
+/// Summarizes the elements that a submission creates. Returns `None` for a single run.
 pub fn element_count(size: Option<usize>, request: Option<&ArrayRequest>) -> Option<ElementCount> {
     let request = request?;
     Some(ElementCount {
@@ -75,7 +75,7 @@ pub fn element_count(size: Option<usize>, request: Option<&ArrayRequest>) -> Opt
     })
 }
 
-/// A run's part in an array.
+/// Returns a run's index and parameters, if it is an array element.
 pub fn element_view(state: &State, run: &Run) -> Option<ElementView> {
     let element = run.element.as_ref()?;
     Some(ElementView {
@@ -86,7 +86,7 @@ pub fn element_view(state: &State, run: &Run) -> Option<ElementView> {
     })
 }
 
-/// One array as the caller reads it; what it holds is charged until `now_us`.
+/// Builds an array's HTTP view. Devices still in use are charged up to `now_us`.
 pub fn array_view(state: &State, identity: &Identity, array: &Array, now_us: u64) -> ArrayView {
     let empty = ArrayProgress::default();
     let progress = state.array_progress(array.id).unwrap_or(&empty);
@@ -94,7 +94,7 @@ pub fn array_view(state: &State, identity: &Identity, array: &Array, now_us: u64
         (0, progress.cost_micro(), progress.gpu_milli_us());
     for run in state.active_elements(array) {
         alive += 1;
-        // Of its attempts only the last holds anything; what was given back is counted already.
+        // Only the last attempt can hold devices. Released devices are already in the totals.
         let open = run_ledger_rows(run, now_us.max(state.time_us()))
             .into_iter()
             .filter(|row| {

@@ -1,4 +1,4 @@
-//! Decisions as clients read them.
+//! Converts scheduling decisions to their HTTP views.
 
 use coordinator_tracking::StoredDecision;
 use platform_proto::http::{DecidedMember, DecisionView};

@@ -1,5 +1,4 @@
-//! A period's runs between HTTP and the core's words. A client that replays a history reads it back
-//! with the same conversions that wrote it.
+//! Converts run history between its HTTP and stored forms. Clients that replay a history also use this module.
 
 use crate::costs::report;
 use crate::server::ApiError;
@@ -38,20 +37,20 @@ pub fn array_to_http(array: &Array) -> HistoryArray {
     }
 }
 
-/// A run as [`HistoryRun`] tells it.
+/// Parses a [`HistoryRun`].
 ///
 /// # Errors
 ///
-/// A name or a word that this version does not know.
+/// Fails on an invalid name or a value that this version does not know.
 pub fn run_from_http(run: HistoryRun) -> Result<PastRun, ErrorBody> {
     read_run(run).map_err(|error| error.body)
 }
 
-/// An array as [`HistoryArray`] tells it.
+/// Parses a [`HistoryArray`].
 ///
 /// # Errors
 ///
-/// A name that is none.
+/// Fails on an invalid id or name.
 pub fn array_from_http(array: &HistoryArray) -> Result<Array, ErrorBody> {
     read_array(array).map_err(|error| error.body)
 }

@@ -1,4 +1,4 @@
-//! What clients read of devices that idle, and of who says that they may.
+//! Converts a run's idle GPU status to its HTTP form.
 
 use coordinator_core::budgets::format_money;
 use coordinator_core::runs::Run;
@@ -6,7 +6,7 @@ use coordinator_core::state::State;
 use platform_proto::http::IdleView;
 use platform_spec::utc_text;
 
-/// That the devices of a live run idle, as clients read it.
+/// Returns a live run's idle status, if its GPUs are idle.
 pub fn idle_view(state: &State, run: &Run, now_us: u64) -> Option<IdleView> {
     let idle = state.idleness(run)?;
     Some(IdleView {
@@ -17,7 +17,7 @@ pub fn idle_view(state: &State, run: &Run, now_us: u64) -> Option<IdleView> {
     })
 }
 
-/// The warning of a live run whose devices idle, in words.
+/// Formats the idle GPU warning of a run, if one has been issued.
 pub fn idle_warning(state: &State, run: &Run, now_us: u64) -> Option<String> {
     let idle = state.idleness(run)?;
     idle.warned_us?;

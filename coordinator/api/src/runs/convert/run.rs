@@ -14,7 +14,7 @@ use coordinator_scheduler::explain::missing_nodes;
 use platform_proto::http::{AttemptView, GrantView, MemberView, RunSpec, RunView};
 use platform_spec::{LedgerRow, RankPhase, TenantName, WorkloadSpec};
 
-/// One run as the caller reads it; what it holds is charged until `now_us`.
+/// Builds a run's HTTP view. Devices still in use are charged up to `now_us`.
 pub fn run_view(state: &State, identity: &Identity, run: &Run, now_us: u64) -> RunView {
     let rows = run_ledger_rows(run, now_us.max(state.time_us()));
     let end = run.last_attempt().and_then(|attempt| attempt.end.as_ref());
@@ -63,7 +63,7 @@ pub fn run_view(state: &State, identity: &Identity, run: &Run, now_us: u64) -> R
     }
 }
 
-/// The state of a run, in one word.
+/// Returns the name of a run's state in the API.
 pub fn run_state(run: &Run) -> &'static str {
     match &run.phase {
         RunPhase::Held => "held",
@@ -91,7 +91,7 @@ fn attempt_state(attempt: &Attempt) -> &'static str {
     }
 }
 
-/// What its node is preparing, why a run waits, or how it ended.
+/// Describes why a run is waiting, what its node is preparing, or how it ended.
 pub fn run_detail(state: &State, run: &Run, now_us: u64) -> Option<String> {
     match &run.phase {
         RunPhase::Queued if state.is_held(run) => run.describe_hold(now_us),
@@ -132,14 +132,14 @@ pub fn run_detail(state: &State, run: &Run, now_us: u64) -> Option<String> {
     }
 }
 
-/// That a run waits for nodes which have yet to join, and how to add one.
+/// Explains that a run is waiting for nodes to join, and how to add one.
 fn explain_missing_nodes(state: &State, run: &Run) -> Option<String> {
     let waiting = missing_nodes::explain(state, &run.spec, &run.tenant)?;
     let hint = waiting.hint.unwrap_or_default();
     Some(format!("{}; {hint}", waiting.summary))
 }
 
-/// What `platform run` exits with.
+/// Returns the exit code of `platform run`.
 fn cli_exit_code(outcome: &RunOutcome, end: Option<&RankEnd>) -> i32 {
     match (outcome, end.map(|end| &end.kind)) {
         (RunOutcome::Succeeded, _) => 0,
@@ -152,7 +152,7 @@ fn cli_exit_code(outcome: &RunOutcome, end: Option<&RankEnd>) -> i32 {
     }
 }
 
-/// How an attempt ended, for programs.
+/// Returns the machine-readable reason why an attempt ended.
 fn end_kind(attempt: &Attempt, end: &RankEnd) -> String {
     let kind = match (&end.kind, &attempt.stopping) {
         (EndKind::Exited { .. }, _) => "exited",
@@ -222,8 +222,7 @@ fn grant_view(grant: &DeviceGrant) -> GrantView {
     }
 }
 
-/// The devices of the pools in which a run may start, those of each make of nodes once: a submit must not
-/// cost more where there are more nodes.
+/// Returns the devices in a run's pools, once per node type, so that submission cost is independent of cluster size.
 fn devices_for<'a>(
     state: &'a State,
     spec: &'a WorkloadSpec,
@@ -239,15 +238,15 @@ pub fn is_simulated(state: &State, spec: &WorkloadSpec) -> bool {
     spec.gpu_milli() > 0 && devices_for(state, spec).any(|device| device.simulated)
 }
 
-/// The price of an hour of a whole run.
+/// The hourly price of all of a run's GPUs.
 pub struct HourlyPrice {
-    /// In millionths of the currency: of the dearest device that fits.
+    /// Price on the most expensive suitable device, in millionths of the currency.
     pub micro: u64,
-    /// Cheaper devices fit too.
+    /// Whether the price is an upper bound, because cheaper devices also fit.
     pub is_upper_bound: bool,
 }
 
-/// What an hour of the whole run costs.
+/// Computes a run's hourly price, including discounts.
 pub fn price_per_hour(state: &State, tenant: &TenantName, spec: &WorkloadSpec) -> HourlyPrice {
     let discount = discount_percent(state.policy(), state.tenants(), tenant, spec);
     let demand = state.policy().demand(spec);

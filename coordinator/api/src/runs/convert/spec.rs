@@ -4,8 +4,8 @@ use crate::server::Identity;
 use coordinator_core::runs::Run;
 use platform_spec::{Role, RunSpec};
 
-/// A spec as the caller may read it, and the environment variables of which they may only know the names: to members a
-/// value is no secret, for what they run reads their tenant's secrets.
+/// Returns the spec as the caller may see it, and the names of the redacted environment variables. Members see all
+/// values, since their runs can read the tenant's secrets anyway.
 pub fn redacted_spec(identity: &Identity, run: &Run) -> (RunSpec, Vec<String>) {
     let mut spec = RunSpec::from(&*run.spec);
     let is_member = identity.role.includes(Role::Member) && identity.may_see(&run.tenant);

@@ -1,4 +1,4 @@
-//! What a run may name as its pools, and where it may be placed.
+//! Pool selection and fallback pools.
 
 use coordinator_admission::{Rejection, RejectionKind};
 use coordinator_core::runs::{Attempt, EndKind};
@@ -21,7 +21,7 @@ fn in_pools(pools: &[&str], spec: WorkloadSpec) -> WorkloadSpec {
     }
 }
 
-/// The pools in which a run is admitted, and what it is warned of.
+/// Admits a spec and returns its eligible pools and the warnings.
 fn admit(world: &World, spec: WorkloadSpec) -> Result<(Vec<String>, Vec<String>), Rejection> {
     let admitted = world.state.admit(&tenant_name("default"), None, spec)?;
     let pools = admitted.spec.pools().map(ToString::to_string).collect();
@@ -68,7 +68,7 @@ fn defaults_are_valid_in_every_fallback_pool() {
     assert_eq!(resolved.fallback_pools, [pool_name("a100")]);
     let run = world.submit(in_pools(&["cpu", "t4"], spec()));
     assert_eq!(world.run(run).spec.gpus, Some(0), "first pool's default");
-    // A cap above what one pool's devices have, and below what another's do.
+    // The cap is above the device memory of one pool and below that of the other.
     world.set_policy(|policy| policy.gpu_memory_caps_mib = [("bert".to_owned(), 20_000)].into());
     for pools in [["a100", "t4"], ["t4", "a100"]] {
         let run = world.submit(WorkloadSpec {

@@ -1,4 +1,4 @@
-//! Priorities by name and by number, who may use which, and what stays with a run.
+//! Priority classes, numeric priorities and their access rules.
 
 use coordinator_admission::{Rejection, RejectionKind};
 use coordinator_core::commands::{self, Command};
@@ -10,7 +10,7 @@ use platform_spec::{
     Policy, PoolName, PriorityClass, Role, RunId, TenantName, UserName, WorkloadSpec,
 };
 
-/// The class of a run that is admitted, or words of the refusal.
+/// The admitted run's class, or a fragment of the rejection message.
 type Expected = Result<&'static str, &'static str>;
 
 fn prioritized(class: Option<&str>, priority: i32) -> WorkloadSpec {
@@ -40,7 +40,7 @@ fn enqueue(world: &mut World, role: Role, spec: WorkloadSpec) -> RunId {
     }
 }
 
-/// `high` is for tenant admins, `burst` up to 80 for nlp and those below it.
+/// Restricts `high` to tenant admins and `burst` (priority 80) to `nlp` and its descendants.
 fn with_restricted_classes() -> World {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     for (tenant, parent) in [("nlp", None), ("vision", None), ("speech", Some("nlp"))] {
@@ -91,7 +91,7 @@ fn maps_between_priority_class_and_number() {
         world.run(admins).spec.priority_class.as_deref(),
         Some("urgent")
     );
-    // The number that it resolves to may come back with it, and no other.
+    // A class may be combined only with its own priority number.
     enqueue(&mut world, Role::Member, prioritized(Some("high"), 50));
     let rejection = world.reject(submit_as(
         Role::Member,
@@ -151,7 +151,7 @@ fn restricted_class_is_enforced_by_name_and_number() {
         (admin, "vision", None, 100, Ok("urgent")),
         (member, "nlp", Some("burst"), 0, Ok("burst")),
         (member, "speech", Some("burst"), 0, Ok("burst")),
-        // What is below an open class is open too, whosesoever it is.
+        // Any number below a permitted class is allowed, even in the range of a restricted class.
         (member, "speech", None, 20, Ok("burst")),
         (
             member,
@@ -267,7 +267,7 @@ fn class_changes_do_not_affect_admitted_runs() {
     );
 }
 
-/// A class that goes before most and stops nobody, where anybody may be stopped at once.
+/// Adds a high-priority class that never preempts, and disables the minimum run time.
 fn add_non_preempting_class(world: &mut World) {
     world.set_policy(|policy| {
         policy.minimum_run_ms = 0;
@@ -291,7 +291,7 @@ fn non_preempting_class_queues_first_and_waits() {
     let patient = enqueue(&mut world, Role::Member, prioritized(Some("patient"), 0));
     let plan = coordinator_scheduler::plan(&world.state, world.now_us);
     assert!(plan.preemptions.is_empty(), "{plan:?}");
-    // A planner that proposes it all the same is refused.
+    // The state rejects the preemption even if a planner proposes it.
     let events = world.apply(Command::Preempt(commands::Preempt {
         preemptions: vec![Preemption {
             run: running,
@@ -327,7 +327,7 @@ fn non_preempting_run_does_not_block_later_preemptors() {
     world.now_us += 1_000_000;
     let patient = enqueue(&mut world, Role::Member, prioritized(Some("patient"), 0));
     let high = enqueue(&mut world, Role::Member, prioritized(Some("high"), 0));
-    // Of two that are below it, the one that loses least.
+    // The victim is the lower-priority run that loses less work.
     assert_eq!(world.plan_and_preempt(), [fresh]);
     world.end(fresh, 0, EndKind::Stopped);
     assert_eq!(world.plan_and_place(), [high]);

@@ -1,4 +1,4 @@
-//! What a submit may ask, and how each refusal says what was given, what is allowed, what to do.
+//! Validation of submitted runs, including the message, allowed values and hint of each rejection.
 
 use coordinator_admission::{Rejection, RejectionKind, runs};
 use coordinator_core::commands::{self, Command, QuotaChange};
@@ -255,7 +255,7 @@ fn oversized_request_error_reports_largest_fit() {
     ];
     for (change, message, allowed) in table {
         if *message == "at most" {
-            // Three large GPUs exist on one node: this one is admitted.
+            // One node has three GPUs that are large enough, so this spec is admitted.
             let mut large = spec();
             change(&mut large);
             world().submit(large);
@@ -439,7 +439,7 @@ fn default_gpu_memory_respects_model_cap() {
     let mut world = with_caps();
     let run = world.submit(for_model("bert-tiny", gpus(1)));
     assert_eq!(world.run(run).spec.gpu_memory_mib, Some(1_024));
-    // A quarter of an A100 is 20 GiB, which is within the cap: nothing is filled in.
+    // A quarter of an A100 is 20 GiB, which is within the cap, so no default is applied.
     let run = world.submit(for_model("bert-base", share(250)));
     assert_eq!(world.run(run).spec.gpu_memory_mib, None);
     let run = world.submit(for_model("gpt", gpus(1)));
@@ -449,7 +449,7 @@ fn default_gpu_memory_respects_model_cap() {
 #[test]
 fn ignores_cap_above_memory_of_requested_gpu_model() {
     let mut world = with_caps();
-    // The whole of a T4 is 16 GiB, below the cap of 20: the A100s of the pool do not matter.
+    // A T4 has 16 GiB, below the 20 GiB cap. The pool's A100s are irrelevant.
     let run = world.submit(WorkloadSpec {
         gpu_model: Some("T4-16G".to_owned()),
         ..for_model("bert-base", gpus(1))

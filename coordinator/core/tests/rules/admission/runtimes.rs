@@ -1,5 +1,4 @@
-//! Runs in containers and runs without: what whoever submits is told where nodes take one kind alone, and the image that
-//! an administrator names for all.
+//! Admission for the container and process runtimes, and the policy's default image.
 
 use crate::deployments::rollout;
 use coordinator_admission::runs::resolve;
@@ -15,7 +14,6 @@ use platform_spec::{
 };
 use std::collections::BTreeMap;
 
-/// What an administrator names for all.
 const IMAGE: &str = "python:3.12";
 
 fn node(runtimes: &[&str]) -> NodeDescription {
@@ -26,7 +24,7 @@ fn node(runtimes: &[&str]) -> NodeDescription {
     }
 }
 
-/// One node that offers these.
+/// Creates a world with one node that supports the given runtimes.
 fn with_runtimes(runtimes: &[&str]) -> World {
     let mut world = World::new();
     world.join(node(runtimes));
@@ -62,7 +60,7 @@ fn rejects_unsupported_runtime_with_hint() {
     ];
     for (offered, request, required, hint) in table {
         let rejection = with_runtimes(offered).reject(submit(request));
-        // Releases and answers keep these words in the state: they are the same in every version.
+        // This message is stored in the replicated state, so it must not change between versions.
         let message = format!("no node of pool default offers the {required} runtime");
         assert_eq!(rejection.message, message);
         let actual = rejection.hint.unwrap_or_default();
@@ -79,7 +77,7 @@ fn runtime_mismatch_is_not_reported_as_missing_gpus() {
     assert_eq!(rejection.message, message);
     let hint = rejection.hint.unwrap_or_default();
     assert!(hint.contains("--image IMAGE"), "{hint}");
-    // A warning stays in the state, with the same words in every version.
+    // Warnings are stored in the replicated state, so their text must not change between versions.
     world.join(describe("node-3", "t4", "1xT4-16G"));
     let several = WorkloadSpec {
         pool: Some(pool_name("default")),
@@ -114,7 +112,7 @@ fn container_only_node_keeps_existing_processes_but_starts_none() {
         assert!(hint.contains("--image IMAGE"), "{hint}");
     };
     assert_hint(&world, WaitKind::WaitingForNodes);
-    // Whoever is not ready has no say.
+    // A node that is not ready does not affect the hint.
     world.join(describe("node-2", "default", "2xA100-80G"));
     world.accept(Command::Cordon(commands::Cordon {
         node: node_name("node-2"),
@@ -122,7 +120,7 @@ fn container_only_node_keeps_existing_processes_but_starts_none() {
     }));
     assert_hint(&world, WaitKind::WaitingForCapacity);
 
-    // Whoever plays again what was has a node that takes it.
+    // All nodes in a replay frame support the process runtime.
     let frame = world.state.replay_baseline(0);
     let mut nodes = frame.nodes().values();
     assert!(nodes.all(|node| node.description.runtimes.contains("process")));
@@ -160,7 +158,7 @@ fn default_image_applies_only_to_new_runs_without_image() {
 
 #[test]
 fn replicas_ignore_default_image() {
-    // Nobody could be in a container here.
+    // No node supports containers.
     let mut world = World::with_nodes(&[("node-1", ""), ("node-2", "")]);
     world.set_policy(|policy| *policy = with_default(policy, IMAGE));
     let rejection = world.reject(submit(spec()));
@@ -185,7 +183,7 @@ fn policy_dry_run_checks_default_image() {
     let rejected: Vec<String> = rejected.into_iter().map(|one| one.subject).collect();
     assert_eq!((checked, rejected), (1, vec![run.to_string()]));
 
-    // Taken away, or another in its place: what it filled in does not count.
+    // A dry run ignores images that were filled in from the previous default.
     let mut world = with_runtimes(&["process", "docker"]);
     world.set_policy(|policy| *policy = with_default(policy, IMAGE));
     world.submit(spec());

@@ -64,7 +64,7 @@ fn requester_cannot_approve_directly_or_through_issued_tokens() {
         );
     }
     let approve = review(&world, "bob", "of-bob", true);
-    // What is agreed to is what was read: asked for anew, it is another thing.
+    // An approval is bound to the request's digest, so it does not cover a changed request.
     world.accept(Command::StopServing(commands::StopServing {
         model: model("churn"),
         version: Some(1),

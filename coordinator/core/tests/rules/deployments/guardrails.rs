@@ -1,4 +1,4 @@
-//! Every guardrail of deployments, tried in every way at once.
+//! Attempts to bypass each deployment guardrail through each request path.
 
 use super::rollout::{REASON, deploy, model, release, start_replicas, token, validate, weights};
 use coordinator_admission::releases::{DeployRequest, Goal, Threshold};
@@ -8,7 +8,7 @@ use coordinator_core::runs::Run;
 use coordinator_fixtures::World;
 use platform_spec::{RankPhase, RunId, UserName};
 
-/// What a device may give to a replica of `churn`.
+/// Per-device memory cap for replicas of `churn`.
 const GPU_MEMORY_CAP_MIB: u64 = 20_000;
 
 fn world() -> World {
@@ -20,7 +20,7 @@ fn world() -> World {
     world
 }
 
-/// A request that is in order, of a framework that uses a GPU.
+/// Builds a valid request for a GPU framework.
 fn request(version: u64) -> DeployRequest {
     DeployRequest {
         framework: "pytorch".to_owned(),
@@ -28,7 +28,7 @@ fn request(version: u64) -> DeployRequest {
     }
 }
 
-/// Fails if anything is tried or served that a guardrail forbids, however it came there.
+/// Asserts that no run or release violates a guardrail.
 fn assert_guardrails(world: &World, case: &str) {
     let policy = &world.state.policy().serving;
     let served = |run: &&Run| run.spec.model.as_deref() == Some("churn");
@@ -129,7 +129,7 @@ fn guardrails_cannot_be_bypassed() {
         };
         let mut world = world();
         token(&mut world, "of-bob", "bob", "root");
-        // Twice at the same moment, and with the key of a request that was in order.
+        // Send the request twice, then reuse the idempotency key of a valid request.
         attempt(&mut world, "first of two", violating(1));
         attempt(&mut world, "second of two", violating(1));
         attempt(&mut world, "in order", deploy(request(2)));
@@ -139,7 +139,7 @@ fn guardrails_cannot_be_bypassed() {
             !deployment.releases.contains_key(&3),
             "{rule}: a reused idempotency key created a release"
         );
-        // In place of what is staged.
+        // Try to replace a staged release.
         let staged = DeployRequest {
             goal: Goal::Staging,
             ..request(4)
@@ -148,7 +148,7 @@ fn guardrails_cannot_be_bypassed() {
         validate(&mut world, 4, 0);
         start_replicas(&mut world);
         attempt(&mut world, "from staging", violating(4));
-        // In place of what a second person has agreed to, before and after they did.
+        // Try to replace a release before and after its approval.
         let mut single_replica = request(5);
         single_replica.overrides.replicas = Some(1);
         attempt(&mut world, "to be agreed to", deploy(single_replica));
@@ -195,7 +195,7 @@ fn never_routes_traffic_to_unready_replicas() {
     }));
     let runs = world.plan_and_place();
     assert_eq!(runs.len(), 4);
-    // They run, and none of them ever says that it is ready.
+    // The replicas start but never report ready.
     for run in &runs {
         world.report(*run, 0, RankPhase::Running);
     }

@@ -13,7 +13,7 @@ fn replicas_reserve_measured_memory_plus_margin() {
         ("sklearn", 128, Some(512)),
         ("sklearn", 1_000, Some(1_500)),
         ("pytorch", 300, Some(1_024)),
-        // Nobody measured it, or it needs all that it was given.
+        // The default applies if there is no measurement or the measurement exceeds it.
         ("sklearn", 0, None),
         ("sklearn", 1 << 30, None),
     ] {

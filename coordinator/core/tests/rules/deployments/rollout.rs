@@ -1,4 +1,4 @@
-//! Deployments: how a release goes on by what its runs do, and which guardrails it cannot pass.
+//! Release phase transitions and deployment guardrails.
 
 use coordinator_admission::RejectionKind;
 use coordinator_admission::releases::{
@@ -71,7 +71,7 @@ pub fn weights(world: &World) -> Vec<(u64, u32)> {
         .collect()
 }
 
-/// Lets every replica that waits start and become ready.
+/// Places all queued replicas and reports them ready.
 pub fn start_replicas(world: &mut World) {
     for run in world.plan_and_place() {
         let (node, mut report) = world.build_report(run, 0, RankPhase::Running);
@@ -80,7 +80,7 @@ pub fn start_replicas(world: &mut World) {
     }
 }
 
-/// The run that tries a version ends like this.
+/// Ends the version's validation run with the given exit code.
 pub fn validate(world: &mut World, version: u64, code: i32) {
     let run = release(world, version).validation.expect("validation run");
     world.plan_and_place();
@@ -88,7 +88,7 @@ pub fn validate(world: &mut World, version: u64, code: i32) {
     world.end(run, 0, EndKind::Exited { code });
 }
 
-/// Replicas that were told to stop have stopped.
+/// Reports all stopping runs as stopped.
 pub(crate) fn finish_stopping(world: &mut World) {
     let stopping: Vec<RunId> = world.state.stopping_runs().map(|run| run.id).collect();
     for run in stopping {
@@ -100,7 +100,7 @@ pub(crate) fn world() -> World {
     World::with_nodes(&[("node-1", ""), ("node-2", "")])
 }
 
-/// A version in production with both of its replicas.
+/// Deploys and validates a version, then starts its replicas.
 fn roll_out(world: &mut World, version: u64) {
     world.accept(deploy(request(version)));
     validate(world, version, 0);
@@ -582,7 +582,7 @@ fn each_guardrail_rejects_with_explanation() {
             "{case}: {rejection:?}"
         );
     }
-    // The cap on GPU memory binds replicas as it binds every run of the model.
+    // The model's GPU memory cap also applies to its deployment runs.
     let mut gpus = World::with_nodes(&[("node-1", "8xA100-80G")]);
     gpus.set_policy(|policy| {
         policy.gpu_memory_caps_mib.insert("churn".to_owned(), 1_000);
@@ -611,7 +611,7 @@ fn rejects_reused_override_reason() {
     );
 }
 
-/// A token of `user`, made by `maker`.
+/// Creates a tenant-admin token for `user`, issued by `creator`.
 pub fn token(world: &mut World, id: &str, user: &str, creator: &str) {
     world.accept(Command::CreateToken(commands::CreateToken {
         hash: id.to_owned(),
@@ -706,7 +706,7 @@ fn validates_and_serves_with_framework_image() {
     let expected = Some("python:3.12".to_owned());
     assert_eq!(images(&world), vec![expected.clone(); 3]);
 
-    // What was tried comes into production, and not what the policy says by then.
+    // Promotion keeps the validated image, even if the policy has changed since.
     world.set_policy(image("sklearn", "python:3.14"));
     world.accept(deploy(request(1)));
     assert_eq!(release(&world, 1).spec.image, expected);

@@ -1,4 +1,4 @@
-//! A node's name belongs to one agent.
+//! Binding of node names to agents.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::cluster::{JoinToken, Joiner};
@@ -29,7 +29,7 @@ fn give_up() -> Command {
     })
 }
 
-/// A node with this agent.
+/// Creates a world with one node bound to the given agent.
 fn bound(credential: &str, key: &str) -> World {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     world.accept(bind(credential, key));
@@ -43,7 +43,7 @@ fn only_bound_agent_can_reconnect() {
         (("token-1", "a"), ("token-2", "a"), true),
         (("token-1", "a"), ("token-1", "b"), false),
         (("token-1", "a"), ("token-2", "b"), false),
-        // It was upgraded, or is of an earlier version again.
+        // The agent was upgraded or downgraded. Older versions send no key.
         (("token-1", ""), ("token-1", "a"), true),
         (("token-1", "a"), ("token-1", ""), true),
         (("token-1", ""), ("token-2", "a"), false),

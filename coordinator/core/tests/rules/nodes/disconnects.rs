@@ -1,4 +1,4 @@
-//! What becomes of runs whose node is cut off: fenced, kept, or waited for.
+//! The `fence`, `keep` and `wait` policies for runs on a disconnected node.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command};
@@ -17,7 +17,7 @@ fn with_policy(on_disconnect: OnDisconnect) -> WorkloadSpec {
     }
 }
 
-/// Two nodes, and a run on the second device of the first.
+/// Creates two nodes and starts a run on the second device of `node-1`.
 fn running(on_disconnect: OnDisconnect) -> (World, RunId) {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")]);
     let run = world.submit(with_policy(on_disconnect));
@@ -80,7 +80,7 @@ fn keep_policy_leaves_run_on_lost_node() {
         [],
         "losing a node twice should be a no-op"
     );
-    // Heard again, it is the same attempt, and its end counts.
+    // After the node reconnects, the same attempt continues and its result is accepted.
     reconnect(&mut world);
     assert_eq!(explanation(&world, run).0, "the run is active");
     world.end(run, 0, EndKind::Exited { code: 0 });
@@ -133,7 +133,7 @@ fn wait_policy_restarts_run_in_place_on_reconnect() {
         "held: waits for node node-1 to reconnect, or starts elsewhere in 3600 s"
     );
     assert!(hint.ends_with("platform nodes give-up node-1"));
-    // Somebody stands in the line for the whole node: who was there comes first.
+    // The displaced run takes precedence over a queued run that needs the entire node.
     let other = world.submit(gpus(2));
     world.place_on(other, &[("node-2", &[0, 1])]);
     let next = world.submit(gpus(2));

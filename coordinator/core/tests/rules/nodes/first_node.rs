@@ -1,5 +1,4 @@
-//! Runs that are submitted before any node has joined: they wait for the first, and say so where none that joins could
-//! hold them.
+//! Runs submitted before any node has joined.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::runs::RunPhase;
@@ -35,7 +34,7 @@ fn first_node_resolves_gpu_default_and_starts_queued_runs() {
         let hint = waiting.hint.unwrap();
         assert!(hint.contains("platform agent"), "{hint}");
 
-        // A node of another pool settles nothing.
+        // A node in another pool does not resolve the default GPU count.
         world.join(describe("other-1", "other", "T4-16G"));
         assert_eq!(world.run(run).spec.gpus, None);
         world.join(describe("node-1", "default", devices));
@@ -86,7 +85,7 @@ fn unschedulable_run_is_explained_until_suitable_node_joins() {
 #[test]
 fn invalid_runs_are_rejected_before_first_node() {
     let mut world = World::new();
-    // Entries of older coordinators do not say that a run may wait.
+    // Entries from older coordinators do not set `precedes_nodes`.
     let old = world.reject(submit(spec()));
     assert_eq!(old.message, "pool default has no nodes");
     assert_eq!(submit(spec()).feature_level(), 1);
@@ -101,7 +100,7 @@ fn invalid_runs_are_rejected_before_first_node() {
         ..early(gpus(0))
     }));
     assert_eq!(contradictory.kind, RejectionKind::Invalid);
-    // A node joined while the request was on its way.
+    // A node joined while the request was in flight.
     world.join(describe("node-1", "default", "2xA100-80G"));
     world.reject(submit(early(gpus(3))));
     let run = world.submit(early(gpus(2)));

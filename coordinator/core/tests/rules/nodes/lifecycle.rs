@@ -1,4 +1,4 @@
-//! Nodes come, change, are withdrawn, are lost and come back.
+//! Node registration, hardware changes, cordoning, loss and recovery.
 
 use coordinator_admission::{NodeDescription, RejectionKind};
 use coordinator_core::commands::{self, Command};

@@ -1,4 +1,4 @@
-//! What lost nodes have not sent.
+//! Tracking of ranks whose output was not uploaded before their node was lost.
 
 use coordinator_core::commands;
 use coordinator_core::commands::Command;

@@ -1,5 +1,4 @@
-//! What is kept of a shared device's memory for its driver: who has a whole device has all of it, and of
-//! a shared one no more is given out than the reserve leaves.
+//! GPU memory reserved for the driver. The reserve applies to shared devices but not to exclusive ones.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command};
@@ -10,7 +9,7 @@ use coordinator_scheduler::explain::{WaitKind, explain};
 use platform_spec::{Policy, RunId, WorkloadSpec};
 
 const RESERVE_MIB: u64 = 2_000;
-/// What the reserve leaves of a device of 80 GiB.
+/// Allocatable memory of a shared 80 GiB device.
 const USABLE_MIB: u64 = 80 * 1024 - RESERVE_MIB;
 
 fn with_reserve(devices: &str, reserve_mib: u64) -> World {
@@ -65,7 +64,7 @@ fn combined_requests_cannot_use_reserve() {
         if fits {
             continue;
         }
-        // A plan that is wrong about it does not get past `apply`.
+        // `apply` rejects a plan that ignores the reserve.
         let result = world.try_place(placement(second, 1, &[("node-1", &[0])]));
         assert_eq!(result, Err("node node-1: GPUs exhausted".to_owned()));
         let waiting = explain(&world.state, world.run(second));
@@ -114,7 +113,7 @@ fn device_no_larger_than_reserve_cannot_be_shared() {
     );
     let whole = world.submit(in_slices(gpus(1)));
     assert_eq!(world.plan_and_place(), [whole]);
-    // The reserve in force does not stand in the way of other changes.
+    // The existing reserve does not block unrelated policy changes.
     world.set_policy(|policy| policy.currency = "EUR".to_owned());
 }
 
@@ -133,7 +132,7 @@ fn raised_reserve_affects_only_new_placements() {
     }
     world.end(halves[0], 0, EndKind::Exited { code: 0 });
     assert_eq!(world.plan_and_place(), [next]);
-    // Without a reserve the device is given out to the last MiB again.
+    // Without a reserve, all device memory is allocatable again.
     world.set_policy(|policy| policy.gpu_memory_reserve_mib = 0);
     let last = world.submit(share_with_memory(100, RESERVE_MIB));
     assert_eq!(world.plan_and_place(), [last]);
@@ -169,7 +168,7 @@ fn rejects_reserve_above_half_of_smallest_device() {
 #[test]
 fn model_caps_exclude_reserved_memory() {
     let mut world = with_reserve("A100-80G", RESERVE_MIB);
-    // More than a half has of a shared device, less than half of the device.
+    // The cap is above half of the allocatable memory but below half of the total.
     let cap_mib = USABLE_MIB / 2 + 1;
     world.set_policy(|policy| {
         policy.gpu_memory_caps_mib = [("bert".to_owned(), cap_mib)].into();
@@ -185,8 +184,7 @@ fn model_caps_exclude_reserved_memory() {
     assert_eq!(world.state.gpu_memory_held_mib("bert"), USABLE_MIB);
 }
 
-/// What an earlier version stored: the same without the field, under a name of equal length that nobody
-/// reads.
+/// Simulates the legacy encoding by renaming the reserve field to an unknown name of equal length.
 fn without_reserve(mut stored: Vec<u8>) -> Vec<u8> {
     let (field, unknown) = (b"gpu_memory_reserve_mib", b"a_field_of_later_times");
     let at = stored
@@ -209,7 +207,7 @@ fn legacy_state_and_log_have_zero_reserve() {
         ..World::new()
     };
     world.join(describe("node-1", "default", "A100-80G"));
-    // The log of that time holds whole policies, too.
+    // Legacy log entries also contain complete policies.
     let command = Command::SetPolicy(commands::SetPolicy {
         policy: Box::new(Policy::default()),
     });

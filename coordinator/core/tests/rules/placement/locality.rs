@@ -1,4 +1,4 @@
-//! Runs go where their image or their files are already, among nodes that are as good.
+//! Among equally good nodes, placement prefers those that have the run's image or files cached.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::commands;
@@ -29,7 +29,7 @@ fn report_images(world: &mut World, node: &str, images: &[&str]) {
     assert_eq!(world.state.outbox().len(), audited, "should not be audited");
 }
 
-/// Where the next run with this image goes.
+/// Places a run with this image and returns its node.
 fn place_with_image(world: &mut World, image: &str) -> String {
     let run = world.submit(WorkloadSpec {
         image: Some(image.to_owned()),
@@ -53,7 +53,7 @@ fn prefers_node_with_image_under_equivalent_name() {
     ] {
         assert_eq!(place_with_image(&mut world, image), node, "{image}");
     }
-    // It has let go of it, and another has it.
+    // The image moves from `node-2` to `node-3`.
     report_images(&mut world, "node-2", &[]);
     report_images(&mut world, "node-3", &["python:3.12"]);
     assert_eq!(place_with_image(&mut world, "python:3.12"), "node-3");

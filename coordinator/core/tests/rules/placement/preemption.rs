@@ -1,4 +1,4 @@
-//! Who may be stopped for whom: checked again in `apply`, whatever a plan says.
+//! Preemption rules, which `apply` enforces independently of the planner.
 
 use coordinator_core::commands::{self, Command};
 use coordinator_core::placement::Preemption;
@@ -28,7 +28,7 @@ fn rejection_reason(world: &mut World, run: RunId, preemptor: RunId) -> String {
     }
 }
 
-/// Two GPUs that guests borrow; one is guaranteed to nlp, which waits for it.
+/// Creates a world in which `guests` borrows both GPUs while `nlp` waits for its one guaranteed GPU.
 fn borrowed() -> (World, [RunId; 2], RunId) {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     world.quota("nlp", 1, None, None);

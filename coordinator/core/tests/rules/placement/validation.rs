@@ -1,4 +1,4 @@
-//! A plan is checked item by item when it is applied: stale or wrong, it gives no device twice.
+//! `apply` validates each placement, so a stale or wrong plan cannot allocate a device twice.
 
 use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_core::placement::Placement;

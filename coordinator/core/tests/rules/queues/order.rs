@@ -1,4 +1,4 @@
-//! In what order a tenant's runs wait, and that none of them waits for ever.
+//! Queue ordering within a tenant, and starvation protection.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command};
@@ -25,7 +25,7 @@ fn waiting(world: &World) -> Vec<RunId> {
         .of_tenant(&pool_name("default"), &tenant_name("default"))
 }
 
-/// One GPU, on which runs of these names have each taken so long, three times.
+/// Creates a one-GPU world with three completed runs for each name and duration.
 fn with_history(durations: &[(&str, u64)]) -> World {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     for (name, duration_us) in durations {
@@ -135,10 +135,10 @@ fn least_attained_orders_by_level_then_submission() {
             node: node_name("node-1"),
         }));
     };
-    // Within the first level, of 3,200 GPU-seconds: it waits at its old place.
+    // The run is still in the first level (3,200 GPU-seconds), so it keeps its position.
     evicted_after(&mut world, old, 3_000_000_000);
     assert_eq!(waiting(&world), [old, fresh, later]);
-    // In the second level: behind those that have had nothing.
+    // In the second level, it queues behind runs that have had no GPU time.
     evicted_after(&mut world, old, 300_000_000);
     assert_eq!(waiting(&world), [fresh, later, old]);
     let reasons = explain(&world.state, world.run(old)).reasons.join("\n");
@@ -146,7 +146,7 @@ fn least_attained_orders_by_level_then_submission() {
         reasons.contains("this run has used 0.91 GPU-hours, level 2 of 7"),
         "{reasons}"
     );
-    // The same level again: submitted first, first again.
+    // Runs in the same level are in submission order.
     evicted_after(&mut world, fresh, 4_000_000_000);
     assert_eq!(waiting(&world), [later, old, fresh]);
 }
@@ -234,7 +234,7 @@ fn legacy_pool_defaults_to_fifo() {
     let pool: Pool = rmp_serde::from_slice(&old).expect("decode legacy pool");
     assert_eq!(pool.order, PoolOrder::Fifo);
     assert_eq!(pool.age_bound_ms, 86_400_000);
-    // A state without history is stored without the field, as old ones are.
+    // An empty history is omitted, which matches the legacy encoding.
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.submit(gpus(1));
     let stored = rmp_serde::to_vec_named(&world.state).expect("encode state");
@@ -268,9 +268,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Whatever happens: the index is what a replica makes anew from its snapshot (which `violations`
-    /// checks after each step), and whoever has waited for the bound is passed by no other of its
-    /// priority that has not.
+    /// A run past the age bound precedes all runs of equal priority that are not. After each step, `violations` also
+    /// checks that the queue matches one rebuilt from a snapshot.
     #[test]
     fn overdue_runs_are_never_overtaken(steps in steps()) {
         let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);

@@ -1,4 +1,4 @@
-//! What comes due by the passing of time: retries after their wait, and start deadlines.
+//! Retry backoff and start deadlines.
 
 use coordinator_core::commands::Command;
 use coordinator_core::runs::{EndKind, RunOutcome, RunPhase};

@@ -1,4 +1,4 @@
-//! Caps of GPU memory in sum: what all runs of a model hold together.
+//! Caps on the total GPU memory of all runs of a model.
 
 use coordinator_core::commands;
 use coordinator_core::commands::Command;

@@ -1,4 +1,4 @@
-//! The tenant tree and its lines: what is refused, what is counted where.
+//! Validation and usage accounting for hierarchical tenant quotas.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::commands;
@@ -22,7 +22,7 @@ fn set_weight(tenant: &str, weight: u32) -> Command {
     })
 }
 
-/// Sixteen GPUs; research with nlp and vision below it, and guests beside it.
+/// Creates a 16-GPU world with tenants `research/nlp`, `research/vision` and `guests`.
 fn company() -> World {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G"), ("node-2", "8xA100-80G")]);
     for tenant in ["research", "nlp", "vision", "guests"] {
@@ -114,7 +114,7 @@ fn quota_must_fit_pool_and_parent_quota() {
         rejection.message,
         "a quota of 9 GPUs for research is less than the 10 guaranteed to its sub-tenants in pool default"
     );
-    // A tenant that moves takes its guarantee along.
+    // A moved tenant's quota must fit into its new parent's quota.
     world.quota("guests", 1, None, None);
     let rejection = world.reject(under("guests", "research"));
     assert!(
@@ -155,7 +155,7 @@ fn moving_tenant_validates_quotas_of_its_subtree() {
     world.quota("elsewhere", 2, None, None);
     world.tenant("below");
     world.accept(under("below", "elsewhere"));
-    // The nearest line above counts, not that of the parent alone.
+    // The quota of the nearest ancestor that has one applies.
     let rejection = world.reject(under("team", "below"));
     assert!(
         rejection

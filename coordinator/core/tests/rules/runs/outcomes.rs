@@ -1,4 +1,4 @@
-//! How attempts and runs end: whose fault it was decides who pays for it.
+//! Outcomes of attempts and runs. User failures consume retries; infrastructure failures do not.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command};
@@ -36,7 +36,7 @@ fn maps_each_end_kind_to_run_outcome() {
         (LaunchFailed { node_fault: true }, None, 0, 1),
         (Lost, None, 0, 1),
         (Fenced, None, 0, 1),
-        // Nobody of the user's asked for it.
+        // A stop that the user did not request counts as a loss.
         (Stopped, None, 0, 1),
     ];
     for (kind, outcome, failures, losses) in table {
@@ -135,7 +135,7 @@ fn gang_succeeds_when_all_ranks_succeed() {
 
 #[test]
 fn crash_caused_by_lost_peer_is_not_user_failure() {
-    // The crash is often known before the loss: connections break at once, leases end later.
+    // The crash is often reported before the loss: connections break immediately, but leases expire later.
     for crash_first in [true, false] {
         let mut world = world();
         let run = active(&mut world, gang(2));
@@ -251,7 +251,7 @@ fn drain_evicts_at_deadline_and_preserves_queue_position() {
     );
     assert_eq!(world.attempt(first).stopping, Some(StopReason::Evicted));
     world.end(first, 0, EndKind::Stopped);
-    // The other member crashes on its broken connection before it is stopped.
+    // The other rank crashes on its broken connection before it is stopped.
     world.end(first, 1, EndKind::Exited { code: 1 });
     assert_eq!((world.run(first).failures, world.run(first).losses), (0, 0));
     assert_eq!(

@@ -1,4 +1,4 @@
-//! What agents may write, and what an older epoch may not.
+//! Agent status reports and epoch fencing.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command, RankReport};
@@ -22,7 +22,7 @@ fn checkpoint_time_is_monotonic_and_capped_at_now() {
     let placed_us = world.attempt(run).placed_us;
     let minute_us = 60_000_000;
     world.now_us += 10 * minute_us;
-    // What the node says, what is then kept, and since when work would be lost.
+    // Columns: reported time, stored time, start of unsaved work.
     let table = [
         (None, None, placed_us),
         (Some(0), Some(0), placed_us),
@@ -213,7 +213,7 @@ fn three_consecutive_launch_failures_cordon_node() {
         world.place_on(run, &[("node-1", &[0])]);
         world.end(run, 0, node_fault.clone());
     }
-    // One that runs breaks the row.
+    // A successful launch resets the failure count.
     world.place_on(run, &[("node-1", &[0])]);
     world.report(run, 0, RankPhase::Running);
     world.end(run, 0, EndKind::Lost);

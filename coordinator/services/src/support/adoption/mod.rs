@@ -1,4 +1,4 @@
-//! Gathers the facts of the adoption report from the replicated state and the tracking store.
+//! Collects the inputs of the adoption report from the replicated state and the tracking store.
 
 #[cfg(test)]
 mod tests;
@@ -21,16 +21,16 @@ use platform_spec::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// A person as the imports and the sign-on provider know them.
+/// A person's imported record and SSO account.
 #[derive(Default, Clone, Copy)]
 pub struct DirectoryEntry<'a> {
-    /// From the imported directory.
+    /// Record from the imported directory.
     pub listed: Option<&'a Person>,
-    /// From single sign-on.
+    /// Single sign-on account.
     pub account: Option<&'a Account>,
 }
 
-/// Everybody who was imported or has signed on.
+/// Returns every user who was imported or has an SSO account.
 pub fn directory(state: &State) -> BTreeMap<&UserName, DirectoryEntry<'_>> {
     let mut entries: BTreeMap<&UserName, DirectoryEntry<'_>> = BTreeMap::new();
     for (user, person) in &state.roster().people {
@@ -43,7 +43,7 @@ pub fn directory(state: &State) -> BTreeMap<&UserName, DirectoryEntry<'_>> {
 }
 
 impl DirectoryEntry<'_> {
-    /// When the person counts as an engineer: by their account until they are listed, and by the list from then on.
+    /// Returns the periods in which the person counts as an engineer. Once imported, the record overrides SSO.
     pub fn active_periods(self) -> Vec<Tenure> {
         // A viewer cannot run or deploy anything.
         let account = self.account.filter(|account| account.role != Role::Viewer);
@@ -60,7 +60,7 @@ impl DirectoryEntry<'_> {
         sso_period.into_iter().chain(listed.copied()).collect()
     }
 
-    /// The imported details, completed from the account.
+    /// Returns the imported details, with a missing name or email taken from the account.
     pub fn details(self) -> PersonDetails {
         let mut details = self
             .listed
@@ -74,7 +74,7 @@ impl DirectoryEntry<'_> {
     }
 }
 
-/// A run of the platform that may be an experiment.
+/// A started run that may count as an experiment.
 struct RunStart {
     run: RunId,
     at_us: u64,
@@ -83,7 +83,7 @@ struct RunStart {
     is_pipeline: bool,
 }
 
-/// The facts from the state. They are read first and apart, because the state is locked meanwhile.
+/// Collects report inputs in two steps, so that the state lock is not held during database queries.
 pub struct FactCollector {
     facts: ReportInput,
     started: Vec<RunStart>,
@@ -149,7 +149,7 @@ impl FactCollector {
         Self {
             facts,
             started,
-            // Use that goes on after the period shows that a stretch had not ended in it.
+            // Read past the end of the period to detect GPU use that was still ongoing.
             window: since_us..period.range().end.saturating_add(2 * HOUR_US),
         }
     }
@@ -208,7 +208,7 @@ impl FactCollector {
     }
 }
 
-/// False for the runs that the platform makes itself: replicas, validations, steps of pipelines and checks of data.
+/// Returns `false` for platform-created runs: replicas, validations, pipeline steps and data checks.
 fn is_user_run(state: &State, run: &Run) -> bool {
     let is_check = run.spec.command.iter().any(|arg| arg == CHECK_MODULE);
     run.spec.serving.is_none() && !is_check && !state.pipelines().steps.contains_key(&run.id)
@@ -227,7 +227,7 @@ fn start_of(run: &Run) -> Option<RunStart> {
     })
 }
 
-/// What runs with a fraction of a GPU left to others within a period, at the prices of their ledger rows.
+/// Returns the GPU time and cost that fractional-GPU runs saved in a period, at their ledger prices.
 pub fn saved_by_sharing(state: &State, period: &Period, now_us: u64) -> CostAvoided {
     let Range { start, end } = period.range();
     let runs = state

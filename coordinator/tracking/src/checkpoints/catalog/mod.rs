@@ -1,4 +1,4 @@
-//! The checkpoints of one run: which shards belong together, which checkpoints are complete, and which are retained. Pure.
+//! Groups a run's shards into checkpoints, and decides which are complete and which to retain. Does no I/O.
 
 use platform_spec::checkpoints::{
     CheckpointFile, CheckpointView, DEFAULT_RETAINED, MAX_RETAINED, RestorePlan, ResumeView, Shard,
@@ -7,9 +7,9 @@ use platform_spec::checkpoints::{
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Checkpoints that may wait for the shards of a slower node.
+/// Maximum incomplete checkpoints waiting for a slower node's shards.
 const MAX_PENDING: usize = 64;
-/// Older checkpoints that are restored too because only they have some path, such as `best.pt`.
+/// Maximum older checkpoints that are also restored because they have a unique path, such as `best.pt`.
 const MAX_CARRIED_OVER: usize = 4;
 
 /// The shards of one checkpoint. Never empty.
@@ -58,17 +58,17 @@ fn is_best(path: &str) -> bool {
         .is_some_and(|name| name.to_lowercase().contains("best"))
 }
 
-/// What is stored about a run's checkpoints.
+/// The stored metadata of a run's checkpoints.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Catalog {
-    /// Oldest first.
+    /// Retained checkpoints, oldest first.
     checkpoints: Vec<Checkpoint>,
-    /// The newest one that was logged without a path.
+    /// The newest checkpoint that was logged without a path.
     external: Option<Shard>,
-    /// The run whose checkpoints are here as those of attempt 0.
+    /// The run from which the checkpoints of attempt 0 were inherited.
     origin: Option<String>,
-    /// What the newest attempt restores, fixed by the first of its nodes to ask. Newest first.
+    /// The checkpoints that the latest attempt restores, newest first. Fixed by the first node's request.
     pinned: Vec<Checkpoint>,
     pub resumes: Vec<ResumeView>,
     /// For each attempt, when its last complete checkpoint was saved.
@@ -108,7 +108,7 @@ impl Catalog {
                 .sort_by_key(|checkpoint| (checkpoint.attempt(), checkpoint.saved_us()));
             self.prune(retain as usize);
         }
-        // A late upload does not bring back what a later attempt has already had to repeat.
+        // Ignore late uploads here, because a later attempt has already had to redo that work.
         if self
             .resumes
             .last()
@@ -130,7 +130,7 @@ impl Catalog {
         let checkpoint = &self.checkpoints[at];
         let exact = checkpoint.0.iter().filter(|shard| shard.is_count_exact);
         let exact = exact.map(|shard| shard.count).max();
-        // Rank 0 cannot know that others save too. Their shards of this or another checkpoint show it.
+        // Rank 0 cannot know whether other ranks also save, so infer the count from all known shards.
         let inferred = || {
             let all = self.checkpoints.iter().flat_map(|other| &other.0);
             let is_folder = checkpoint.0[0].tolerance_us.is_some();
@@ -246,14 +246,14 @@ impl Catalog {
             .collect()
     }
 
-    /// Starts from another run's checkpoint, unless that was done before. False if there is none.
+    /// Inherits another run's checkpoint, at most once. Returns false if that run has none.
     pub fn inherit(&mut self, run: &str, other: &Self) -> bool {
         if self.origin.is_some() {
             return true;
         }
         for at in other.to_restore() {
             let shards = other.checkpoints[at].0.iter().cloned();
-            // It is complete, whatever number of ranks this run has.
+            // An inherited checkpoint is complete regardless of this run's number of ranks.
             let shards = shards.map(|shard| Shard {
                 attempt: 0,
                 count: 1,
@@ -266,8 +266,8 @@ impl Catalog {
         self.origin.is_some()
     }
 
-    /// What a node of the newest attempt restores. The first call for an attempt chooses the checkpoint, so that a late
-    /// upload cannot give its nodes different ones. `skipped` is a known reason why a newer one may be missing.
+    /// Returns the restore plan for one node. The first call for an attempt pins the checkpoint, so that a late upload
+    /// cannot make nodes diverge. `skipped` is a known reason why a newer checkpoint may be missing.
     pub fn plan(
         &mut self,
         attempt: u32,

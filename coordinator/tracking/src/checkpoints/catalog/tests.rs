@@ -3,7 +3,7 @@
 use super::*;
 use proptest::prelude::*;
 
-/// A shard of one file, whose address is its step and rank.
+/// Builds a single-file shard with the fake hash `STEP.RANK`.
 fn shard(step: i64, rank: u32, count: u32, path: &str) -> Shard {
     let saved_us = step as u64 * 100 + u64::from(rank);
     Shard {

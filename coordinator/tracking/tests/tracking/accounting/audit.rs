@@ -1,4 +1,4 @@
-//! Reads of the audit: every entry once, in pages, and by whom, what, to what and when.
+//! Audit log queries: pagination, and filtering by actor, action, subject and time.
 
 use crate::backends::{TestDatabase, on_each_database};
 use coordinator_tracking::{AuditFilter, Tracking};
@@ -10,7 +10,7 @@ on_each_database!(
     forged_entries_are_not_hidden_from_queries,
 );
 
-/// Every entry above `after`, in order.
+/// Returns all entries with a sequence number above `after`.
 pub async fn audit_after(tracking: &Tracking, after: u64) -> Vec<AuditEntry> {
     let filter = AuditFilter {
         after: Some(after),
@@ -19,7 +19,7 @@ pub async fn audit_after(tracking: &Tracking, after: u64) -> Vec<AuditEntry> {
     tracking.audit(&filter, 10_000).await.unwrap()
 }
 
-/// Entry N: done by one of two users at second N/2, so that some share their time.
+/// Builds entry N with one of two actors and a timestamp of N/2 seconds, so that some timestamps collide.
 fn entry(sequence: u64) -> AuditEntry {
     let mut entry = AuditEntry {
         sequence,
@@ -43,7 +43,7 @@ fn entry(sequence: u64) -> AuditEntry {
     entry
 }
 
-/// A store with entries 1 to 20.
+/// Opens a store containing entries 1 to 20.
 async fn populated_store(db: &TestDatabase) -> (Tracking, Vec<AuditEntry>) {
     let entries: Vec<AuditEntry> = (1..=20).map(entry).collect();
     let record = |entry: &AuditEntry| OutboxRecord {

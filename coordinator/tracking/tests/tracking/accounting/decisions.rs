@@ -1,4 +1,4 @@
-//! Decisions in the books: once each, by run, and gone after a month.
+//! Stored scheduling decisions: deduplication, queries and one-month retention.
 
 use crate::backends::{TestDatabase, on_each_database};
 use platform_spec::{Decision, OutboxBody, OutboxRecord, RunId, TenantName, Verdict};

@@ -1,4 +1,4 @@
-//! The ledger and the audit: exported once, clipped exactly, summed to the microsecond.
+//! Ledger and audit log: exactly-once export, and cost reports accurate to the microsecond.
 
 use super::audit::audit_after;
 use crate::backends::{TestDatabase, on_each_database};
@@ -117,7 +117,7 @@ async fn export_is_idempotent_and_rejects_out_of_order_records(db: TestDatabase)
     assert_eq!(audit_after(&tracking, 1).await[0].sequence, 2);
 }
 
-/// An entry of the audit, and the outbox record of the same number.
+/// Builds an outbox record whose audit entry has the same sequence number.
 fn audited_at(sequence: u64, at_us: u64) -> OutboxRecord {
     let mut record = audit(sequence, sequence);
     record.at_us = at_us;
@@ -142,7 +142,7 @@ async fn export_reports_gaps_left_by_lost_records(db: TestDatabase) {
         Ok(gap(3, 0, 5)),
         "the gap should be reported before the next export"
     );
-    // Before this database there was another.
+    // Records 1 to 3 went to a previous database.
     assert_eq!(tracking.export(&[audited_at(4, 40)]).await, Ok(4));
     assert_eq!(tracking.accounting_gap(0, 4, 50).await, Ok(gap(3, 0, 40)));
     assert_eq!(tracking.accounting_gap(41, 4, 50).await, Ok(None));
@@ -153,7 +153,7 @@ async fn export_reports_gaps_left_by_lost_records(db: TestDatabase) {
             assert_eq!(tracking.accounting_gap(41, 9, 99).await, Ok(gap(4, 40, 90)));
             assert_eq!(tracking.accounting_gap(0, 11, 99).await, Ok(gap(9, 0, 99)));
         }
-        // It may be another cluster's.
+        // A PostgreSQL database with a gap may belong to another cluster.
         TestDatabase::Postgres(_) => {
             let behind = TrackingError::Behind {
                 stored: 4,
@@ -314,7 +314,7 @@ async fn migrates_first_release_sqlite_without_data_loss() {
         "sqlite://{}/tracking.sqlite?mode=rwc",
         folder.path().display()
     );
-    // As the first released binary leaves it: its first migration, nothing behind it.
+    // Recreate the first release's schema by applying only the first migration.
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("migrations/sqlite");
     let mut first = sqlx::migrate::Migrator::new(released).await.unwrap();
     first.migrations.to_mut().truncate(1);
@@ -381,7 +381,7 @@ async fn rejects_divergent_history_at_first_mismatch(db: TestDatabase) {
     };
     let records: Vec<_> = history(10).collect();
     assert_eq!(tracking.export(&records).await, Ok(6));
-    // A cluster restored from a snapshot taken at record 3 makes others from there on.
+    // A cluster restored from a snapshot at record 3 produces different records after it.
     let restored: Vec<_> = history(20).collect();
     assert_eq!(
         tracking.export(&restored[1..3]).await,

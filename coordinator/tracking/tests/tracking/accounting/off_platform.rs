@@ -1,4 +1,4 @@
-//! What devices did beside the platform, in the books: each count once, however often it is told.
+//! Accounting of GPU use outside the platform. Repeated reports are counted once.
 
 use crate::backends::{TestDatabase, on_each_database};
 use platform_spec::{NodeName, OffPlatformRow, OutboxBody, OutboxRecord};
@@ -34,10 +34,10 @@ async fn off_platform_usage_is_deduplicated_and_expires_after_two_years(db: Test
     let records = [
         record(1, "a", 7, 5, "ben", 100),
         record(2, "a", 7, 5, "ben", 250),
-        // A coordinator that came late has an older count.
+        // A lagging coordinator reports a stale count.
         record(3, "a", 7, 5, "ben", 200),
         record(4, "b", 7, 5, "ben", 30),
-        // Another agent on the same node began anew.
+        // A new agent process on the same node restarts the count.
         record(5, "a", 9, 5, "ben", 1),
         record(6, "a", 9, 6, "ben", 4_000),
         record(7, "a", 9, 6, "eve", 50_000),

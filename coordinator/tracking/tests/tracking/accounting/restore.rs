@@ -10,7 +10,7 @@ use sqlx::AssertSqlSafe;
 
 const MANUAL: &str = include_str!("../../../../../docs/maintain.md");
 
-/// Record N tells that run N was submitted.
+/// Builds record N, an audit entry for the submission of run N.
 pub fn submitted(sequence: u64, at_us: u64) -> OutboxRecord {
     OutboxRecord {
         sequence,
@@ -28,7 +28,7 @@ pub fn submitted(sequence: u64, at_us: u64) -> OutboxRecord {
     }
 }
 
-/// One of the page's SQL blocks, as psql runs it with `--set record=RECORD`.
+/// Returns an SQL block from the manual, expanded as by `psql --set record=RECORD`.
 fn repair_sql(block: usize, record: u64) -> AssertSqlSafe<String> {
     let statements = MANUAL.split("```sql").nth(block).unwrap();
     let statements = statements.split("```").next().unwrap();
@@ -74,7 +74,7 @@ async fn repair_of_newer_database_preserves_tracked_runs_on_postgres() {
         .await
         .unwrap();
 
-    // The snapshot was taken after record 2: the cluster makes another record 3.
+    // The snapshot was taken after record 2, so the cluster produces a different record 3.
     let restored = [submitted(2, 10), submitted(3, 99)];
     let rejected = tracking.export(&restored).await;
     assert_eq!(rejected, Err(TrackingError::Diverged { sequence: 3 }));

@@ -1,4 +1,4 @@
-//! What served models were asked, in the books: once each, by model and time, and gone after a quarter.
+//! Stored model traffic: deduplication, queries by model and time, and three-month retention.
 
 use crate::backends::{TestDatabase, on_each_database};
 use platform_spec::{ModelName, OutboxBody, OutboxRecord, TrafficRow};

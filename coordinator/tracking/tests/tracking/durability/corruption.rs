@@ -1,4 +1,4 @@
-//! Databases that their disk has cut or changed: what was acknowledged is there, or it is said what is not.
+//! Truncated or corrupted databases: acknowledged data is either intact or reported as lost.
 
 use super::faults::{crash_image, key, reported_losses, under_load};
 use crate::backends::{TestDatabase, on_each_database};
@@ -9,9 +9,8 @@ use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-/// Points of one record.
 const POINTS_PER_RECORD: u64 = 400;
-/// Enough for pieces that lie on several pages, too few for SQLite to empty its log.
+/// Enough for chunks to span several pages, but too few to trigger a WAL checkpoint.
 const RECORDS: u64 = 20;
 
 async fn write_records(tracking: &Tracking) {
@@ -21,11 +20,11 @@ async fn write_records(tracking: &Tracking) {
     }
 }
 
-/// Points of the metric, which are the first that were recorded.
+/// Returns the number of stored points, and checks that they are a prefix of those written.
 async fn stored_points(database: &Database) -> Result<u64, TrackingError> {
     let tracking = Tracking::open(database).await?;
     let series = tracking.series("run-1", "loss", usize::MAX).await;
-    // Also after an error: the files are about to be changed.
+    // Close even after an error, because the test is about to modify the files.
     tracking.close().await;
     let points = series?.map_or(Vec::new(), |series| series.points);
     assert!((0..).zip(&points).all(|(at, point)| *point == point_at(at)));
@@ -62,7 +61,7 @@ async fn detects_truncated_corrupt_or_missing_sqlite_wal() {
             Some(bytes) => fs::write(&file, bytes).unwrap(),
             None => fs::remove_file(&file).unwrap(),
         }
-        // Said again by the next start: the first has changed nothing.
+        // The first failed open must change nothing, so the second reports the same error.
         for _ in 0..2 {
             let error = stored_points(&database).await.unwrap_err().to_string();
             assert!(
@@ -70,7 +69,7 @@ async fn detects_truncated_corrupt_or_missing_sqlite_wal() {
                 "{number}: {error}"
             );
         }
-        // As it says.
+        // Apply the remedy that the error suggests.
         fs::remove_file(crashed.path().join("tracking.commits")).unwrap();
         assert!(stored_points(&database).await.unwrap() < RECORDS * POINTS_PER_RECORD);
         assert!(
@@ -92,7 +91,7 @@ async fn corrupt_sqlite_page_never_yields_wrong_points() {
     let mut reported = 0;
     for page in 0..intact.len() / 8192 {
         let mut damaged = intact.clone();
-        // The end of a page has its first records, or the middle of a long one.
+        // The second half of a page holds its first records, or the middle of a long one.
         scramble(
             &mut damaged[page * 8192 + 4096..(page + 1) * 8192],
             page as u64,
@@ -113,7 +112,7 @@ async fn corrupt_sqlite_page_never_yields_wrong_points() {
     assert!(reported > 5, "{reported}");
 }
 
-/// Other bytes, the same for each seed.
+/// Fills `bytes` with deterministic pseudo-random data.
 fn scramble(bytes: &mut [u8], seed: u64) {
     let mut state = seed.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     for byte in bytes {
@@ -130,7 +129,7 @@ async fn corrupt_chunk_does_not_affect_other_data(db: TestDatabase) {
     let tracking = db.open().await;
     let begin = match db {
         TestDatabase::Sqlite(_) => "BEGIN IMMEDIATE",
-        // Also from who has read it and is about to write it again.
+        // Also block readers, which could write the chunk back intact.
         TestDatabase::Postgres(_) => "BEGIN; LOCK TABLE chunk IN ACCESS EXCLUSIVE MODE",
     };
     let load = under_load(&tracking, async |load| {
@@ -168,12 +167,12 @@ async fn corrupt_chunk_does_not_affect_other_data(db: TestDatabase) {
     );
 }
 
-/// What a disk does to a file that is in use.
+/// Corruption applied to a file that is in use.
 #[derive(Debug, Clone, Copy)]
 enum Damage {
-    /// Its second half is gone.
+    /// Removes the second half of the file.
     Truncate,
-    /// Pages in its middle have other bytes.
+    /// Overwrites pages in the middle of the file.
     Overwrite,
 }
 
@@ -193,7 +192,7 @@ impl Damage {
     }
 }
 
-/// Whether somebody who reads these knows what is gone, or what to do.
+/// Returns whether every error names the missing data or the remedy.
 fn are_actionable(losses: &[String]) -> bool {
     let is_actionable =
         |loss: &String| loss.contains("from a backup") || loss.contains("are missing");
@@ -208,7 +207,7 @@ async fn disk_damage_under_load_is_reported_on_sqlite() {
             let folder = db.file().unwrap().parent().unwrap().to_owned();
             let tracking = db.open().await;
             let load = under_load(&tracking, async |load| {
-                // Otherwise all is still in the log.
+                // Checkpoint, or all data would still be in the WAL.
                 db.execute("PRAGMA wal_checkpoint(TRUNCATE)").await;
                 load.wait_for_acks().await;
                 damage.apply(&folder.join(name));
@@ -241,7 +240,7 @@ async fn disk_damage_under_load_is_reported_on_postgres() {
                 }
                 damage.apply(&server.table_file(&url, table));
                 load.wait_for_responses().await;
-                // What it has in memory would hide the damage.
+                // Restart the server, because its cache would hide the damage.
                 server.stop();
                 server.resume();
             })

@@ -1,4 +1,4 @@
-//! kill -9 in the middle of ingesting: what was acknowledged is there, nothing is there twice.
+//! SIGKILL during ingestion neither loses nor duplicates acknowledged records.
 
 use crate::backends::{TestDatabase, on_each_database};
 use crate::{append, point_at, points_line};
@@ -6,11 +6,11 @@ use coordinator_tracking::{Database, Tracking};
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-/// Folder of an SQLite, or URL of a PostgreSQL.
+/// Environment variable holding an SQLite folder or a PostgreSQL URL.
 const DATABASE: &str = "TRACKING_CRASH_DATABASE";
 const POINTS_PER_RECORD: u64 = 37;
 
-/// Not a test of its own: the process that the test below kills.
+/// Entry point of the child process that the test below kills.
 #[tokio::test]
 #[ignore = "child process of the SIGKILL test"]
 async fn ingest_until_killed() {
@@ -21,7 +21,7 @@ async fn ingest_until_killed() {
     let tracking = Tracking::open(&database).await.unwrap();
     let mut next = append(&tracking, "w-1", "").await.unwrap().0 + 1;
     loop {
-        // A sender that lost the answer sends the last record again.
+        // Resend the last record, like a sender that missed the acknowledgement.
         let from = next.saturating_sub(1).max(1);
         let lines: String = (from..next + 3)
             .map(|at| points_line(at, "a", (at - 1) * POINTS_PER_RECORD, POINTS_PER_RECORD))
@@ -55,12 +55,12 @@ async fn acknowledged_records_survive_sigkill_without_duplicates(db: TestDatabas
         let mut acknowledged = 0_u64;
         let mut seen = 0;
         for line in BufReader::new(child.stdout.take().unwrap()).lines() {
-            // The first may share its line with what the test harness prints.
+            // The first acknowledgement may share a line with the test harness's output.
             if let Some((_, number)) = line.unwrap().split_once("acknowledged ") {
                 acknowledged = number.parse().unwrap();
                 seen += 1;
                 if seen == kill_after {
-                    // SIGKILL; what it prints before it dies is read on until the pipe ends.
+                    // Send SIGKILL, then keep reading the child's output until EOF.
                     child.kill().unwrap();
                 }
             }

@@ -1,4 +1,4 @@
-//! On a real small disk, neither files nor metrics take the space that is reserved for the log.
+//! On a small real disk, neither blobs nor metrics use the space reserved for the Raft log.
 
 use crate::accounting::restore::submitted;
 use crate::{append, points_line};

@@ -1,5 +1,4 @@
-//! Disks that fill and databases that are locked while journals and books come in: what was acknowledged
-//! is compared with what is there after a kill.
+//! Injects full disks and held locks under load, then checks that acknowledged data survives a crash.
 
 use crate::backends::{TestDatabase, on_each_database};
 use crate::{append, point_at, points_line};
@@ -10,15 +9,13 @@ use std::io::Write as _;
 use std::path::Path;
 use tempfile::TempDir;
 
-/// Who sends at the same time: journals, and last the books.
+/// Number of concurrent senders. The last one exports the outbox, and the others append journals.
 const SENDERS: usize = 4;
 const OUTBOX_SENDER: usize = SENDERS - 1;
-/// Records in one call.
 const RECORDS_PER_CALL: u64 = 3;
-/// Points of one journal record.
 const POINTS_PER_RECORD: u64 = 50;
 
-/// Sends journals and the books while `fault` breaks the store.
+/// Sends journal and outbox records while `fault` runs.
 pub async fn under_load(tracking: &Tracking, fault: impl AsyncFnOnce(&Load)) -> Load {
     let send = async |sender, next| send(tracking, sender, next).await;
     Load::during(SENDERS, send, fault).await
@@ -45,13 +42,12 @@ async fn send(tracking: &Tracking, sender: usize, next: u64) -> WriteOutcome {
     match result {
         Ok(through) => WriteOutcome::Acknowledged(through),
         Err(TrackingError::DiskFull | TrackingError::Unavailable(_)) => WriteOutcome::Rejected,
-        // A gap, say: the store has forgotten what it acknowledged.
+        // For example a gap, which means that the store lost acknowledged records.
         Err(error) => WriteOutcome::Failed(error.to_string()),
     }
 }
 
-/// Compares what was acknowledged with what a database holds, and answers what it says that it has lost. What is missing
-/// without a word fails the test.
+/// Compares acknowledged with stored data, and returns the losses that the store reports. Panics on silent loss.
 pub async fn reported_losses(load: &Load, database: &Database) -> Vec<String> {
     let mut reported = load.failures();
     let tracking = match Tracking::open(database).await {
@@ -62,7 +58,7 @@ pub async fn reported_losses(load: &Load, database: &Database) -> Vec<String> {
         }
     };
     for (sender, acked) in load.acknowledged().into_iter().enumerate() {
-        // The next record: a store that has forgotten some says so to whoever sends it.
+        // Send the next record: a store that lost earlier ones reports a gap.
         let through = match send(&tracking, sender, acked + 1).await {
             WriteOutcome::Acknowledged(through) => through,
             WriteOutcome::Rejected => panic!("sender {sender} is still rejected after the fault"),
@@ -83,7 +79,7 @@ pub async fn reported_losses(load: &Load, database: &Database) -> Vec<String> {
             });
             match read {
                 Ok(0) => {}
-                // `platform audit verify` names them, by the numbers that it does not find.
+                // `platform audit verify` reports these as missing sequence numbers.
                 Ok(missing) => reported.push(format!("{missing} audit entries are missing")),
                 Err(error) => reported.push(error.to_string()),
             }
@@ -127,7 +123,7 @@ fn audit_record(sequence: u64) -> OutboxRecord {
     }
 }
 
-/// The files of an SQLite as `kill -9` leaves them. What connections share in memory is made again.
+/// Copies the SQLite files as `kill -9` would leave them. SQLite rebuilds the shared-memory file.
 pub fn crash_image(folder: &Path) -> TempDir {
     let copy = tempfile::tempdir().unwrap();
     for name in ["tracking.sqlite", "tracking.sqlite-wal", "tracking.commits"] {
@@ -136,7 +132,7 @@ pub fn crash_image(folder: &Path) -> TempDir {
     copy
 }
 
-/// Writes until nothing more fits.
+/// Writes to `file` until the disk is full.
 pub fn fill_disk(file: &Path) {
     let mut file = std::fs::File::create(file).unwrap();
     for piece in [64 << 10, 1] {
@@ -198,7 +194,7 @@ async fn fill_under_postgres(disk: &Path) {
         fill_disk(&disk.join("filler"));
         load.wait_for_rejections().await;
         std::fs::remove_file(disk.join("filler")).unwrap();
-        // It may have ended by itself.
+        // The server may already have exited because of the full disk.
         server.stop();
         server.resume();
         load.wait_for_acks().await;
@@ -230,7 +226,7 @@ async fn truncated_database_file_is_reported_as_damaged() {
 
 #[tokio::test]
 async fn disconnects_mid_transaction_lose_no_acknowledged_data_on_postgres() {
-    // Waits for a transaction, and ends it with its connection.
+    // Waits for an open transaction and terminates its connection.
     const TERMINATE_SQL: &str = "DO $$ DECLARE is_cut boolean; BEGIN \
          WHILE is_cut IS NOT TRUE LOOP \
              PERFORM pg_stat_clear_snapshot(); \
@@ -257,7 +253,7 @@ async fn disconnects_mid_transaction_lose_no_acknowledged_data_on_postgres() {
 
 on_each_database!(external_lock_delays_writes_without_losing_them);
 
-/// A backup or an administrator's session may hold one.
+/// A backup or an administrator's session may hold such a lock.
 async fn external_lock_delays_writes_without_losing_them(db: TestDatabase) {
     let tracking = db.open().await;
     let (lock, release) = match db {
@@ -278,7 +274,7 @@ async fn external_lock_delays_writes_without_losing_them(db: TestDatabase) {
                     "reads should still succeed"
                 );
             }
-            // Answers to what was committed before may still have been on their way.
+            // Acknowledgements of earlier commits may still have been in flight.
             let after = load.acknowledged();
             let late = after
                 .iter()

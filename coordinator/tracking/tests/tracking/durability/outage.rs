@@ -1,4 +1,4 @@
-//! A PostgreSQL that goes away and comes back: nobody restarts anything, and nothing is missing.
+//! The store recovers from a PostgreSQL outage without a restart and without data loss.
 
 use crate::{append, newest, point_at, points_line, search_ids, steps};
 use coordinator_tracking::{Database, Tracking, TrackingError};
@@ -8,10 +8,9 @@ use platform_e2e::Postgres;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Between two questions, so that those who answer have the processor.
+/// Delay between polls, so that they do not starve the server of CPU.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Asks until the store answers again; what it says meanwhile is that it is unavailable.
 async fn retry_while_unavailable<T>(operation: impl AsyncFn() -> Result<T, TrackingError>) -> T {
     let started = Instant::now();
     loop {
@@ -28,7 +27,7 @@ async fn retry_while_unavailable<T>(operation: impl AsyncFn() -> Result<T, Track
     }
 }
 
-/// Does something with the server beside what the test goes on doing.
+/// Runs a blocking server operation without stalling the test's other tasks.
 async fn run_blocking(server: &Arc<Postgres>, action: fn(&Postgres)) {
     let server = server.clone();
     tokio::task::spawn_blocking(move || action(&server))

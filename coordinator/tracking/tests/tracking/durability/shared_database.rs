@@ -1,5 +1,4 @@
-//! Several coordinators on one PostgreSQL: a leader that does not know yet that it is none, journals
-//! that come in through any member, and all of them killed at any point.
+//! Coordinators sharing one PostgreSQL: stale leaders, journals sent through any member, and random crashes.
 
 use crate::accounting::audit::audit_after;
 use crate::backends::TestDatabase;
@@ -11,7 +10,7 @@ use proptest::prelude::*;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Records that the state made of its log, the same in every member.
+/// Number of outbox records. Every member derives the same ones from the Raft log.
 const RECORDS: u64 = 400;
 
 fn record(sequence: u64) -> OutboxRecord {
@@ -31,12 +30,12 @@ fn record(sequence: u64) -> OutboxRecord {
     }
 }
 
-/// How one member leads: each of its lives ends by a kill after so many microseconds, but the last.
+/// A simulated leader that is killed after each of `lifetimes_us`, and then runs to completion.
 #[derive(Debug, Clone)]
 struct Leader {
     lifetimes_us: Vec<u64>,
     batch: u64,
-    /// How many acknowledged records it has not heard to be so.
+    /// Number of acknowledged records that this leader still considers pending.
     lag: u64,
 }
 
@@ -50,8 +49,7 @@ fn leader() -> impl Strategy<Value = Leader> {
 }
 
 impl Leader {
-    /// A process of its own in all that matters: with its runtime every task ends where it stands, and
-    /// its connections close without a word.
+    /// Simulates each process with its own runtime. Dropping it aborts all tasks and closes connections abruptly.
     fn lead(&self, database: &Database, acknowledged: &AtomicU64) {
         let lifetimes = self.lifetimes_us.iter().copied().map(Duration::from_micros);
         for lifetime in lifetimes.chain([Duration::from_secs(60)]) {
@@ -115,8 +113,7 @@ async fn audit_sequences(database: &Database) -> Vec<u64> {
     entries.into_iter().map(|entry| entry.sequence).collect()
 }
 
-/// Sends a journal of `records` lines through both members at once, each from where it believes the
-/// journal to stand.
+/// Sends one journal through both members concurrently, each from its own view of the watermark.
 async fn send(members: &[Tracking; 2], run: &str, writer: &str, line: impl Fn(u64) -> String) {
     const RECORDS: u64 = 40;
     let through = async |member: &Tracking, batch_size: u64| {
@@ -149,7 +146,7 @@ async fn journals_sent_via_two_members_are_stored_once_on_postgres() {
             r#"{{"s":{sequence},"k":"model","name":"churn","framework":"sklearn","manifest":{{}},"files":[]}}"#
         ) + "\n"
     };
-    // Two writers share a metric of one run, and two runs the versions of one model.
+    // Two writers share one metric of a run, and two runs register versions of the same model.
     tokio::join!(
         send(&members, "run-1", "w-1", |at| points_line(
             at,

@@ -1,4 +1,4 @@
-//! The audit read, exported and checked; and an SQLite that somebody has tampered with.
+//! Listing, exporting and verifying the audit log, including after tampering with its SQLite database.
 
 use platform_e2e::platform::finish;
 use platform_e2e::{Platform, eventually};
@@ -13,7 +13,7 @@ fn database_path(platform: &Platform) -> PathBuf {
         .join("data/coordinator/tracking/tracking.sqlite")
 }
 
-/// Changes the books behind the platform's back.
+/// Modifies the database directly, bypassing the platform.
 fn tamper(platform: &Platform, statement: &str) {
     const SCRIPT: &str = "import sqlite3, sys\n\
                           with sqlite3.connect(sys.argv[1], timeout=30) as books:\n    \
@@ -28,7 +28,7 @@ fn verify(platform: &Platform, code: i32) -> Value {
     serde_json::from_str(verified.expect(code)).expect("output should be JSON")
 }
 
-/// Waits until all that was done so far is in the books.
+/// Waits until all pending audit entries are in the database.
 fn wait_until_flushed(platform: &Platform) -> Value {
     eventually("all audit entries are stored", || {
         Some(verify(platform, 0)).filter(|verdict| verdict["waiting"] == 0)
@@ -73,7 +73,7 @@ fn verify_reports_first_tampered_entry() {
 fn pending_entries_are_counted_and_chain_stays_valid() {
     let platform = Platform::start();
     wait_until_flushed(&platform);
-    // Another writer holds the books: nothing can be added, and everything can be read.
+    // Hold the database's write lock, which blocks inserts but not reads.
     const HOLD: &str = "import sqlite3, sys\n\
                         books = sqlite3.connect(sys.argv[1], isolation_level=None, timeout=30)\n\
                         books.execute('BEGIN IMMEDIATE')\n\

@@ -1,5 +1,4 @@
-//! Roles where they meet a real node and the command line. Who may call which route is a table in
-//! `coordinator/tests/api/authorization.rs`.
+//! Roles with a real node and the CLI. Per-route permissions are tested in `coordinator/tests/api/authorization.rs`.
 
 use platform_e2e::platform::finish;
 use platform_e2e::{HttpClient, Platform, eventually};
@@ -50,7 +49,7 @@ fn only_node_owner_and_tenant_admin_can_write_run_journal() {
     );
     assert_eq!(append(&owner, "w-0000000000000002", "ada").0, 200);
     assert_eq!(append(&lead, "w-0000000000000003", "eve").0, 200);
-    // What the node recorded itself stays the node's, also from the run's owner and an administrator.
+    // Not even the run's owner or an administrator can write to the agent's journal.
     for (who, caller) in [("ada", &owner), ("eve", &lead), ("admin", &http)] {
         let (status, text) = append(caller, "agent-1-0", &format!("{who}-agent"));
         assert_eq!(status, 403, "{text}");
@@ -81,7 +80,7 @@ fn invalid_token_prints_login_hint_and_exits_with_3() {
         0o600,
         "only the owner should have access to the token file"
     );
-    // `--url` alone does not carry the token of the file to a stranger.
+    // The stored token must not be sent to a different `--url`.
     let other_server = platform.cli(&["--url", "http://127.0.0.1:9", "ps"]);
     assert_eq!(other_server.code, 3, "{other_server:?}");
 }
@@ -149,7 +148,7 @@ fn invitation_link_gives_new_users_their_own_tokens() {
         "{taken:?}"
     );
 
-    // The books are written a moment later.
+    // The audit log is written asynchronously.
     eventually("the audit log records the invitation and login", || {
         let audit = platform.http().get("/v1/audit?limit=20");
         let entries = audit["entries"].as_array()?;

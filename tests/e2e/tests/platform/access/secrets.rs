@@ -1,4 +1,4 @@
-//! Secrets from the command line to a script, and exceptions of a tenant from an administrator to a container.
+//! Delivery of secrets to scripts, and per-tenant exceptions to container restrictions.
 
 use crate::nodes::docker::{IMAGE, start_with_docker};
 use platform_e2e::Platform;
@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::process::Command;
 
 const VALUE: &str = "hf_5ecret-of-nlp";
-/// Says it backwards: what it prints is in its log.
+/// Prints the secret reversed, so that the value itself does not end up in the log.
 const SCRIPT: &str = "import engineersofai_platform as platform\n\
                       print('read', platform.secret('HF_TOKEN')[::-1])\n";
 

@@ -16,7 +16,7 @@ const RUNS: u64 = 50;
 const KILLS: u64 = 20;
 const POINTS: i64 = 200;
 
-/// Logs a series whose every value is known, slowly enough that crashes fall into it.
+/// Logs a deterministic series, slowly enough for crashes to interrupt it.
 const LOGGING_SCRIPT: &str = r#"
 import sys, time
 import engineersofai_platform as platform
@@ -27,7 +27,7 @@ with platform.training_run() as run:
     run.register_model({"step": step}, "crashed", framework="pickle", wait_seconds=0)
 "#;
 
-/// What one run does and how it must end.
+/// A run's spec and expected outcome.
 struct RunCase {
     key: String,
     spec: Value,
@@ -46,7 +46,7 @@ fn batch(random: &mut Random, marks: &Path, script: &Path) -> Vec<RunCase> {
             } else {
                 format!("sleep {seconds}")
             };
-            // The mark is made outside the platform, by the workload itself: one line a start.
+            // The workload appends one line per start, independently of the platform.
             let command = format!(
                 "echo $PLATFORM_RUN_ID $PLATFORM_ATTEMPT >> {}/$PLATFORM_RUN_ID; {work} && exit {exit_code}",
                 marks.display()
@@ -66,7 +66,7 @@ fn batch(random: &mut Random, marks: &Path, script: &Path) -> Vec<RunCase> {
         .collect()
 }
 
-/// Submits until it is acknowledged: no answer means unknown, so the same key is asked again.
+/// Retries a submit with the same idempotency key until it is acknowledged.
 fn submit_until_acknowledged(http: &HttpClient, expected: &RunCase) -> String {
     eventually("a submit is acknowledged", || {
         let body = json!({ "spec": expected.spec });
@@ -75,7 +75,7 @@ fn submit_until_acknowledged(http: &HttpClient, expected: &RunCase) -> String {
             .ok()?;
         match reply.status {
             200 => Some(reply.json()["run"]["id"].as_str()?.to_owned()),
-            // Not yet elected, or its store not open yet.
+            // No leader is elected yet, or the store is not open yet.
             503 => None,
             other => panic!("{other}: {}", reply.text()),
         }
@@ -107,7 +107,7 @@ fn repeated_crashes_neither_lose_nor_duplicate_runs() {
                 let id = submit_until_acknowledged(&http, expected);
                 let before = acknowledged.lock().unwrap().insert(id.clone(), at);
                 assert_eq!(before, None, "{id} was given to two submits");
-                // Spread over the crashes; the moments themselves are the kills'.
+                // Spread the submits across the crashes.
                 std::thread::sleep(Duration::from_millis(150));
             }
             submitted.store(true, Ordering::Release);
@@ -117,7 +117,7 @@ fn repeated_crashes_neither_lose_nor_duplicate_runs() {
             platform.kill();
             kills += 1;
             platform.launch();
-            // Two in three times it may become ready first; else the next kill hits its start.
+            // One time in three, do not wait, so that the next kill can hit during start-up.
             if random.between(0, 3) > 0 {
                 platform.wait_until_ready();
             }
@@ -209,7 +209,7 @@ fn repeated_crashes_neither_lose_nor_duplicate_runs() {
     );
 }
 
-/// The cost report, the run views and the attempts' own times tell the same microseconds.
+/// Asserts that the cost report, the run views and the attempt timestamps agree to the microsecond.
 fn assert_costs_consistent(platform: &Platform, runs: &[Value]) {
     let report = platform.http().get("/v1/cost?by=run");
     let rows: BTreeMap<&str, &Value> = report["rows"]

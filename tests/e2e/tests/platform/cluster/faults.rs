@@ -1,5 +1,4 @@
-//! What happens when something breaks: a second instance, a taken port, a crash under a running
-//! workload, Ctrl-C, a full disk, a clock that jumps, a log that is no text.
+//! Failure handling: a second instance, a port in use, crashes, Ctrl-C, full disks, clock jumps and binary logs.
 
 use platform_e2e::platform::{code, finish, signal};
 use platform_e2e::{Options, Platform, SecondNode, eventually, preconditions, skip};
@@ -130,7 +129,7 @@ fn run_survives_crash_with_exit_code_and_complete_log() {
         "{ended:#}"
     );
     assert_eq!(platform.cli(&["logs", &id]).expect(0), "before\nafter\n");
-    // Whoever watched goes on watching over the crash.
+    // `logs -f` keeps following across the crash.
     let status = attached.wait().unwrap();
     let mut text = String::new();
     attached
@@ -141,7 +140,7 @@ fn run_survives_crash_with_exit_code_and_complete_log() {
         .unwrap();
     assert_eq!((text.as_str(), code(status)), ("before\nafter\n", 42));
 
-    // One that ended while nobody listened.
+    // This run ends while the platform is down.
     let script = format!("while [ -e {} ]; do sleep 0.05; done; exit 9", go.display());
     let id = platform.submit(
         "b",
@@ -196,7 +195,7 @@ fn ctrl_c_detaches_without_stopping_run() {
         stderr.contains("platform logs -f run-1"),
         "should show how to reattach: {stderr}"
     );
-    // Its words may be here before the word that it runs.
+    // Log output may arrive before the run is reported as running.
     platform.wait_for("run-1", &["running"]);
     std::fs::write(&go, "").unwrap();
     platform.cli(&["runs", "wait", "run-1"]).expect(5);
@@ -355,7 +354,7 @@ fn small_disk(folder: &Path) -> MountGuard {
     MountGuard(folder.to_owned())
 }
 
-/// Leaves no byte free.
+/// Fills the disk and returns the path of the filler file.
 fn fill(disk: &Path) -> PathBuf {
     let filler = disk.join("filler");
     let script = format!("head -c 200m /dev/zero > {}", filler.display());
@@ -367,13 +366,13 @@ fn fill(disk: &Path) -> PathBuf {
     filler
 }
 
-/// Unmounts whatever happens, after the processes on it have been ended.
+/// On drop, kills the processes that use the mount and unmounts it.
 struct MountGuard(PathBuf);
 
 impl Drop for MountGuard {
     fn drop(&mut self) {
         platform_e2e::platform::kill_processes_using(&self.0);
-        // Lazily: a process that was just killed may still be ending.
+        // Unmount lazily, because a killed process may still be exiting.
         let _ = Command::new("umount").arg("-l").arg(&self.0).status();
     }
 }
@@ -440,7 +439,7 @@ fn node_clock_jump_neither_loses_nor_overcharges_runs() {
     let day = 86_400;
     for (number, seconds) in [day, -day].into_iter().enumerate() {
         set(seconds);
-        // It hears of the node by something that began after the jump.
+        // A run that starts after the jump proves that the node is still reporting.
         let name = format!("after-{number}");
         let spec =
             json!({"name": name, "command": ["true"], "pool": "far", "tags": {"team": "nlp"}});

@@ -1,5 +1,4 @@
-//! A node that is cut off, dead or hung stops its runs before they start elsewhere; and what becomes of
-//! runs that asked for something else.
+//! Runs on a partitioned, dead or hung node stop before restarting elsewhere. Also covers other disconnect modes.
 
 use platform_e2e::platform::{finish, signal};
 use platform_e2e::random::Random;
@@ -11,7 +10,7 @@ use serde_json::json;
 use std::process::Command;
 use std::time::Duration;
 
-/// A platform with the shortest lease, whose own node takes what the others lose.
+/// Starts a platform with the minimum lease. Its own node is the failover target.
 fn platform() -> Platform {
     Platform::start_with(Options {
         arguments: vec!["--lease".to_owned(), "2s".to_owned()],
@@ -19,7 +18,7 @@ fn platform() -> Platform {
     })
 }
 
-/// A node behind a proxy, alone in a pool of its name.
+/// Adds a node behind a proxy, in a dedicated pool of the same name.
 fn join(platform: &Platform, name: &str) -> (Proxy, SecondNode) {
     let address = platform.http().address;
     let proxy = Proxy::start(address, Random::seeded(name), Duration::from_millis(3));
@@ -48,7 +47,7 @@ fn run_on_unreachable_node_stops_before_restarting_elsewhere() {
         println!("{}: {gap_ms:.0} ms apart", node.name());
         assert!(gap_ms > 0.0, "{}: {gap_ms} ms", node.name());
     }
-    // Back again, they are told of what is no longer theirs, and change nothing.
+    // Nodes that reconnect must not affect the new attempts.
     cut_off.heal();
     signal(hung.pid(), Signal::CONT);
     for (run, (_, node)) in runs.iter().zip(&nodes) {
@@ -67,7 +66,7 @@ fn container_of_dead_agent_stops_before_run_restarts_elsewhere() {
         return;
     }
     let platform = platform();
-    // By its name the container is found among those of other tests.
+    // A unique node name distinguishes the container from those of other tests.
     let own = format!("contained-{}", std::process::id());
     let (_proxy, node) = join(&platform, &own);
     let spec = json!({
@@ -100,7 +99,6 @@ fn container_of_dead_agent_stops_before_run_restarts_elsewhere() {
     platform.wait_for_end(&run);
 }
 
-/// Kills whatever holds the runs of a node.
 fn kill_launcher(node: &SecondNode) {
     let socket = node.data().join("launcher/launcher.sock");
     let socket = socket.as_os_str().as_encoded_bytes();
@@ -120,7 +118,7 @@ fn kill_launcher(node: &SecondNode) {
 fn respawned_launcher_enforces_lease() {
     let platform = platform();
     let (_proxy, node) = join(&platform, "anew");
-    // There is one since the agent's start; the run brings another.
+    // Kill the launcher that started with the agent, so that the run spawns a new one.
     eventually("the first launcher has started", || {
         node.data()
             .join("launcher/launcher.sock")
@@ -130,7 +128,7 @@ fn respawned_launcher_enforces_lease() {
     kill_launcher(&node);
     let run = OverlapProbe::submit(&platform, "anew", "anew", json!({"mode": "fence"}));
     run.wait_for_attempt(&platform, 1);
-    // Before the next heartbeat could tell of a lease.
+    // Suspend the agent before the next heartbeat can pass a lease to the launcher.
     signal(node.pid(), Signal::STOP);
     run.wait_for_attempt(&platform, 2);
     signal(node.pid(), Signal::CONT);
@@ -164,7 +162,7 @@ fn keep_mode_survives_partition_and_wait_mode_restarts_in_place() {
     let view = platform.run(&wait_run.id);
     assert_eq!(view["attempts"][1]["members"][0]["node"], "waiting");
 
-    // An operator's word moves what was kept; the node is off, as the word says.
+    // Power off the node. `nodes give-up` then reschedules the run in `keep` mode.
     signal(keep_node.pid(), Signal::KILL);
     platform_e2e::platform::kill_processes_using(&keep_node.data());
     let given_up = ["nodes", "give-up", "kept", "--yes", "--reason", "burnt out"];

@@ -1,5 +1,5 @@
-//! Three coordinators and three nodes, each on a machine of its own: they are killed, stopped, cut off in
-//! one direction and run out of disk, and whoever asks gets answers that one order explains.
+//! Three coordinators and three nodes in separate network namespaces stay linearizable while leaders are killed,
+//! suspended, partitioned in one direction or run out of disk space.
 
 use super::replication::{state, submit};
 use platform_e2e::platform::signal;
@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 use std::{fs, thread};
 
-/// Threads that write and read a value all the while.
+/// Number of client threads that continuously write and read one value.
 const CLIENTS: usize = 3;
-/// Less than a coordinator wants to be free, and more than none.
+/// Free space that is below a coordinator's required minimum, but not zero.
 const NEARLY_FULL_MIB: u64 = 32;
 
-/// Writes new values and reads them, until it is over.
+/// Alternates between writing a unique value and reading, until `stop` is set.
 fn run_client(
     administrator: &AdminCli,
     history: &History,
@@ -39,7 +39,7 @@ fn run_client(
     }
 }
 
-/// What befalls a leader. Others can lead at the end of it, and do.
+/// A fault to inject into the leader. Each one must cause a failover.
 #[derive(Debug, Clone, Copy)]
 enum Fault {
     Killed,
@@ -104,7 +104,7 @@ fn history_is_linearizable_under_leader_faults() {
         for written in &written {
             scope.spawn(|| run_client(&administrator, &history, &next, written, &stop));
         }
-        // Also when something fails here, or the scope would wait for them for ever.
+        // Stop the clients on panic too, or the scope would never join.
         let _stop_guard = StopOnDrop(&stop);
         for fault in Fault::ALL {
             // A second start of the same run would find the folder there and fail.
@@ -123,7 +123,7 @@ fn history_is_linearizable_under_leader_faults() {
             let before = write_counts();
             eventually(&format!("{fault:?}: every client writes"), || {
                 let now = write_counts();
-                // The first may have been answered before the fault.
+                // Require two writes, because the first may have completed before the fault.
                 let writes = |one: usize| now[one] >= before[one] + 2;
                 (0..CLIENTS).all(writes).then_some(())
             });
@@ -151,7 +151,6 @@ fn history_is_linearizable_under_leader_faults() {
     assert_eq!(fs::read_dir(&ran).unwrap().count(), runs.len());
 }
 
-/// Says that it is over, however this ends.
 struct StopOnDrop<'a>(&'a AtomicBool);
 
 impl Drop for StopOnDrop<'_> {

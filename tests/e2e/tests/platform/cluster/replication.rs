@@ -1,5 +1,4 @@
-//! Three coordinators as processes: what they acknowledge outlives any one of them, and who may speak to
-//! them is decided by them.
+//! Durability, membership and authentication in a cluster of three coordinator processes.
 
 use platform_e2e::{Cluster, Postgres, eventually, finish, skip_part};
 use serde_json::Value;
@@ -35,10 +34,10 @@ fn runs_execute_and_are_charged_once_across_leader_kills() {
     let database = server.as_ref().map(Postgres::database);
     let mut cluster = Cluster::start_on(3, database.clone());
     cluster.join_node("node-7", "4xA100-80G");
-    // A file to pack: the node fetches it from another coordinator than took it.
+    // The node may have to fetch this file from a coordinator other than the one that received it.
     let notes = cluster.work_folder().join("notes.txt");
     fs::write(&notes, "packed").unwrap();
-    // And a secret, which whoever leads can open.
+    // Every leader must be able to decrypt this secret.
     fs::write(
         cluster.work_folder().join("platform.toml"),
         "secrets = ['KEY']",
@@ -81,7 +80,7 @@ fn runs_execute_and_are_charged_once_across_leader_kills() {
             (number("SELECT COUNT(DISTINCT run) FROM ledger") == runs.len()).then_some(())
         });
         assert_eq!(number("SELECT COUNT(*) FROM ledger"), runs.len());
-        // The outbox numbers its records without a gap, whoever leads.
+        // Outbox sequence numbers have no gaps across leader changes.
         let missing = "SELECT sequence - (SELECT COUNT(*) FROM ledger) - (SELECT COUNT(*) FROM audit) \
                        - (SELECT COUNT(*) FROM decision) FROM outbox_watermark";
         assert_eq!(number(missing), 0);
@@ -131,12 +130,11 @@ fn join_requires_matching_token_and_removed_coordinator_is_replaceable() {
         (left == 2).then_some(left)
     });
     assert_eq!(left, 2);
-    // What is left is a majority of itself, and a new one can join.
+    // The remaining coordinators have a quorum, so a new one can join.
     cluster.kill(other);
     assert_eq!(cluster.join(), 4);
 }
 
-/// Address of the blob without bytes.
 const EMPTY_BLOB_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
 #[test]
@@ -144,7 +142,7 @@ fn sdk_fails_over_between_coordinators_over_tls() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     cluster.kill(leader);
-    // The one that is gone comes first.
+    // List the dead coordinator first.
     let mut urls = vec![cluster.url(leader)];
     urls.extend((1..=3).filter(|id| *id != leader).map(|id| cluster.url(id)));
     let sdk = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../sdk/python");
@@ -180,13 +178,13 @@ fn last_coordinator_reports_quorum_loss_and_recovers_with_force() {
     cluster.cli(&["tenants", "create", "nlp"]).expect(0);
     let leader = cluster.leader();
     let survivor = (1..=3).find(|id| *id != leader).unwrap();
-    // A majority has the tenant, which need not be this one yet.
+    // The tenant is committed on a majority, which may not include the survivor yet.
     eventually("the survivor has caught up", || {
         (cluster.status_of(survivor)?["behind_entries"] == 0).then_some(())
     });
     cluster.kill(leader);
     assert_ne!(cluster.leader(), leader);
-    // Without a common database, the next leader has not what the first recorded.
+    // Without a shared database, the new leader lacks the old leader's records.
     for report in [&["cost"][..], &["audit", "list"], &["models", "list"]] {
         let expected = cluster.cli(report);
         assert!(expected.stderr.contains("--database"), "{expected:?}");
@@ -278,7 +276,7 @@ fn agent_install_is_atomic_and_rejoins_with_only_a_token() {
         "nothing should be installed without a coordinator URL"
     );
     let url = cluster.url(1);
-    // Under another name nobody would listen to it: the same command again is told so, too.
+    // A node name that does not match the token is rejected, also on a retry.
     let used = token();
     for _ in 0..2 {
         let mismatch = install_with(&used, &["--url", &url, "--node", "gpu07"]);
@@ -300,7 +298,7 @@ fn agent_install_is_atomic_and_rejoins_with_only_a_token() {
     install(&["--replace"]).expect(0);
     assert!(read()["certified_us"].as_u64() > Some(1));
 
-    // It is a member: other settings need no other token.
+    // A node that has joined can change settings without a new token.
     install_with(&used, &["--replace", "--pool", "a100"]).expect(0);
     let mismatch = install(&["--replace", "--node", "gpu07"]);
     mismatch.expect(2);
@@ -319,7 +317,7 @@ fn node_rejoins_after_crash_during_certificate_renewal() {
     for operation in ["ask for a certificate", "persist membership"] {
         for when in ["before", "after"] {
             let crash_point = format!("{when} {operation}#1");
-            // More than half of its life is over.
+            // Backdate the certificate by more than half of its lifetime to trigger renewal.
             let mut old = read();
             old["certified_us"] = (now_us - 13 * 3_600 * 1_000_000).into();
             fs::write(&membership_file, old.to_string()).unwrap();

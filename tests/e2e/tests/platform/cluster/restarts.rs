@@ -1,14 +1,14 @@
-//! Coordinator and agent as processes of their own: each dies and comes back while a run goes on.
+//! Kills and restarts a standalone coordinator and agent while runs are active.
 
 use platform_e2e::{HttpClient, Options, Platform, Postgres, eventually};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::process::{Child, Command, Stdio};
 
-/// A coordinator and an agent in one home, started by hand.
+/// Separate coordinator and agent processes that share a home folder.
 struct ProcessPair {
     home: Platform,
-    /// URL of a PostgreSQL, when not on an SQLite.
+    /// PostgreSQL URL, or `None` for SQLite.
     database: Option<String>,
     coordinator: Option<Child>,
     agent: Option<Child>,
@@ -152,7 +152,7 @@ fn restarted_coordinator_receives_run_exit_codes() {
     let (first, go_first) = pair.submit_waiting("a", 12);
     let (second, go_second) = pair.submit_waiting("b", 13);
     kill(&mut pair.coordinator);
-    // One ends while no coordinator is there to hear it, one after it is back.
+    // One run ends while the coordinator is down, the other after it has restarted.
     std::fs::write(go_first, "").unwrap();
     pair.start_coordinator();
     pair.wait_until_connected();
@@ -188,7 +188,7 @@ fn node_can_be_cordoned_drained_and_uncordoned() {
     assert_eq!(dry["affected_runs"], json!([id]));
     assert_eq!(pair.home.run(&id)["state"], "running");
     cli(&["nodes", "drain", "node-7", "--deadline", "1s", "--yes"]).expect(0);
-    // Evicted, so it waits again for a node that takes it.
+    // The run is evicted and requeued.
     eventually("the drained node is empty", || {
         let node = pair.http().get("/v1/nodes/node-7");
         (node["runs"] == json!([])).then_some(())
@@ -210,7 +210,7 @@ fn runs_continue_during_database_outage_and_ledger_catches_up() {
     server.stop();
     std::fs::write(go, "").unwrap();
     assert_eq!(pair.home.wait_for_end(&first)["state"], "succeeded");
-    // Not even a start needs it.
+    // The coordinator can even start without the database.
     kill(&mut pair.coordinator);
     pair.start_coordinator();
     pair.wait_until_connected();

@@ -1,5 +1,4 @@
-//! Processes as services of a machine: what they tell whoever started them, how they take new settings, and what
-//! `platform agent install` and `doctor` do.
+//! Running under systemd: notifications, configuration reload, `platform agent install` and `doctor`.
 
 use crate::nodes::devices::unusual_machines;
 use fake_nvml::Driver;
@@ -14,7 +13,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// What a service manager hears.
+/// Receives `sd_notify` messages in place of systemd.
 struct NotifySocket(UnixDatagram);
 
 impl NotifySocket {
@@ -109,7 +108,7 @@ fn agent_reloads_settings_without_interrupting_runs() {
     eventually("the node reports its new rack", || {
         (node()["rack"] == "two").then_some(())
     });
-    // What is not understood changes nothing.
+    // An invalid configuration is not applied.
     fs::write(&path, "pol = 1\n").expect("failed to write the file");
     signal(agent.0.id(), Signal::HUP);
     let log_path = platform.folder().join("rig.log");
@@ -141,7 +140,7 @@ fn agent_install_is_idempotent_and_preserves_manual_edits() {
     assert!(!root.exists(), "a dry run writes nothing");
     assert_eq!(outcomes(&platform, &root, &[]), ["written"; 8]);
     assert_eq!(outcomes(&platform, &root, &[]), ["unchanged"; 8]);
-    // A machine that restarts services after upgrades leaves the one alone in which runs live.
+    // needrestart must not restart the service that hosts the runs.
     let restarts = root.join("etc/needrestart/conf.d");
     fs::create_dir_all(&restarts).expect("failed to create a folder");
     assert_eq!(
@@ -196,7 +195,7 @@ fn agent_install_is_idempotent_and_preserves_manual_edits() {
         "{}",
         read()
     );
-    // Of a coordinator's or a gateway's unit it says that it is another, and leaves it.
+    // A modified coordinator or gateway unit is reported but not overwritten.
     let unit = root.join("etc/systemd/system/platform-gateway.service");
     fs::write(&unit, "# ours").expect("failed to write the file");
     let output = install(&["--replace"]);
@@ -208,7 +207,7 @@ fn agent_install_is_idempotent_and_preserves_manual_edits() {
         fs::read(&unit).expect("failed to read the unit file"),
         b"# ours"
     );
-    // With settings that the newer program does not understand, the older one runs on.
+    // The old binary stays installed if the new one rejects the settings.
     let program = root.join("usr/local/bin/platform");
     fs::write(&program, "an older one").expect("failed to write the file");
     fs::write(&settings, "pol = \"a100\"").expect("failed to write the file");
@@ -220,7 +219,7 @@ fn agent_install_is_idempotent_and_preserves_manual_edits() {
     assert_eq!(left, b"an older one");
 }
 
-/// The most that `systemd-analyze security` may say of each service, in tenths; docs/install.md has the figures.
+/// Maximum `systemd-analyze security` exposure of each service, in tenths, as listed in docs/install.md.
 const MAX_EXPOSURE: [(&str, u32); 4] = [
     ("platform-agent", 44),
     ("platform-coordinator", 16),
@@ -322,8 +321,7 @@ fn doctor_diagnoses_unusual_gpus() {
     }
 }
 
-/// A process in a tree of control groups of version 2, whatever the machine has, and there in a group that is left to it
-/// as systemd marks that.
+/// Mounts cgroup v2 and runs a command in a cgroup that is marked as delegated, as systemd does.
 const RUN_IN_DELEGATED_CGROUP: &str = r#"
 umount --recursive --lazy /sys/fs/cgroup && mount -t cgroup2 none /sys/fs/cgroup || exit 77
 group=/sys/fs/cgroup/$0

@@ -88,7 +88,7 @@ fn backup_can_be_verified_repaired_and_restored() {
     let file = any_file(&folder);
     fs::write(folder.join(&file), "bit rot").unwrap();
     backup("verify").expect(1);
-    // Without the cluster's copy the backup cannot be completed, and says so.
+    // The backup fails if the cluster's copy is missing too.
     let (stored, hidden) = (cluster.data(1).join(&file), cluster.folder().join("hidden"));
     fs::rename(&stored, &hidden).unwrap();
     backup("create").expect(1);

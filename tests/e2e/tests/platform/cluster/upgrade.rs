@@ -1,4 +1,4 @@
-//! A cluster of an earlier release, upgraded one member at a time as docs/maintain.md says.
+//! A rolling upgrade from an earlier release, following docs/maintain.md.
 
 use super::replication::{state, submit};
 use platform_e2e::{Cluster, Postgres, binary, eventually};
@@ -16,7 +16,7 @@ fn wait_for_success(cluster: &Cluster, run: &str) {
     });
 }
 
-/// A change of policy, for the audit, and a run to its end. Answers the run.
+/// Changes the policy to create an audit entry, then completes a run and returns its id.
 fn exercise_cluster(cluster: &Cluster, name: &str, price: u32) -> String {
     let price = price.to_string();
     let set = ["policy", "set", "--default-price", &price];
@@ -26,7 +26,7 @@ fn exercise_cluster(cluster: &Cluster, name: &str, price: u32) -> String {
     run
 }
 
-/// Changes of policy in the audit, newest first, as they are told in it.
+/// Returns the details of all policy changes in the audit log, newest first.
 fn policy_changes(cluster: &Cluster) -> Vec<String> {
     verify_audit_log(cluster);
     let list = ["audit", "list", "--action", "policy.set", "--json"];
@@ -38,7 +38,7 @@ fn policy_changes(cluster: &Cluster) -> Vec<String> {
     entries.map(|entry| entry["detail"].to_string()).collect()
 }
 
-/// Waits until the audit has every entry, and checks the chain.
+/// Waits until all audit entries are stored, and verifies the hash chain.
 fn verify_audit_log(cluster: &Cluster) {
     eventually("all audit entries are stored", || {
         let verified = cluster.cli(&["audit", "verify", "--json"]);
@@ -70,7 +70,7 @@ fn rolling_upgrade_preserves_active_runs_and_audit_log() {
         eventually("the run has started", || marker.is_dir().then_some(()));
         run
     };
-    // One GPU is left for what runs between the steps.
+    // Leave one GPU free for the runs between upgrade steps.
     let live = ["a", "b", "c"].map(|name| start_long_run(&cluster, name));
     let mut ended = vec![exercise_cluster(&cluster, "before", 1)];
     let before = policy_changes(&cluster);
@@ -79,7 +79,7 @@ fn rolling_upgrade_preserves_active_runs_and_audit_log() {
         cluster.upgrade_to(binary());
         cluster.kill(id);
         cluster.restart(id);
-        // People upgrade their own program last.
+        // Users upgrade their CLI last.
         cluster.upgrade_to(earlier.clone());
         cluster.wait_until_caught_up(id);
         let price = 1 + u32::try_from(id).expect("id should fit in u32");

@@ -1,4 +1,4 @@
-//! Money, from the command line to the books: prices that begin at their moment, and budgets.
+//! Scheduled prices and budgets, from the CLI to the ledger.
 
 use crate::runs::guardrails::assert_rejected;
 use platform_e2e::{Platform, eventually};
@@ -34,7 +34,7 @@ fn scheduled_price_applies_only_from_its_start_time() {
         .send_json("PUT", "/v1/policy", "price", &policy)
         .expect("request failed")
         .expect_ok();
-    // Nobody does anything: the moment comes by itself, under the run that goes on.
+    // The new price takes effect during the run without any further request.
     let rates = eventually("two prices were charged", || {
         let report = platform.cli(&["cost", "--by", "run", "--json"]).json();
         let rates = report["rates"].as_array()?.clone();
@@ -87,7 +87,7 @@ fn budget(platform: &Platform, name: &str) -> Value {
 #[test]
 fn exhausted_budget_blocks_new_runs_but_not_active_ones() {
     let platform = Platform::with_devices(&["2xA100-80G"]);
-    // Two units of the currency for each second of a GPU: a budget is spent while one waits for it.
+    // At 2 USD per GPU-second, the budget runs out within seconds.
     platform
         .cli(&["policy", "set", "--price", "A100-80G=7200"])
         .expect(0);
@@ -143,7 +143,7 @@ fn exhausted_budget_blocks_new_runs_but_not_active_ones() {
         "the budget should block the run despite free GPUs"
     );
 
-    // The ledger says the same, to the last millionth.
+    // The budget's spending matches the ledger exactly.
     let spent = budget(&platform, "nlp-month");
     assert_eq!(spent["rate_micro_per_hour"], 0);
     let cost = platform.cli(&["cost", "--by", "team", "--json"]).json();
@@ -153,7 +153,7 @@ fn exhausted_budget_blocks_new_runs_but_not_active_ones() {
         .expect("the report should have a row for nlp");
     assert_eq!(row["cost_micro"], spent["spent_micro"]);
 
-    // What is not named stays: it still stops, only later.
+    // Omitted options keep their values, so `--stop` still applies.
     let raised = platform
         .cli(&[
             "budgets",

@@ -1,4 +1,4 @@
-//! A month as finance gets it: in several time zones, over a change of daylight saving, and judged by the FOCUS validator.
+//! Monthly finance reports across time zones and daylight saving changes, checked with the FOCUS validator.
 
 use crate::runs::guardrails::assert_rejected;
 use platform_e2e::{CommandOutput, Options, Platform, binary, eventually, finish, skip_part};
@@ -11,7 +11,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 const HOUR_S: i64 = 3_600;
 /// 2027-10-31 00:00 UTC. An hour later the clocks of Berlin go back, and a week later those of New York.
 const LAST_OF_OCTOBER_S: i64 = 1_824_940_800;
-/// Each zone with the end of its October in minutes after that moment, and the hours of its October and November.
+/// Time zone, end of its October in minutes after `LAST_OF_OCTOBER_S`, and hours in its October and November.
 const ZONES: [(&str, i64, [i64; 2]); 3] = [
     ("Asia/Kathmandu", 18 * 60 + 15, [744, 720]),
     ("Europe/Berlin", 23 * 60, [745, 720]),
@@ -22,7 +22,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// Runs a command line that has no argument with a space, for a user in yet another time zone.
+/// Runs a space-separated command line, with a client time zone that is not in `ZONES`.
 fn cli(platform: &Platform, line: &str) -> CommandOutput {
     let arguments: Vec<&str> = line.split(' ').collect();
     finish(platform.command(&arguments).env("TZ", "Pacific/Auckland"))
@@ -38,7 +38,7 @@ fn set_clock(platform: &Platform, to_s: i64) {
     std::fs::rename(new, clock).unwrap();
 }
 
-/// A platform of two GPUs whose clock is a day before the last of October.
+/// Starts a platform with two GPUs and its clock set to 2027-10-30.
 fn platform_in_october() -> Platform {
     let library = binary().with_file_name("libfake_clock.so");
     assert!(
@@ -60,7 +60,7 @@ fn platform_in_october() -> Platform {
     platform
 }
 
-/// A run of `nlp` and one of `ads` hold GPUs from shortly before a moment until after it.
+/// Executes one run each for `nlp` and `ads`, from shortly before `at_s` until after it.
 fn run_across(platform: &Platform, at_s: i64) {
     set_clock(platform, at_s - 2);
     let runs = [("nlp", 1000), ("ads", 333)].map(|(tenant, milli)| {
@@ -76,7 +76,7 @@ fn run_across(platform: &Platform, at_s: i64) {
     for run in &runs {
         platform.wait_for(run, &["running"]);
     }
-    // Until a little after, because a node measures less time than the coordinator.
+    // Wait slightly longer, because a node measures a shorter duration than the coordinator.
     let after = format!("/v1/cost?since_us={}", at_s * 1_000_000 + 500_000);
     eventually("the clock has passed the boundary", || {
         (platform.http().send("GET", &after, None, b"").ok()?.status == 200).then_some(())
@@ -181,10 +181,10 @@ fn focus_export_matches_report_and_ledger_across_time_zones() {
     for (_, minutes, _) in ZONES {
         run_across(&platform, LAST_OF_OCTOBER_S + minutes * 60);
     }
-    // November has a run in each zone, whatever became of those above.
+    // Ensure that November has a run in every zone, regardless of the timing above.
     run_across(&platform, LAST_OF_OCTOBER_S + (7 * 24 + 6) * HOUR_S);
     set_clock(&platform, LAST_OF_OCTOBER_S + 40 * 24 * HOUR_S);
-    // December's rules change nothing of the months before.
+    // Policy changes in December must not affect earlier months.
     cli(
         &platform,
         "policy set --cost-centre tenant:research=9999 --no-discount tenant:research",
@@ -295,7 +295,7 @@ fn validate(files: &[PathBuf]) {
     assert_eq!(verdicts.len(), 2, "CSV and Parquet: {finished:?}");
     for verdict in verdicts {
         let verdict: Value = serde_json::from_str(verdict).unwrap();
-        // InvoiceId-C-004 wants the column null and C-005 wants it filled, both without a condition.
+        // InvoiceId-C-004 and C-005 contradict each other: one requires a null column, the other a non-null one.
         assert_eq!(verdict["failed"], json!(["InvoiceId-C-005-C"]), "{verdict}");
         assert!(verdict["passed"].as_u64() > Some(250), "{verdict}");
     }

@@ -1,5 +1,4 @@
-//! Runs that leave their devices idle, with simulated devices whose readings a file says: warned with what
-//! it costs, justified, and stopped with time to save.
+//! The idle GPU policy with simulated readings: cost warnings, justifications and graceful stops.
 
 use platform_e2e::Platform;
 use platform_e2e::platform::Options;
@@ -9,7 +8,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Stdio;
 
-/// Two devices, and the file that says how much they are used.
+/// Starts a platform with two GPUs. Also returns the file that controls their simulated utilization.
 fn start() -> (Platform, PathBuf) {
     let platform = Platform::start_with(Options {
         devices: vec!["2xA100-80G".to_owned()],
@@ -19,7 +18,7 @@ fn start() -> (Platform, PathBuf) {
         ],
         ..Options::default()
     });
-    // Commands start in a folder within the test's own.
+    // The relative path above is resolved from a subfolder of the test's folder.
     let readings = platform.folder().join("readings.json");
     (platform, readings)
 }
@@ -48,7 +47,7 @@ fn wait_for_warning(platform: &Platform, run: &str) -> Value {
 #[test]
 fn idle_run_is_warned_then_stopped_unless_justified() {
     let (platform, readings) = start();
-    // Dear enough that a few seconds are seen in cents.
+    // Set a price at which a few seconds cost at least a cent.
     platform
         .cli(&[
             "policy",
@@ -77,7 +76,7 @@ fn idle_run_is_warned_then_stopped_unless_justified() {
         .spawn()
         .expect("failed to spawn the process");
 
-    // Nothing is read, so nothing idles; then all is idle.
+    // A run without readings does not count as idle.
     assert_eq!(platform.run(&demo)["idle"], Value::Null);
     fs::write(
         &readings,
@@ -142,7 +141,7 @@ fn idle_run_is_warned_then_stopped_unless_justified() {
         "the run should not be requeued"
     );
 
-    // Whoever reads the run's own log is told too, once of each, while it follows and afterwards.
+    // The warning and the stop each appear once in the run's log, both live and afterwards.
     let followed = following
         .wait_with_output()
         .expect("failed to wait for the process");
@@ -180,7 +179,7 @@ fn idle_run_is_warned_then_stopped_unless_justified() {
         "running",
         "a justified run should keep running"
     );
-    // Memory that is half full is use, whatever the compute does.
+    // A GPU with half of its memory in use is not idle, regardless of utilization.
     fs::write(
         &readings,
         r#"{"*": {"used_percent": 0, "memory_used_mib": 41000}}"#,

@@ -1,34 +1,34 @@
-//! The blocks of a page, and what the fence of each asks for.
+//! Parses the fenced code blocks of a docs page into test actions.
 
 use platform_e2e::binary;
 use platform_e2e::platform::finish;
 use std::process::Command;
 
-/// A block of a page.
+/// A fenced code block.
 #[derive(Debug, PartialEq)]
 pub struct Block {
-    /// The line of its fence.
+    /// Line number of the opening fence.
     pub line: usize,
     pub action: Action,
 }
 
-/// What is done with a block.
+/// How the test handles a code block.
 #[derive(Debug, PartialEq)]
 pub enum Action {
     /// Commands that must all succeed.
     Run(String),
     /// Commands, each with the lines that it prints.
     Transcript(Vec<Exchange>),
-    /// Commands that go on until the page ends.
+    /// Commands that run in the background until the end of the page.
     Background(String),
-    /// A file, by its name.
+    /// Name and content of a file to write.
     File(String, String),
-    /// Commands that this machine cannot run.
+    /// Commands that cannot run here. Only their subcommands and flags are checked.
     Check(String),
     Ignore,
 }
 
-/// A command, and what the page shows of its output.
+/// A command and its documented output.
 #[derive(Debug, PartialEq)]
 pub struct Exchange {
     pub command: String,
@@ -36,7 +36,7 @@ pub struct Exchange {
 }
 
 impl Block {
-    /// What a page gets that starts no platform of its own.
+    /// Returns the implicit first block of a page that does not start a platform itself.
     pub fn platform() -> Block {
         let up = "platform up --devices 8xA100-80G".to_owned();
         Block {
@@ -55,7 +55,7 @@ impl Block {
     }
 }
 
-/// The blocks of a page, with the reasons that a fence may give for not running.
+/// Parses a page's code blocks. `reasons` lists the allowed values of `needs=`.
 pub fn blocks(page: &str, reasons: &[&str]) -> Result<Vec<Block>, String> {
     let mut blocks = Vec::new();
     let mut lines = (1..).zip(page.lines());
@@ -63,7 +63,7 @@ pub fn blocks(page: &str, reasons: &[&str]) -> Result<Vec<Block>, String> {
         let Some(info_string) = fence.trim_start().strip_prefix("```") else {
             continue;
         };
-        // A block in a list is indented with it.
+        // Strip the indentation of blocks inside lists.
         let indent = fence.len() - fence.trim_start().len();
         let inside = lines.by_ref().take_while(|(_, text)| text.trim() != "```");
         let inside = inside.map(|(_, text)| text.get(indent..).unwrap_or_default());
@@ -117,7 +117,7 @@ fn action(info_string: &str, text: String, reasons: &[&str]) -> Result<Action, S
     }
 }
 
-/// A command goes on in the next line after a backslash.
+/// Parses a console transcript. A trailing backslash continues a command on the next line.
 fn exchanges(text: &str) -> Result<Vec<Exchange>, String> {
     let mut exchanges: Vec<Exchange> = Vec::new();
     for line in text.lines() {
@@ -150,7 +150,7 @@ pub fn check(text: &str) -> Result<(), String> {
         };
         let ends = |word: &&String| !["--", "|", "&&", "&", ">", ";"].contains(&word.as_str());
         let arguments = words[at + 1..].iter().take_while(ends);
-        // With --help nothing is done, and yet every flag before it must be known.
+        // `--help` validates the preceding flags without running the command.
         let mut command = Command::new(binary());
         let output = finish(command.args(arguments).arg("--help"));
         let is_unknown = |what: &&str| output.stderr.contains(*what);

@@ -26,7 +26,7 @@ use shell::Shell;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Why a block cannot run here.
+/// Allowed values of `needs=`, the reason why a block cannot run in this test.
 const NEEDS: &[&str] = &[
     "compiler",
     "containers",
@@ -51,7 +51,6 @@ const MEMBER_PAGES: &[&str] = &[
     "docs/serve.md",
 ];
 
-/// The root of the repository.
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
@@ -70,7 +69,7 @@ fn pages() -> Vec<String> {
     pages
 }
 
-/// Runs the blocks of one page, up to the first that does not do what the page says.
+/// Runs a page's blocks, stopping at the first that does not behave as documented.
 fn run(page: &str) -> Result<(), String> {
     let content = fs::read_to_string(root().join(page)).map_err(|error| error.to_string())?;
     let blocks = blocks(&content, NEEDS)?;

@@ -1,9 +1,9 @@
-//! Whether a command has printed what its page shows, whatever the numbers and times were.
+//! Compares a command's output with the documented output, ignoring numbers and times.
 
-/// Units that follow a number, and belong to it.
+/// Units that are masked together with the preceding number.
 const UNITS: &[&str] = &["ms", "s", "min", "m", "h", "d", "MiB", "GiB"];
 
-/// A line with `#` in place of each number, time and amount, and single spaces.
+/// Replaces each number, time and amount with `#`, and collapses whitespace.
 fn mask_numbers(line: &str) -> String {
     let mut words: Vec<String> = Vec::new();
     for word in line.split_whitespace() {
@@ -31,7 +31,7 @@ fn mask_numbers(line: &str) -> String {
     words.join(" ")
 }
 
-/// The first line that a page shows and that was not printed behind those before it.
+/// Returns the first expected line that does not appear, in order, in `printed`.
 pub fn first_missing_line<'a>(expected: &'a [String], printed: &str) -> Option<&'a str> {
     let mut printed = printed.lines().map(mask_numbers);
     let is_missing = |line: &&String| {

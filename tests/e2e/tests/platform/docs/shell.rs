@@ -1,4 +1,4 @@
-//! The shell of a page: one bash that runs its blocks in their order.
+//! A bash process that runs the code blocks of one docs page in order.
 
 use super::block::{Action, Block, Exchange, check};
 use super::output::first_missing_line;
@@ -16,9 +16,9 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// Where `platform up` answers and serves models by itself.
+/// Default API and serving ports of `platform up`.
 const DEFAULT_PORTS: [u16; 2] = [7477, 7480];
-/// Commands of `platform` that only read: they may be repeated.
+/// Subcommands that are safe to retry.
 const READ_ONLY_COMMANDS: &[&str] = &[
     "adoption",
     "audit",
@@ -31,16 +31,15 @@ const READ_ONLY_COMMANDS: &[&str] = &[
     "status",
     "whoami",
 ];
-/// How long to wait before a command that only reads is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Dropping it ends all that the page has started.
+/// A page's shell. Dropping it kills all processes that the page started.
 pub struct Shell {
     folder: TempDir,
     process: Child,
     /// The exit code of each step.
     codes: Receiver<i32>,
-    /// The free port that stands for a port of the page.
+    /// Maps each documented port to a free port.
     ports: BTreeMap<u16, u16>,
     steps: usize,
     /// Whether to switch to a member's token once the platform is up.
@@ -48,7 +47,7 @@ pub struct Shell {
 }
 
 impl Shell {
-    /// In an empty folder, or in a copy of this checkout.
+    /// Starts a shell in an empty folder, or in a copy of `checkout`.
     pub fn start(checkout: Option<PathBuf>, as_member: bool) -> Shell {
         let folder = tempfile::Builder::new().prefix("platform-pages-").tempdir();
         let folder =
@@ -72,7 +71,7 @@ impl Shell {
             .env("PLATFORM_HOME", at("home/.engineersofai-platform"))
             // As after `pip install ./sdk/python`.
             .env("PYTHONPATH", super::root().join("sdk/python"))
-            // "No" to this option of pip means: do not compile. Most of what pages install is never imported.
+            // pip reads "no" here as "do not compile". Most installed modules are never imported.
             .env("PIP_NO_COMPILE", "no")
             .env("NO_COLOR", "1")
             .env_remove("PLATFORM_URL")
@@ -100,7 +99,7 @@ impl Shell {
         }
     }
 
-    /// Does what a block asks for, or says how it differs from the page.
+    /// Executes a block. The error describes how the result differs from the page.
     pub fn run(&mut self, block: &Block) -> Result<(), String> {
         match &block.action {
             Action::Run(text) => {
@@ -136,7 +135,7 @@ impl Shell {
         }
     }
 
-    /// One command, until it has printed what the page shows; again only where it changes nothing.
+    /// Runs a command and compares its output with the page. Retries read-only commands until they match.
     fn run_exchange(&mut self, exchange: &Exchange) -> Result<(), String> {
         let command = &exchange.command;
         let must_fail = exchange
@@ -161,7 +160,7 @@ impl Shell {
         }
     }
 
-    /// Runs commands in the shell, and answers their exit code and all that they printed.
+    /// Runs commands in the shell and returns their exit code and combined output.
     fn step(&mut self, commands: &str, background: &str) -> (i32, String) {
         self.steps += 1;
         let script = self.folder.path().join(format!("steps/{}.sh", self.steps));
@@ -175,13 +174,13 @@ impl Shell {
             log.display()
         );
         let shell = self.process.stdin.as_mut().expect("stdio should be piped");
-        // A shell that has ended is noticed by its missing answer.
+        // If the shell has exited, receiving the exit code fails below.
         let _ = shell.write_all(line.as_bytes());
         let code = self.codes.recv_timeout(WAIT_TIMEOUT).unwrap_or(-1);
         (code, fs::read_to_string(&log).unwrap_or_default())
     }
 
-    /// Each address of this machine with a port that is free now, the same on the whole page.
+    /// Replaces the port of each loopback address with a free one, consistently across the page.
     fn with_free_ports(&mut self, text: &str) -> String {
         let mut parts = text.split("127.0.0.1:");
         let mut result = parts.next().unwrap_or_default().to_owned();
@@ -211,7 +210,6 @@ impl Drop for Shell {
     }
 }
 
-/// What tells that a platform has its node.
 fn node_ready_probe() -> Exchange {
     Exchange {
         command: "platform nodes list | grep --only-matching ' ready '".to_owned(),
@@ -230,7 +228,6 @@ fn become_member() -> Exchange {
     }
 }
 
-/// What tells that a coordinator answers.
 fn coordinator_ready_probe() -> Exchange {
     Exchange {
         command: "platform whoami".to_owned(),
@@ -238,7 +235,7 @@ fn coordinator_ready_probe() -> Exchange {
     }
 }
 
-/// The binary, which starts on free ports where the page names none.
+/// Writes a `platform` wrapper script that starts `up` on free ports unless `--listen` is given.
 fn write_wrapper(path: &Path, ports: &BTreeMap<u16, u16>) {
     let [listen, serve] = DEFAULT_PORTS.map(|port| ports[&port]);
     let text = format!(
@@ -253,7 +250,7 @@ fn write_wrapper(path: &Path, ports: &BTreeMap<u16, u16>) {
     written.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
 }
 
-/// Copies what git knows of a checkout, and nothing that was built in it.
+/// Copies a checkout without the files that git ignores.
 fn copy_tracked(from: &Path, to: &Path) {
     let script = "git ls-files -z --cached --others --exclude-standard | tar --create --null --files-from - --ignore-failed-read | tar --extract --directory \"$1\"";
     let mut copy = Command::new("bash");

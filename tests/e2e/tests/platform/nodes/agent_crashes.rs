@@ -1,5 +1,5 @@
-//! The agent killed at every place where something of it can be seen from outside: before and after each thing that it
-//! writes, sends, or asks of the container engine. The next agent makes up for it every time.
+//! Kills the agent before and after each externally visible operation (file write, message or Docker request), and
+//! checks that the restarted agent recovers.
 
 use super::devices::{MPS_CONTROL, board, driver, write_executable};
 use super::docker::{IMAGE as PYTHON, Registry};
@@ -22,16 +22,16 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 const IMAGE: &str = "platform-test/busybox:1";
-/// Nodes that are tried at once: each waits most of the time.
+/// Number of nodes tested in parallel. Each is idle most of the time.
 const NODES: usize = 8;
-/// What an agent does last is seen before it has done it.
+/// Time to wait for a late crash, because the effect of the agent's last operation is visible before it returns.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 
-/// Until the agent has added how busy its GPU is to what it tracks itself.
+/// Shell condition: the agent has written GPU utilization to the run's journal.
 const HAS_GPU_METRICS: &str = "grep -q system/gpu $PLATFORM_SPOOL/$PLATFORM_RUN_ID/w-*/0*.ndjson";
 
-/// Deeds in the midst of which other tests kill the agent: gangs' networks, the cluster's certificates, old images, parts
-/// of GPUs, containers that have to be killed, checkpoints.
+/// Crash points that other tests cover: gang networks, certificates, image cleanup, fractional GPUs, killing
+/// containers, and checkpoints.
 const COVERED_ELSEWHERE: [&str; 8] = [
     "a certificate",
     "a restored file",
@@ -43,46 +43,46 @@ const COVERED_ELSEWHERE: [&str; 8] = [
     "signal",
 ];
 
-/// How often an agent is sent to a place before that counts as missed.
+/// Maximum tries to reach a crash point before it counts as missed.
 const MAX_TRIES: u32 = 4;
 
-/// As the SDK does it.
+/// Writes a journal record as the SDK does.
 const TRACK: &str = r#"writer=$PLATFORM_SPOOL/$PLATFORM_RUN_ID/w-0000000000000001; mkdir -p $writer
 echo '{"s":1,"k":"tags","tags":{"a":"b"}}' > $writer/00000001.ndjson"#;
 
-/// What a node's agents have to see through, with a container and without.
+/// A workload that drives the agent through crash points, as a process or in a container.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Scenario {
-    /// A run that ends by itself.
+    /// A run that exits normally.
     Exit,
-    /// One that is warned, and then has to be ended.
+    /// A run that is warned and then stopped at its time limit.
     Timeout,
-    /// One that is laid out first, with its package and a secret.
+    /// A run that needs a source package and a secret.
     Prepare,
-    /// One that requires packages, for which an environment is made.
+    /// A run whose requirements need a new Python environment.
     Install,
-    /// The same in a container, for which an image is built.
+    /// A container run whose requirements need an image build.
     Build,
-    /// One that waits for somebody to go into it.
+    /// A run that waits for an exec session.
     Exec,
-    /// One with a part of a GPU, to which MPS holds it, and whose readings are added to its journal.
+    /// A run on a fractional GPU under MPS, with GPU metrics in its journal.
     Share,
-    /// One whose image the node has to pull, and one whose image it has, and asks its registry about.
+    /// One run whose image must be pulled, and one whose cached image is checked against the registry.
     Pull,
-    /// One that an agent before it has begun.
+    /// A run started by the previous agent process.
     Adopt,
 }
 
-/// A run and what becomes of it, whoever dies meanwhile.
+/// A run and its expected outcome, regardless of agent crashes.
 struct Run {
     id: String,
-    /// The file in which it leaves its marks; in a container its log has them.
+    /// File to which the run writes progress markers. A container writes them to its log instead.
     markers: PathBuf,
     state: &'static str,
     expected_output: &'static str,
-    /// An installer may have said something before.
+    /// Whether installer output may precede the markers.
     is_installed: bool,
-    /// Goes into it, again and again until that has worked.
+    /// A process that retries `platform exec` until it succeeds.
     exec_client: Option<KillOnDrop>,
 }
 
@@ -99,7 +99,7 @@ impl Run {
     }
 }
 
-/// What every node has of NVIDIA's.
+/// The fake NVIDIA driver and tools that all nodes share.
 struct FakeGpu {
     driver: Driver,
     programs: TempDir,
@@ -109,20 +109,20 @@ impl FakeGpu {
     fn new() -> Self {
         let programs = tempfile::tempdir().expect("failed to create a folder");
         write_executable(programs.path(), "nvidia-cuda-mps-control", MPS_CONTROL);
-        // One that could hold control groups itself would.
+        // Without the driver's cgroup memory limits, the agent falls back to MPS.
         let driver = driver(&["nvmlDeviceSetMemoryLimits_v1"], &[board(1)]);
         Self { driver, programs }
     }
 }
 
-/// A node whose agent can be started again and again.
+/// A node with a restartable agent.
 struct Node<'a> {
     platform: &'a Platform,
     gpu: &'a FakeGpu,
     name: String,
     token: String,
     registry: Option<&'a Registry>,
-    /// Of its own; absent: this machine's.
+    /// A dedicated Docker daemon, or `None` to use the host's.
     daemon: Option<&'a DockerDaemon>,
 }
 
@@ -140,7 +140,7 @@ impl Drop for Node<'_> {
         for container in self.containers().lines() {
             finish(self.docker().args(["rm", "--force", container]));
         }
-        // A daemon of MPS stays with its node.
+        // The MPS daemon's pipe folder outlives the agent.
         if let Ok(pipes) = fs::read_to_string(self.pipes()) {
             let parent = Path::new(pipes.trim()).parent();
             let _ = parent.map(fs::remove_dir_all);
@@ -156,7 +156,7 @@ impl<'a> Node<'a> {
         registry: Option<&'a Registry>,
         daemon: Option<&'a DockerDaemon>,
     ) -> Self {
-        // Containers are told apart by it, and another test run may have left some.
+        // The node name identifies its containers, so it must differ from those of earlier test runs.
         let name = format!("rig-{}-{number}", std::process::id());
         let create = [
             "tokens", "create", "--user", &name, "--role", "agent", "--json",
@@ -173,7 +173,7 @@ impl<'a> Node<'a> {
             registry,
             daemon,
         };
-        // Nobody can ask for a pool that no node has ever been in.
+        // Register the node once, because runs for an unknown pool are rejected.
         let known = node.start(None);
         eventually("the node is registered", || {
             let nodes = platform.http().get("/v1/nodes").to_string();
@@ -183,7 +183,7 @@ impl<'a> Node<'a> {
         node
     }
 
-    /// A file that says where the daemon of MPS listens.
+    /// Returns the file that records the MPS daemon's pipe folder.
     fn pipes(&self) -> PathBuf {
         self.platform.folder().join(format!("{}.pipes", self.name))
     }
@@ -208,7 +208,7 @@ impl<'a> Node<'a> {
             .env("PLATFORM_TOKEN", &self.token)
             .env("LD_LIBRARY_PATH", self.gpu.driver.folder())
             .env("PATH", path_with(self.gpu.programs.path()))
-            // Sampling appends to the journal at times that the crash points cannot count on.
+            // Sampling appends to the journal at unpredictable times, which would shift the crash point counters.
             .env("PLATFORM_SYSTEM_METRICS", "off")
             .envs(variable)
             .envs(
@@ -222,7 +222,7 @@ impl<'a> Node<'a> {
         KillOnDrop(command.spawn().expect("failed to spawn the process"))
     }
 
-    /// Starts an agent with this variable, and has it do the work.
+    /// Starts an agent with an extra environment variable and submits the scenario's runs.
     fn start_scenario(
         &self,
         what: &str,
@@ -246,10 +246,9 @@ impl<'a> Node<'a> {
         (agent, runs)
     }
 
-    /// Submits what the node is to run.
     fn submit(&self, what: &str, scenario: Scenario) -> Vec<Run> {
         let kinds = match scenario {
-            // This machine's engine has no GPUs to give.
+            // The host's Docker daemon has no GPU support.
             Scenario::Share | Scenario::Install => &["process"][..],
             Scenario::Build => &["container"],
             Scenario::Pull => &["new", "known"],
@@ -272,7 +271,7 @@ impl<'a> Node<'a> {
                     Scenario::Adopt => self.run_until_exec(&name, kind),
                     Scenario::Share => self.run_fractional(&name),
                     Scenario::Pull => self.run_pulled(&name, *kind == "known"),
-                    // A comment that nobody has written before: what is made for it is its own.
+                    // A unique comment in the requirements forces a cache miss.
                     Scenario::Install | Scenario::Build => {
                         self.run_prepared(&name, kind, Some(&format!("# {name}\n")))
                     }
@@ -281,7 +280,7 @@ impl<'a> Node<'a> {
             .collect()
     }
 
-    /// Its own folder is all that a container can write to: its log has the marks.
+    /// Returns the marker file and a shell redirection to it. Containers cannot write there and use their log.
     fn markers(&self, name: &str, kind: &str) -> (PathBuf, String) {
         let markers = self.platform.folder().join("marks").join(name);
         let redirect = match kind {
@@ -321,7 +320,7 @@ impl<'a> Node<'a> {
         Run::expecting_success(self.platform.submit(name, &spec), markers)
     }
 
-    /// Only an engine that has GPUs to give takes it.
+    /// Requires a Docker daemon with GPU support.
     fn run_fractional_in_container(&self, name: &str) -> Run {
         let (markers, _) = self.markers(name, "container");
         let mut spec = self.spec(name, "container", "echo begun; sleep 0.2; echo done");
@@ -329,7 +328,7 @@ impl<'a> Node<'a> {
         Run::expecting_success(self.platform.submit(name, &spec), markers)
     }
 
-    /// Of an image that has been pushed to the registry, and may still be here.
+    /// Submits a run whose image is in the registry and, if `is_cached`, also on the node.
     fn run_pulled(&self, name: &str, is_cached: bool) -> Run {
         let registry = &self
             .registry
@@ -379,7 +378,7 @@ impl<'a> Node<'a> {
         let (markers, redirect) = self.markers(name, kind);
         let script = format!("trap '' USR1; echo begun{redirect}; while :; do sleep 0.1; done");
         let mut spec = self.spec(name, kind, &script);
-        // Long enough for a busy machine to begin it.
+        // Long enough for the run to start on a busy machine.
         spec["time_limit_ms"] = 3_000.into();
         spec["warning"] = json!({"before_ms": 2_400});
         Run {
@@ -396,7 +395,7 @@ impl<'a> Node<'a> {
         let (markers, redirect) = self.markers(name, kind);
         let script = format!("cat package/word{redirect}; sleep 0.2; echo done{redirect}");
         let required = requirements.map(|text| ("requirements.txt", text));
-        // The name makes it a package that no node has yet.
+        // The unique name forces a package cache miss.
         let files = [("package/word", "begun\n"), ("package/name", name)];
         let files: Vec<_> = files.into_iter().chain(required).collect();
         let folder = self.platform.code(name, &files);
@@ -422,7 +421,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// Every run has ended as it had to, was begun once, and nothing of it is left on the node.
+    /// Asserts that each run started once, ended as expected and was cleaned up.
     fn check(&self, at: &str, runs: &[Run]) {
         for run in runs {
             let id = &run.id;
@@ -438,7 +437,7 @@ impl<'a> Node<'a> {
                 Some(begins) if run.is_installed => &output[begins..],
                 _ => output.as_str(),
             };
-            // The shell of a run that is stopped names what was stopped with it.
+            // The shell of a stopped run may report its terminated child.
             let own = own.strip_suffix("Terminated\n").unwrap_or(own);
             assert_eq!(own, run.expected_output, "{at}: {id}: {output}");
         }
@@ -447,8 +446,8 @@ impl<'a> Node<'a> {
         });
     }
 
-    /// What a run has left, once it has begun to. The log of a container that ended as the agent died is there when the
-    /// next agent has joined.
+    /// Waits for a run's first marker and returns all of them. The log of a container that exited during the crash is
+    /// available only after the agent has reconnected.
     fn wait_for_markers(&self, run: &Run, at: &str) -> String {
         eventually(&format!("{at}: {} has written its markers", run.id), || {
             let output = match fs::read_to_string(&run.markers) {
@@ -464,7 +463,7 @@ impl<'a> Node<'a> {
         attempts.is_ok_and(|attempts| attempts.count() == 0) && self.containers().is_empty()
     }
 
-    /// Whether something lives that was told to track in this node's folder.
+    /// Whether any process has a `PLATFORM_SPOOL` in this node's data folder.
     fn has_processes(&self) -> bool {
         let spool = format!("PLATFORM_SPOOL={}", self.data().display());
         let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -482,7 +481,7 @@ impl<'a> Node<'a> {
         docker
     }
 
-    /// Names of containers that this node's agents have made.
+    /// Returns the ids of this node's containers, one per line.
     fn containers(&self) -> String {
         if self.registry.is_none() && self.daemon.is_none() {
             return String::new();
@@ -496,7 +495,7 @@ impl<'a> Node<'a> {
     }
 }
 
-/// What the agent's code names where it may die, in the order of the alphabet.
+/// Extracts the crash point names from the agent's source code.
 fn operations() -> BTreeSet<String> {
     let agent = concat!(env!("CARGO_MANIFEST_DIR"), "/../../agent");
     let mut folders = vec![PathBuf::from(agent)];
@@ -516,7 +515,7 @@ fn operations() -> BTreeSet<String> {
             let code = fs::read_to_string(entry.path()).expect("failed to read the source file");
             let calls = code.split("around(").skip(1);
             let arguments = calls.filter_map(|call| Some(call.split_once(')')?.0));
-            // Others are named by what they write or send.
+            // Skip crash points that are named at run time after a file or message.
             let named =
                 arguments.filter_map(|arguments| arguments.strip_suffix('"')?.rsplit('"').next());
             operations.extend(named.map(str::to_owned));
@@ -525,7 +524,6 @@ fn operations() -> BTreeSet<String> {
     operations
 }
 
-/// Asks for a part of a GPU.
 fn request_fractional_gpu(spec: &mut Value) {
     spec.as_object_mut()
         .expect("spec should be an object")
@@ -534,7 +532,7 @@ fn request_fractional_gpu(spec: &mut Value) {
     spec["gpu_memory_mib"] = 1_000.into();
 }
 
-/// One in how many places is tried. All of them take ten minutes: `CRASH_SEED=all`.
+/// One in this many crash points is tested. `CRASH_SEED=all` tests all of them, which takes ten minutes.
 const SAMPLE_ONE_IN: u64 = 5;
 
 fn sample() -> (u64, u64) {
@@ -545,7 +543,7 @@ fn sample() -> (u64, u64) {
     }
 }
 
-/// A number that depends on the place and the seed alone, so that each seed chooses other places.
+/// Hashes a crash point with the seed, so that each seed selects a different sample.
 fn sample_hash(point: &str, seed: u64) -> u64 {
     let mut hasher = DefaultHasher::new();
     (point, seed).hash(&mut hasher);
@@ -570,7 +568,7 @@ fn runs_complete_exactly_once_at_every_agent_crash_point() {
     set_secret_from_stdin(&platform, "HF_TOKEN");
     let gpu = FakeGpu::new();
     let first = Node::new(&platform, &gpu, 0, registry, None);
-    // Each with the work in which an agent first comes to it.
+    // Each crash point, with the first scenario that reaches it.
     let mut points = Vec::<(String, Scenario)>::new();
     let scenarios = [
         Scenario::Exit,
@@ -601,18 +599,18 @@ fn runs_complete_exactly_once_at_every_agent_crash_point() {
                 .map(|(operation, _)| operation.to_owned())
         };
         let known: BTreeSet<_> = points.iter().map(|(point, _)| operation(point)).collect();
-        // The log is sent to whoever reads it, which is no part of a run. A short run reports no activity.
+        // Logs are sent only when a client reads them, and short runs report no activity.
         let is_nondeterministic =
             |point: &str| point.contains(" send log#") || point.contains(" send activity#");
         let new = list.lines().filter(|point| {
             let counts = scenario == Scenario::Exit || point.ends_with("#1");
-            // Who dies as it takes over is another matter, wherever that is.
+            // A crash during adoption is a distinct case, even at a known crash point.
             let is_new = scenario == Scenario::Adopt || !known.contains(&operation(point));
             counts && is_new && !is_nondeterministic(point)
         });
         points.extend(new.map(|point| (point.to_owned(), scenario)));
     }
-    // Who may not make control groups comes to fewer.
+    // The cgroup crash points are reachable only as root.
     if registry.is_some() && preconditions::is_root() {
         let reached = |operation: &String| {
             let ending = format!(" {operation}#1");
@@ -655,7 +653,7 @@ fn runs_complete_exactly_once_at_every_agent_crash_point() {
                     });
                     match ended {
                         Some(status) => assert_eq!(status.signal(), Some(9), "{point}"),
-                        // How often it does something may be another number each time.
+                        // The number of times that an operation occurs can vary, so retry.
                         None if tries < MAX_TRIES => {
                             let again = (one, tries + 1);
                             waiting.lock().expect("mutex poisoned").push(again);
@@ -677,7 +675,7 @@ fn runs_complete_exactly_once_at_every_agent_crash_point() {
         missed.len()
     );
     assert!(missed.len() <= 1 + points.len() / 50, "{missed:?}");
-    // That it does something at all is no matter of chance.
+    // The first occurrence of each operation must always be reached.
     let is_first = |point: &String| point.ends_with("#1");
     assert!(!missed.iter().any(is_first), "{missed:?}");
 }

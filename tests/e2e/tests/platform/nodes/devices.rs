@@ -1,5 +1,4 @@
-//! A node with NVIDIA devices, as far as its agent can tell: a library in place of the driver's says what the test
-//! wants, and everything else is real.
+//! GPU handling by a real agent, with a scriptable fake in place of the NVML library.
 
 use fake_nvml::Driver;
 use platform_e2e::docker_daemon::path_with;
@@ -16,7 +15,7 @@ use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// User `nobody`, on Debian as elsewhere.
+/// UID of the user `nobody`.
 const NOBODY: u32 = 65_534;
 
 pub struct GpuFixture {
@@ -25,7 +24,7 @@ pub struct GpuFixture {
     metrics: SocketAddr,
 }
 
-/// Puts a program into a folder.
+/// Writes an executable script into `folder`.
 pub fn write_executable(folder: &Path, name: &str, script: &str) {
     let program = folder.join(name);
     std::fs::write(&program, script).expect("failed to write the file");
@@ -38,7 +37,7 @@ impl GpuFixture {
         Self::start(driver(&[], boards), None, &[], &[])
     }
 
-    /// With a program of the node's own, and with these flags.
+    /// Starts a platform with one fake executable on its `PATH` and extra flags.
     fn with_program(driver: Driver, name: &str, script: &str, flags: &[&str]) -> (Self, TempDir) {
         let programs = tempfile::tempdir().expect("failed to create a folder");
         write_executable(programs.path(), name, script);
@@ -46,7 +45,7 @@ impl GpuFixture {
         (rig, programs)
     }
 
-    /// With programs in a folder that are found before the machine's own, these flags and this environment.
+    /// Starts a platform with extra flags and environment variables, and `programs` prepended to its `PATH`.
     pub fn start(
         driver: Driver,
         programs: Option<&Path>,
@@ -84,12 +83,12 @@ impl GpuFixture {
             .expect("failed to write the file");
     }
 
-    /// What the driver was asked to hold control groups to.
+    /// Returns the cgroup memory limits that were set through the driver.
     pub fn limits(&self) -> Vec<Value> {
         self.driver.limits()
     }
 
-    /// Starts a run that stays; answers its id and its process.
+    /// Starts a long-running run and returns its id and PID.
     fn run(&self, name: &str, part: Value) -> (String, u32) {
         let file = self.platform.folder().join(format!("{name}.process"));
         let script = format!(
@@ -110,7 +109,7 @@ impl GpuFixture {
         (run, process)
     }
 
-    /// The name of its node, and the devices there.
+    /// Returns the node's name and devices.
     fn devices(&self) -> (String, Vec<Value>) {
         let nodes = self.platform.http().get("/v1/nodes");
         let node = &nodes["nodes"][0];
@@ -131,7 +130,7 @@ impl GpuFixture {
     }
 }
 
-/// One that lacks these calls.
+/// Creates a fake driver without the functions in `missing_calls`.
 pub fn driver(missing_calls: &[&str], boards: &[Value]) -> Driver {
     Driver::without(missing_calls, &json!({ "devices": boards }))
         .expect("failed to set up the fake NVML library")
@@ -150,7 +149,7 @@ pub fn with_processes(number: u32, processes: Value) -> Value {
     board
 }
 
-/// A process that nobody asked the platform for.
+/// A process started outside the platform, killed on drop.
 struct ExternalProcess(Child);
 
 impl Drop for ExternalProcess {
@@ -172,7 +171,7 @@ fn run_ends_only_after_all_its_processes_exit() {
     }
     let rig = GpuFixture::with(&[board(1)]);
     let ended = rig.platform.folder().join("ended");
-    // What is frozen dies as late as what hangs in a driver.
+    // A frozen process survives SIGKILL, like one that is stuck in the driver.
     let script = format!(
         "sleep 1000 & echo $! > {name}/cgroup.procs; echo FROZEN > {name}/freezer.state; touch {}",
         ended.display()
@@ -188,7 +187,7 @@ fn run_ends_only_after_all_its_processes_exit() {
         ended.exists().then_some(())
     });
     let next = submit("next", &["true"], 1);
-    // What began later and has ended by now: an end would have been told.
+    // Once a later run has ended, the first run's end would have been reported too.
     let other = submit("other", &["true"], 0);
     rig.platform.wait_for_end(&other);
     assert_eq!(rig.platform.run(&run)["state"], "running");
@@ -225,7 +224,7 @@ fn run_exceeding_gpu_memory_cap_is_killed_with_reason() {
     let reason = "exceeded GPU memory cap: used 4097 MiB of GPU 0, allowed 4096 MiB";
     assert!(view.contains(reason), "{ended:#}");
     assert_eq!(ended["attempts"][0]["end_kind"], "out-of-memory");
-    // Its neighbour holds all that it may, and was looked at in the same moment.
+    // The other run was exactly at its cap in the same poll, and keeps running.
     assert_eq!(rig.platform.run(&modest)["state"], "running");
 }
 
@@ -351,7 +350,7 @@ fn lost_gpu_is_quarantined_and_its_run_rescheduled() {
         let audit = audit.expect(0);
         (audit.contains("node.faults") && audit.contains("off-bus")).then_some(())
     });
-    // A reset has mended it, and somebody says so; until then it is nobody's.
+    // After a reset, the device stays quarantined until an operator releases it.
     rig.set_devices(&[board(1), board(2)]);
     let index = withheld["index"].to_string();
     rig.platform
@@ -365,7 +364,7 @@ fn lost_gpu_is_quarantined_and_its_run_rescheduled() {
 fn crash_caused_by_gpu_fault_does_not_consume_a_retry() {
     let rig = GpuFixture::with(&[board(1), board(2)]);
     let mark = rig.platform.folder().join("crashes");
-    // The second try finds the mark of the first.
+    // The second attempt finds the first attempt's marker and succeeds.
     let script = format!(
         "mkdir {0} || exit 0; until [ -e {0}/now ]; do sleep 0.01; done; exit 1",
         mark.display()
@@ -483,7 +482,7 @@ fn fault_is_reported_despite_crash_while_persisting_it() {
     let mut rig = GpuFixture::with(&[board(1)]);
     let library = rig.driver.folder().display().to_string();
     let library = ("LD_LIBRARY_PATH", library.as_str());
-    // Errors that ECC did not mend, and rows that wait to be replaced.
+    // The NVML fields for uncorrectable ECC errors and pending row remapping.
     for (when, field, fault) in [("before", "4", "ecc"), ("after", "144", "reset-pending")] {
         rig.platform.kill();
         let crash_point = format!("{when} persist faults.json#1");
@@ -588,7 +587,7 @@ fn agent_discovers_devices_when_driver_becomes_available() {
     });
     let driver = driver(&[], &[board(1)]);
     let mut node = SecondNode::join_with_driver("node-2", &platform, driver.folder());
-    // As after a start of the node, when nobody knows its devices. 18 is NVML_ERROR_LIB_RM_VERSION_MISMATCH.
+    // Simulate a boot without a cached device list. 18 is NVML_ERROR_LIB_RM_VERSION_MISMATCH.
     std::fs::remove_file(node.data().join("devices.json"))
         .expect("failed to remove the device cache");
     let late = json!({"devices": [board(1)], "fails": {"nvmlInit_v2": 18}});
@@ -607,8 +606,7 @@ fn agent_discovers_devices_when_driver_becomes_available() {
     eventually("the node has one device", || has_devices(1));
 }
 
-/// Machines whose GPU is not as others are: their drivers, how many devices runs have there, and what `platform agent
-/// doctor` says of it.
+/// Returns unusual GPU setups: name, driver, usable device count, and the expected `doctor` finding and fix.
 pub fn unusual_machines() -> [(&'static str, Driver, usize, &'static str, &'static str); 4] {
     let mut integrated = json!({"uuid": "GPU-1", "name": "NVIDIA GB10", "is_integrated": true});
     integrated["utilization_percent"] = 3.into();
@@ -651,7 +649,7 @@ fn node_joins_with_unusual_gpu_or_outdated_driver() {
     });
     for (name, driver, devices, ..) in unusual_machines() {
         let node = SecondNode::join_with_driver(name, &platform, driver.folder());
-        // A node without GPUs to give is good for all other runs, and says what is wrong.
+        // A node without usable GPUs still accepts CPU runs, and reports a fault.
         let view = eventually("the node has joined with the expected faults", || {
             let nodes = platform.http().get("/v1/nodes");
             let mut nodes = nodes["nodes"].as_array()?.iter();
@@ -760,8 +758,8 @@ fn vulnerable_container_toolkit_makes_node_unschedulable() {
     );
 }
 
-/// As NVIDIA's: `-d` starts a daemon, which is a file here, and what stands on standard input is a question to it. It has
-/// a server once somebody has asked for one.
+/// A fake `nvidia-cuda-mps-control`. `-d` creates a file that represents the daemon. Otherwise it reads one command
+/// from stdin. It lists a server only after `start_server`.
 pub const MPS_CONTROL: &str = r#"#!/bin/sh
 daemon="$CUDA_MPS_PIPE_DIRECTORY/control"
 if [ "$1" = -d ]; then
@@ -780,7 +778,7 @@ esac
 
 #[test]
 fn mps_enforces_gpu_shares_when_enabled() {
-    // One that could hold control groups itself would.
+    // Without the driver's cgroup memory limits, the agent falls back to MPS.
     let driver = driver(&["nvmlDeviceSetMemoryLimits_v1"], &[board(1)]);
     let program = "nvidia-cuda-mps-control";
     let (rig, _programs) = GpuFixture::with_program(driver, program, MPS_CONTROL, &["--mps"]);
@@ -834,7 +832,7 @@ fn mps_enforces_gpu_shares_when_enabled() {
     eventually("the MPS daemon is restarted", || {
         (started() == "GPU-1\nGPU-1\n" && daemon.join("control").exists()).then_some(())
     });
-    // A daemon stays with its node.
+    // The MPS daemon's pipe folder outlives the agent.
     let folder = daemon.parent().expect("pipe folder should have a parent");
     std::fs::remove_dir_all(folder).expect("failed to remove the folder");
 }

@@ -10,14 +10,14 @@ use std::process::{Child, Command, Stdio};
 
 pub const IMAGE: &str = "platform-test/python:2";
 
-/// `tests/images/registry`, which ends with the pipe to it.
+/// A `tests/images/registry` process. It exits when its stdin closes.
 pub struct Registry {
     _process: Child,
     pub address: String,
 }
 
 impl Registry {
-    /// With `USER:PASSWORD` it serves nobody else.
+    /// Starts a registry that requires `login` (`USER:PASSWORD`), if given.
     pub fn start(login: Option<&str>) -> Self {
         let program = concat!(env!("CARGO_MANIFEST_DIR"), "/../images/registry");
         let mut command = Command::new(program);
@@ -47,12 +47,12 @@ impl Drop for Registry {
     }
 }
 
-/// A platform whose node runs containers, and the image to run. `None`: the test is skipped.
+/// Starts a platform with the Docker runtime. Returns `None` if the test must be skipped.
 pub fn start_with_docker() -> Option<Platform> {
     start_with_docker_args(&[])
 }
 
-/// The same, with more arguments of `platform up`.
+/// Like [`start_with_docker`], with extra arguments for `platform up`.
 fn start_with_docker_args(arguments: &[&str]) -> Option<Platform> {
     if !require_docker() {
         return None;
@@ -70,7 +70,7 @@ fn start_with_docker_args(arguments: &[&str]) -> Option<Platform> {
     Some(platform)
 }
 
-/// Where the engine has no bridge, containers find a package index by their node's network alone.
+/// Allows host networking if Docker has no bridge, so that containers can reach the package index.
 pub fn allow_package_downloads(platform: &Platform) {
     if !Path::new("/sys/class/net/docker0").exists() {
         let allow = ["tenants", "allow", "default", "host-network"];
@@ -221,7 +221,7 @@ fn pull_errors_distinguish_missing_denied_and_unreachable() {
         return;
     };
     let (open, private) = (Registry::start(None), Registry::start(Some("nlp:s3cret")));
-    // Nobody listens at the first port.
+    // Nothing listens on port 1.
     for (registry, reason) in [
         (open.address.as_str(), "the registry has no such image"),
         (private.address.as_str(), "the registry denied access"),
@@ -249,7 +249,7 @@ fn run_interrupted_by_docker_restart_is_retried() {
         environment: vec![("DOCKER_HOST".to_owned(), daemon.address())],
         ..Options::default()
     });
-    // It saves when it is told to end, and ends well.
+    // The script exits with 0 on SIGTERM, which must not be mistaken for success.
     let script = "trap 'exit 0' TERM; while :; do sleep 0.1; done";
     let spec = json!({
         "name": "train", "command": ["sh", "-c", script], "image": "platform-test/busybox:1",
@@ -278,7 +278,7 @@ fn run_interrupted_by_docker_restart_is_retried() {
     platform.cli(&["stop", &run, "--yes"]).expect(0);
     platform.wait_for_end(&run);
 
-    // One that is done before both are restarted stays done.
+    // A run that finished before Docker and the agent restarted is not retried.
     let spec = json!({
         "name": "short", "command": ["sh", "-c", "sleep 0.5"], "image": "platform-test/busybox:1",
         "tags": {"team": "nlp"},
@@ -317,7 +317,7 @@ fn cordoned_node_recovers_when_docker_returns() {
             .contains("the node accepts no new runs")
             .then_some(())
     });
-    // As the platform does when three fail together.
+    // Simulate the automatic cordon after three consecutive launch failures.
     let name = node()["name"].as_str().expect("node has a name").to_owned();
     let reason = "3 launches in a row failed by the node's own fault, the last: no engine";
     platform
@@ -351,7 +351,7 @@ fn agent_detects_docker_started_later() {
     assert_eq!(platform.wait_for_end(&run)["state"], "succeeded");
 }
 
-/// Images as agents have built them years ago, one more than a node keeps, as the engine takes them.
+/// Writes a `docker load` archive of 21 old environment images, one more than a node retains.
 const OLD_IMAGES: &str = r#"
 import io, json, sys, tarfile
 images, files = [], {}
@@ -385,7 +385,7 @@ fn image_cleanup_resumes_after_agent_crash_without_failing_runs() {
         environment: vec![(host.0.to_owned(), host.1.to_owned())],
         ..Options::default()
     });
-    // A comment that nobody has written before: an image of its own is built, and then old ones go.
+    // A unique comment in the requirements forces an image build, which triggers the cleanup.
     let build = |platform: &Platform, label: &str| {
         let files = [("requirements.txt", format!("# {label}\n"))];
         let files = files.each_ref().map(|(name, text)| (*name, text.as_str()));

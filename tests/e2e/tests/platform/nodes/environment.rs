@@ -1,4 +1,4 @@
-//! What a run finds on its node: variables, packages with bytecode, and system metrics.
+//! The environment of a run: variables, packages, bytecode caching and system metrics.
 
 use super::devices::{GpuFixture, board, driver, write_executable};
 use platform_e2e::docker_daemon::path_with;
@@ -175,7 +175,7 @@ fn check_bytecode_and_rerun(platform: &Platform) {
     assert!(rerun().contains("version 1 "));
 }
 
-/// With uv, which `scripts/test` puts on the path.
+/// Uses uv, which `scripts/test` puts on `PATH`.
 #[test]
 fn bytecode_is_cached_and_rerun_pins_versions() {
     check_bytecode_and_rerun(&Platform::start());

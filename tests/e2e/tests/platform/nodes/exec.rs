@@ -1,4 +1,4 @@
-//! Somebody goes into a live run: by `platform exec`, and to a port of it.
+//! `platform exec` and `platform port-forward` against a live run.
 
 use super::docker::{IMAGE, start_with_docker};
 use platform_e2e::{CommandOutput, Platform, SecondNode, eventually, finish};
@@ -7,7 +7,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
-/// Answers whoever connects with what they say.
+/// A TCP echo server.
 const ECHO: &str = "
 import socketserver
 
@@ -20,7 +20,7 @@ print('port', server.server_address[1], flush=True)
 server.serve_forever()
 ";
 
-/// Starts a run that listens; answers its id and its port.
+/// Starts a run with an echo server and returns its id and port.
 fn start_echo_run(platform: &Platform, name: &str, overrides: Value) -> (String, String) {
     let mut spec = json!({
         "name": name, "command": ["python3", "-c", ECHO], "tags": {"team": "nlp"},
@@ -43,7 +43,7 @@ fn exec(platform: &Platform, run: &str, script: &str) -> CommandOutput {
     platform.cli(&["exec", run, "--", "sh", "-c", script])
 }
 
-/// A `port-forward` under way, and where it leads from here.
+/// A running `port-forward` process and its local address.
 struct PortForward(Child, String);
 
 impl PortForward {
@@ -81,7 +81,6 @@ impl Drop for PortForward {
     }
 }
 
-/// What holds wherever the run is.
 fn check_exec_and_port_forward(platform: &Platform, run: &str, port: &str) {
     let script = "echo $OF_THE_RUN; echo wrong >&2; exit 7";
     let result = exec(platform, run, script);
@@ -101,7 +100,7 @@ fn check_exec_and_port_forward(platform: &Platform, run: &str, port: &str) {
     drop(input);
     let counted = counter.wait_with_output().expect("failed to wait for exec");
     assert_eq!(String::from_utf8_lossy(&counted.stdout).trim(), "3000000");
-    // Nobody reads what is sent, and all that is written comes nevertheless.
+    // All output must arrive even if the command leaves its input unread.
     let script = "head -c 1 >/dev/null; seq 1 20000; exit 3";
     let mut unread = platform.command(&["exec", run, "--", "sh", "-c", script]);
     unread.stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -111,7 +110,7 @@ fn check_exec_and_port_forward(platform: &Platform, run: &str, port: &str) {
     let ended = unread.wait_with_output().expect("failed to wait for exec");
     let lines = String::from_utf8_lossy(&ended.stdout).lines().count();
     assert_eq!((lines, ended.status.code()), (20_000, Some(3)));
-    // It fails where the pipe was closed in between.
+    // The write may fail with a broken pipe.
     let _ = writing.join();
     let forward = PortForward::start(platform, run, port);
     assert_eq!(forward.request("one"), "heard one\n");
@@ -123,7 +122,7 @@ fn exec_is_audited_and_denied_to_other_members() {
     let platform = Platform::start();
     let (run, port) = start_echo_run(&platform, "serve", json!({}));
     check_exec_and_port_forward(&platform, &run, &port);
-    // Its network is the node's, and of that a visitor has only what the run listens on.
+    // The run shares the host network, but only its own ports can be forwarded.
     let api_port = platform.url();
     let api_port = api_port.rsplit(':').next().unwrap_or_default();
     assert_eq!(
@@ -146,7 +145,7 @@ fn exec_is_audited_and_denied_to_other_members() {
         .to_owned();
     let rejected = platform.cli(&["exec", &run, "--token", &token, "--", "true"]);
     assert_eq!(rejected.code, 3, "{rejected:?}");
-    // Who attaches is told of, and so is whoever follows what another runs.
+    // Attaching to a run and following another user's logs are both audited.
     let follow = ["logs", "--follow", &run, "--token", &token];
     for (is_eve, follows) in [(true, &follow[..]), (false, &["runs", "attach", &run])] {
         let mut following = platform.command(follows);
@@ -192,14 +191,14 @@ fn exec_runs_inside_container() {
     let within = exec(&platform, &run, "test -e /.dockerenv && echo within");
     assert_eq!(within.expect(0), "within\n");
     check_terminal(&platform, &run);
-    // The engine would run it for ever.
+    // Otherwise the container would outlive the test.
     platform.cli(&["stop", &run, "--yes"]).expect(0);
     platform.wait_for_end(&run);
 }
 
-/// Starts a shell from a terminal on this side, and has it say where it is.
+/// Checks that an interactive shell gets a TTY, `TERM` and the run's environment.
 fn check_terminal(platform: &Platform, run: &str) {
-    // Python's own pty, for the client wants a terminal on its side too.
+    // The client needs a local terminal too, so run it under Python's `pty`.
     let script = "
 import os, pty, sys
 written = b''
@@ -224,7 +223,7 @@ sys.exit(os.waitstatus_to_exitcode(status))
     shell.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut shell = shell.spawn().expect("failed to start the shell");
     let mut input = shell.stdin.take().expect("stdin is piped");
-    // What a terminal writes may begin as a frame of the container engine does.
+    // Raw terminal output must not be mistaken for a Docker stream frame header.
     input
         .write_all(
             b"printf '\\001\\001\\001\\001\\377\\377\\377\\377'; test -t 0 && echo on $TERM for $OF_THE_RUN; exit 5\n",

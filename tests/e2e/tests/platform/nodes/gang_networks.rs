@@ -1,10 +1,10 @@
-//! Members of a gang in containers, on two machines with an engine each: they speak over a network that nobody else
-//! is in, and that is gone with them, wherever their agents die meanwhile.
+//! Private networks for containerized gangs, on two machines with separate Docker daemons. A network must be isolated,
+//! and removed with its gang even if agents crash.
 
 use platform_e2e::{Cluster, DockerDaemon, eventually};
 
-/// The first member listens until it is told that it is over; the other says so once there is a file. What `nc` reads
-/// stays open, or it would hang up before it has heard anything.
+/// Rank 0 listens until it receives `over`, which rank 1 sends once `/tmp/over` exists. The FIFO keeps the stdin of
+/// `nc` open, so that it does not disconnect early.
 const WAIT_SCRIPT: &str = r#"
 say() { until echo "$1" | nc "$MASTER_ADDR" "$MASTER_PORT"; do sleep 0.1; done; }
 if [ "$RANK" = 0 ]; then
@@ -14,7 +14,7 @@ if [ "$RANK" = 0 ]; then
 else
   say ready; until [ -e /tmp/over ]; do sleep 0.1; done; say over
 fi"#;
-/// By the variables that `torch.distributed` reads.
+/// Connects the ranks using the environment variables of `torch.distributed`.
 const RENDEZVOUS_SCRIPT: &str = r#"
 import os, socket, time
 address = os.environ["MASTER_ADDR"], int(os.environ["MASTER_PORT"])
@@ -29,7 +29,7 @@ else:
         except ConnectionRefusedError:
             time.sleep(0.1)
 "#;
-/// Sends each node what only a node may send, asks a cloud for the node's credentials, and tries to reach a member.
+/// Sends forged VXLAN packets to the nodes, then tries to reach the cloud metadata service and a rank.
 const INTRUDER_SCRIPT: &str = r#"
 import socket, sys
 address, port, *nodes = sys.argv[1:]
@@ -41,11 +41,11 @@ for place in ("169.254.169.254", 80), (address, port):
     except OSError as error:
         print("no way to", place, error)
 "#;
-/// One word, from the second member to the first.
+/// Sends one message from rank 1 to rank 0.
 const HELLO_SCRIPT: &str = r#"
 if [ "$RANK" = 0 ]; then mkfifo /tmp/open; [ "$(nc -l -p "$MASTER_PORT" <>/tmp/open)" = hello ]
 else until echo hello | nc "$MASTER_ADDR" "$MASTER_PORT"; do sleep 0.1; done; fi"#;
-/// What an agent does to lay such a network and to take it away. It has tried once whether it can when it starts.
+/// Crash points in network setup and teardown. The first `ip` call is the agent's start-up probe.
 const CRASH_POINTS: [&str; 5] = [
     "ask the engine to create a network#1",
     "change links by ip#2",
@@ -56,7 +56,7 @@ const CRASH_POINTS: [&str; 5] = [
 const IMAGE: &str = "platform-test/busybox:1";
 const NODES: [&str; 2] = ["a1", "a2"];
 
-/// Packets of this kind that nodes lost because a container had sent them.
+/// Counts the packets dropped on all nodes by firewall rules that match `kind`.
 fn dropped_packets(cluster: &Cluster, kind: &str) -> u64 {
     NODES
         .map(|machine| dropped_packets_on(cluster, machine, kind))
@@ -86,7 +86,7 @@ fn submit(cluster: &Cluster, script: &str) -> String {
     submitted["run"]["id"].as_str().unwrap().to_owned()
 }
 
-/// Its first attempt ends well, and nothing of its network is left.
+/// Asserts that the run succeeds on its first attempt and that its network is removed.
 fn assert_success_and_cleanup(cluster: &Cluster, run: &str) {
     eventually("the run succeeds", || {
         let shown = cluster.cli(&["runs", "show", run, "--json"]).json();
@@ -130,7 +130,7 @@ fn gang_network_is_isolated_and_survives_agent_crashes() {
     }
 }
 
-/// An agent that dies as it keeps containers out of its node's network leaves that to the next.
+/// Checks that an agent that crashed while installing firewall rules completes them after a restart.
 fn check_firewall_recovery(cluster: &mut Cluster, crash_point: &str) {
     let table = ["--table", "raw"];
     let firewall = |cluster: &Cluster, action: &str| {
@@ -165,7 +165,7 @@ fn check_agent_crash_recovery(cluster: &mut Cluster, crash_point: &str) {
     assert_success_and_cleanup(cluster, &run);
 }
 
-/// In containers, and in processes, which share the network of the nodes.
+/// Checks the NCCL and Gloo interface variables, in containers and in host processes.
 fn check_interface_variables(cluster: &Cluster) {
     let script = "echo $NCCL_SOCKET_IFNAME $GLOO_SOCKET_IFNAME";
     let gang = ["run", "--tag", "team=nlp", "--gpus", "1", "--nodes", "2"];
@@ -175,14 +175,14 @@ fn check_interface_variables(cluster: &Cluster) {
     }
 }
 
-/// The names of nodes are the platform's own, and no machine knows them.
+/// Checks that host processes can connect even though node names do not resolve in DNS.
 fn check_process_rendezvous(cluster: &Cluster) {
     let gang = ["run", "--tag", "team=nlp", "--gpus", "1", "--nodes", "2"];
     let run = cluster.cli(&[&gang[..], &["--", "python3", "-c", RENDEZVOUS_SCRIPT]].concat());
     assert!(run.expect(0).contains("heard hello"), "{run:?}");
 }
 
-/// An image that one node has and nobody can pull: on the other the run would fail.
+/// Checks that a run is placed on the only node that has its image, which cannot be pulled.
 fn check_image_locality(cluster: &Cluster) {
     let daemon = cluster.docker_host(2).expect("node 2 has a Docker daemon");
     let image = "only-there:1";
@@ -213,7 +213,7 @@ fn check_isolation(cluster: &Cluster) {
         "{shown}"
     );
 
-    // From a container beside them nothing arrives there, nor what only nodes may say to each other.
+    // Another run's container can neither reach the gang nor send VXLAN packets to the nodes.
     let endpoint = output
         .lines()
         .find_map(|line| line.split_once("at "))
@@ -230,7 +230,7 @@ fn check_isolation(cluster: &Cluster) {
     assert_eq!(refused.count(), 2, "{outsider:?}");
     assert_eq!(dropped_packets(cluster, "dpt:4789"), 2);
     assert_ne!(dropped_packets(cluster, "169.254.0.0/16"), 0);
-    // Nor from a machine in the nodes' own network.
+    // A machine on the nodes' network cannot reach the gang either.
     for node in nodes {
         let connect = format!("exec 3<>/dev/tcp/{node}/{port}");
         let intruder = cluster.on_machine("a3", "bash", &["-c", &connect]);

@@ -1,5 +1,4 @@
-//! GPUs of containers, as far as the engine can tell: it asks NVIDIA's hook for them as it would on a GPU node, and a
-//! stand-in puts files in the place of devices.
+//! GPU containers with a real Docker daemon and a fake NVIDIA hook that creates files instead of devices.
 
 use super::devices::{GpuFixture, MPS_CONTROL, board, driver, with_processes, write_executable};
 use platform_e2e::DockerDaemon;
@@ -10,8 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 const TOOLKIT: &str = "#!/bin/sh\necho 'NVIDIA Container Toolkit CLI version 1.17.8'\n";
-/// As NVIDIA's, it is called with the container's state when its folders are laid out, and looks in its variables. The
-/// driver's programs come with the devices.
+/// Fake NVIDIA prestart hook. It reads the container's environment, then adds devices and driver tools.
 const HOOK: &str = r#"#!/usr/bin/env python3
 import json, os, subprocess, sys
 state = json.load(sys.stdin)
@@ -27,10 +25,10 @@ if variables.get("NVIDIA_MOFED") == "enabled":
 program = os.path.join(os.path.dirname(__file__), "nvidia-cuda-mps-control")
 subprocess.run([*inside, "install", "-D", program, f"{root}/usr/bin/nvidia-cuda-mps-control"], check=True)
 "#;
-/// No other process on this machine has it.
+/// A distinctive sleep duration that identifies the workload's process.
 const SLEEP_S: &str = "86397";
 
-/// The process of this machine that is the sleeping workload of a container.
+/// Returns the host PID of the container's `sleep` process.
 fn sleep_pid() -> Option<u32> {
     let processes = std::fs::read_dir("/proc").ok()?.flatten();
     let mut pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
@@ -40,14 +38,14 @@ fn sleep_pid() -> Option<u32> {
     })
 }
 
-/// What an engine needs to give containers GPUs, and MPS with them.
+/// Installs a fake NVIDIA Container Toolkit and MPS control program.
 pub fn make_toolkit(programs: &Path) {
     write_executable(programs, "nvidia-ctk", TOOLKIT);
     write_executable(programs, "nvidia-container-runtime-hook", HOOK);
     write_executable(programs, "nvidia-cuda-mps-control", MPS_CONTROL);
 }
 
-/// An image in which there is no shell.
+/// Builds an image without `/bin/sh`.
 fn make_bare_image(daemon: &DockerDaemon) -> &'static str {
     let name = "platform-test/bare:1";
     let mut build = Command::new("docker");
@@ -80,7 +78,7 @@ fn container_sees_only_granted_gpu_and_is_memory_capped() {
         return;
     };
     let rig = GpuFixture::start(
-        // One that could hold control groups itself would.
+        // Omit the driver's cgroup memory limits, which would take precedence over MPS.
         driver(&["nvmlDeviceSetMemoryLimits_v1"], &[board(1), board(2)]),
         Some(programs.path()),
         &["--mps"],
@@ -110,7 +108,7 @@ fn container_sees_only_granted_gpu_and_is_memory_capped() {
     );
     let held = device(&rig.platform.wait_for(&greedy, &["running"]));
     let list_devices = "ls /dev | grep nvidia; echo $NVIDIA_VISIBLE_DEVICES";
-    // It asks for all of them, and for the node's adapters, as many images do.
+    // Request all GPUs and the host's network adapters, as many images do.
     let all = json!({"NVIDIA_VISIBLE_DEVICES": "all", "NVIDIA_MOFED": "enabled"});
     let all = json!({"gpus": 1, "environment": all});
     let whole = submit("whole", list_devices, all);
@@ -129,7 +127,7 @@ fn container_sees_only_granted_gpu_and_is_memory_capped() {
     };
     wait_until_shown(&greedy, "only the granted devices are visible");
     wait_until_shown(&greedy, "device memory cap 4 GiB, enforced by MPS");
-    // The server's own part is left to it.
+    // The limit is the cap minus the MPS server's own memory.
     let log = rig.platform.cli(&["logs", &greedy]);
     let details = "CUDA_MPS_LOG_DIRECTORY=/tmp/mps\nCUDA_MPS_PINNED_DEVICE_MEM_LIMIT=0=4032M\n\
                 CUDA_MPS_PIPE_DIRECTORY=/tmp/mps\n";

@@ -1,4 +1,4 @@
-//! What Debian's own engine cannot show: the newest one, on control groups of version 2, as a GPU node of today has them.
+//! Features that need a newer Docker than Debian's, tested on cgroup v2 as on current GPU nodes.
 
 use super::devices::{GpuFixture, board, driver};
 use super::gpu_containers::make_toolkit;
@@ -9,14 +9,14 @@ use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
 
-/// Set for the copy of a test that has mounts of its own.
+/// Set when the test re-executes itself in a private mount namespace.
 const INSIDE: &str = "PLATFORM_TEST_HAS_UNIFIED_GROUPS";
-/// The machine may have its limits in trees of version 1; then there are none in the one tree, and all else is there.
+/// Mounts cgroup v2. On a v1 host the hierarchy has no controllers, but works otherwise.
 const MOUNT: &str = r#"
 umount --recursive --lazy /sys/fs/cgroup && mount -t cgroup2 none /sys/fs/cgroup && exec "$0" "$@"
 "#;
 
-/// Devices as `nvidia-ctk cdi generate` writes them down, with files of this machine in their place.
+/// Writes a CDI spec like `nvidia-ctk cdi generate`, with `/dev/zero` in place of the GPUs.
 fn write_cdi_spec(folder: &Path) {
     let device = |number: u32| {
         let node = json!({"path": format!("/dev/nvidia{number}"), "hostPath": "/dev/zero"});
@@ -94,7 +94,7 @@ fn cdi_container_has_driver_cap_and_survives_docker_restart() {
         "{limit} {shown}"
     );
 
-    // Not even an agent that starts meanwhile gives it up.
+    // The run survives even if the agent restarts while Docker is down.
     daemon.stop();
     rig.platform.crash_and_restart();
     daemon.launch();

@@ -1,4 +1,4 @@
-//! Pipelines and schedules as their users meet them: steps as runs, the cache, errors, a crash, and starts by themselves.
+//! Pipeline execution: steps as runs, caching, errors, crash recovery and scheduled starts.
 
 use crate::nodes::docker::IMAGE;
 use platform_e2e::platform::signal;

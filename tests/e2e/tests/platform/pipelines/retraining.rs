@@ -1,5 +1,5 @@
-//! The whole circle: a served model gets drifted inputs, the alert starts a pipeline, and that brings a version trained on
-//! new data through gates and canary into production, although the leader dies on the way.
+//! The retraining loop across a leader failover: a drift alert starts a pipeline, whose new model version passes the
+//! gates and the canary and reaches production.
 
 use super::execution::steps;
 use platform_e2e::ports::free_address;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use std::fs;
 use std::process::Child;
 
-/// Sizes above a border are large. The best of three borders is deployed.
+/// Pipeline that trains three threshold classifiers and deploys the best.
 const NIGHTLY: &str = r#"
 import json
 import os
@@ -56,7 +56,7 @@ def nightly(path):
     platform.deploy(best.register("churn", example=[[1.0]], reference=rows), production=True)
 "#;
 
-/// 400 sizes from `least` on, and which of them are large.
+/// Generates 400 labelled rows with values starting at `min`.
 fn data(min: u32, is_large: fn(u32) -> bool) -> Value {
     let rows: Vec<[f64; 1]> = (0..400)
         .map(|step| [f64::from(min) + f64::from(step) / 100.0])
@@ -74,7 +74,7 @@ impl Drop for Gateway {
     }
 }
 
-/// What a command prints, once a leader answers.
+/// Retries a command until it succeeds, and returns its JSON output.
 fn cli_json(cluster: &Cluster, arguments: &[&str]) -> Value {
     eventually("a leader responds", || {
         let output = cluster.cli(&[arguments, &["--json"]].concat());
@@ -82,7 +82,7 @@ fn cli_json(cluster: &Cluster, arguments: &[&str]) -> Value {
     })
 }
 
-/// The pipeline that comes after this run, when it has ended. Callers ask the model meanwhile.
+/// Waits for the pipeline run that follows `after` to succeed, calling `send_traffic` on each poll.
 fn next_pipeline(cluster: &Cluster, after: &Value, mut send_traffic: impl FnMut()) -> Value {
     let ended = eventually("the next pipeline has ended", || {
         send_traffic();
@@ -148,7 +148,7 @@ fn drift_retrains_and_deploys_across_leader_failover() {
     );
     in_project(&["schedule", "--on-alert", "churn"]).expect(0);
 
-    // The world changes: all sizes grow.
+    // Introduce drift by shifting all inputs up.
     let shifted = data(10, |step| step > 200);
     fs::write(&path, shifted.to_string()).unwrap();
     fs::write(markers.join("hold"), "").unwrap();
@@ -188,7 +188,7 @@ fn drift_retrains_and_deploys_across_leader_failover() {
     let history = cluster.cli(&["deployments", "history", "churn"]);
     assert!(history.expect(0).contains("50 %"), "{}", history.stdout);
 
-    // Nothing has run twice.
+    // The failover must not have repeated any work.
     assert_eq!(trainings(), 6);
     assert_eq!(
         cli_json(&cluster, &["pipelines", "list"])["pipelines"]
@@ -212,7 +212,7 @@ fn drift_retrains_and_deploys_across_leader_failover() {
         "{second}"
     );
 
-    // Each step is charged for itself, and only the trainings had GPUs.
+    // Steps are charged separately, and only the training steps used GPUs.
     let all = || steps(&first).iter().chain(steps(&second));
     assert!(all().all(|step| (step["cost_micro"] != 0) == (step["function"] == "train")));
     let charged: u64 = all().map(|step| step["cost_micro"].as_u64().unwrap()).sum();
@@ -242,7 +242,7 @@ fn drift_retrains_and_deploys_across_leader_failover() {
     );
     assert_ne!(steps(&lineage)[0]["data"], steps(&first)[0]["data"]);
 
-    // Now size says nothing any more. True labels show it, and no border passes the gate.
+    // Make the labels unlearnable: live accuracy drops, and no retrained model passes the gate.
     let unlearnable = data(10, |step| step % 2 == 0);
     fs::write(&path, unlearnable.to_string()).unwrap();
     assert!(

@@ -1,5 +1,4 @@
-//! Runs that belong together, from the command line to real processes: those that follow others, arrays
-//! and sweeps.
+//! Run dependencies, arrays and sweeps, through the CLI with real processes.
 
 use super::guardrails::assert_rejected;
 use platform_e2e::platform::finish;
@@ -8,7 +7,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
 
-/// Submits with `platform run --detach` and answers the run's id.
+/// Submits with `platform run --detach` and returns the run id.
 #[track_caller]
 fn detach(platform: &Platform, folder: &Path, arguments: &[&str]) -> String {
     let arguments = [&["run", "--detach", "--tag", "team=nlp"], arguments].concat();
@@ -19,7 +18,7 @@ fn detach(platform: &Platform, folder: &Path, arguments: &[&str]) -> String {
         .to_owned()
 }
 
-/// A run that holds until a file appears, and then exits with this code.
+/// Submits a run that blocks until the returned file exists, then exits with `code`.
 fn submit_gated(platform: &Platform, key: &str, code: i32) -> (String, std::path::PathBuf) {
     let gate = platform.folder().join(format!("let-go-{key}"));
     let script = format!(
@@ -111,7 +110,7 @@ fn failed_dependency_cancels_or_rejects_dependents() {
     assert_rejected(&run(&secret), 4, &[&format!("{secret} does not exist")]);
 }
 
-/// Says what it is, waits until it is let go, and keeps its parameters.
+/// Prints its array index and parameters, then blocks until the gate file exists.
 const ELEMENT: &str = r#"
 import os, pathlib, sys, time
 import engineersofai_platform as platform
@@ -131,7 +130,7 @@ fn element_folder(platform: &Platform) -> (std::path::PathBuf, String) {
     (folder, gate)
 }
 
-/// Waits until an array is as wanted, by the counts that its view shows.
+/// Waits until the array's view has the expected field values.
 #[track_caller]
 fn wait_for_array(platform: &Platform, array: &str, expected: &Value) -> Value {
     let path = format!("/v1/arrays/{array}");
@@ -177,7 +176,7 @@ fn array_limits_concurrency_and_is_managed_as_unit() {
         .json();
     let elements = elements["runs"].as_array().expect("runs").clone();
     assert_eq!(elements.len(), 20);
-    // Newest first: the last is the first element.
+    // Runs are listed newest first.
     let first = elements[19]["id"].as_str().expect("run has an id");
     let last = elements[0]["id"].as_str().expect("run has an id");
     assert_eq!(elements[0]["element"]["index"], 19);

@@ -1,4 +1,4 @@
-//! Checkpoints come back after a retry, a preemption, a stall and a crash, and never in part.
+//! Checkpoints are restored atomically after a retry, preemption, stall or crash.
 
 use crate::nodes::docker::{IMAGE, start_with_docker};
 use platform_e2e::random::Random;
@@ -17,7 +17,7 @@ pub fn log(platform: &Platform, run: &str) -> String {
     platform.cli(&["logs", run]).stdout
 }
 
-/// Waits until the run has succeeded and uploaded everything, and returns what is tracked of it.
+/// Waits until the run has succeeded and finished uploading, and returns its tracking data.
 pub fn wait_for_success(platform: &Platform, run: &str) -> Value {
     let waited = platform.cli(&["runs", "wait", run]);
     assert_eq!(waited.code, 0, "{waited:?}\n{}", log(platform, run));

@@ -1,4 +1,4 @@
-//! `platform run --dev`: here and now, without a platform, and the workload cannot tell the difference.
+//! `platform run --dev` runs locally without a server, in the same environment as on a node.
 
 use platform_e2e::{Options, Platform};
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ print(json.dumps({k: v for k, v in os.environ.items() if k.startswith("PLATFORM_
 import engineersofai_platform
 "#;
 
-/// Without GPUs, because the machine that this runs on has none to give to the dev run.
+/// Uses `--gpus 0`, because the test machine has no GPUs for the dev run.
 #[test]
 fn dev_run_has_same_variables_as_remote_run() {
     let platform = Platform::start();
@@ -32,7 +32,7 @@ fn dev_run_has_same_variables_as_remote_run() {
     let local = variables(&["--dev"]);
     let sender = "PLATFORM_SENDER".to_owned();
     let mut names: Vec<&String> = remote.keys().filter(|name| **name != sender).collect();
-    // Where to find the server is the laptop's own business, and the binary that of the tests.
+    // Ignore the local connection settings and the test harness's binary path.
     let ignored = [
         "PLATFORM_HOME",
         "PLATFORM_URL",

@@ -1,5 +1,4 @@
-//! What is refused, where, with which exit code, and whether the message says the value, what is
-//! allowed and what to do next.
+//! Rejections: their exit codes, and messages that state the value, the allowed values and the fix.
 
 use platform_e2e::{CommandOutput, Platform};
 use serde_json::json;
@@ -7,7 +6,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::path::Path;
 
-/// Exit code, and every word that the message must hold.
+/// Asserts the exit code, and that stderr contains every fragment.
 #[track_caller]
 pub fn assert_rejected(finished: &CommandOutput, code: i32, expected: &[&str]) {
     assert_eq!(finished.code, code, "{finished:?}");
@@ -68,7 +67,7 @@ fn missing_cost_tags_are_rejected_with_hint() {
     );
     run(&["--tag", "team=vision", "--tag", "project=x"]).expect(0);
 
-    // No client can pass it by: the wire itself is refused, and nothing is recorded.
+    // The server enforces tags too: a direct API call is rejected and creates no run.
     let reply = platform
         .http()
         .send_json(
@@ -149,7 +148,7 @@ fn quotas_and_caps_are_checked_at_admission_and_at_placement() {
         5,
         &["bert-large", "20480 MiB", "--gpu-memory 20480M"],
     );
-    // Asked for nothing: the cap is what it gets, and what the workload is told.
+    // Without `--gpu-memory`, the run gets the cap and sees it in its environment.
     let shown = platform.cli(&[
         "run",
         "--quiet",
@@ -232,7 +231,7 @@ fn invalid_input_errors_name_value_and_alternatives() {
         4,
         &["nothing"],
     );
-    // The spec itself refuses a field it does not know: a misspelt override is never ignored.
+    // Unknown spec fields are rejected, so a typo is never silently ignored.
     let reply = platform
         .http()
         .send_json(
@@ -245,7 +244,7 @@ fn invalid_input_errors_name_value_and_alternatives() {
     assert_eq!(reply.status, 400, "{}", reply.text());
     assert_eq!(reply.json()["code"], "invalid", "{}", reply.text());
     assert!(reply.text().contains("gpu_share_milli"), "{}", reply.text());
-    // Whatever is wrong with a call, the error has one shape.
+    // All API errors share one JSON format.
     for (method, path, body) in [
         ("POST", "/v1/runs", &b"{"[..]),
         ("POST", "/v1/runs", b"\xff"),
@@ -353,7 +352,7 @@ fn project_folder_is_validated_before_upload() {
     );
     run(&folder, &["--no-requirements", "train.py"]).expect(0);
 
-    // The same path by the wire, past the client: the server refuses it too.
+    // The server also rejects path traversal when the CLI is bypassed.
     let spec = json!({"name": "x", "command": ["true"], "working_folder": "../..", "tags": {"team": "nlp"}});
     let reply = platform
         .http()
@@ -362,7 +361,7 @@ fn project_folder_is_validated_before_upload() {
     assert_eq!(reply.status, 400, "{}", reply.text());
 }
 
-/// The address of an index that has no packages.
+/// Starts an empty package index and returns its URL.
 fn empty_index() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -382,7 +381,7 @@ fn empty_index() -> String {
 fn package_pinned_to_index_has_no_fallback() {
     let platform = Platform::start();
     let index = empty_index();
-    // Any index of the world has this one.
+    // `six` is on the default index, so a fallback would succeed.
     let bound = format!("Six*={index}");
     let set = platform.cli(&["policy", "set", "--package-index", &bound, "--json"]);
     assert_eq!(set.json()["package_indexes"], json!({ "six*": index }));

@@ -1,5 +1,4 @@
-//! A notebook is executed as it is, and the executed notebook is kept. The first run installs what
-//! executes notebooks, so it needs a package index.
+//! Notebook runs. The first run installs the notebook executor, so the test needs a package index.
 
 use platform_e2e::Platform;
 

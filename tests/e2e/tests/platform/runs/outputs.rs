@@ -1,4 +1,4 @@
-//! The files that a script writes become artifacts, or the summary says what became of them.
+//! Output files are stored as artifacts, or the run summary explains why not.
 
 use super::checkpoints::{submit, wait_for_success};
 use crate::access::secrets::set_secret_from_stdin;

@@ -38,7 +38,7 @@ fn rerun_reuses_original_code_and_flags() {
         revision
     );
 
-    // The SDK reads the revision by its own code on a laptop.
+    // The SDK's separate implementation for local runs must report the same revision.
     let sdk = concat!(env!("CARGO_MANIFEST_DIR"), "/../../sdk/python");
     let script = "import json; from engineersofai_platform._tracking import provenance; print(json.dumps(provenance.collect()['git']))";
     std::fs::write(folder.join("train.py"), script).unwrap();

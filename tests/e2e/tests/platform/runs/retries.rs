@@ -1,12 +1,11 @@
-//! Time in the life of a run: the wait before it is tried again, the deadline for its start, and the
-//! warning before its time limit, with real processes.
+//! Retry back-off, start deadlines and time limit warnings, with real processes.
 
 use super::guardrails::assert_rejected;
 use platform_e2e::Platform;
 use platform_e2e::wait::eventually;
 use serde_json::json;
 
-/// A script that waits for its warning, says which it was, and ends well.
+/// Waits for the warning signal, prints its name and exits with 0.
 pub const SAVES_WHEN_WARNED: &str = "\
 import signal, sys
 def save(number, _):

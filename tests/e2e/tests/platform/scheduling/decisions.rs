@@ -1,4 +1,4 @@
-//! Decisions kept, read by run and made again from the log.
+//! Scheduling decisions are stored, listed by run and replayed from the log.
 
 use platform_e2e::{Platform, eventually};
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ fn decisions_are_recorded_and_replay_identically() {
     platform
         .cli(&["quotas", "set", "nlp", "--gpus", "1"])
         .expect(0);
-    // Long enough that the wait before the stop is told.
+    // Delay the preemption long enough for a `waits` decision to be recorded.
     platform
         .cli(&["policy", "set", "--minimum-run", "3s"])
         .expect(0);
@@ -62,7 +62,7 @@ fn decisions_are_recorded_and_replay_identically() {
         Some(1)
     );
 
-    // Each comes out alike again, also after the log was read anew.
+    // Replaying from the log reproduces each decision.
     for recorded in [waits, stopped, granted] {
         let id = recorded["id"].to_string();
         let replay = platform.cli(&["decisions", "replay", &id, "--json"]).json();
@@ -72,7 +72,7 @@ fn decisions_are_recorded_and_replay_identically() {
     let text = platform.cli(&["decisions", "replay", &id]);
     assert!(text.expect(0).contains("same result"));
 
-    // A refused submit is kept too, once, and refused again.
+    // Identical rejected submissions are recorded once, and the replay rejects them too.
     for key in ["a", "b"] {
         let rejected = platform
             .http()

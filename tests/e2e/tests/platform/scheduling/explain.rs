@@ -1,10 +1,9 @@
-//! Every wait explained: who holds what a run needs and until when, its position, when it starts, and
-//! changes that do start it, told before and after a submit.
+//! Explanations of queued runs and dry runs: blocking runs, queue position, start estimate and suggestions.
 
 use platform_e2e::{Cluster, Platform, eventually};
 use serde_json::{Value, json};
 
-/// A run that sleeps until it is stopped.
+/// Returns the spec of a run that sleeps until it is stopped.
 fn sleeper(name: &str, overrides: &Value) -> Value {
     let mut spec = json!({
         "name": name,
@@ -82,7 +81,7 @@ fn explain_shows_blockers_position_and_working_suggestions() {
     );
     assert!(text.contains("would start now with"), "{text}");
 
-    // What it says holds.
+    // Both suggested changes must actually start a run.
     let other = platform.submit(
         "other",
         &sleeper("other", &json!({"gpus": 2, "gpu_model": "T4-16G"})),
@@ -173,7 +172,7 @@ fn dry_run_matches_submit_during_reservation() {
     let small = platform.submit("small", &sleeper("small", &json!({"gpus": 1})));
     assert_eq!(explain(&platform, &small)["summary"], plan["waits_because"]);
 
-    // It ends before the reservation starts, so the runs ahead do not delay it.
+    // A short run ends before the reservation starts, so it can be backfilled.
     assert_eq!(dry(&["--time-limit", "5m"])["starts_now"], true);
     let short = json!({"gpus": 1, "time_limit_ms": 300_000});
     let short = platform.submit("short", &sleeper("short", &short));

@@ -1,4 +1,4 @@
-//! Turns by what tenants held of late, from the policy to who starts next.
+//! Fair-share ordering of tenants by recent GPU usage.
 
 use platform_e2e::{Platform, eventually};
 use serde_json::json;
@@ -48,12 +48,12 @@ fn tenant_with_recent_usage_is_scheduled_second() {
             .expect(0)
             .contains("nlp goes first: ")
     );
-    // A past is counted in thousandths of devices: what was held for less than that is none.
+    // Recent usage is counted in thousandths of a GPU, so a very short run would round to zero.
     eventually("the holder has accumulated usage", || {
         let log = platform.cli(&["runs", "logs", &holder]);
         log.stdout.contains("held for a second").then_some(())
     });
-    // Once it has given it back neither holds anything, and the one that was submitted first has a past.
+    // After the stop neither tenant holds a GPU, so recent usage outweighs submission order.
     platform.cli(&["stop", &holder]).expect(0);
     platform.wait_for(&second, &["running"]);
     assert_eq!(platform.run(&first)["state"], "queued");

@@ -1,4 +1,4 @@
-//! Devices kept for what is large, from the command line to real processes on two nodes.
+//! End-to-end tests of gang reservations, backfill and victim selection.
 
 use platform_e2e::{Platform, SecondNode, eventually};
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ fn submit(platform: &Platform, name: &str, gpus: u32, nodes: u32, limit_ms: Opti
     )
 }
 
-/// Works, and saves all its work once a file says so.
+/// A training script that logs a checkpoint once the file `$SAVE_NOW` exists.
 const CHECKPOINT_SCRIPT: &str = r#"
 import os, pathlib, time
 import engineersofai_platform as platform
@@ -56,7 +56,7 @@ fn preempts_borrower_with_most_recent_checkpoint() {
         platform.folder().join("early"),
         platform.folder().join("late"),
     );
-    // The younger would have less to lose, had the elder not saved its work after the younger began.
+    // The older run checkpoints after the younger one starts, so preempting it loses less work.
     let older = borrower("elder", "guests", &late);
     platform.wait_for(&older, &["running"]);
     let younger = borrower("younger", "guests", &early);

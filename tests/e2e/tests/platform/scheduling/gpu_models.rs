@@ -1,4 +1,4 @@
-//! Quota of single GPU models, from the command line to real processes that are told to stop.
+//! End-to-end tests of quotas per GPU model.
 
 use crate::runs::guardrails::assert_rejected;
 use platform_e2e::Platform;
@@ -30,7 +30,6 @@ fn submit(platform: &Platform, tenant: &str, model: Option<&str>, gpus: u32) -> 
     )
 }
 
-/// The line of a tenant for one model.
 fn quota_entry(platform: &Platform, tenant: &str, model: &str) -> Value {
     let list = platform.cli(&["quotas", "show", tenant, "--json"]).json();
     list["quotas"]
@@ -73,7 +72,7 @@ fn reclaim_preempts_only_borrowers_of_same_gpu_model() {
         3000
     );
 
-    // A run that takes any model has the one that it is owed.
+    // A run that accepts any GPU model gets the model that its tenant has quota for.
     let owner = submit(&platform, "nlp", None, 3);
     platform.wait_for(&owner, &["running"]);
     assert_eq!(platform.run(&borrower)["state"], "queued");

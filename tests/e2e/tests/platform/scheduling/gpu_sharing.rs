@@ -1,4 +1,4 @@
-//! Runs that share one GPU: what each has of its memory, and what is kept for the driver.
+//! Fractional GPUs: each run's share of memory, and the memory reserved for the driver.
 
 use crate::runs::guardrails::assert_rejected;
 use platform_e2e::Platform;
@@ -39,7 +39,7 @@ fn fractional_runs_respect_driver_memory_reserve() {
     platform.cli(&["stop", &halves[0], "--yes"]).expect(0);
     platform.wait_for_end(&halves[0]);
 
-    // One MiB beyond what is left waits; what is left to the last MiB starts.
+    // A request for 1 MiB more than the free memory is queued. An exact fit starts.
     let too_large = submit_fractional(&platform, "beyond", 100, Some(39 * 1024 + 1));
     let explained = platform.cli(&["runs", "explain", &too_large]);
     let explanation = explained.expect(0);
@@ -52,7 +52,7 @@ fn fractional_runs_respect_driver_memory_reserve() {
     let exact_fit = submit_fractional(&platform, "edge", 100, Some(39 * 1024));
     platform.wait_for(&exact_fit, &["running"]);
 
-    // Nobody who runs is touched by a reserve that grows; absurd ones are refused.
+    // Raising the reserve does not affect active runs. An out-of-range reserve is rejected.
     set(&["--gpu-memory-reserve", "20G"]).expect(0);
     for run in [&halves[1], &exact_fit] {
         assert_eq!(platform.run(run)["state"], "running");

@@ -1,10 +1,9 @@
-//! In what order a tenant's runs wait, from the command line to real processes.
+//! End-to-end tests of queue ordering within a tenant.
 
 use crate::runs::guardrails::assert_rejected;
 use platform_e2e::Platform;
 use serde_json::{Value, json};
 
-/// A run of one GPU that ends by itself after so many seconds.
 fn sleep_spec(name: &str, seconds: &str) -> Value {
     json!({
         "name": name,
@@ -14,8 +13,8 @@ fn sleep_spec(name: &str, seconds: &str) -> Value {
     })
 }
 
-/// One GPU, whose user's runs called `long` and `short` have each ended three times, and a run that
-/// holds it now.
+/// Starts a one-GPU platform and completes three runs each named `long` and `short`. Also returns the ID of a run that
+/// now occupies the GPU.
 fn start_with_history() -> (Platform, String) {
     let platform = Platform::with_devices(&["1xA100-80G"]);
     for (name, seconds) in [("long", "1"), ("short", "0")] {

@@ -1,9 +1,9 @@
-//! Runs that name several pools, from the command line to processes on nodes of different models.
+//! End-to-end tests of runs that list fallback pools with different GPU models.
 
 use crate::runs::guardrails::assert_rejected;
 use platform_e2e::{CommandOutput, Platform, SecondNode};
 
-/// A run of one GPU in these pools that sleeps until it is stopped.
+/// Submits a one-GPU run to `pools` that sleeps until it is stopped.
 fn submit_sleeper(platform: &Platform, pools: &str, flags: &[&str]) -> CommandOutput {
     let run = [
         "run", "--tag", "team=nlp", "--gpus", "1", "--pool", pools, "--name", "sleeper",

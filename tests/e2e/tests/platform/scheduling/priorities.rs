@@ -1,5 +1,4 @@
-//! Priority classes, from the command line to real processes: who may use which, who is stopped for whom,
-//! and that a change of the policy reaches nobody who was admitted before it.
+//! End-to-end tests of priority classes: access control, preemption, and policy changes after admission.
 
 use crate::runs::guardrails::assert_rejected;
 use crate::runs::retries::SAVES_WHEN_WARNED;
@@ -7,7 +6,7 @@ use platform_e2e::Platform;
 use platform_e2e::wait::eventually;
 use serde_json::json;
 
-/// One GPU, and runs that may be stopped at once.
+/// Starts a one-GPU platform whose runs can be preempted immediately.
 fn start_with_one_gpu() -> Platform {
     let platform = Platform::with_devices(&["1xA100-80G"]);
     platform
@@ -50,7 +49,7 @@ fn run_receives_warning_signal_before_preemption() {
     assert!(log.expect(0).contains("warned by SIGUSR2"), "{log:?}");
 }
 
-/// Submits from the command line and gives the run's id.
+/// Submits a run through the CLI and returns its ID.
 fn submit(platform: &Platform, priority: &[&str], seconds: &str) -> String {
     let run = ["run", "--detach", "--json", "--tag", "team=nlp"];
     let command = ["--", "sleep", seconds];
@@ -83,7 +82,7 @@ fn higher_priority_preempts_lower_run_which_later_resumes() {
         "{detail}"
     );
     assert_eq!(stopped["attempts"][0]["end_kind"], "preempted");
-    // A number is of the class that it lies in, and an equal stops nobody.
+    // A numeric priority maps to the class that contains it. Equal priority does not preempt.
     let queued = platform.run(&equal);
     assert_eq!(
         (&queued["state"], &queued["spec"]["priority_class"]),
@@ -139,7 +138,7 @@ fn restricted_priority_class_is_rejected_until_policy_allows_it() {
         5,
         &["priority 51 is above high (50), the highest class open to you"],
     );
-    // An array and a dry run are bound alike, and so is whoever speaks to the server without us.
+    // The restriction also applies to arrays, dry runs and direct API calls.
     assert_rejected(
         &as_member(&["--priority", "urgent", "--array", "0-3"]),
         5,
@@ -220,7 +219,7 @@ fn removing_priority_class_does_not_affect_admitted_runs() {
         (&unchanged["state"], &unchanged["spec"]["priority_class"]),
         (&json!("running"), &json!("low"))
     );
-    // It goes before what is below it, and waits for the room that it does not take.
+    // A non-preempting class is queued ahead of lower priorities, but waits for free capacity.
     let equal = submit(&platform, &["--priority", "-50"], "1000");
     let patient = submit(&platform, &["--priority", "patient"], "1000");
     platform.cli(&["stop", &low, "--yes"]).expect(0);

@@ -1,11 +1,11 @@
-//! Quota, borrowing and taking back, from the command line to real processes that are told to stop.
+//! End-to-end tests of quotas, borrowing and reclaim.
 
 use crate::runs::guardrails::assert_rejected;
 use platform_e2e::Platform;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-/// Works until it is told to stop, then saves how far it came; goes on from there when it runs again.
+/// A script that saves its progress on SIGTERM and resumes from it on the next attempt.
 const CHECKPOINTING: &str = r#"
 import os, pathlib, signal, sys
 place = pathlib.Path(os.environ["SAVED"])
@@ -26,7 +26,7 @@ fn quota_of(platform: &Platform, tenant: &str) -> Value {
     list["quotas"][0].clone()
 }
 
-/// Four GPUs, two of them guaranteed to nlp, and a run of guests that borrows three.
+/// Starts a four-GPU platform on which a run of tenant `guests` borrows three GPUs.
 fn start_with_borrower() -> (Platform, String) {
     let platform = Platform::with_devices(&["4xA100-80G"]);
     for tenant in ["nlp", "guests"] {
@@ -48,7 +48,7 @@ fn start_with_borrower() -> (Platform, String) {
         }),
     );
     platform.wait_for(&borrower, &["running"]);
-    // Its handler is set up once it says so: what is stopped before that saves nothing.
+    // Wait until the SIGTERM handler is installed, or the script would exit without saving.
     let deadline = Instant::now() + Duration::from_secs(30);
     while !platform
         .cli(&["logs", &borrower])
@@ -160,7 +160,7 @@ fn quota_dry_run_lists_preemptions_without_applying_them() {
     assert_eq!(quota_of(&platform, "nlp").get("gpu_milli"), None);
     assert_eq!(platform.run(&borrower)["state"], "running");
 
-    // The same for real: it takes effect on the queue at once.
+    // Without `--dry-run`, the quota applies to queued runs immediately.
     platform.cli(&set[..5]).expect(0);
     let ended = platform.wait_for_end(&waiting);
     assert_eq!(ended["state"], "succeeded", "{ended:#}");

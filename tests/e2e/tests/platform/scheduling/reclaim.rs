@@ -1,4 +1,4 @@
-//! What an owner is owed comes within its bound, whatever short runs would come in between.
+//! An owner reclaims its quota in bounded time, even while short runs keep arriving.
 
 use platform_e2e::Platform;
 use serde_json::json;
@@ -60,7 +60,7 @@ fn borrowed_gpus_are_rebalanced_between_tenants() {
     for tenant in ["nlp", "ads", "vision"] {
         platform.cli(&["tenants", "create", tenant]).expect(0);
     }
-    // What is divided at all is lent: nobody is stopped for another tenant where nobody has a quota.
+    // Preemption across tenants only happens if at least one tenant has a quota.
     platform
         .cli(&["quotas", "set", "nlp", "--gpus", "1"])
         .expect(0);

@@ -1,10 +1,9 @@
-//! A platform's own history, replayed with its quotas and with others.
+//! Replays a platform's run history under its current quotas and under proposed ones.
 
 use platform_e2e::Platform;
 use serde_json::{Value, json};
 
-/// Two devices; a run of guests that borrows both, and one of nlp that takes one back once it has a
-/// quota: what a week of quarrels is made of, in seconds.
+/// Starts a two-GPU platform with one preemption in its history: `nlp` reclaims its quota from `guests`.
 fn start_with_preemption() -> Platform {
     let platform = Platform::with_devices(&["2xA100-80G"]);
     for tenant in ["nlp", "guests"] {
@@ -74,7 +73,7 @@ fn replay_matches_history_and_shows_effect_of_proposed_quotas() {
     assert_eq!(guests["proposed"]["preemptions"], 0, "{report:#}");
     let nlp = tenant_report(&report, "nlp");
     let wait_us = |scenario: &str| nlp[scenario]["wait_mean_us"].as_u64().expect("a wait time");
-    // It waits for the whole of the other run, and no longer for its stop alone.
+    // Without quota, `nlp` waits for the other run to finish instead of preempting it.
     assert!(
         wait_us("proposed") > wait_us("replayed") + 1_000_000,
         "{report:#}"
@@ -89,7 +88,7 @@ fn replay_matches_history_and_shows_effect_of_proposed_quotas() {
         assert!(total[scenario]["cost_micro"].as_u64() > Some(0));
     }
 
-    // For people, the same in one table, with the replay's speed.
+    // The text output shows the same data in one table, plus the replay speed.
     let printed = platform.cli(&["simulate", "--history", "1h", "--quotas", &path]);
     let text = printed.expect(0);
     for words in ["actual", "current", "proposed", "guests", "all"] {

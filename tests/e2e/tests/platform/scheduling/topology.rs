@@ -1,4 +1,4 @@
-//! How devices are wired and which rack a node stands in, from the agent's flags to where runs land.
+//! End-to-end tests of GPU topology and racks, from agent flags to placement.
 
 use platform_e2e::{Options, Platform};
 use serde_json::{Value, json};

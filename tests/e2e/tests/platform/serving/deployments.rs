@@ -1,13 +1,11 @@
-//! From a registered model to a served URL: the path that a data scientist takes, and what happens on it when
-//! replicas die, versions follow each other, and somebody tries to pass a guardrail by.
+//! End-to-end tests of deployments: serving, replica crashes, rollouts and attempts to bypass guardrails.
 
 use crate::tracking::sdk::python;
 use platform_e2e::{CommandOutput, HttpClient, HttpResponse, Platform, eventually};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// A model of the standard library alone: which of two flowers, by one line between them. `SHIFT` tells
-/// versions apart.
+/// Registers a linear binary classifier with no dependencies. `SHIFT` distinguishes the versions' predictions.
 const TRAIN: &str = r#"
 import engineersofai_platform as platform
 
@@ -27,7 +25,7 @@ with platform.training_run(name="flowers") as run:
     run.register_model(Border(7.0, SHIFT), "flowers", example=[[5.1, 1.4], [6.3, 4.7]], reference=usual)
 "#;
 
-/// What trains and registers a version.
+/// Returns a script that trains and registers a model version.
 pub fn script(accuracy: &str, shift: u32) -> String {
     TRAIN
         .replace("ACCURACY", accuracy)
@@ -59,7 +57,7 @@ pub fn get_deployment(platform: &Platform) -> Value {
     platform.http().get("/v1/deployments/flowers")
 }
 
-/// The gateway as the local administrator.
+/// Returns a gateway client authenticated as the local administrator.
 pub fn gateway(platform: &Platform) -> HttpClient {
     let url = eventually("the gateway has registered", || {
         let shown = get_deployment(platform);
@@ -151,7 +149,7 @@ fn registered_model_is_validated_staged_and_served() {
     );
     assert_eq!(predict(&gateway, "/roses").status, 404);
 
-    // Its training saw no flower like these.
+    // These inputs are outside the training distribution.
     let unusual = json!(vec![[5.3, 4.7]; 250]).to_string();
     gateway
         .send("POST", "/flowers", None, unusual.as_bytes())
@@ -171,7 +169,7 @@ fn registered_model_is_validated_staged_and_served() {
         (drifted.contains('1') && audit.expect(0).contains("flowers")).then_some(())
     });
 
-    // Replicas are runs like any other: seen, charged to their model, and ended with it.
+    // Replicas are ordinary runs: they are charged to their model and stop with the deployment.
     let cost = platform.cli(&["cost", "--by", "model", "--json"]).json();
     assert!(
         cost["rows"]
@@ -349,7 +347,6 @@ deployment = platform.deploy(**json.loads(os.environ['ASKED']))
 print(deployment, deployment.state)
 ";
 
-/// Has a script ask for it.
 fn deploy_by_sdk(platform: &Platform, request: &Value) -> CommandOutput {
     let folder = platform.code("script", &[("ask.py", DEPLOY_SCRIPT)]);
     python(
@@ -471,7 +468,7 @@ fn guardrails_cannot_be_bypassed_by_cli_api_sdk_or_self_approval() {
             .contains("platform approvals approve flowers/v1"),
         "{requested:?}"
     );
-    // Whoever asked may make tokens, and none of them is a second person.
+    // Tokens created by the requester do not count as a second approver.
     let secret = |user: &str| {
         let role = [
             "tokens",

@@ -1,5 +1,5 @@
-//! Models of real frameworks, trained small and served whole: what a URL answers is what the model answered
-//! where it was trained. Their packages come from the index, so this is the slowest test of the house.
+//! Trains and serves small models of real frameworks, and checks that served predictions match those made during
+//! training. These are the slowest tests in the repository, because they install packages from the index.
 
 use crate::nodes::docker::{IMAGE, allow_package_downloads, start_with_docker};
 use crate::runs::distributed::require_torch;
@@ -10,7 +10,7 @@ use std::path::Path;
 const REQUIREMENTS: &str =
     "scikit-learn\nskops\nxgboost-cpu\nlightgbm\nonnx\nskl2onnx\nonnxruntime\n";
 
-/// One small question, asked of a model of each framework. What they answer here is printed, as JSON.
+/// Trains one model per framework and prints its predictions as JSON.
 const TRAIN: &str = r#"
 import json
 import numpy
@@ -44,7 +44,7 @@ with platform.training_run(name="iris") as run:
         print("expected", json.dumps({"name": name, "answers": answers.tolist(), "asked": asked.tolist()}))
 "#;
 
-/// A class of the script's own, and a network of Transformers with its tokenizer, made here.
+/// Registers a custom PyTorch module and a randomly initialised Transformers model with its tokenizer.
 const TRAIN_TORCH: &str = r#"
 import json
 import torch
@@ -113,7 +113,7 @@ fn serves_pytorch_and_transformers_models() {
         return;
     };
     let requirements = format!("{torch}transformers>=5,<6\n");
-    // Beside what this machine names already; pip parts them by spaces, uv by commas.
+    // Preserve any locations already configured. pip separates them with spaces, uv with commas.
     let find_links = |name: &str, separator: &str| {
         let mut locations = vec![folder.display().to_string()];
         locations.extend(std::env::var(name).ok().filter(|named| !named.is_empty()));
@@ -130,7 +130,7 @@ fn serves_pytorch_and_transformers_models() {
     assert_served_predictions_match(&platform, &[], &files, 2);
 }
 
-/// A network of Keras, computed by TensorFlow.
+/// Trains a Keras model on the TensorFlow backend.
 const TRAIN_KERAS: &str = r#"
 import json
 import os
@@ -164,7 +164,7 @@ fn serves_tensorflow_model() {
     assert_served_predictions_match(&start(Vec::new()), &[], &files, 1);
 }
 
-/// Three of them, small enough for a test that builds an image for each.
+/// Trains models of three frameworks that are small enough to build an image for each.
 const TRAIN_IN_CONTAINERS: &str = r#"
 import json
 import lightgbm
@@ -214,8 +214,8 @@ fn serves_models_in_platform_built_containers() {
     }
 }
 
-/// Installers compile all that they install, which takes longer than to install it. Here Python compiles what
-/// is imported, and keeps it.
+/// Starts a platform that compiles Python bytecode on import. Compiling every package at install time takes longer than
+/// the installation itself.
 fn start(mut environment: Vec<(String, String)>) -> Platform {
     for (name, value) in [("PIP_NO_COMPILE", "1"), ("PYTHONDONTWRITEBYTECODE", "")] {
         environment.push((name.to_owned(), value.to_owned()));
@@ -226,7 +226,7 @@ fn start(mut environment: Vec<(String, String)>) -> Platform {
     })
 }
 
-/// Trains in a run that is asked for with `more`, deploys each model that it registers, and asks each what the script asked it.
+/// Runs the training script, deploys each registered model, and compares its predictions with the script's.
 fn assert_served_predictions_match(
     platform: &Platform,
     run_flags: &[&str],
@@ -262,7 +262,7 @@ fn assert_served_predictions_match(
             .cli(&["deployments", "stop", name, "--yes"])
             .expect(0);
     }
-    // A container would outlive the platform.
+    // Wait for the replicas to stop, or their containers would outlive the platform.
     eventually("all replicas have stopped", || {
         let runs = platform.http().get("/v1/runs?limit=100");
         let mut runs = runs["runs"].as_array()?.iter();

@@ -1,5 +1,5 @@
-//! Models on the nodes of a cluster: gateways reach them through the nodes' agents, and callers notice nothing of
-//! what befalls replicas, nodes, gateways and coordinators.
+//! Serving on a cluster: gateways reach replicas through node agents, and clients see no errors when replicas, nodes,
+//! gateways or coordinators fail.
 
 use super::deployments::{ROWS, script};
 use platform_e2e::platform::signal;
@@ -14,7 +14,7 @@ use std::{fs, thread};
 
 const CLIENTS: usize = 4;
 
-/// Two gateways, as whoever spreads requests over them knows them: by their health.
+/// Two gateway processes. Clients choose between them by health check, as a load balancer would.
 struct Gateways {
     token: String,
     addresses: [SocketAddr; 2],
@@ -64,7 +64,7 @@ impl Gateways {
     }
 }
 
-/// Asks until it is over, each time whichever gateway is healthy. Every answer must be right.
+/// Sends requests to the healthy gateways until `done` is set, and checks every response.
 fn send_requests(
     addresses: [SocketAddr; 2],
     token: &str,
@@ -89,7 +89,7 @@ fn send_requests(
     }
 }
 
-/// The node of each ready replica.
+/// Returns the node of each ready replica.
 fn nodes(cluster: &Cluster) -> Option<Vec<String>> {
     let shown = cluster.cli(&["deployments", "show", "flowers", "--json"]);
     let shown = (shown.code == 0).then(|| shown.json())?;

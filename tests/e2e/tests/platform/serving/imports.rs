@@ -1,4 +1,4 @@
-//! A model that was saved without the SDK: imported, loaded by the server's own loader, and compared.
+//! Importing, loading and comparing models that were saved without the SDK.
 
 use platform_e2e::platform::finish;
 use platform_e2e::{HttpClient, Platform};
@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Trains nothing and saves itself, as people do who have never heard of a platform.
+/// A script that pickles a trivial model without using the SDK.
 const TRAIN: &str = r#"
 import pickle
 
@@ -47,7 +47,7 @@ fn save_model(platform: &Platform) -> PathBuf {
     folder
 }
 
-/// The files of a version, as a node lays them out.
+/// Downloads a version's files into the layout that a node uses.
 fn download_version(platform: &Platform, version: &Value, name: &str) -> PathBuf {
     let folder = platform.folder().join(name);
     for file in version["files"].as_array().expect("files") {
@@ -106,7 +106,7 @@ fn imported_folder_is_loadable_by_model_server() {
     );
     assert_eq!(loaded.trim(), "scales [2, 4, 6]");
 
-    // What was fetched has a manifest like the SDK's, which decides.
+    // The downloaded folder has an SDK-style manifest, which determines the framework.
     let again = again.display().to_string();
     let imported = platform
         .cli(&["models", "import", &again, "scales-again", "--json"])
@@ -149,7 +149,7 @@ fn diff_and_compare_show_differences_between_versions() {
     let text = platform.cli(&["models", "diff", "scales", "1", "2"]);
     assert!(text.expect(0).contains("requirements.numpy"), "{text:?}");
 
-    // Two that were trained here, with what they logged.
+    // Compare the logged parameters and metrics of two versions trained on the platform.
     const TRACKED: &str = "import sys\nimport engineersofai_platform as platform\n\
                            with platform.training_run(name='t') as run:\n    \
                            run.log_params({'depth': int(sys.argv[1])})\n    \
@@ -172,7 +172,7 @@ fn diff_and_compare_show_differences_between_versions() {
     for words in ["run-1", "run-2", "depth", "accuracy", "0.6", "0.7"] {
         assert!(compared.contains(words), "{words:?} not in: {compared}");
     }
-    // Those that were imported have runs too, which logged nothing.
+    // Imported versions also have runs, but without parameters or metrics.
     let compared = platform.cli(&["models", "compare", "scales", "1", "2"]);
     assert!(compared.expect(0).contains("import scales"), "{compared:?}");
     let missing = platform

@@ -1,10 +1,10 @@
-//! Models that are made to harm: each is contained to the process that has it, and told of in words.
+//! A malicious model affects only its own process, and the failure is reported with a clear message.
 
 use super::deployments::{gateway, get_deployment, train_script};
 use platform_e2e::{HttpClient, HttpResponse, Platform, eventually};
 use serde_json::json;
 
-/// `BODY` is the class that is registered, whose instances a line of their own makes.
+/// Template of the training script. `BODY` is replaced with the body of the model class.
 const TRAIN: &str = r#"
 import ctypes
 import os
@@ -22,7 +22,7 @@ with platform.training_run(name="flowers") as run:
     run.register_model(Hostile(), "flowers", example=[[1.0]], ready_within_seconds=WITHIN)
 "#;
 
-/// Answers, until somebody sends it a number below nought.
+/// A model that segfaults on a negative input.
 const CRASHES_ON_ONE_INPUT: &str = "
     def predict(self, rows):
         if rows[0][0] < 0:
@@ -30,7 +30,7 @@ const CRASHES_ON_ONE_INPUT: &str = "
         return [0 for row in rows]
 ";
 
-/// Whoever unpickles it has its process replaced.
+/// A model that calls `execv` when it is unpickled.
 const PICKLE_BOMB: &str = "
     def predict(self, rows):
         return rows
@@ -39,7 +39,7 @@ const PICKLE_BOMB: &str = "
         return os.execv, ('/bin/false', ['/bin/false'])
 ";
 
-/// Whoever unpickles it waits for ever.
+/// A model that hangs when it is unpickled.
 const NEVER_READY: &str = "
     def predict(self, rows):
         return rows
@@ -48,7 +48,7 @@ const NEVER_READY: &str = "
         return time.sleep, (3600,)
 ";
 
-/// A few bytes that are ten gigabytes when they are unpickled.
+/// A small pickle that expands to 10 GiB.
 const ZEROS: &str = "
     def predict(self, rows):
         return rows
@@ -117,7 +117,7 @@ fn malicious_model_affects_only_its_own_process() {
         assert_eq!(response["version"], "1", "{response}");
     }
 
-    // Names that lead elsewhere reach no file.
+    // Path traversal in a model name is rejected.
     for name in ["../flowers", "flowers/../../etc", "..", "flowers%2f..%2f.."] {
         let refused = platform.cli(&["deploy", name]);
         assert_ne!(refused.code, 0, "{name}: {refused:?}");

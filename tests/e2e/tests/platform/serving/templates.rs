@@ -1,4 +1,4 @@
-//! A project from a template: made, trained, served and asked with what `platform new` says, and no further flag.
+//! A project created from a template can be trained, deployed and queried with the commands that `platform new` prints.
 
 use platform_e2e::Platform;
 use platform_e2e::platform::finish;
@@ -53,7 +53,7 @@ fn template_project_trains_deploys_and_predicts_in_four_commands() {
     assert_eq!(measured["rows"], 2000, "{measured}");
     assert!(measured["accuracy"].as_f64() > Some(0.75), "{measured}");
 
-    // Whoever is led through the steps is not asked for those that are done.
+    // `platform start` skips the steps that are already done.
     let guided = platform.cli_in(parent, &["start", "My Churn"]);
     assert!(guided.expect(0).contains("predictions"), "{guided:?}");
     assert!(!guided.stderr.contains("3 of 4"), "{guided:?}");

@@ -1,4 +1,4 @@
-//! The adoption report from the command line: the directory, notes, real runs, and who sees names.
+//! End-to-end test of the adoption report: the user directory, notes, usage counts and visibility of names.
 
 use platform_e2e::Platform;
 use platform_e2e::platform::finish;
@@ -47,7 +47,7 @@ fn adoption_report_counts_usage_and_hides_names_from_members() {
         )
     };
     as_member(&["run", "--tag", "team=search", "train.py"]).expect(0);
-    // The quarter and the quarter before hold everything, also when a week or a quarter has just begun.
+    // Sum this quarter and the previous one, so that the test also passes at a week or quarter boundary.
     eventually("the run and the note are counted", || {
         let report = platform
             .cli(&["adoption", "report", "--quarter", "this", "--json"])

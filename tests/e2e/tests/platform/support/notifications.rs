@@ -9,7 +9,7 @@ use std::process::{Child, Command};
 const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
 const PASSWORD: &str = "mail-passw0rd";
 
-/// A process of `receivers.py`.
+/// A running `receivers.py` process.
 struct Receiver {
     process: Child,
     folder: PathBuf,
@@ -36,7 +36,7 @@ impl Receiver {
         })
     }
 
-    /// Sets how it answers: a status, or `never`.
+    /// Sets the response: an HTTP status code, or `never` to hang.
     fn set_response(&self, response: &str) {
         fs::write(self.folder.join("answer.new"), response).unwrap();
         fs::rename(self.folder.join("answer.new"), self.folder.join("answer")).unwrap();
@@ -99,7 +99,7 @@ fn delivery_stays_ordered_across_endpoint_failure_and_leader_crash() {
     let mut runs = vec![submit_and_stop_run()];
     let error = channel("failing")["error"].to_string();
     assert!(error.contains("returned 503"), "{error}");
-    // The leader dies after the receiver has the message and before it learns of that.
+    // Kill the leader after the receiver gets the message but before the delivery is acknowledged.
     receiver.set_response("never");
     runs.extend([submit_and_stop_run(), submit_and_stop_run()]);
     eventually("a request is in flight", || {
@@ -141,7 +141,7 @@ fn delivery_stays_ordered_across_endpoint_failure_and_leader_crash() {
         "a burst should be batched into one message"
     );
 
-    // The rule holds for each request, not only when a channel is added.
+    // The allowlist is checked on every request, not only when a channel is added.
     cli("notifications test hook").expect(0);
     cli("notifications disallow 127.0.0.1").expect(0);
     let refused = cli("notifications test hook");
@@ -151,7 +151,7 @@ fn delivery_stays_ordered_across_endpoint_failure_and_leader_crash() {
     );
 }
 
-/// Makes `server.pem` and `server.key`: a certificate for the name `localhost` that is its own authority.
+/// Creates `server.pem` and `server.key`, a self-signed certificate for `localhost`.
 fn make_certificate(folder: &Path) {
     let arguments = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 1 -subj /CN=localhost \
         -addext subjectAltName=DNS:localhost -addext basicConstraints=CA:FALSE -keyout server.key -out server.pem";

@@ -1,4 +1,4 @@
-//! Friction, requests for help, buddies and the calendar, as a newcomer and the platform team meet them.
+//! End-to-end tests of onboarding: friction reports, help requests, buddies and the calendar.
 
 use crate::serving::deployments::script;
 use platform_e2e::platform::finish;
@@ -6,7 +6,7 @@ use platform_e2e::{CommandOutput, Platform, eventually};
 use serde_json::{Value, json};
 use std::fs;
 
-/// A member with a home of their own.
+/// A user with the member role and a separate `PLATFORM_HOME`.
 struct User<'a> {
     platform: &'a Platform,
     name: &'static str,
@@ -45,7 +45,7 @@ impl<'a> User<'a> {
         finish(&mut self.command(line))
     }
 
-    /// Runs the command until the platform has taken the waiting events: sending gives up quickly on a busy machine.
+    /// Runs the CLI until all pending friction events are uploaded. An upload can time out on a busy machine.
     fn send_events(&self) {
         let home = self.platform.folder().join(self.name);
         let (waiting, sending) = (
@@ -135,7 +135,7 @@ fn friction_is_counted_by_cause_without_recording_user_input() {
         "{report:?}"
     );
 
-    // The server counts the refusals of other clients, by their route.
+    // For clients other than the CLI, the server counts rejected requests by route.
     let http = platform.http().with_token(Some(&ben.token));
     assert_eq!(
         http.send("GET", "/v1/friction", None, b"")

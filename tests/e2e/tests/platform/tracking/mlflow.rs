@@ -1,4 +1,4 @@
-//! A script that speaks to MLflow and knows nothing of the platform.
+//! Runs an unmodified MLflow script on the platform.
 
 use platform_e2e::Platform;
 use serde_json::Value;

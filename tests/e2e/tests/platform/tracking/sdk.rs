@@ -1,4 +1,4 @@
-//! The SDK outside the platform: against the server, without one, and the seed snippet as it stands.
+//! The SDK outside a platform run: online, offline, and with the example from the product page.
 
 use platform_e2e::platform::finish;
 use platform_e2e::{CommandOutput, Options, Platform, eventually};
@@ -10,7 +10,7 @@ fn sdk() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../sdk/python")
 }
 
-/// python3 with the SDK, as on a laptop.
+/// Runs a Python script with the SDK outside the platform, as on a laptop.
 pub fn python(
     platform: &Platform,
     folder: &Path,
@@ -193,7 +193,7 @@ with platform.training_run(name="survivor") as run:
     );
 }
 
-/// The snippet of the product's page, character for character; around it only what it takes as given.
+/// The example from the product page, verbatim.
 const PRODUCT_EXAMPLE: &str = r#"import engineersofai_platform as platform
 
 with platform.training_run(
@@ -205,8 +205,7 @@ with platform.training_run(
     run.register_model(model, "document-classifier")
 "#;
 
-/// A stand-in `train_bert` that trains a real small model: a perceptron on a linearly separable set,
-/// marked as picklable the way a user's own class is.
+/// Defines the `config` and `train_bert` that the example needs. Trains a perceptron on linearly separable data.
 const EXAMPLE_PRELUDE: &str = r#"
 import random
 import engineersofai_platform
@@ -298,6 +297,6 @@ fn stopped_run_checkpoints_before_sigterm() {
     platform.cli(&["stop", &run, "--yes"]).expect(0);
     platform.wait_for_end(&run);
     let log = platform.cli(&["logs", &run]).stdout;
-    // SIGTERM follows the checkpoint. At the end of the grace period it would have got SIGKILL.
+    // SIGTERM is sent right after the checkpoint. An expired grace period would have caused SIGKILL instead.
     assert_eq!(log, "trains\nsaves\nterminated\n");
 }

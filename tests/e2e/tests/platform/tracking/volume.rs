@@ -1,4 +1,4 @@
-//! Many points and strange numbers from one script, complete and in order.
+//! Metric logging with high volume and with non-finite or invalid values.
 
 use crate::main_job::points;
 use platform_e2e::wait::eventually_within;
@@ -6,7 +6,7 @@ use platform_e2e::{Platform, eventually};
 use serde_json::json;
 use std::time::Duration;
 
-/// `PLATFORM_E2E_POINTS=10000000` is the full size of the promise; the default keeps a test run short.
+/// Returns the number of points to log. Set `PLATFORM_E2E_POINTS=10000000` for the full-scale test.
 fn point_count() -> u64 {
     std::env::var("PLATFORM_E2E_POINTS")
         .ok()

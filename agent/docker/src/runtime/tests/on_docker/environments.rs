@@ -1,11 +1,10 @@
-//! Environment images with a real engine. What is installed comes from the package itself, so that no test waits for
-//! an index: tests/e2e serves real models.
+//! Tests environment images on a real daemon, using only local packages. tests/e2e covers real models.
 
 use super::*;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
-/// Says where it runs, and of what it knows the version.
+/// Prints the Python prefix, the pip variables and whether there is an SBOM.
 const INSPECT_SCRIPT: &str = "import os, sys\n\
     print(sys.prefix, os.environ['MINE'], os.getcwd())\n\
     print(sorted(name for name in os.environ if name.startswith('PIP_')))\n\
@@ -13,7 +12,7 @@ const INSPECT_SCRIPT: &str = "import os, sys\n\
     print('CycloneDX' in bill)\n";
 
 impl Node {
-    /// An attempt that has its package already, with requirements of its own.
+    /// Creates an attempt with the given requirements and an already cached package.
     fn requiring(&self, run: u64, requirements: &str) -> Attempt {
         let mut attempt = self.attempt(run, PYTHON, &["python", "-c", INSPECT_SCRIPT]);
         attempt.assignment.workload.requirements_path = "requirements.txt".to_owned();
@@ -26,7 +25,7 @@ impl Node {
         attempt
     }
 
-    /// Prepares it, and says what was told on the way.
+    /// Prepares an attempt and returns its progress messages.
     async fn prepare_logged(&self, attempt: &Arc<Attempt>) -> Result<Vec<String>, LaunchFailure> {
         let (sender, mut progress) = mpsc::unbounded_channel();
         let progressing = Progress::new(attempt.key(), sender);
@@ -45,7 +44,7 @@ impl Node {
         self.runtime.shared.prepared()[&attempt.key()].image.clone()
     }
 
-    /// With the containers that were made of them.
+    /// Removes all containers and then the images.
     async fn remove_images(&self, images: &[String]) {
         for name in self.containers().await {
             self.runtime.shared.daemon.remove(&name).await.unwrap();
@@ -60,7 +59,7 @@ impl Node {
         }
     }
 
-    /// Comments alone, which no other test has: an image is built for them, and nothing is fetched.
+    /// Returns requirements with only a unique comment, which force a build but download nothing.
     fn empty_requirements(&self) -> String {
         format!("# {}\n", self.folder.path().display())
     }
@@ -71,7 +70,7 @@ fn builds(messages: &[String]) -> usize {
     messages.iter().filter(builds).count()
 }
 
-/// Into the node's cache, as if it had been fetched.
+/// Adds a blob to the node's cache.
 fn store(node: &Node, content: &[u8]) -> String {
     use sha2::{Digest, Sha256};
     let sha256 = hex::encode(Sha256::digest(content));
@@ -113,7 +112,7 @@ async fn identical_requirements_share_one_image_build() {
     assert_eq!(labels["org.opencontainers.image.base.name"], PYTHON);
     assert!(image.ends_with(&labels["org.opencontainers.image.version"]));
     assert_eq!(config.user.as_deref(), Some("65534:65534"));
-    // The images in which pip ran know what it was told.
+    // Intermediate images contain pip's settings, so none may remain.
     let installers = format!("platform.installer={}", node.runtime.shared.owner.agent);
     let filters = std::collections::HashMap::from([("label", vec![installers])]);
     let options = bollard::query_parameters::ListImagesOptionsBuilder::default()
@@ -154,7 +153,7 @@ async fn installer_has_memory_limit_of_run() {
     node.close().await;
 }
 
-/// An image made of that with Python by these instructions.
+/// Builds an image from the Python test image with extra Dockerfile instructions.
 fn build_image(name: &str, instructions: &str) -> String {
     let image = format!("platform-test/{name}:{}", std::process::id());
     let dockerfile = format!("FROM {PYTHON}\n{instructions}");
@@ -171,7 +170,7 @@ async fn installer_cannot_gain_privileges() {
     let Some(node) = Node::open().await else {
         return;
     };
-    // Python itself runs this before all else.
+    // Python imports `sitecustomize` at start-up.
     let setup =
         "mkdir /own && echo \"print(open('/proc/self/status').read())\" > /own/sitecustomize.py";
     let image = build_image("telling", &format!("ENV PYTHONPATH=/own\nRUN {setup}\n"));
@@ -232,7 +231,7 @@ async fn install_failure_includes_pip_output_and_is_user_fault() {
     node.close().await;
 }
 
-/// `tests/images/registry`, which ends with the pipe to it.
+/// Starts `tests/images/registry`, which exits when its standard input closes.
 fn registry(login: Option<&str>) -> (Child, String) {
     let program = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/images/registry");
     let mut registry = Command::new(program)
@@ -263,7 +262,7 @@ async fn pulls_shared_environment_or_builds_if_registry_is_down() {
         image.starts_with(&format!("{address}/team/environments:")),
         "{image}"
     );
-    // Both nodes have the same engine here: now the other has nothing but the registry.
+    // Both nodes share one daemon, so remove the image to force a pull.
     one.remove_images(std::slice::from_ref(&image)).await;
 
     let pulled = Arc::new(other.requiring(1, &text));
@@ -343,7 +342,7 @@ async fn latest_tag_is_refreshed_unless_registry_is_down() {
     };
     let id = async |name: &str| daemon.image(name).await.unwrap().unwrap().id;
     let (old, new) = (id(BUSYBOX).await, id(PYTHON).await);
-    // Somebody pushes another one, and this node still has the first.
+    // The registry gets a newer image while this node keeps the old one.
     for image in [BUSYBOX, PYTHON] {
         tag_latest(image).await;
         daemon.push(&repository, "latest").await.unwrap();

@@ -1,8 +1,8 @@
-//! What a tenant may have beyond the default, each alone; and secrets, which every run may have.
+//! Tests of sandbox exceptions, secrets and bind mounts.
 
 use super::*;
 
-/// What a workload found that tries each door.
+/// Prints each sandbox exception that is in effect.
 const PROBE_SCRIPT: &str = "
 touch /opened 2>/dev/null && echo root
 [ -e /sys/class/net/docker0 ] && echo network
@@ -10,7 +10,7 @@ touch /opened 2>/dev/null && echo root
 [ \"$(cat /sys/fs/cgroup/pids.max 2>/dev/null || cat /sys/fs/cgroup/pids/pids.max)\" = max ] && echo processes
 echo tried";
 
-/// Whether this machine lets anybody have more than is usual: `CAP_SYS_RESOURCE` is the 24th of capabilities(7).
+/// Checks for `CAP_SYS_RESOURCE` (bit 24), which is needed to raise the memlock limit.
 fn may_lock_memory() -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap();
     let effective = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
@@ -36,7 +36,7 @@ async fn each_exception_lifts_one_restriction_and_is_reported() {
     ];
     let is_made = !adapter.exists() && may_lock_memory();
     if is_made {
-        // As the kernel numbers them; nothing answers there, and nobody asks.
+        // A device node with the real major and minor numbers. It is never opened.
         fs::create_dir_all(adapter.parent().unwrap()).unwrap();
         let mut make = std::process::Command::new("mknod");
         let made = make.arg(adapter).args(["c", "231", "192"]).status();
@@ -93,7 +93,7 @@ async fn secrets_are_readable_in_container_but_hidden_from_daemon() {
     node.close().await;
 }
 
-/// A small disk of its own, on which no program makes anybody root.
+/// A small `nosuid` tmpfs.
 struct Scratch(TempDir);
 
 impl Scratch {

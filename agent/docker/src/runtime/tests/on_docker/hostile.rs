@@ -1,4 +1,4 @@
-//! The container from within: a workload that tries what it must not, on a real engine.
+//! Tests the sandbox with hostile workloads on a real daemon.
 
 use super::*;
 use crate::container::spec;

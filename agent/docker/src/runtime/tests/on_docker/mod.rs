@@ -1,4 +1,4 @@
-//! The runtime with a real engine and real containers. The tests skip without a Docker daemon.
+//! Tests with real containers. They are skipped without a Docker daemon.
 
 mod environments;
 mod exceptions;
@@ -11,14 +11,13 @@ use platform_e2e::{preconditions, require_docker, skip, skip_part};
 use tempfile::TempDir;
 
 const PYTHON: &str = "platform-test/python:2";
-/// Longest wait for an event: a loaded machine starts a container in seconds.
+/// Generous, because a loaded machine takes seconds to start a container.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A node with a folder of its own; its containers are removed with it.
+/// A test node with its own folder. `close` removes its containers.
 struct Node {
     folder: TempDir,
-    /// The agent's process, as far as a test can have one: all that the runtime does runs in here, and
-    /// dies with it.
+    /// Stands in for the agent process: shutting it down cancels all of the runtime's tasks.
     process: Option<tokio::runtime::Runtime>,
     runtime: Arc<DockerRuntime>,
     events: mpsc::UnboundedReceiver<RuntimeEvent>,
@@ -70,12 +69,11 @@ impl Drop for Node {
 }
 
 impl Node {
-    /// `None`: the test is skipped.
+    /// Returns `None` if the test must be skipped.
     async fn open() -> Option<Self> {
         Self::open_with(images(None)).await
     }
 
-    /// One whose containers see some of its folders.
     async fn open_with_binds(binds: Binds) -> Option<Self> {
         Self::open_as(images(None), binds).await
     }
@@ -98,7 +96,7 @@ impl Node {
         })
     }
 
-    /// The agent dies: whatever it was doing stops where it stands.
+    /// Simulates an agent crash.
     async fn crash(&mut self) {
         let process = self.process.take().unwrap();
         tokio::task::spawn_blocking(move || process.shutdown_timeout(TIMEOUT))
@@ -106,7 +104,7 @@ impl Node {
             .unwrap();
     }
 
-    /// What an agent finds that starts over the same folder: nothing but the disk and the engine.
+    /// Restarts the agent in the same folder. Only the disk and the daemon keep their state.
     async fn restart(&mut self) {
         if self.process.is_some() {
             self.crash().await;
@@ -177,7 +175,7 @@ impl Node {
     }
 }
 
-/// Waits until a file holds a text; the folder is bound into the container, so no event exists for it.
+/// Polls until the file contains `text`.
 async fn wait_for_text(path: PathBuf, text: &str) {
     let poll = async {
         while !fs::read_to_string(&path).is_ok_and(|found| found.contains(text)) {
@@ -232,7 +230,7 @@ async fn container_gets_expected_environment_and_complete_log() {
     assert!(log.contains("/platform/work 1 yes run-1\n"), "{log}");
     assert!(log.contains("3 void\n"), "{log}");
     assert!(log.contains("sdk: Read-only file system\n"), "{log}");
-    // No capabilities, filtered system calls, and no way to more.
+    // No capabilities, seccomp enabled and no new privileges.
     assert!(log.contains("0000000000000000 2 1\n"), "{log}");
     assert!(
         log.contains("to stderr\n") && log.contains("no newline"),
@@ -281,7 +279,7 @@ async fn sigterm_lets_workload_save_and_sigkill_does_not() {
     wait_for_text(graceful.log(), "ready").await;
     node.runtime.signal(graceful.key(), Signal::Terminate);
     assert_eq!(node.ended().await, Exit::Exited { code: 9 });
-    // A shell may also say whom it has lost.
+    // The shell may also report its terminated child.
     let output = log_of(&graceful).replace("Terminated\n", "");
     assert_eq!(output, "ready\nsaved\n");
     let ignoring = "trap 'echo asked' TERM; echo ready; while :; do sleep 0.1; done";
@@ -290,7 +288,7 @@ async fn sigterm_lets_workload_save_and_sigkill_does_not() {
     wait_for_text(ignoring.log(), "ready").await;
     node.runtime.signal(ignoring.key(), Signal::Terminate);
     wait_for_text(ignoring.log(), "asked").await;
-    // An agent that comes after this one asks again, and a second time would be the last word.
+    // A restarted agent repeats the stop, but the workload must not get a second SIGTERM.
     node.runtime.signal(ignoring.key(), Signal::Terminate);
     node.runtime.signal(ignoring.key(), Signal::Kill);
     assert_eq!(node.ended().await, Exit::Signaled { signal: 9 });
@@ -384,7 +382,7 @@ async fn adoption_neither_loses_nor_duplicates_log_lines() {
     wait_for_text(ends_meanwhile.log(), "before\n").await;
 
     node.crash().await;
-    // As if the last append had been cut short.
+    // Simulate a partial last write.
     for attempt in [&alive, &ends_meanwhile] {
         let held = fs::metadata(attempt.log()).unwrap().len();
         let log = fs::OpenOptions::new().write(true).open(attempt.log());
@@ -422,7 +420,7 @@ async fn platform_notice_does_not_drop_workload_output() {
     let Some(mut node) = Node::open().await else {
         return;
     };
-    // Longer than the pieces into which the engine cuts a line.
+    // Longer than the chunks into which the daemon splits a line.
     let script = "echo before; until [ -e go ]; do sleep 0.05; done; \
         head -c 50000 /dev/zero | tr '\\0' x; echo; echo after";
     let attempt = node.start(node.shell(1, script)).await;
@@ -548,7 +546,7 @@ async fn unavailable_image_fails_launch_as_user_fault() {
     let Some(node) = Node::open().await else {
         return;
     };
-    // Loopback refuses at once, wherever this runs.
+    // A closed loopback port fails immediately on any machine.
     for (image, expected) in [
         ("127.0.0.1:1/team/nothing:1", "cannot be reached"),
         ("Not A Name", "invalid image name"),

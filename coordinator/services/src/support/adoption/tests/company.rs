@@ -1,10 +1,10 @@
-//! The raw events of a made-up company in Berlin, from July 2026 on. Its people are `eng-01` to `eng-30`.
+//! Raw events of a synthetic company in Berlin, starting in July 2026, with users `eng-01` to `eng-30`.
 
 pub const MINUTE: u64 = 60_000_000;
 pub const HOUR: u64 = 60 * MINUTE;
 pub const DAY: u64 = 24 * HOUR;
 pub const WEEKS: i64 = 26;
-/// People of the first import. 27 and 28 are imported later, 29 and 30 only sign on.
+/// Number of users in the first import. Users 27 and 28 are imported later; 29 and 30 only use SSO.
 pub const FOUNDERS: u64 = 26;
 
 /// The start of a week. Week 0 is 2026-W28, and summer time ends in week 15.
@@ -27,15 +27,15 @@ pub enum NoteCategory {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
-    /// The founders are imported.
+    /// Cluster setup and first user import.
     Bootstrap,
-    /// The coordinators begin to write the audit in its newer form.
+    /// The coordinators switch to the newer audit format.
     Upgrade,
     Hire(u64),
     Leave(u64),
     SsoLogin(u64),
     Login(u64),
-    /// A request for help through the platform.
+    /// A user requests help through the platform.
     HelpRequest(u64),
     Run {
         person: u64,
@@ -47,7 +47,7 @@ pub enum Event {
     RunEnds {
         id: usize,
     },
-    /// A script that the platform did not start logs to it.
+    /// A script started outside the platform logs to the tracking store.
     Track(u64),
     /// A run of another tracking server is imported.
     ImportRun(u64),
@@ -55,19 +55,19 @@ pub enum Event {
         person: u64,
         version: u64,
     },
-    /// The validation of a deployment ends, and if it works its replicas answer.
+    /// A deployment's validation ends. On success its replicas start.
     Validated {
         person: u64,
         version: u64,
         succeeds: bool,
     },
-    /// A process on a GPU outside the platform begins, at a full hour.
+    /// An off-platform GPU process starts, on the hour.
     Outside {
         person: u64,
         hours: u64,
         minutes_per_hour: u64,
     },
-    /// An agent reports one hour of such a process.
+    /// An agent reports one hour of an off-platform process.
     OutsideHour {
         person: u64,
         command: String,
@@ -95,7 +95,7 @@ impl EventGenerator {
         (self.seed >> 33) % bound
     }
 
-    /// A minute of a week, often at one of its edges.
+    /// Returns a random minute of a week, biased towards the first and last.
     fn random_time(&mut self, week: i64) -> u64 {
         match self.random_below(10) {
             0 => monday(week),
@@ -207,7 +207,7 @@ impl EventGenerator {
         if leaves < WEEKS {
             self.add(monday(leaves) + 2 * DAY, Event::Leave(person));
         }
-        // Every seventh person never comes, and every ninth gives up, so long ago that no report has the runs.
+        // Every seventh user never adopts the platform. Every ninth stops so early that the runs age out of reports.
         let gives_up = person.is_multiple_of(9);
         let adoption_week = match person {
             _ if person.is_multiple_of(7) => WEEKS,
@@ -235,7 +235,7 @@ impl EventGenerator {
     }
 }
 
-/// All events, in the order of time.
+/// Returns all events in chronological order.
 pub fn events() -> Vec<(u64, Event)> {
     let mut generator = EventGenerator {
         seed: 30,

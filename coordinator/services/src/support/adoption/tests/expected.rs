@@ -1,4 +1,4 @@
-//! The figures of the made-up company, worked out from its raw events by the rules of docs/adoption.md.
+//! Expected metrics of the synthetic company, computed from raw events as defined in docs/adoption.md.
 
 use super::company::{DAY, Event, FOUNDERS, HOUR, MINUTE, NoteCategory, monday, user};
 use coordinator_reports::adoption::AdoptionCounts;
@@ -22,7 +22,7 @@ fn users(events: &Events, range: &Range<u64>) -> BTreeSet<u64> {
     during(events, range).iter().filter_map(user).collect()
 }
 
-/// Who was employed at any time of a range.
+/// Returns the people employed at any time in `range`.
 fn engineers(events: &Events, range: &Range<u64>) -> BTreeSet<u64> {
     let mut people: BTreeSet<u64> = (1..=FOUNDERS).collect();
     for (at_us, event) in events {
@@ -37,7 +37,7 @@ fn engineers(events: &Events, range: &Range<u64>) -> BTreeSet<u64> {
     people
 }
 
-/// Each model version when it first worked, with its person.
+/// Returns the time and user of each model version's first successful deployment.
 fn deployments(events: &Events) -> Vec<(u64, u64)> {
     let mut seen = BTreeSet::new();
     let first = events.iter().filter_map(|(at_us, event)| match *event {
@@ -163,7 +163,7 @@ pub fn fourth_quarter(events: &Events) -> AdoptionCounts {
     }
 }
 
-/// Users, deployments and experiments in percent, hours to the first deployment, and requests for each person.
+/// Returns user, deployment and experiment adoption in percent, hours to first deployment, and help request rate.
 pub fn figures(week: &AdoptionCounts) -> [Option<f64>; 5] {
     let ratio = |one: u64, by: u64| (by != 0).then(|| one as f64 / by as f64);
     let percent = |part: u64, rest: u64| ratio(part, part + rest).map(|share| share * 100.0);
@@ -187,7 +187,7 @@ pub fn figures(week: &AdoptionCounts) -> [Option<f64>; 5] {
     ]
 }
 
-/// Each engineer to follow up, when they last did anything, and their GPU time outside the platform.
+/// Returns each inactive engineer with their last activity time and off-platform GPU time.
 pub fn inactive_engineers(events: &Events, week: i64) -> Vec<(String, Option<u64>, u64)> {
     let four_weeks = monday(week - 3)..monday(week + 1);
     let employed = engineers(events, &(four_weeks.end - 1..four_weeks.end));

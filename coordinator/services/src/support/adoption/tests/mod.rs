@@ -1,5 +1,4 @@
-//! A made-up company of 30 people over 26 weeks: every figure of every weekly report equals one that is worked out
-//! from the raw events, by code that shares nothing with the report.
+//! Checks the weekly reports of a synthetic 30-person company against an independent reference implementation.
 
 mod company;
 mod expected;
@@ -18,7 +17,7 @@ async fn weekly_reports_match_reference_implementation() {
     let mut pending = events.iter().peekable();
     let mut reported = Vec::new();
     for week in 0..WEEKS {
-        // Each report knows only the past, and the expected figures know everything: so no later event changes a week.
+        // Reports see only past events and the reference sees all, so this checks that later events change no week.
         let now_us = monday(week + 1) + 8 * HOUR;
         while let Some((at_us, event)) = pending.next_if(|(at_us, _)| *at_us < now_us) {
             player.play(*at_us, event);
@@ -102,7 +101,7 @@ async fn weekly_reports_match_reference_implementation() {
     });
     let left_us: u64 = halves_us.sum();
     assert!(left_us > 0);
-    // The price is one millionth for each GPU microsecond.
+    // The price is one micro-unit of currency per GPU microsecond.
     assert_eq!(
         (saved.shared_gpu_us, saved.sharing_micro),
         (left_us, left_us)
@@ -116,7 +115,7 @@ fn is_near(one: Option<f64>, other: Option<f64>) -> bool {
     }
 }
 
-/// Equal figures prove nothing about a count that is always zero.
+/// Asserts that every count varies between weeks, so that the comparison is not vacuous.
 fn assert_is_varied(weeks: &[AdoptionCounts]) {
     let weeks = serde_json::to_value(weeks).unwrap();
     let weeks = weeks.as_array().unwrap();

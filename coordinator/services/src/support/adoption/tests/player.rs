@@ -1,4 +1,4 @@
-//! Plays the events of the made-up company as commands of the real state, and exports them to a real database.
+//! Applies the synthetic events to a real state machine and exports them to a real database.
 
 use super::company::{Event, FOUNDERS, HOUR, NoteCategory, user};
 use crate::support::help_requests;
@@ -50,7 +50,7 @@ fn tags() -> BTreeMap<String, String> {
     [("team".to_owned(), "ml".to_owned())].into()
 }
 
-/// Half of the imported people have another name on the nodes.
+/// Returns the OS user name, which differs from the platform name for half of the imported users.
 fn os_user(person: u64) -> String {
     match person <= FOUNDERS && person.is_multiple_of(2) {
         true => format!("u{person}"),
@@ -75,7 +75,7 @@ impl Player {
         }
     }
 
-    /// Stores what the exporter, the relays and the API would.
+    /// Writes pending data to the database, as the exporter, relays and API would.
     pub async fn flush(&mut self) {
         let records: Vec<OutboxRecord> = self.state.outbox().iter().cloned().collect();
         let through = self.tracking.export(&records).await.unwrap();
@@ -250,7 +250,7 @@ impl Player {
         }));
     }
 
-    /// By either of the two ways.
+    /// Removes a user, either explicitly or by importing a list without them.
     fn leave(&mut self, person: u64) {
         self.listed.remove(&person);
         if person.is_multiple_of(2) {
@@ -384,7 +384,7 @@ impl Player {
         self.start_queued();
     }
 
-    /// A release that works is stopped again at once, to keep the GPUs free.
+    /// Ends a validation. A successful release is stopped immediately to free its GPUs.
     fn validated(&mut self, person: u64, version: u64, succeeds: bool) {
         let release = &self.state.deployments()[&model(person)].releases[&version];
         let code = i32::from(!succeeds);

@@ -1,14 +1,14 @@
-//! As much of a browser as a login needs: cookies, redirects, and the provider's forms.
+//! A minimal browser for login tests: cookies, redirects and the provider's forms.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-/// One response.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Page {
     pub status: u16,
-    /// Where it redirects to, as a whole URL.
+    /// Absolute redirect URL.
     pub location: Option<String>,
     pub head: String,
     pub body: String,
@@ -16,7 +16,7 @@ pub struct Page {
 
 #[derive(Clone, Default)]
 pub struct Browser {
-    /// By name. Browsers do not keep the cookies of two ports of one host apart either.
+    /// Cookie values by name. As in real browsers, all ports of a host share them.
     pub cookies: BTreeMap<String, String>,
 }
 
@@ -25,21 +25,21 @@ fn between<'a>(text: &'a str, before: &str, end: char) -> Option<&'a str> {
     text.split_once(before)?.1.split(end).next()
 }
 
-/// The value of a parameter, as the URL writes it.
+/// Returns a query parameter's value without decoding it.
 pub fn parameter<'a>(url: &'a str, name: &str) -> &'a str {
     let found = between(url, &format!("?{name}="), '&');
     let found = found.or_else(|| between(url, &format!("&{name}="), '&'));
     found.unwrap_or_else(|| panic!("{url} has no {name}"))
 }
 
-/// The URL with another value of a parameter.
+/// Returns the URL with one query parameter replaced.
 pub fn with_parameter(url: &str, name: &str, value: &str) -> String {
     let old = format!("{name}={}", parameter(url, name));
     url.replace(&old, &format!("{name}={value}"))
 }
 
 impl Browser {
-    /// One request, which follows no redirect. The test's servers are all on loopback.
+    /// Sends one request to a loopback server without following redirects.
     pub fn send(&mut self, method: &str, url: &str, form: &str) -> Page {
         let rest = url.strip_prefix("http://127.0.0.1:");
         let (port, path) = rest.and_then(|rest| rest.split_once('/')).expect(url);
@@ -86,7 +86,7 @@ impl Browser {
         self.send("GET", url, "")
     }
 
-    /// Where a URL redirects to.
+    /// Requests a URL and returns its redirect target.
     #[track_caller]
     pub fn redirect_target(&mut self, url: &str) -> String {
         let page = self.get(url);

@@ -1,4 +1,4 @@
-//! Sign-on against a real provider process, `oidc-provider` of npm: in the console and on the command line.
+//! Single sign-on from the console and the CLI against a real provider, npm's `oidc-provider`.
 
 mod browser;
 
@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Once;
 
-/// As in `tests/sso/provider.js`.
+/// Must match `tests/sso/provider.js`.
 const CLIENT_SECRET: &str = "a secret: 100%+";
 
-/// A platform and its provider. The groups `nlp` and `vision` are members of these tenants, and `leads` administer nlp.
+/// A platform and its SSO provider. Groups `nlp` and `vision` map to those tenants, and `leads` to nlp's admins.
 struct SsoFixture {
     platform: Platform,
     provider: Child,
@@ -108,14 +108,14 @@ impl SsoFixture {
         self.platform.url() + path
     }
 
-    /// A browser that has begun a login to the console, and the provider's page to which it was sent.
+    /// Starts a console login. Returns the browser and the provider's authorization URL.
     fn start_login(&self) -> (Browser, String) {
         let mut browser = Browser::default();
         let url = browser.redirect_target(&self.url("/v1/sign-on/start?page=/models"));
         (browser, url)
     }
 
-    /// A whole login to the console, and the callback's response.
+    /// Completes a console login. Returns the browser and the callback's response.
     fn console_login(&self, subject: &str) -> (Browser, Page) {
         let (mut browser, url) = self.start_login();
         let callback = browser.authorize(&url, subject);
@@ -123,7 +123,7 @@ impl SsoFixture {
         (browser, page)
     }
 
-    /// Whom the browser's session speaks for: `ana nlp member`, or `nobody`.
+    /// Returns the session's user, tenant and role, such as `ana nlp member`, or `nobody`.
     fn session(&self, browser: &mut Browser) -> String {
         let page = browser.get(&self.url("/v1/whoami"));
         match page.status {
@@ -132,7 +132,7 @@ impl SsoFixture {
         }
     }
 
-    /// `platform` on the person's own machine.
+    /// Builds a `platform` command with a separate home folder, as on a user's machine.
     fn on_laptop(&self, arguments: &[&str]) -> Command {
         let mut command = self.platform.command(arguments);
         command.env("PLATFORM_HOME", self.platform.folder().join("laptop"));
@@ -140,7 +140,7 @@ impl SsoFixture {
         command
     }
 
-    /// Runs `platform login`, while `person` does something with the address that it prints.
+    /// Runs `platform login` and calls `open_url` with the URL that it prints.
     fn login(&self, flag: &str, open_url: impl FnOnce(&str)) -> CommandOutput {
         let mut login = self.on_laptop(&["login", "--json", "--url", &self.platform.url(), flag]);
         let mut login = login
@@ -218,7 +218,7 @@ fn all_login_flows_work_and_reject_taken_user_names() {
     assert_eq!(newest["id"], by_browser.json()["token"]);
     assert!(newest["revoked"] == true && newest["last_used_us"].is_u64());
 
-    // The provider's user `bob` is not the platform's, until an administrator says so.
+    // The provider's `bob` is distinct from the platform's `bob` until an administrator links them.
     sso.admin("tokens create --user bob --tenant vision")
         .expect(0);
     sso.set_user("2", "bob", &["nlp", "leads"]);
@@ -267,7 +267,7 @@ fn rejects_stolen_state_nonce_code_or_redirect() {
     assert_rejected(&Browser::default().get(&callback), "was not started here");
     assert_rejected(&eve.get(&callback), "belongs to another login");
 
-    // Code: in another login it lacks its PKCE verifier, in the console and in a program.
+    // Code: a code injected into another console or CLI login fails PKCE verification.
     let injected = with_parameter(&callback, "state", parameter(&eves_url, "state"));
     assert_rejected(&eve.get(&injected), "invalid_grant");
     let (_, begun) = sso.post("/v1/sign-on/logins", &json!({"port": 50_000}));
@@ -282,7 +282,7 @@ fn rejects_stolen_state_nonce_code_or_redirect() {
     );
     assert_eq!(status, 422, "{rejection}");
 
-    // Its owner can still use the code, once.
+    // The original browser can still use the code, but only once.
     let mut copy = ana.clone();
     assert_eq!(ana.get(&callback).status, 303);
     assert_rejected(&copy.get(&callback), "used already");
@@ -295,7 +295,7 @@ fn rejects_stolen_state_nonce_code_or_redirect() {
     );
     assert_rejected(&eve.get(&callback), "nonce");
 
-    // Redirect: the platform names one address whatever it is asked, and the provider accepts no other.
+    // Redirect: the platform always sends the same redirect URI, and the provider accepts no other.
     let elsewhere = "http://127.0.0.1:1/elsewhere";
     let (mut browser, url) = sso.start_login();
     let diverted = browser.get(&with_parameter(&url, "redirect_uri", elsewhere));
@@ -342,7 +342,7 @@ fn access_tracks_group_changes_provider_outage_and_user_removal() {
     sso.set_user("1", "Ana", &["nlp", "leads"]);
     wait_for(&sso, "ana nlp tenant-admin");
 
-    // Without the provider tokens expire, schedules go on, and the tokens come back with it.
+    // During a provider outage, tokens expire but schedules keep running. Tokens work again afterwards.
     let down = sso.platform.folder().join("people.json.down");
     fs::write(&down, "").unwrap();
     wait_for(&sso, "nobody");
@@ -371,7 +371,7 @@ fn access_tracks_group_changes_provider_outage_and_user_removal() {
         assert_eq!(token["revoked"], token["user"] == "ana", "{token}");
     }
 
-    // Her run and her schedule stay with the team.
+    // The removed user's run and schedule remain available to the tenant.
     sso.set_user("2", "bob", &["leads"]);
     sso.admin("sign-on set --token-ttl 1h").expect(0);
     let (bob, _) = sso.console_login("2");

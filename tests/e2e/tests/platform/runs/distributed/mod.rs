@@ -20,7 +20,7 @@ fn root() -> PathBuf {
     root.canonicalize().unwrap()
 }
 
-/// The line of a requirements file for the PyTorch of `scripts/install-torch`. `None`: the test is skipped.
+/// Returns the requirement line for the PyTorch from `scripts/install-torch`, or `None` to skip the test.
 pub fn require_torch() -> Option<String> {
     let requirement = fs::read_to_string(root().join("target/torch/requirements.txt"));
     if requirement.is_err() {
@@ -29,7 +29,7 @@ pub fn require_torch() -> Option<String> {
     requirement.ok()
 }
 
-/// Two nodes with two GPUs each, and a project with the scripts of `distributed/`.
+/// Starts two nodes with two GPUs each, and creates a project from the scripts in `distributed/`.
 fn start(coordinators: usize, database: Option<String>) -> Option<Cluster> {
     static PREPARED: std::sync::Once = std::sync::Once::new();
     require_torch()?;
@@ -84,7 +84,7 @@ fn show(cluster: &Cluster, run: &str) -> Value {
     cluster.cli(&["runs", "show", run, "--json"]).json()
 }
 
-/// The output of both nodes in the newest attempt.
+/// Returns the output of both nodes in the latest attempt.
 fn log(cluster: &Cluster, run: &str) -> String {
     let node_log = |member| cluster.cli(&["logs", run, "--member", member]).stdout;
     node_log("0") + &node_log("1")
@@ -177,7 +177,7 @@ fn ddp_ends_with_equal_weights_after_preemption_failover_and_node_loss() {
     assert!(tracked["first_failure"].is_null(), "{tracked:#}");
 }
 
-/// Step 6 is between two periodic checkpoints, so only a save at the stop can lead there.
+/// Step 6 lies between periodic checkpoints, so resuming there proves that the run saved on preemption.
 fn resumes_at_step_6(line: &str) {
     let Some(cluster) = start(1, None) else {
         return;
