@@ -62,6 +62,16 @@ pub enum FieldType {
     Keyword,
 }
 
+impl FieldType {
+    /// Converts a literal to the case in which the field is stored.
+    fn normalize(self, text: String) -> String {
+        match self {
+            Self::Keyword => text.to_ascii_uppercase(),
+            _ => text,
+        }
+    }
+}
+
 /// The searchable fields of one entity type.
 #[derive(Debug, Clone, Copy)]
 pub struct Grammar {
@@ -516,7 +526,7 @@ impl<'a> Parser<'a> {
         if kind == FieldType::Number {
             return Err("numeric fields do not support `like` or `ilike`".to_owned());
         }
-        let pattern = self.text()?;
+        let pattern = kind.normalize(self.text()?);
         if pattern.len() > MAX_PATTERN_BYTES {
             return Err(format!(
                 "the pattern exceeds the limit of {MAX_PATTERN_BYTES} bytes"
@@ -542,7 +552,7 @@ impl<'a> Parser<'a> {
             return Err("expected `(` after `in`".to_owned());
         }
         loop {
-            values.push(self.text()?);
+            values.push(kind.normalize(self.text()?));
             if self.eat(")") {
                 return Ok(Predicate::In { values, is_in });
             }
@@ -567,11 +577,7 @@ impl<'a> Parser<'a> {
             if !matches!(operator, Operator::Equal | Operator::NotEqual) {
                 return Err("strings only support =, !=, like and ilike".to_owned());
             }
-            let text = match kind {
-                FieldType::Keyword => text.to_ascii_uppercase(),
-                _ => text,
-            };
-            return Ok(Predicate::Text(operator, text));
+            return Ok(Predicate::Text(operator, kind.normalize(text)));
         }
         let word = self.word();
         let number = word.parse::<f64>();
@@ -660,6 +666,7 @@ mod tests {
             "start_time<=1000 and start_time>-1",
             "dataset.name = 'test'",
             "metrics.nan != 1",
+            "status in ('failed') and status like 'fail%'",
         ] {
             assert!(matches(text), "{text}");
         }
