@@ -34,7 +34,7 @@ const GRAMMAR: Grammar = Grammar {
         ("run_id", "run", FieldType::Id),
         ("source_path", "source", FieldType::Text),
         ("creation_timestamp", "created", FieldType::Number),
-        ("last_updated_timestamp", "created", FieldType::Number),
+        ("last_updated_timestamp", "changed", FieldType::Number),
     ],
     has_metrics: false,
     has_params: false,

@@ -79,20 +79,23 @@ impl Model {
         let aliases = self.content.aliases.iter();
         let aliases = aliases
             .map(|(alias, version)| json!({ "alias": alias, "version": version.to_string() }));
-        let first = self.versions.first().map(Version::created_us);
-        let created_us = match self.content.created_us {
-            0 => first.unwrap_or_default(),
-            stored_us => stored_us,
-        };
         omit_empty(json!({
             "name": self.name,
-            "creation_timestamp": ms(created_us),
+            "creation_timestamp": ms(self.created_us()),
             "last_updated_timestamp": ms(self.changed_us()),
             "description": (!self.content.description.is_empty()).then_some(&self.content.description),
             "tags": pairs(&self.content.tags),
             "aliases": aliases.collect::<Vec<_>>(),
             "latest_versions": latest.map(|version| version.json(self)).collect::<Vec<_>>(),
         }))
+    }
+
+    fn created_us(&self) -> u64 {
+        let first = self.versions.first().map(Version::created_us);
+        match self.content.created_us {
+            0 => first.unwrap_or_default(),
+            stored_us => stored_us,
+        }
     }
 
     fn changed_us(&self) -> u64 {
@@ -105,9 +108,7 @@ impl Entity for Model {
     fn field_value(&self, field: &Field) -> Option<FieldValue<'_>> {
         match field {
             Field::Attribute("name") => Some(FieldValue::text(&self.name)),
-            Field::Attribute("created") => {
-                Some(FieldValue::Number(ms(self.content.created_us) as f64))
-            }
+            Field::Attribute("created") => Some(FieldValue::Number(ms(self.created_us()) as f64)),
             Field::Attribute("changed") => Some(FieldValue::Number(ms(self.changed_us()) as f64)),
             Field::Tag(name) => match self.content.tags.get(name) {
                 // Clients filter on this tag in every search.
@@ -231,6 +232,10 @@ impl Version {
         self.record.created_us
     }
 
+    fn changed_us(&self) -> u64 {
+        self.content.changed_us.max(self.record.created_us)
+    }
+
     /// `None`, `Staging`, `Production` or `Archived`.
     pub fn stage(&self) -> &str {
         self.content.stage.as_deref().unwrap_or(STAGES[0])
@@ -253,7 +258,7 @@ impl Version {
             "name": self.record.name,
             "version": self.record.version.to_string(),
             "creation_timestamp": ms(self.record.created_us),
-            "last_updated_timestamp": ms(content.changed_us.max(self.record.created_us)),
+            "last_updated_timestamp": ms(self.changed_us()),
             "current_stage": self.stage(),
             "description": (!content.description.is_empty()).then_some(&content.description),
             "source": self.source(),
@@ -277,6 +282,7 @@ impl Entity for Version {
             Field::Attribute("created") => {
                 Some(FieldValue::Number(ms(self.record.created_us) as f64))
             }
+            Field::Attribute("changed") => Some(FieldValue::Number(ms(self.changed_us()) as f64)),
             Field::Tag(name) => self.content.tags.get(name).map(FieldValue::text),
             _ => None,
         }
