@@ -41,6 +41,11 @@ impl MlflowError {
         Self::not_found(format!("{kind} {excerpt:?} does not exist"))
     }
 
+    /// Returns whether this is a not-found error.
+    pub fn is_not_found(&self) -> bool {
+        self.status == StatusCode::NOT_FOUND
+    }
+
     /// Returns the error for a name that is already in use.
     pub fn already_exists(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "RESOURCE_ALREADY_EXISTS", message)

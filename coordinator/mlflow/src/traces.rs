@@ -272,8 +272,10 @@ pub struct TraceIds {
 pub async fn batch_get(Args(call, args): Args<TraceIds>) -> Result<Json<Value>, MlflowError> {
     let mut found = Vec::new();
     for id in &args.trace_ids.0 {
-        if let Ok(trace) = find(&call, id).await {
-            found.push(trace.info);
+        match find(&call, id).await {
+            Ok(trace) => found.push(trace.info),
+            Err(error) if error.is_not_found() => {}
+            Err(error) => return Err(error),
         }
     }
     Ok(respond(json!({ "trace_infos": found })))
