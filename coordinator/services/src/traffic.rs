@@ -18,7 +18,7 @@ pub struct Traffic(Arc<Mutex<Inner>>);
 #[derive(Default)]
 struct Inner {
     gateways: HashMap<String, Gateway>,
-    /// Cumulative statistics by model and version, since this coordinator became leader.
+    /// Cumulative statistics by model and version, since this process started.
     totals: BTreeMap<(String, u64), RequestStats>,
 }
 
@@ -91,7 +91,12 @@ impl Traffic {
         inner.totals.get(&key).map_or(0, |stats| stats.requests)
     }
 
-    /// Returns a version's cumulative statistics since this coordinator became leader.
+    /// Returns the cumulative statistics of every model and version.
+    pub fn all_totals(&self) -> BTreeMap<(String, u64), RequestStats> {
+        self.inner().totals.clone()
+    }
+
+    /// Returns a version's cumulative statistics since this process started.
     pub fn totals(&self, model: &ModelName, version: u64) -> RequestStats {
         let key = (model.to_string(), version);
         self.inner().totals.get(&key).cloned().unwrap_or_default()

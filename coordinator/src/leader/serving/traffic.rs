@@ -2,15 +2,14 @@
 
 use crate::leader::context::{Leader, every};
 use coordinator_core::commands::{self, Command};
-use coordinator_scheduler::monitors::canary::RequestStats;
 use platform_spec::{ModelName, TrafficRow};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
 pub async fn run(leader: &Leader) {
-    let mut previous: BTreeMap<(ModelName, u64), RequestStats> = BTreeMap::new();
+    // The totals include this coordinator's earlier terms as leader.
+    let mut previous = leader.traffic.all_totals();
     let mut from_us = coordinator_driver::now_us();
     let mut minutes = every(MINUTE);
     minutes.reset();
@@ -29,7 +28,7 @@ pub async fn run(leader: &Leader) {
         for (model, version) in served {
             let totals = leader.traffic.totals(&model, version);
             let earlier = previous
-                .insert((model.clone(), version), totals.clone())
+                .insert((model.to_string(), version), totals.clone())
                 .unwrap_or_default();
             let delta = totals.since(&earlier);
             if delta.requests > 0 {
