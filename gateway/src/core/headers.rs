@@ -90,8 +90,13 @@ pub fn upstream_headers(incoming: &HeaderMap, origin: &Origin, id: HeaderValue) 
     headers.insert(REQUEST_ID, id);
     let chain = match headers.get(FORWARDED_FOR) {
         None => origin.address.clone(),
-        Some(before) => {
-            let chain = [before.as_bytes(), b", ", origin.address.as_bytes()].concat();
+        Some(_) => {
+            let hops = headers
+                .get_all(FORWARDED_FOR)
+                .into_iter()
+                .chain([&origin.address]);
+            let hops: Vec<&[u8]> = hops.map(HeaderValue::as_bytes).collect();
+            let chain = hops.join(&b", "[..]);
             HeaderValue::from_maybe_shared(Bytes::from(chain))
                 .unwrap_or_else(|_| origin.address.clone())
         }
@@ -110,11 +115,13 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     if !headers.keys().any(is_hop_by_hop) {
         return;
     }
-    if let Some(named) = headers.remove(header::CONNECTION) {
-        let one = HeaderMap::from_iter([(header::CONNECTION, named)]);
-        remove_connection_options(headers, &one);
+    let mut connection = HeaderMap::new();
+    for value in headers.get_all(header::CONNECTION) {
+        connection.append(header::CONNECTION, value.clone());
     }
+    remove_connection_options(headers, &connection);
     for name in [
+        header::CONNECTION,
         header::TRANSFER_ENCODING,
         header::TRAILER,
         header::UPGRADE,
@@ -193,6 +200,7 @@ mod tests {
             ("x-request-id", "mine-7"),
             ("x-forwarded-proto", "gopher"),
             ("x-forwarded-for", "192.0.2.1"),
+            ("x-forwarded-for", "192.0.2.2"),
         ]);
         let expected = map(&[
             ("host", "models.example"),
@@ -200,7 +208,7 @@ mod tests {
             ("accept", "a"),
             ("accept", "b"),
             ("x-request-id", "mine-7"),
-            ("x-forwarded-for", "192.0.2.1, 10.0.0.7"),
+            ("x-forwarded-for", "192.0.2.1, 192.0.2.2, 10.0.0.7"),
             ("x-forwarded-proto", "https"),
             ("x-forwarded-host", "models.example"),
         ]);
@@ -232,6 +240,7 @@ mod tests {
     #[test]
     fn strips_hop_by_hop_response_headers() {
         let mut headers = map(&[
+            ("connection", "keep-alive"),
             ("connection", "x-inner"),
             ("x-inner", "1"),
             ("keep-alive", "timeout=5"),
