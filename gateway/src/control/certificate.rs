@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+const REJECTED_RENEWAL_DELAY: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
 enum CertificateError {
@@ -29,10 +30,15 @@ pub async fn obtain(shared: &Shared) {
         tracing::warn!(%error, "failed to obtain the gateway's client certificate");
         if matches!(&error, CertificateError::Call(CallError::Rejected { status, .. }) if status.is_client_error())
         {
-            // Retrying will not help, and local replicas are reachable without a certificate.
-            return;
+            if shared.identity.get().is_none() {
+                // Do not block start-up: local replicas are reachable without a certificate.
+                return;
+            }
+            // The current certificate would expire before the next scheduled renewal.
+            sleep(REJECTED_RENEWAL_DELAY).await;
+        } else {
+            sleep(RETRY_DELAY).await;
         }
-        sleep(RETRY_DELAY).await;
     }
 }
 
