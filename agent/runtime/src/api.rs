@@ -117,7 +117,9 @@ async fn serve(listener: UnixListener, coordinators: Arc<dyn Coordinators>) {
 async fn forward(mut run: UnixStream, urls: String, start: usize) {
     let addresses = urls.split(',').filter_map(|url| {
         let url: http::Uri = url.trim().parse().ok()?;
-        Some(format!("{}:{}", url.host()?, url.port_u16().unwrap_or(80)))
+        let is_https = url.scheme_str() == Some("https");
+        let port = url.port_u16().unwrap_or(if is_https { 443 } else { 80 });
+        Some(format!("{}:{port}", url.host()?))
     });
     let addresses: Vec<String> = addresses.collect();
     for offset in 0..addresses.len() {
