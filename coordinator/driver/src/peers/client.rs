@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::io::Read as _;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -33,6 +33,8 @@ const ELECTION_STAGGER: Duration = Duration::from_millis(60);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 /// Ping interval, and the time after which an unanswered ping causes a reconnect.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
+/// A failure after this long without one counts as a new outage.
+const MIN_OUTAGE_GAP: Duration = Duration::from_secs(30);
 
 /// Clients for the other coordinators.
 #[derive(Clone)]
@@ -172,13 +174,14 @@ impl Shared {
 
 /// Streams queued messages to a peer, reconnecting after errors.
 async fn send_loop(shared: Arc<Shared>, peer: u64, mut receiver: mpsc::Receiver<Message>) {
-    let mut has_warned = false;
+    let mut last_failure: Option<Instant> = None;
     loop {
         match run_stream(&shared, peer, &mut receiver).await {
             Ok(()) => return,
             Err(status) => {
-                // Warn only once, so that a long outage does not flood the log.
-                if !std::mem::replace(&mut has_warned, true) {
+                // Warn once per outage, so that a long one does not flood the log.
+                let previous = last_failure.replace(Instant::now());
+                if previous.is_none_or(|time| time.elapsed() >= MIN_OUTAGE_GAP) {
                     tracing::warn!(peer, code = ?status.code(), message = status.message(), "failed to reach peer coordinator");
                 }
             }
