@@ -66,7 +66,9 @@ fn parse(text: &str) -> Result<(String, SearchSpace), Failure> {
         .split_once('=')
         .filter(|(name, _)| !name.is_empty())
         .ok_or_else(|| invalid("missing parameter name"))?;
-    let values = match values.split_once("..") {
+    // In a path such as `../data`, the dots are not a range.
+    let range = values.split_once("..").filter(|_| !values.contains('/'));
+    let values = match range {
         None => parse_list(values).ok_or_else(|| invalid("a value is empty"))?,
         Some((first, last)) => parse_range(first, last).ok_or_else(|| {
             invalid("a range must be ascending, and a :log range must start above 0")
@@ -273,6 +275,10 @@ mod tests {
             (
                 "name=adam,true,007",
                 SearchSpace::List(vec![json!("adam"), json!(true), json!("007")]),
+            ),
+            (
+                "data=../a,../b",
+                SearchSpace::List(vec![json!("../a"), json!("../b")]),
             ),
             ("depth=2..6", SearchSpace::IntegerRange(2, 6)),
             ("shift=-3..-1", SearchSpace::IntegerRange(-3, -1)),
