@@ -73,12 +73,17 @@ pub fn read_secret(printer: &Printer, label: &str) -> Result<String, Failure> {
         let _guard = ModeGuard::no_echo()?;
         stdin().read_line(&mut text)
     } else {
-        stdin().take(MAX_SECRET_BYTES).read_to_string(&mut text)
+        stdin().take(MAX_SECRET_BYTES + 1).read_to_string(&mut text)
     };
     read.map_err(|error| {
         Failure::error(format!(
             "failed to read the {label} from standard input: {error}"
         ))
     })?;
+    if text.len() as u64 > MAX_SECRET_BYTES {
+        return Err(Failure::usage(format!(
+            "the {label} exceeds the limit of {MAX_SECRET_BYTES} bytes"
+        )));
+    }
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
