@@ -165,7 +165,7 @@ async fn create(client: &Client, printer: &Printer, request: TenantRequest) -> O
 }
 
 async fn set(client: &Client, printer: &Printer, tenant: &str, change: TenantChange) -> Outcome {
-    let path = format!("/v1/tenants/{tenant}");
+    let path = format!("/v1/tenants/{}", escape(tenant));
     let view: TenantView = client.put(&path, &change).await?;
     printer.result(&view, |paint| cli_views::tenant(&view, paint))?;
     if change.dry_run {
