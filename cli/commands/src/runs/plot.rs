@@ -66,7 +66,11 @@ pub async fn run(client: &Client, printer: &Printer, args: Plot) -> Outcome {
     let mut plotted: Vec<RunSeries> = Vec::new();
     for run in &args.runs.0 {
         let metrics = match args.metrics.as_slice() {
-            [] => default_metrics(client, run).await?,
+            [] => {
+                let mut metrics = user_metrics(client, run).await?;
+                metrics.truncate(MAX_DEFAULT_METRICS);
+                metrics
+            }
             metrics => metrics.to_vec(),
         };
         for key in metrics {
@@ -78,7 +82,7 @@ pub async fn run(client: &Client, printer: &Printer, args: Plot) -> Outcome {
             let series: Result<MetricSeries, Failure> = client.get(&path).await;
             let series = match series {
                 Err(failure) if failure.exit == exit::NOT_FOUND => {
-                    let known = default_metrics(client, run)
+                    let known = user_metrics(client, run)
                         .await
                         .map(|known| known.join(", "));
                     return Err(failure.allowed(known.unwrap_or_default()));
@@ -132,13 +136,13 @@ pub async fn run(client: &Client, printer: &Printer, args: Plot) -> Outcome {
     })
 }
 
-async fn default_metrics(client: &Client, run: &str) -> Result<Vec<String>, Failure> {
+async fn user_metrics(client: &Client, run: &str) -> Result<Vec<String>, Failure> {
     let tracked: TrackedRun = client.get(&format!("/v1/tracking/{run}")).await?;
     let keys = tracked
         .metrics
         .into_keys()
         .filter(|key| is_user_metric(key));
-    let keys: Vec<String> = keys.take(MAX_DEFAULT_METRICS).collect();
+    let keys: Vec<String> = keys.collect();
     if keys.is_empty() {
         return Err(Failure::not_found(format!("{run} has logged no metrics"))
             .hint("log them in the script: run.log_metrics({\"loss\": loss})"));
