@@ -308,7 +308,7 @@ fn transformers_plan(
             plan.packages.insert("pillow");
         }
     }
-    if has_tokenizer(model_folder, files) {
+    if plan.pipeline.is_none() && has_tokenizer(model_folder, files) {
         // These heads return per-token logits, so a pipeline must decode them.
         let text_tasks = [
             ("ForCausalLM", "text-generation"),
