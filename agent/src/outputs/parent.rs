@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 const FOLDER: &str = "_parent";
 /// The agent's own files in an attempt folder, optionally suffixed `.new` or `.part`. A name missing here shows up as
 /// an artifact in the end-to-end tests.
-const AGENT_FILES: &str = "assignment.json constraints.txt container-end container.json environment exit.json fenced lists \
+const AGENT_FILES: &str = "assignment.json constrained.txt constraints.txt container-end container.json \
+    declared.txt environment exit.json fenced lists \
     log log.cuts log.first log.kept log.last log.noted log.stored mps notice options.txt pip.log platform python ready \
     retired reuse.log serve spool started.json stop.json tmp told-to-end warned work";
 
