@@ -108,7 +108,7 @@ fn parse(text: &str) -> Result<ProposedChanges, Failure> {
         .transpose()?;
     changes.fair_share_half_life_ms = fair_share_half_life
         .as_deref()
-        .map(parse::duration_ms)
+        .map(parse::duration_or_zero_ms)
         .transpose()?;
     if changes == ProposedChanges::default() {
         return Err(Failure::usage("the proposal contains no changes")

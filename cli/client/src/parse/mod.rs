@@ -187,6 +187,14 @@ pub fn duration_ms(text: &str) -> Result<u64, Failure> {
     }
 }
 
+/// Parses a duration into milliseconds, also accepting `0` and `0s`.
+pub fn duration_or_zero_ms(text: &str) -> Result<u64, Failure> {
+    match text.trim() {
+        "0" | "0s" => Ok(0),
+        text => duration_ms(text),
+    }
+}
+
 /// Parses an integer GPU count.
 pub fn gpus(text: &str) -> Result<u32, Failure> {
     text.trim().parse().map_err(|_| {

@@ -63,7 +63,7 @@ pub struct PolicyChanges {
     #[arg(long = "min-runtime", alias = "minimum-run", value_name = "TIME", value_parser = parse::duration_ms)]
     pub minimum_run_ms: Option<u64>,
     /// Half-life of a tenant's past usage in fair-share ordering: 24h
-    #[arg(long = "fair-share-half-life", value_name = "TIME", value_parser = parse::duration_ms)]
+    #[arg(long = "fair-share-half-life", value_name = "TIME", value_parser = parse::duration_or_zero_ms)]
     pub fair_share_half_life_ms: Option<u64>,
     /// Time that a run waits for capacity before devices are reserved for it: 5m
     #[arg(long = "reservation-after", value_name = "TIME", value_parser = parse::duration_ms)]
