@@ -85,7 +85,7 @@ async fn send(
             let unsent = writer.unsent().map_err(on_path("read", &writer.folder))?;
             sent.entry(writer.run.clone()).or_default().records += unsent;
         }
-        return report(printer, &sent, spool, "to send");
+        return report(printer, &sent, spool, true);
     };
     let bar = printer.byte_bar(total, "sending");
     let mut fatal_error = None;
@@ -118,7 +118,7 @@ async fn send(
     }
     bar.finish_and_clear();
     let refused: u64 = sent.values().map(|sent| sent.refused).sum();
-    report(printer, &sent, spool, "sent")?;
+    report(printer, &sent, spool, false)?;
     match fatal_error {
         Some(failure) if failure.exit == exit::UNAVAILABLE => {
             Err(failure.hint("nothing is lost: run `platform sync` again later"))
@@ -141,14 +141,18 @@ fn report(
     printer: &Printer,
     sent: &BTreeMap<String, SyncStats>,
     spool: &Path,
-    verb: &str,
+    is_dry_run: bool,
 ) -> Outcome {
     printer.result(&sent, |_| {
         let lines: Vec<String> = sent
             .iter()
             .map(|(run, sent)| {
+                if is_dry_run {
+                    // Only the server knows which files it lacks.
+                    return format!("{run}: {} records to send\n", sent.records);
+                }
                 format!(
-                    "{run}: {} records and {} files {verb}\n",
+                    "{run}: {} records and {} files sent\n",
                     sent.records, sent.files
                 )
             })
