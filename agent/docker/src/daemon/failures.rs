@@ -398,7 +398,7 @@ mod tests {
                     "a:1",
                     "COPY failed: stat opt/platform/environment: file does not exist",
                 ),
-                "no volume",
+                "must not declare a volume",
                 false,
             ),
             (

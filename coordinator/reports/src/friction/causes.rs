@@ -109,10 +109,10 @@ pub const PHRASES: &[(&str, FrictionCause)] = &[
     (" is no reason", Cause::ReasonNeeded),
     ("nothing to run", Cause::NoScript),
     (" is not in the folder ", Cause::NoScript),
-    (" lies outside the folder ", Cause::NoScript),
+    (" is outside the folder ", Cause::NoScript),
     ("platform.toml", Cause::ProjectFile),
-    ("the folder holds ", Cause::Folder),
-    (" cannot be packed", Cause::Folder),
+    ("the folder is too large", Cause::Folder),
+    ("cannot pack ", Cause::Folder),
     (" so it is not packed", Cause::Folder),
 ];
 

@@ -68,7 +68,7 @@ pub(super) async fn check(folder: &Path, database: &Path) -> Result<(), Tracking
         return Ok(());
     }
     Err(TrackingError::Unusable(format!(
-        "the last {missing} of its acknowledged transactions are missing: {database}-wal is corrupt, \
+        "the last {missing} of its acknowledged transactions are missing: {database}-wal is damaged, \
          truncated or deleted, or {database} is truncated or outdated; restore the folder from a backup, or \
          remove {file} to continue without them",
         database = database.display(),
