@@ -75,8 +75,8 @@ pub(super) fn extra_islands(
     islands.saturating_sub(1)
 }
 
-fn fastest_known<'a>(mut locations: impl Iterator<Item = &'a Location> + Clone) -> Option<usize> {
-    (0..3).find(|level| locations.any(|location| location[*level].is_some()))
+fn fastest_known<'a>(locations: impl Iterator<Item = &'a Location> + Clone) -> Option<usize> {
+    (0..3).find(|level| locations.clone().any(|location| location[*level].is_some()))
 }
 
 /// Returns each device's topology groups, renumbered in order of first appearance.
@@ -381,5 +381,11 @@ mod tests {
             let found = across_racks(&rack(racks), *ranks, *spread);
             assert_eq!(found, *expected, "{case}: {ranks} of {racks}");
         }
+    }
+
+    #[test]
+    fn falls_back_to_pcie_and_numa_without_nvlink() {
+        assert_eq!(fastest_known([[None, Some(0), Some(0)]].iter()), Some(1));
+        assert_eq!(fastest_known([[None, None, Some(0)]].iter()), Some(2));
     }
 }
