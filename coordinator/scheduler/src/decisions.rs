@@ -192,6 +192,8 @@ pub fn replay_decision(
     decision: &Decision,
 ) -> Result<(), String> {
     let planned = || plan(state, decision.now_us);
+    // Release 0.1 worded its explanations differently, so only the kind of outcome can be compared.
+    let has_old_wording = decision.version.starts_with("0.1.");
     match &decision.verdict {
         Verdict::Granted { plan: before, .. } | Verdict::Preempted { plan: before, .. } => {
             let plan = planned();
@@ -202,7 +204,7 @@ pub fn replay_decision(
             }
             Err(describe_outcome(&plan, decision.run))
         }
-        Verdict::Waits { .. } => {
+        Verdict::Waits { tier: recorded, .. } => {
             let run = decision.run.and_then(|id| state.runs().get(&id));
             let replayed = run.and_then(|run| wait_verdict(state, run));
             let plan = planned();
@@ -213,6 +215,7 @@ pub fn replay_decision(
             match replayed {
                 _ if is_placed => Err(describe_outcome(&plan, decision.run)),
                 Some(replayed) if replayed == decision.verdict => Ok(()),
+                Some(Verdict::Waits { tier, .. }) if has_old_wording && tier == *recorded => Ok(()),
                 Some(Verdict::Waits { tier, summary, .. }) => Err(format!("{tier}: {summary}")),
                 _ => Err("the run is not waiting".to_owned()),
             }
@@ -223,7 +226,9 @@ pub fn replay_decision(
             };
             let mut state = state.clone();
             match state.apply(decision.index + 1, next).into_iter().next() {
-                Some(Event::Rejected { refusal: rejection }) if rejection.message == *message => {
+                Some(Event::Rejected { refusal: rejection })
+                    if has_old_wording || rejection.message == *message =>
+                {
                     Ok(())
                 }
                 Some(Event::Rejected { refusal: rejection }) => Err(rejection.message),
