@@ -18,7 +18,6 @@ use std::time::Duration;
 pub enum AgentAuth {
     /// A bearer token with the agent role, for a coordinator on the same machine.
     Token(String),
-    /// The certificate of a node that has joined a cluster.
     Certificate(Arc<Membership>),
 }
 
@@ -28,22 +27,17 @@ impl From<&str> for AgentAuth {
     }
 }
 
-/// Agent configuration.
 #[derive(Debug, Clone)]
 pub struct AgentConfig {
     /// E.g. `http://127.0.0.1:7477`. Ignored with a certificate, whose membership lists the coordinators.
     pub coordinator_url: String,
-    /// Credentials for the coordinator.
     pub auth: AgentAuth,
     /// This node's name, unique among nodes.
     pub node: String,
-    /// The node's pool.
     pub pool: String,
     /// The node's rack, if known.
     pub rack: Option<String>,
-    /// Root of all the agent's files.
     pub data_folder: PathBuf,
-    /// Device discovery method.
     pub devices: DeviceSource,
     /// Interpreter that creates virtual environments, and the `python` of runs without one.
     pub python: PathBuf,
@@ -51,7 +45,6 @@ pub struct AgentConfig {
     pub launcher: PathBuf,
     /// Launcher arguments that precede `--socket PATH`.
     pub launcher_arguments: Vec<String>,
-    /// Size limit of the blob cache.
     pub blob_limit_bytes: u64,
     /// Maximum number of cached environments, applied separately to virtual environments and images.
     pub environment_limit: usize,
@@ -73,7 +66,6 @@ pub struct AgentConfig {
     pub containers: bool,
     /// Whether to reject runs without a container.
     pub containers_only: bool,
-    /// Bind mounts for containers.
     pub binds: Binds,
     /// Listen address for remote gateways in a cluster. Defaults to the IP used to reach the coordinators.
     pub serve_address: Option<SocketAddr>,
@@ -108,7 +100,6 @@ pub struct EmbeddedCoordinator {
 }
 
 impl EmbeddedCoordinator {
-    /// Describes a coordinator that starts now and grants leases of this length.
     pub fn starting_now(lease: Duration) -> Self {
         let length_us = u64::try_from(lease.as_micros()).unwrap_or(u64::MAX);
         let end_us = clock::now().boottime_us.saturating_add(length_us);
@@ -175,28 +166,17 @@ impl Coordinators for AgentConfig {
     }
 }
 
-/// A fatal agent error.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
     /// An I/O error in the data folder.
     #[error("{}: {error}", path.display())]
-    Storage {
-        /// Path being accessed.
-        path: PathBuf,
-        /// Underlying error.
-        error: io::Error,
-    },
+    Storage { path: PathBuf, error: io::Error },
     /// Another agent has locked the data folder.
     #[error("another agent uses {}; stop it, or give this one another data folder", .0.display())]
     InUse(PathBuf),
     /// The coordinator's address or the token is malformed.
     #[error("coordinator {url:?}: {reason}")]
-    Coordinator {
-        /// The configured URL.
-        url: String,
-        /// Description of the problem.
-        reason: String,
-    },
+    Coordinator { url: String, reason: String },
     /// The previous agent's runs cannot be adopted.
     #[error("failed to adopt the runs on this node: {0}")]
     Adoption(LaunchFailure),

@@ -30,7 +30,6 @@ impl Launcher {
         Self { folder, process }
     }
 
-    /// Starts the launcher as a service manager would.
     fn start_service() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let process = Self::spawn_as(&["launcher", "--service"], folder.path());

@@ -22,7 +22,6 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Opens a connection to a platform.
     pub async fn open(platform: &Platform) -> Result<Connection> {
         let http = platform.http();
         let stream = TcpStream::connect(http.address).await?;
@@ -38,7 +37,6 @@ impl Connection {
         })
     }
 
-    /// Sends a request and returns the response body as a stream.
     pub async fn request_stream(
         &self,
         method: Method,
@@ -65,7 +63,6 @@ impl Connection {
         Ok(response.into_body())
     }
 
-    /// Sends a request and parses the JSON response.
     pub async fn request_json(
         &self,
         method: Method,

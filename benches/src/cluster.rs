@@ -81,7 +81,6 @@ impl Coordinators {
         self.writes.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of runs in the cluster's state.
     pub async fn count_runs(&self) -> Result<u64> {
         let saved = self.with(|cluster| {
             let file = cluster.folder().join("counted");
@@ -116,7 +115,6 @@ impl Coordinators {
         Ok(response.run.id)
     }
 
-    /// Cancels a run.
     pub async fn cancel(&self, client: usize, run: &str) -> Result<()> {
         let (path, key) = (format!("/v1/runs/{run}/cancel"), format!("cancel-{run}"));
         let body = Bytes::from_static(b"{}");

@@ -15,7 +15,6 @@ pub fn spec() -> anyhow::Result<WorkloadSpec> {
     }))?)
 }
 
-/// Returns the description of `node-{number}`.
 pub fn node(number: usize) -> anyhow::Result<NodeDescription> {
     let devices: Vec<_> = (0..GPUS_PER_NODE)
         .map(|index| {

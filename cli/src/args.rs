@@ -82,7 +82,6 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// The definition of the command line, with its commands grouped in the help.
 pub fn definition() -> clap::Command {
     overview::with_groups(Cli::command())
 }

@@ -4,7 +4,6 @@ use crate::args::{Completion, definition};
 use cli_output::Printer;
 use cli_output::failure::{EXIT_CODES, Outcome, exit};
 
-/// Prints the completion script of a shell.
 pub fn run(printer: &Printer, args: &Completion) -> Outcome {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut definition(), "platform", &mut script);

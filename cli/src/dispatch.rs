@@ -23,7 +23,6 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
-/// Runs the parsed command.
 pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome {
     let global = &global.with_token(printer)?;
     let client = || global.client();

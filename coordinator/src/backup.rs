@@ -12,22 +12,15 @@ use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Summary of a backup's contents.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Summary {
-    /// Log index.
     pub index: u64,
     /// Time of the last entry, in microseconds of the Unix epoch.
     pub time_us: u64,
-    /// Number of runs.
     pub runs: usize,
-    /// Number of runs that have not ended.
     pub live_runs: usize,
-    /// Number of nodes.
     pub nodes: usize,
-    /// Number of tenants.
     pub tenants: usize,
-    /// Number of user tokens.
     pub tokens: usize,
     /// Records that had not reached the tracking database.
     pub outbox: usize,
@@ -50,9 +43,7 @@ pub enum BackupError {
     /// Replacing the Raft folder failed.
     #[error("{}: {source}", path.display())]
     File {
-        /// Path of the folder.
         path: PathBuf,
-        /// Underlying I/O error.
         source: std::io::Error,
     },
 }
@@ -60,7 +51,6 @@ pub enum BackupError {
 /// State that a coordinator would recover as the only cluster member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Survivor {
-    /// Coordinator id.
     pub id: u64,
     /// Last local log index. Later entries committed by other members are lost.
     pub last_index: u64,

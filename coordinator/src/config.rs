@@ -8,10 +8,8 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Start-up configuration of a coordinator.
 #[derive(Debug, Clone)]
 pub struct CoordinatorConfig {
-    /// Root folder for all persistent data.
     pub data_folder: PathBuf,
     /// Database of the tracking store. Defaults to SQLite in the data folder.
     pub database: Option<Database>,
@@ -19,9 +17,7 @@ pub struct CoordinatorConfig {
     pub listen: SocketAddr,
     /// Public TLS certificate that a cluster member presents to browsers.
     pub certificate: Option<Certificate>,
-    /// Lease granted to agents.
     pub lease: Duration,
-    /// User name for the local administrator's token.
     pub local_user: String,
     /// Prometheus renderer, if metrics are enabled.
     pub metrics: Option<PrometheusHandle>,

@@ -12,22 +12,15 @@ pub enum CoordinatorError {
     #[error(
         "cannot listen on {address}: it is not a loopback address, and only cluster members use TLS"
     )]
-    NotLoopback {
-        /// Requested address.
-        address: SocketAddr,
-    },
-    /// Binding the listen address failed.
+    NotLoopback { address: SocketAddr },
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// Requested address.
         address: SocketAddr,
-        /// Underlying I/O error.
         source: std::io::Error,
     },
     /// Accessing the data folder failed.
     #[error(transparent)]
     File(#[from] FileError),
-    /// Opening the Raft log failed.
     #[error("failed to open the Raft log: {0}")]
     Log(#[from] StoreError),
     /// Opening the tracking store failed.

@@ -47,9 +47,7 @@ use tokio_util::sync::CancellationToken;
 /// Time that in-flight requests get to finish at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Handle to a running coordinator.
 pub struct Coordinator {
-    /// Bound listen address.
     pub address: SocketAddr,
     /// Local administrator's token. In a cluster, only the first coordinator has one.
     pub admin_token: Option<String>,

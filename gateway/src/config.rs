@@ -7,7 +7,6 @@ use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-/// Gateway settings.
 #[derive(Debug, Clone)]
 pub struct GatewayConfig {
     /// Listen address. Must be a loopback address unless `certificate` is set.
@@ -20,11 +19,9 @@ pub struct GatewayConfig {
     pub token: String,
     /// External URL, if it differs from the listen address.
     pub public_url: Option<String>,
-    /// TLS certificate presented to clients.
     pub certificate: Option<Certificate>,
     /// Rate limit per tenant, or `None` for no limit.
     pub requests_per_second: Option<NonZeroU32>,
-    /// Maximum request body size.
     pub max_body_bytes: u64,
     /// Maximum number of concurrent requests. Defaults to the connection limit, which only HTTP/2 can exceed.
     pub max_requests: u32,
@@ -39,7 +36,6 @@ pub struct GatewayConfig {
 }
 
 impl GatewayConfig {
-    /// Creates a configuration with the default limits.
     pub fn new(listen: SocketAddr, coordinator_url: String, token: String) -> Self {
         Self {
             listen,

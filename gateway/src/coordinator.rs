@@ -35,14 +35,8 @@ pub struct CoordinatorClient {
 /// An error from a coordinator request.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// The coordinator returned an error status.
     #[error("the coordinator returned {status}: {message}")]
-    Rejected {
-        /// HTTP status.
-        status: StatusCode,
-        /// Start of the response body.
-        message: String,
-    },
+    Rejected { status: StatusCode, message: String },
     /// No response arrived, or it could not be parsed.
     #[error("{0}")]
     Unavailable(String),

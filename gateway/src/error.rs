@@ -9,26 +9,16 @@ pub enum GatewayError {
     #[error(
         "{address} is not a loopback address, and without a certificate tokens would be sent in the clear"
     )]
-    NotLoopback {
-        /// Requested listen address.
-        address: SocketAddr,
-    },
+    NotLoopback { address: SocketAddr },
     /// The address could not be bound.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// Requested listen address.
         address: SocketAddr,
-        /// Underlying I/O error.
         source: std::io::Error,
     },
     /// The coordinator URL, CA certificate or token is malformed.
     #[error("invalid settings for the coordinator at {url}: {reason}")]
-    Coordinator {
-        /// Configured coordinator URL.
-        url: String,
-        /// Description of the problem.
-        reason: String,
-    },
+    Coordinator { url: String, reason: String },
     /// The certificate is malformed or does not match its key.
     #[error("failed to load the TLS certificate: {0}")]
     Certificate(#[from] platform_transport::TransportError),

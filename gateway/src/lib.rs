@@ -35,10 +35,8 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// A running gateway.
 #[derive(Debug)]
 pub struct Gateway {
-    /// Bound listen address.
     pub address: SocketAddr,
     server: JoinHandle<()>,
 }

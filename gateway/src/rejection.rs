@@ -206,7 +206,6 @@ impl Rejection {
         ))
     }
 
-    /// Returns the HTTP status.
     pub fn status(&self) -> StatusCode {
         self.status
     }

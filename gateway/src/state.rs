@@ -20,15 +20,12 @@ const MAX_WAITING_REQUESTS: usize = 1_024;
 /// Requests queued behind this limit usually find their token in the cache afterwards.
 const MAX_CONCURRENT_VALIDATIONS: usize = 8;
 
-/// The gateway's shared state.
 pub struct Shared {
-    /// Startup configuration.
     pub config: GatewayConfig,
     /// Random gateway id, generated at each start.
     pub name: String,
     /// Public URL.
     pub url: String,
-    /// Client for the coordinator.
     pub coordinator: CoordinatorClient,
     /// TLS identity presented to nodes, once a certificate is issued.
     pub identity: OnceLock<Arc<Identity>>,
@@ -94,14 +91,12 @@ impl Shared {
         self.routing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Locks the token cache.
     pub fn token_cache(&self) -> MutexGuard<'_, TokenCache> {
         self.token_cache
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Applies a new routing table.
     pub fn update_routes(&self, table: RouteTable) {
         let mut routing = self.routing();
         routing.update(table, |replica| {
@@ -153,7 +148,6 @@ impl Shared {
         let _ = self.admitted.acquire_many(self.config.max_requests).await;
     }
 
-    /// Generates a request id.
     pub fn request_id(&self) -> HeaderValue {
         let number = self.requests.fetch_add(1, Ordering::Relaxed);
         numbered_request_id(&self.name, number)
@@ -164,7 +158,6 @@ impl Shared {
         self.is_draining.store(true, Ordering::Relaxed);
     }
 
-    /// Returns whether the gateway is draining.
     pub fn is_draining(&self) -> bool {
         self.is_draining.load(Ordering::Relaxed)
     }

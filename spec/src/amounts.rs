@@ -3,7 +3,6 @@
 /// A whole device, in thousandths.
 pub const WHOLE_DEVICE_MILLI: u32 = 1000;
 
-/// Microseconds in an hour.
 pub const HOUR_US: u64 = 3_600_000_000;
 
 /// Returns exact usage in milli-GPU microseconds, the unit of the ledger.

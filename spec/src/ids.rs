@@ -233,7 +233,6 @@ impl FromStr for RunId {
 pub struct ArrayId(pub u64);
 
 impl ArrayId {
-    /// Returns the id of the array's first run.
     pub fn first_run(self) -> RunId {
         RunId(self.0)
     }
@@ -281,7 +280,6 @@ impl fmt::Display for DeviceId {
 /// Identifies one rank of one attempt of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RankKey {
-    /// Id of the run.
     pub run: RunId,
     /// Attempt number, starting at 1.
     pub attempt: u32,

@@ -53,7 +53,6 @@ impl Connector {
         }
     }
 
-    /// Returns a connector with a different connect timeout.
     pub fn with_timeout(&self, connect_timeout: Duration) -> Self {
         Self {
             connect_timeout,

@@ -11,7 +11,6 @@ pub enum TransportError {
     /// rustls rejected a certificate, key or name.
     #[error("TLS: {0}")]
     Tls(#[from] rustls::Error),
-    /// A certificate, key or name is malformed.
     #[error("{0}")]
     Malformed(String),
 }

@@ -59,17 +59,11 @@ impl FromStr for JoinToken {
 /// An error from a coordinator request.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// The coordinator returned an error response.
     #[error("{}", .0.message)]
     Rejected(Box<ErrorBody>),
     /// No response arrived, or it could not be parsed.
     #[error("request to {address} failed: {reason}")]
-    Unavailable {
-        /// Coordinator address.
-        address: String,
-        /// Cause of the failure.
-        reason: String,
-    },
+    Unavailable { address: String, reason: String },
     /// Local key or TLS setup failed.
     #[error(transparent)]
     Transport(#[from] TransportError),

@@ -94,7 +94,6 @@ impl PreAuthGuard {
         }
     }
 
-    /// Returns whether the connection has authenticated.
     pub fn is_authenticated(&self) -> bool {
         self.is_authenticated.load(Ordering::Relaxed)
     }

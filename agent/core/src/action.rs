@@ -14,20 +14,12 @@ pub enum Action {
     Start(Key),
     /// Record the stop cause, then send the signal.
     Signal {
-        /// Target rank.
         key: Key,
-        /// Signal to send.
         signal: Signal,
-        /// Reason for the stop.
         cause: StopCause,
     },
     /// Record the time limit warning, then send it. Happens once per attempt, even across agent restarts.
-    Warn {
-        /// Target rank.
-        key: Key,
-        /// Signal to send.
-        signal: WarningSignal,
-    },
+    Warn { key: Key, signal: WarningSignal },
     /// Write the assignment's notice to the rank's log, unless a previous agent already did.
     WriteNotice(Key),
     /// The rank survived SIGKILL. Report it as lost if it is stuck in the kernel.

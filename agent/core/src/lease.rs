@@ -11,9 +11,7 @@ const MAX_MARGIN_US: u64 = 5_000_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "(u64, u64)", into = "(u64, u64)")]
 pub struct Lease {
-    /// Lease duration.
     pub length_us: u64,
-    /// Expiry time.
     pub end_us: u64,
 }
 

@@ -17,21 +17,24 @@ const MIN_CHECKPOINT_REPORT_INTERVAL_US: u64 = 30_000_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Phase {
     /// Waiting for the runtime to finish preparation.
-    Preparing { detail: Option<String> },
+    Preparing {
+        detail: Option<String>,
+    },
     /// The start was requested, so a process may already exist.
     Starting,
-    /// The workload is running.
-    Running { since_us: u64 },
-    /// The final state.
-    Ended { end: End, message: String },
+    Running {
+        since_us: u64,
+    },
+    Ended {
+        end: End,
+        message: String,
+    },
 }
 
 #[derive(Debug, Clone)]
 struct StopState {
     cause: StopCause,
-    /// Deadline for SIGTERM.
     terminate_at_us: u64,
-    /// Deadline for SIGKILL.
     kill_at_us: u64,
     /// Wall-clock time of the warning signal that precedes SIGTERM.
     warned_us: Option<u64>,
@@ -78,7 +81,6 @@ pub(crate) struct Rank {
     pub(crate) dormant: bool,
     /// Whether [`Action::Ended`] was emitted.
     pub(crate) end_emitted: bool,
-    /// Currently registered wake-up time.
     pub(crate) wake_us: Option<u64>,
 }
 

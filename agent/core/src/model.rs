@@ -12,7 +12,6 @@ use std::str::FromStr;
 /// Identifies one rank of one attempt of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Key {
-    /// Run number.
     pub run: u64,
     /// Attempt number, starting at 1.
     pub attempt: u32,
@@ -52,22 +51,17 @@ impl FromStr for Key {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Intent {
-    /// Run to completion.
     Run,
-    /// Stop the rank.
     Stop,
 }
 
 /// The coordinator's desired state for one rank.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Assignment {
-    /// Rank identifier.
     pub key: Key,
     /// Allocation epoch. Assignments with an older epoch are ignored.
     pub epoch: u64,
-    /// Run or stop.
     pub intent: Intent,
-    /// User-facing reason for the stop.
     #[serde(default)]
     pub stop_reason: String,
     /// Time between SIGTERM and SIGKILL.
@@ -75,12 +69,9 @@ pub struct Assignment {
     /// Time between the workload's warning signal and SIGTERM, for saving a checkpoint. 0 disables the warning.
     #[serde(default)]
     pub stop_warning_ms: u64,
-    /// Workload to run.
     pub workload: Workload,
-    /// Devices granted to the rank.
     #[serde(default)]
     pub devices: Vec<GrantedDevice>,
-    /// Number of ranks in the gang.
     pub member_count: u32,
     /// Node names in rank order.
     #[serde(default)]
@@ -110,11 +101,8 @@ pub struct Assignment {
 /// The program to run and its environment.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Workload {
-    /// Display name.
     pub name: String,
-    /// Program and arguments.
     pub command: Vec<String>,
-    /// User-defined environment variables.
     #[serde(default)]
     pub environment: BTreeMap<String, String>,
     /// SHA-256 of the source package. Empty if there is none.
@@ -129,7 +117,6 @@ pub struct Workload {
     /// Time limit, or 0 for unlimited.
     #[serde(default)]
     pub time_limit_ms: u64,
-    /// Cost tags.
     #[serde(default)]
     pub tags: BTreeMap<String, String>,
     /// Name of the model; may be empty.
@@ -138,7 +125,6 @@ pub struct Workload {
     /// Tenant that is charged.
     #[serde(default)]
     pub tenant: String,
-    /// User who submitted the run.
     #[serde(default)]
     pub user: String,
     /// Run id as shown to users, such as `run-17`.
@@ -168,7 +154,6 @@ pub struct Workload {
     /// Maps a package name or `prefix*` to the only index URL that it may be installed from.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub package_indexes: BTreeMap<String, String>,
-    /// Options for launching the workload.
     #[serde(default, skip_serializing_if = "LaunchOptions::is_default")]
     pub launch: LaunchOptions,
     /// Size limit for uploaded outputs. If `None`, the coordinator accepts no outputs, checkpoints or activity.
@@ -181,15 +166,11 @@ pub struct Workload {
 pub struct GrantedDevice {
     /// Device UUID.
     pub id: String,
-    /// Index on the node.
     pub index: u32,
-    /// Thousandths of the device.
     pub share_milli: u32,
     /// Memory cap, or 0 for the entire device.
     pub memory_mib: u64,
-    /// Short model name.
     pub model: String,
-    /// Whether the device is simulated.
     pub simulated: bool,
 }
 
@@ -198,18 +179,14 @@ impl GrantedDevice {
     pub const WHOLE_MILLI: u32 = 1_000;
 }
 
-/// A device of this node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Device {
     /// Device UUID, or a stable synthetic id.
     pub id: String,
-    /// Index on the node.
     pub index: u32,
     /// Short model name, such as "A100-80G".
     pub model: String,
-    /// Total device memory.
     pub memory_mib: u64,
-    /// Whether the device is simulated.
     pub simulated: bool,
     /// Position in the node's interconnect topology.
     #[serde(default)]
@@ -221,9 +198,7 @@ pub struct Device {
 pub struct DeviceTopology {
     /// Id of the group of devices connected by NVLink.
     pub nvlink_island: Option<u32>,
-    /// Id of the upstream PCIe switch.
     pub pcie_switch: Option<u32>,
-    /// Id of the NUMA node.
     pub numa_node: Option<u32>,
 }
 
@@ -231,9 +206,7 @@ pub struct DeviceTopology {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Signal {
-    /// SIGTERM.
     Terminate,
-    /// SIGKILL.
     Kill,
     /// The signal that the workload requested as a warning before it is stopped.
     Warn(WarningSignal),
@@ -245,24 +218,19 @@ pub enum Signal {
 pub enum Exit {
     /// Exited on its own.
     Exited {
-        /// Exit code.
         code: i32,
     },
-    /// Terminated by a signal.
     Signaled {
-        /// Signal number.
         signal: i32,
     },
     /// Killed by the kernel for exceeding its memory limit.
     OutOfMemory {
-        /// User-facing explanation.
         message: String,
     },
     /// Stopped by the watchdog at lease expiry, because the agent did not stop it.
     Fenced,
     /// The status is unknown because the node rebooted or the supervising process died.
     Lost {
-        /// User-facing explanation.
         message: String,
     },
 }
@@ -270,32 +238,25 @@ pub enum Exit {
 /// A state change of a rank, reported by its runtime.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Observation {
-    /// Preparation is in progress.
     Progress {
         /// Current step, such as "installing requirements".
         detail: String,
     },
-    /// The rank is ready to start.
     Prepared,
     /// The rank failed to prepare or start.
     LaunchFailed {
-        /// User-facing explanation.
         message: String,
         /// Whether the node, rather than the user, is at fault.
         node_fault: bool,
     },
-    /// The workload is running.
     Running {
         /// Start time on CLOCK_BOOTTIME. The time limit counts from here, even after adoption.
         started_boottime_us: u64,
         /// Wall-clock start time, for display.
         at_us: u64,
     },
-    /// The workload has ended.
     Ended {
-        /// Exit status.
         exit: Exit,
-        /// Time of the exit.
         at: Now,
     },
 }
@@ -306,19 +267,15 @@ pub enum Observation {
 pub enum End {
     /// Exited on its own.
     Exited {
-        /// Exit code.
         code: i32,
     },
     /// Terminated by a signal that the agent did not send.
     Signaled {
-        /// Signal number.
         signal: i32,
     },
     /// Stopped at the coordinator's request.
     Stopped,
-    /// Exceeded its time limit.
     TimeLimit,
-    /// Failed to start.
     LaunchFailed {
         /// Whether the node, rather than the user, is at fault.
         node_fault: bool,
@@ -334,17 +291,13 @@ pub enum End {
 /// The latest status of one rank.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RankReport {
-    /// Rank identifier.
     pub key: Key,
-    /// Allocation epoch.
     pub epoch: u64,
-    /// Current state.
     pub state: RankPhase,
     /// Current preparation step.
     pub detail: String,
     /// With [`RankPhase::Ended`].
     pub end: Option<End>,
-    /// User-facing explanation.
     pub message: String,
     /// Wall-clock time of the last state change, for display.
     pub at_us: u64,
@@ -371,28 +324,21 @@ pub struct Now {
 pub enum StopCause {
     /// The coordinator requested the stop.
     Desired {
-        /// The coordinator's reason.
         reason: String,
         /// CLOCK_BOOTTIME until which the workload may save before SIGTERM. 0 sends SIGTERM immediately.
         #[serde(default)]
         save_until_us: u64,
     },
-    /// The time limit of the workload passed.
     TimeLimit {
-        /// The exceeded limit.
         limit_ms: u64,
     },
     /// The lease was about to expire.
     Lease,
     /// The coordinator does not know this rank.
     Orphan,
-    /// The rank exceeded its device memory cap.
     DeviceMemory {
-        /// Index of the device on the node.
         device: u32,
-        /// Memory in use.
         used_mib: u64,
-        /// Memory cap.
         allowed_mib: u64,
     },
 }

@@ -26,20 +26,16 @@ pub struct DesiredState {
     pub upsert: Vec<Assignment>,
     /// Ranks whose end the coordinator has recorded.
     pub retire: Vec<Key>,
-    /// Epoch of the sending session.
     pub session_epoch: u64,
 }
 
 /// Error for a message from a session older than the newest one seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StaleSession {
-    /// Epoch of the stale session.
     pub given: u64,
-    /// Newest epoch seen.
     pub newest: u64,
 }
 
-/// The core of one agent.
 #[derive(Debug, Default)]
 pub struct Core {
     ranks: BTreeMap<Key, Rank>,
@@ -126,7 +122,6 @@ impl Core {
         Ok(())
     }
 
-    /// Applies the coordinator's desired state.
     pub fn apply_desired(
         &mut self,
         desired: DesiredState,
@@ -253,7 +248,6 @@ impl Core {
         self.ranks.insert(key, rank);
     }
 
-    /// Applies a runtime's observation of one rank.
     pub fn observe(&mut self, key: Key, observation: Observation, now: Now) -> Vec<Action> {
         let mut actions = Vec::new();
         // Fence first, so that a rank prepared after lease expiry does not start.
@@ -409,12 +403,10 @@ impl Core {
         self.ranks.values().map(Rank::report).collect()
     }
 
-    /// Returns a rank's assignment.
     pub fn assignment(&self, key: Key) -> Option<&Assignment> {
         self.ranks.get(&key).map(|rank| &rank.assignment)
     }
 
-    /// Returns whether the rank is known and has ended.
     pub fn has_ended(&self, key: Key) -> bool {
         self.ranks.get(&key).is_some_and(Rank::ended)
     }
@@ -427,7 +419,6 @@ impl Core {
             .count()
     }
 
-    /// Returns the keys of all ranks.
     pub fn keys(&self) -> impl Iterator<Item = Key> + '_ {
         self.ranks.keys().copied()
     }

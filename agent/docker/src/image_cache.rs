@@ -71,7 +71,6 @@ impl PulledImages {
         record.map_or(Ok(()), |record| self.usage.write(image, &record))
     }
 
-    /// Returns whether this agent pulled the image with this name and id.
     pub(crate) fn has(&self, image: &str, id: &str) -> bool {
         let record = self.usage.read(image);
         record.is_some_and(|record| record.lines().nth(1) == Some(id))

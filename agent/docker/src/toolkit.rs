@@ -35,7 +35,6 @@ pub async fn outdated() -> Option<String> {
         .map(|failure| failure.message)
 }
 
-/// Lists the CDI device names known to the toolkit.
 pub(crate) async fn cdi_devices() -> BTreeSet<String> {
     let printed = run_toolkit(&["cdi", "list"]).await.unwrap_or_default();
     let names = printed.lines().map(str::trim);

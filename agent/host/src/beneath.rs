@@ -26,7 +26,6 @@ fn if_exists(opened: io::Result<Dir>) -> io::Result<Option<Dir>> {
     }
 }
 
-/// Opens a regular file for reading.
 pub fn open(folder: &Dir, name: &(impl AsRef<Path> + ?Sized)) -> io::Result<File> {
     open_regular(folder, name, OpenOptions::new().read(true))
 }
@@ -48,7 +47,6 @@ pub fn append(folder: &Dir, name: &str, content: &[u8]) -> io::Result<()> {
     file?.write_all(content)
 }
 
-/// Replaces a file atomically.
 pub fn replace(folder: &Dir, name: &str, content: &[u8]) -> io::Result<()> {
     let _crash_point = crate::crash_points::around("persist", name);
     let temporary = format!("{name}.new");

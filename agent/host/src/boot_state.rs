@@ -22,7 +22,6 @@ pub fn read<T: DeserializeOwned>(folder: &Path, name: &str) -> Option<T> {
     (record.boot_id == boot_id()).then_some(record.value)
 }
 
-/// Writes a value, tagged with the current boot id.
 pub fn write<T: Serialize>(folder: &Path, name: &str, value: &T) -> io::Result<()> {
     let boot_id = boot_id();
     replace(

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 
 /// Mount point of the cgroup file system.
 pub const CGROUP_ROOT: &str = "/sys/fs/cgroup";
-/// The file that lists a cgroup's processes.
 pub const PROCESSES: &str = "cgroup.procs";
 const CONTROLLERS: &str = "cgroup.controllers";
 const SUBTREE_CONTROL: &str = "cgroup.subtree_control";

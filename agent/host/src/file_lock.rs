@@ -65,7 +65,6 @@ mod tests {
     use super::*;
     use tempfile::NamedTempFile;
 
-    /// Opens one file twice, as two processes would.
     fn opened_twice() -> (File, File) {
         let file = NamedTempFile::new().unwrap();
         (file.reopen().unwrap(), file.reopen().unwrap())

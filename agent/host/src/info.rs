@@ -5,20 +5,16 @@ use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
 
-/// Host information sent in Hello.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Host {
     /// Kernel id that changes with every boot.
     pub boot_id: String,
-    /// CPU capacity in millicores.
     pub cpu_milli: u64,
-    /// Total memory.
     pub memory_mib: u64,
     /// OS name, such as "Debian GNU/Linux 12 (bookworm)".
     pub operating_system: String,
 }
 
-/// Collects the host information.
 pub fn detect() -> Host {
     let cpus = std::thread::available_parallelism().map_or(1, |count| count.get() as u64);
     // Inside a container, the cgroup limit caps the allocatable memory.
@@ -51,7 +47,6 @@ pub fn has_writable_cgroups() -> bool {
     rustix::fs::access(folder, rustix::fs::Access::WRITE_OK).is_ok()
 }
 
-/// Returns the kernel's boot id.
 pub fn boot_id() -> String {
     fs::read_to_string(Path::new("/proc/sys/kernel/random/boot_id"))
         .unwrap_or_default()
@@ -59,7 +54,6 @@ pub fn boot_id() -> String {
         .to_owned()
 }
 
-/// Returns the name of the network interface with this address.
 pub fn interface_of(address: IpAddr) -> Option<String> {
     let links = sysinfo::Networks::new_with_refreshed_list().ok()?;
     links.iter().find_map(|(name, link)| {

@@ -46,7 +46,6 @@ pub fn first(predicate: impl Fn(&Path) -> bool) -> Option<u32> {
     first.map(|(process, _)| process.as_raw_nonzero().get().cast_unsigned())
 }
 
-/// Returns whether a process is in the container with this id.
 pub fn is_in_container(process: &Path, container: &str) -> bool {
     fs::read_to_string(process.join("cgroup")).is_ok_and(|groups| groups.contains(container))
 }
@@ -217,7 +216,6 @@ fn read_environment(process: &Path) -> Option<Vec<u8>> {
     Some(environment)
 }
 
-/// Returns a variable from a process's initial environment.
 pub fn variable(process: &Path, name: &str) -> Option<Vec<u8>> {
     let mut environment = read_environment(process)?;
     // The environment is briefly empty during `exec`.

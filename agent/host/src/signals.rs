@@ -12,7 +12,6 @@ const SHELLS: [&str; 7] = ["ash", "bash", "busybox", "dash", "ksh", "sh", "zsh"]
 const MAX_POLLS: u32 = 100;
 const POLL_INTERVAL: Duration = Duration::from_micros(100);
 
-/// Converts a signal to its OS representation.
 pub fn to_os_signal(signal: agent_core::Signal) -> Signal {
     use agent_core::{Signal as Ours, WarningSignal};
     match signal {
@@ -192,7 +191,6 @@ mod tests {
             (status.code(), output)
         }
 
-        /// Waits for the exit and returns the status and remaining output.
         fn end(mut self) -> (ExitStatus, String) {
             let mut rest = String::new();
             self.output.read_to_string(&mut rest).unwrap();

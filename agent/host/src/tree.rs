@@ -12,7 +12,6 @@ pub const MAX_PATH_BYTES: usize = 980;
 /// Identifies a version of a file without reading it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Stamp {
-    /// Length of the file.
     pub size_bytes: u64,
     /// Modification time, since the Unix epoch.
     pub modified_us: u64,
@@ -21,7 +20,6 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// Takes the stamp from a file's metadata.
     pub fn of(metadata: &Metadata) -> Self {
         let modified_us = metadata
             .mtime()

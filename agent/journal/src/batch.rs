@@ -49,7 +49,6 @@ pub struct SkippedLine {
     pub line: usize,
     /// Sequence number of the `lost` record that replaces it, or `None` if no sequence number is missing.
     pub sequence: Option<u64>,
-    /// Reason for skipping.
     pub reason: String,
 }
 
@@ -142,7 +141,6 @@ pub fn build_batch(lines: &[u8], after: u64, lookahead: Lookahead) -> RecordBatc
 struct ParsedLine<'a> {
     /// Zero-based line index.
     number: usize,
-    /// Byte offset in the input.
     begin: usize,
     line: &'a [u8],
     sequence: Option<u64>,

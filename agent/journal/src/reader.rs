@@ -11,7 +11,6 @@ use std::io::{self, Read, Seek, SeekFrom};
 
 /// Chunk size, unless one line is longer. The store accepts 4 MiB per request, but smaller ones are faster.
 pub(crate) const READ_BYTES: u64 = 1 << 20;
-/// Maximum bytes to scan for the end of an oversized line.
 const MAX_SCAN_BYTES: u64 = 256 << 20;
 /// Marker file in the folder of a finished writer.
 pub(crate) const CLOSED: &str = "closed";
@@ -28,9 +27,7 @@ pub struct Cursor {
 /// Consecutive journal lines that are ready to send.
 #[derive(Debug)]
 pub struct JournalChunk {
-    /// Segment file name.
     pub name: String,
-    /// The validated lines.
     pub batch: RecordBatch,
     segment: u64,
     /// Byte range in the segment.
@@ -38,7 +35,6 @@ pub struct JournalChunk {
     end: u64,
 }
 
-/// Returns whether a folder name is a writer id.
 pub fn is_writer(name: &str) -> bool {
     name.strip_prefix("w-")
         .is_some_and(|rest| rest.len() == 16 && rest.bytes().all(|byte| byte.is_ascii_hexdigit()))
@@ -99,7 +95,6 @@ impl Cursor {
         }))
     }
 
-    /// Advances past a chunk.
     pub fn advance(&mut self, chunk: &JournalChunk) {
         self.segment = chunk.segment;
         self.offset = chunk.end;
@@ -133,7 +128,6 @@ impl JournalChunk {
 
 /// Complete, unvalidated lines read from a segment.
 struct RawLines {
-    /// Segment file name.
     name: String,
     segment: u64,
     begin: u64,
@@ -250,7 +244,6 @@ fn unterminated_line() -> io::Error {
     )
 }
 
-/// Builds the batch that replaces an oversized line.
 fn oversized_batch(beginning: &[u8], bytes: u64, after: u64, lookahead: Lookahead) -> RecordBatch {
     let reason = too_long_message(bytes - 1);
     let sequence = sequence_of(beginning);

@@ -46,14 +46,12 @@ pub struct Appended {
 pub enum SendError<E> {
     /// The store has fewer records than expected. The next call of [`Sender::drain`] resends the missing ones.
     Conflict {
-        /// The error message.
         reason: String,
         /// The writer's highest stored sequence number.
         watermark: u64,
     },
     /// The writer's folder cannot be read or written.
     Disk(io::Error),
-    /// A request failed.
     Destination(E),
 }
 

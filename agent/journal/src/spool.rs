@@ -17,21 +17,16 @@ use std::time::UNIX_EPOCH;
 
 const UNCLOSED_RUN_ERROR: &str = "the process ended without closing the run";
 
-/// One writer of one run.
 #[derive(Debug)]
 pub struct Writer {
     /// The writer's folder, `SPOOL/RUN/WRITER`.
     pub folder: PathBuf,
-    /// Run id.
     pub run: String,
-    /// Writer id.
     pub name: String,
 }
 
-/// A parsed journal line.
 #[derive(Debug)]
 pub struct Record {
-    /// Sequence number.
     pub sequence: u64,
     value: serde_json::Value,
 }
@@ -167,7 +162,6 @@ impl Writer {
             .sum()
     }
 
-    /// Counts the unsent records.
     pub fn unsent(&self) -> io::Result<u64> {
         let Some(folder) = self.open()? else {
             return Ok(0);

@@ -30,9 +30,7 @@ const RESERVED: [&str; 18] = [
 /// A host folder mounted at the same path in containers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bind {
-    /// Absolute host path.
     pub folder: PathBuf,
-    /// Whether the mount is read-write.
     pub is_writable: bool,
 }
 
@@ -76,10 +74,8 @@ fn check_reserved(folder: &Path) -> Result<(), String> {
     }
 }
 
-/// The node's bind mount configuration.
 #[derive(Debug, Clone, Default)]
 pub struct Binds {
-    /// Folders mounted into containers.
     pub mounts: Vec<Bind>,
     /// Folders that must never be mounted, because they hold tokens or other users' data.
     pub private: Vec<PathBuf>,

@@ -35,13 +35,11 @@ const NCCL_IB_HCA: &str = "NCCL_IB_HCA";
 /// Node state shared by all runtimes.
 #[derive(Debug)]
 pub struct NodeContext {
-    /// Event channel to the supervisor.
     pub events: RuntimeEvents,
     /// Content-addressed cache of packages and files.
     pub blobs: Arc<BlobCache>,
     /// Folder to put in front of PYTHONPATH: it holds `engineersofai_platform`.
     pub sdk: PathBuf,
-    /// This node's name.
     pub node: String,
     /// Address at which other machines reach this node; `None` if unreachable or not in a cluster.
     pub address: Option<IpAddr>,
@@ -49,7 +47,6 @@ pub struct NodeContext {
     pub interface: Option<String>,
     /// Number of devices, excluding simulated ones.
     pub devices: u32,
-    /// CUDA index of each device.
     pub cuda_indices: CudaIndices,
     /// Host folders mounted into containers.
     pub binds: Binds,

@@ -5,7 +5,6 @@ use agent_core::{Exit, Key, Observation};
 /// A state change of a rank. Events are ordered per key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuntimeEvent {
-    /// The affected rank.
     pub key: Key,
     /// `Progress`, `Running`, `LaunchFailed` or `Ended`.
     pub observation: Observation,
@@ -23,12 +22,10 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Creates a reporter for one rank.
     pub fn new(key: Key, events: RuntimeEvents) -> Self {
         Self { key, events }
     }
 
-    /// Reports the current step.
     pub fn report(&self, detail: impl Into<String>) {
         // Sending fails only during agent shutdown.
         let _ = self.events.send(RuntimeEvent {

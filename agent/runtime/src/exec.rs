@@ -23,20 +23,15 @@ pub struct ExecSession {
     pub input: Pin<Box<dyn AsyncWrite + Send>>,
     /// Output stream. For a command, the last item is the exit code.
     pub output: BoxStream<'static, Out>,
-    /// Resizes the terminal.
     pub resize: Box<dyn Fn(TerminalSize) + Send + Sync>,
     /// PID of the command; `None` for port forwarding.
     pub process: Option<u32>,
-    /// Cleans up the session on drop.
     pub _cleanup: CleanupGuard,
 }
 
-/// Terminal size in characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TerminalSize {
-    /// Height.
     pub rows: u16,
-    /// Width.
     pub columns: u16,
 }
 
@@ -59,7 +54,6 @@ impl CleanupGuard {
         Self(Some(Box::new(cleanup)))
     }
 
-    /// Does nothing on drop.
     pub fn noop() -> Self {
         Self(None)
     }
@@ -86,7 +80,6 @@ pub fn output(bytes: Bytes) -> Out {
 /// A command to run in an exec session.
 #[derive(Debug, Clone)]
 pub struct ExecCommand {
-    /// The program and its arguments.
     pub command: Vec<String>,
     /// Terminal to allocate; `None` uses pipes.
     pub terminal: Option<Terminal>,
@@ -125,7 +118,6 @@ fn kill(matches: impl Fn(&[u8]) -> bool) {
 }
 
 impl ExecCommand {
-    /// Returns a guard that kills all of the session's processes on drop.
     pub fn kill_on_drop(&self) -> CleanupGuard {
         let own_id = self.session_id.clone();
         CleanupGuard::new(move || kill(|session_id| session_id == own_id.as_bytes()))

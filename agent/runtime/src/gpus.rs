@@ -10,9 +10,7 @@ const CONTROL_DEVICES: [&str; 3] = ["nvidiactl", "nvidia-uvm", "nvidia-uvm-tools
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Gpu {
     pub(super) uuid: String,
-    /// PCI address.
     pub(super) address: String,
-    /// Minor number of the device file.
     minor: u32,
 }
 

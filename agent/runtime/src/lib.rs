@@ -30,7 +30,6 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// A backend that runs workloads.
 pub trait Runtime: Send + Sync + 'static {
     /// Returns the name sent in `Hello`: "process" or "docker".
     fn name(&self) -> &'static str;

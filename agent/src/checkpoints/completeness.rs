@@ -14,7 +14,6 @@ const MAX_QUIET_US: u64 = 10_000_000;
 const PAUSE_WINDOW_US: u64 = 60_000_000;
 const MIN_FIRST_PAUSE_US: u64 = 2_000_000;
 
-/// Files by path.
 pub(super) type Listing = BTreeMap<String, Stamp>;
 
 /// Whether a file is a log. Logs stay open and grow between saves, so completeness checks ignore them.
@@ -137,7 +136,6 @@ impl SaveCadence {
     }
 }
 
-/// Returns the new and modified files.
 pub(super) fn changes(before: &Listing, now: &Listing) -> Listing {
     let changed = now
         .iter()

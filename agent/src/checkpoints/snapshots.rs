@@ -31,7 +31,6 @@ const CLOSED_AFTER_US: u64 = 2_000_000;
 /// Warn in the run's log once snapshots have been blocked this long.
 const WARN_AFTER_US: u64 = 60_000_000;
 
-/// The last complete save.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct SaveState {
     started_us: u64,

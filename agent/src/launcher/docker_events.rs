@@ -139,7 +139,6 @@ fn mark_left_running(attempts: &Path) {
     }
 }
 
-/// Returns the folders of attempts that have a container record.
 pub(super) fn container_attempts(attempts: &Path) -> impl Iterator<Item = PathBuf> {
     let entries = fs::read_dir(attempts).into_iter().flatten().flatten();
     let is_key = |name: &str| name.parse::<Key>().is_ok();

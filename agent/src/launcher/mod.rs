@@ -27,7 +27,6 @@ use std::path::{Path, PathBuf};
 /// Subcommand that runs the launcher, as in `platform launcher --socket PATH`.
 pub const SUBCOMMAND: &str = "launcher";
 
-/// Returns the folder for the launcher's sockets and log.
 pub fn folder(agent: &Path) -> PathBuf {
     agent.join("launcher")
 }

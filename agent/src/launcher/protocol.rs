@@ -21,26 +21,17 @@ pub enum Request {
     /// Starts workloads, each at most once.
     Start(Vec<StartRequest>),
     /// Signals a running workload's process group.
-    Signal {
-        /// Workload name.
-        name: String,
-        /// Signal number.
-        signal: i32,
-    },
+    Signal { name: String, signal: i32 },
 }
 
-/// One workload to start.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StartRequest {
     /// Workload name, e.g. `run-17-1-0`.
     pub name: String,
     /// Attempt folder: `log`, `started.json` and `exit.json` go there.
     pub folder: PathBuf,
-    /// Program and arguments.
     pub command: Vec<String>,
-    /// Working directory.
     pub working_folder: PathBuf,
-    /// The complete environment.
     pub environment: Vec<(String, String)>,
     /// `cgroup.procs` files of the cgroups to join before exec.
     #[serde(default)]
@@ -56,14 +47,11 @@ pub struct StartRequest {
 pub enum Response {
     /// The running workloads. Always the first message on a connection.
     Table(Vec<RunningProcess>),
-    /// Workload events, in order.
     Events(Vec<Event>),
 }
 
-/// A running workload.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RunningProcess {
-    /// Workload name.
     pub name: String,
     /// PID of the process group leader.
     pub process: u32,
@@ -76,7 +64,6 @@ pub struct RunningProcess {
     pub confined_by: Option<SandboxSupport>,
 }
 
-/// A workload lifecycle event.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Event {
@@ -84,23 +71,18 @@ pub enum Event {
     Started(RunningProcess),
     /// The workload failed to start and will not be retried.
     Failed {
-        /// Workload name.
         name: String,
-        /// User-facing error message.
         message: String,
         /// Whether the node, rather than the workload, caused the failure.
         node_fault: bool,
     },
-    /// The workload has exited.
     Ended {
-        /// Workload name.
         name: String,
         /// Exit status, also stored in `exit.json`.
         exit: ExitRecord,
     },
 }
 
-/// Appends one frame to a buffer.
 pub fn encode(message: &impl Serialize, buffer: &mut Vec<u8>) -> io::Result<()> {
     let start = buffer.len();
     buffer.extend_from_slice(&[0; 4]);

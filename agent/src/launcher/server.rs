@@ -135,7 +135,6 @@ struct Launcher {
     stop_signal: Option<SignalFd>,
     /// Deadline for children to exit; set during shutdown.
     shutdown_deadline: Option<Instant>,
-    /// Mechanisms available for sandboxing children.
     sandbox_support: SandboxSupport,
     /// Only the holder of this lock may connect.
     agent_lock_path: PathBuf,

@@ -12,12 +12,13 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 pub(super) enum SpawnOutcome {
-    /// Running with this PID.
     Process(u32),
-    /// A workload with this name was started before.
     AlreadyStarted,
     /// The process could not be started.
-    Failed { message: String, node_fault: bool },
+    Failed {
+        message: String,
+        node_fault: bool,
+    },
 }
 
 /// Spawns the workload, unless it has ever been started before.

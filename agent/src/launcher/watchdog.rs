@@ -82,7 +82,6 @@ pub(crate) fn has_fenced(attempt: &Path) -> bool {
 pub(super) enum FenceAction {
     /// Send SIGTERM, unless an agent is connected.
     Stop,
-    /// Send SIGKILL.
     Kill,
 }
 
@@ -95,7 +94,6 @@ pub(super) struct Watchdog {
 }
 
 impl Watchdog {
-    /// Binds the watchdog socket next to the launcher's.
     pub(super) fn open(launcher_socket: &Path) -> io::Result<Self> {
         let (_folder, path) = short_path(&launcher_socket.with_file_name(SOCKET))?;
         ignore_missing(fs::remove_file(&path))?;
@@ -115,7 +113,6 @@ impl Watchdog {
         self.watch.as_ref()
     }
 
-    /// Whether any of the agent's containers is running.
     pub(super) fn has_containers(&self) -> bool {
         let Some(watch) = &self.watch else {
             return false;

@@ -33,7 +33,6 @@ const FEATURE_LEVEL: u32 = 1;
 /// An error joining a cluster, or loading or renewing the membership.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// The coordinator rejected the request.
     #[error("{}", .0.message)]
     Rejected(Box<platform_proto::http::ErrorBody>),
     /// The coordinator was unreachable or sent an invalid response.
@@ -41,12 +40,7 @@ pub enum JoinError {
     Failed(String),
     /// A local I/O error.
     #[error("{}: {error}", path.display())]
-    Storage {
-        /// Path being accessed.
-        path: PathBuf,
-        /// Underlying error.
-        error: io::Error,
-    },
+    Storage { path: PathBuf, error: io::Error },
 }
 
 impl From<CallError> for JoinError {
@@ -182,7 +176,6 @@ impl Membership {
         urls.join(",")
     }
 
-    /// Returns the cluster's CA certificate in PEM format.
     pub(crate) fn ca_certificate(&self) -> String {
         self.record().authority
     }

@@ -29,7 +29,6 @@ struct Manifest {
     report: OutputReport,
 }
 
-/// Returns the expiry time of files retained now.
 pub(super) fn expiry_us() -> u64 {
     clock::now().wall_us + RETENTION.as_micros() as u64
 }

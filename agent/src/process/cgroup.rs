@@ -26,7 +26,6 @@ enum Hierarchy {
         memory: Option<PathBuf>,
         cpu: Option<PathBuf>,
     },
-    /// No writable hierarchy.
     None,
 }
 

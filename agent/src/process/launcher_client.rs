@@ -493,7 +493,6 @@ async fn read_more(
 /// Launcher settings for the process runtime.
 #[derive(Debug, Clone)]
 pub struct ProcessSettings {
-    /// The binary that has the launcher subcommand.
     pub launcher: PathBuf,
     /// Arguments before `--socket`; usually just the subcommand.
     pub launcher_arguments: Vec<String>,

@@ -320,7 +320,6 @@ fn is_transient(error: &io::Error) -> bool {
     )
 }
 
-/// Whether the attempt has no journal.
 pub(super) fn is_empty(attempt: &Attempt) -> bool {
     let runs = beneath::root(&attempt.spool()).and_then(|spool| match spool {
         Some(spool) => folders(&spool),

@@ -48,7 +48,6 @@ pub(crate) enum RelayCommand {
     Watch(Arc<Attempt>),
     /// The attempt has stopped writing.
     Ended {
-        /// The ended attempt.
         attempt: Arc<Attempt>,
         /// Whether it was retired before this agent started.
         retired: bool,
@@ -192,7 +191,6 @@ async fn serve<E: From<RelayEvent> + Send + 'static>(
     }
 }
 
-/// Removes attempt folders on a blocking thread.
 fn remove(folders: Vec<PathBuf>) {
     if folders.is_empty() {
         return;

@@ -39,9 +39,7 @@ use std::thread;
 /// The sandboxing mechanisms available to a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SandboxSupport {
-    /// Whether mount namespaces can be created.
     pub mounts: bool,
-    /// Whether the kernel supports Landlock.
     pub landlock: bool,
 }
 
@@ -158,10 +156,8 @@ pub(crate) struct Sandbox {
 }
 
 enum MountNamespace {
-    /// Use the namespace of the parent process.
     Inherit,
     Create(Vec<MountStep>),
-    /// Join the namespace of another process.
     Join(File),
 }
 

@@ -8,11 +8,9 @@ use std::path::{Path, PathBuf};
 /// Never restricted with Landlock, which would prevent creating shared memory files directly in it.
 const SHARED_MEMORY: &str = "/dev/shm";
 
-/// Access level for a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Access {
-    /// No access.
     Closed,
     /// Read and execute access.
     ReadOnly,

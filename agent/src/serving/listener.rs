@@ -44,7 +44,6 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// earlier could cross a request, and the gateway could not tell whether the replica had received it.
 const CLOSE_IDLE_AFTER: Duration = Duration::from_secs(4);
 
-/// Checks gateway credentials for revocation.
 pub(crate) trait CredentialVerifier: Send + Sync + 'static {
     /// Returns whether the credential's token is valid, or `None` if that cannot be determined.
     fn is_valid<'a>(&'a self, credential: &'a str) -> BoxFuture<'a, Option<bool>>;

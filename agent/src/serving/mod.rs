@@ -34,7 +34,6 @@ pub(crate) struct EndpointUpdate {
     pub(crate) endpoint: String,
 }
 
-/// A running serving workload.
 #[derive(Debug)]
 pub(crate) struct Replica {
     key: Key,

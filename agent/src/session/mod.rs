@@ -158,7 +158,6 @@ pub(crate) fn connect(config: &AgentConfig) -> Result<CoordinatorChannel, AgentE
 pub(crate) enum SessionEvent {
     /// A stream is about to open and needs its `Hello` message.
     HelloRequested(oneshot::Sender<wire::Hello>),
-    /// The coordinator accepted the session.
     Opened {
         outbound: Outbound,
         session_epoch: u64,
@@ -166,29 +165,27 @@ pub(crate) enum SessionEvent {
         heartbeat_ms: u64,
         hello_us: u64,
     },
-    /// The desired state changed.
     Desired(DesiredState),
     /// The coordinator recorded the report with this sequence number.
     Acknowledged(u64),
     /// The coordinator renewed the lease for the heartbeat sent at this CLOCK_BOOTTIME, in microseconds.
     LeaseRenewed(u64),
-    /// A user requests a log.
     LogRequested {
         request: u64,
         key: Key,
         offset: u64,
         follow: bool,
     },
-    /// The log request with this id was cancelled.
     LogCancelled(u64),
-    /// A user requests the outputs that this node holds.
-    OutputsRequested { key: Key, epoch: u64 },
+    OutputsRequested {
+        key: Key,
+        epoch: u64,
+    },
     /// A user requests an exec or port-forward session, which is served over `client`.
     ExecRequested {
         request: wire::VisitRequest,
         client: Box<Client>,
     },
-    /// The stream was closed.
     Closed,
 }
 
@@ -216,9 +213,7 @@ impl Outbound {
 }
 
 enum SessionEnd {
-    /// The agent is shutting down.
     Shutdown,
-    /// An established session was lost.
     Disconnected(String),
     /// The session could not be established.
     Failed(tonic::Status),

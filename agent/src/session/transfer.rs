@@ -41,7 +41,6 @@ pub(crate) enum TransferError {
     /// The store has the writer's records up to `watermark`, and the upload must resume after it.
     #[error("{reason}")]
     Conflict {
-        /// Error message from the store.
         reason: String,
         /// Highest stored sequence number.
         watermark: u64,

@@ -13,7 +13,6 @@ use std::sync::Arc;
 
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// An event from the coordinator session.
     Session(SessionEvent),
     /// Preparation of a rank succeeded or failed.
     Prepared {
@@ -26,7 +25,6 @@ pub(crate) enum Event {
     EndpointChanged(EndpointUpdate),
     /// Progress fingerprints of the running workloads.
     ActivityPolled(BTreeMap<Key, activity::Fingerprint>),
-    /// A new sample of the node and its devices.
     Sampled(Box<Sample>),
     /// Result of the NVIDIA Container Toolkit check: the problem, if any.
     ToolkitChecked(Option<String>),
@@ -35,7 +33,10 @@ pub(crate) enum Event {
     /// The driver now enforces a rank's GPU memory caps.
     MemoryLimited(Key),
     /// A rank was killed, but this process is stuck in the kernel.
-    ProcessHung { key: Key, process: u32 },
+    ProcessHung {
+        key: Key,
+        process: u32,
+    },
     /// The Docker daemon, which was down at start-up, is now reachable.
     DockerConnected(Arc<DockerRuntime>),
     /// The Docker daemon did not come up in time.

@@ -19,7 +19,6 @@ const PROBE_INTERVAL_US: u64 = 5_000_000;
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LaunchBackoff {
     pub(super) failures: u32,
-    /// End of the backoff period.
     until_boottime_us: u64,
     /// Whether the last failed launch used a container.
     in_container: bool,
@@ -68,7 +67,6 @@ impl LaunchBackoff {
         };
     }
 
-    /// Returns the reason for the cordon while it is in effect.
     pub(super) fn cordon_reason(&self, now: Now) -> Option<&str> {
         let is_over = self.failures == 0
             || (self.trial == ProbeState::WentWell && now.boottime_us >= self.until_boottime_us);

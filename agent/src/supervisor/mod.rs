@@ -256,7 +256,6 @@ impl Supervisor {
         }
     }
 
-    /// Passes a runtime's observation to the core.
     fn apply_observation(&mut self, key: Key, observation: Observation, actions: &mut Vec<Action>) {
         let is_running = matches!(observation, Observation::Running { .. });
         match &observation {

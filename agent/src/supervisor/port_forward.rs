@@ -106,9 +106,7 @@ fn listener_of(roots: &BTreeSet<u32>, port: u16) -> Option<SocketAddr> {
 
 #[derive(Debug, PartialEq, Eq)]
 struct Listener {
-    /// Address to connect to.
     address: SocketAddr,
-    /// Inode of the socket.
     inode: String,
 }
 

@@ -125,7 +125,6 @@ pub(super) struct DeviceState {
     pub(super) toolkit_checked_at: Option<Instant>,
     /// Start time and handle of the task that restarts MPS daemons.
     pub(super) mps: Option<(Instant, JoinHandle<()>)>,
-    /// Start time of the most recent sample.
     pub(super) sample_started_at: Option<Instant>,
     pub(super) suspect_exits: Vec<SuspectExit>,
     /// Devices on which a rank has a memory cap.
@@ -141,7 +140,6 @@ pub(super) struct DeviceState {
     pub(super) hung: Vec<HungProcess>,
     pub(super) lingering: Vec<LingeringExit>,
     pub(super) reported_sample: Sample,
-    /// Images reported to the coordinator in this session.
     pub(super) reported_images: Option<Arc<BTreeSet<String>>>,
 }
 
@@ -192,7 +190,6 @@ impl DeviceState {
 pub(super) struct LingeringExit {
     pub(super) key: Key,
     pub(super) observation: Observation,
-    /// Process group id.
     pub(super) group: u32,
     pub(super) since: Instant,
 }

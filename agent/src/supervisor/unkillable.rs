@@ -112,7 +112,6 @@ impl Supervisor {
     }
 }
 
-/// Returns the process group of an attempt started by the launcher.
 fn group_of(attempt: &Path) -> Option<u32> {
     let started = std::fs::read(attempt.join(STARTED)).ok()?;
     let started: RunningProcess = serde_json::from_slice(&started).ok()?;

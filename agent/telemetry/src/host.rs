@@ -4,12 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use sysinfo::{Networks, System};
 
-/// One reading of the machine.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct HostSample {
     /// CPU utilization, averaged over all cores.
     pub cpu_percent: f64,
-    /// Memory in use.
     pub memory_used_mib: u64,
     /// Space available to the agent on its data disk, if known.
     pub disk_free_mib: Option<u64>,

@@ -59,7 +59,6 @@ pub enum DeviceSource {
     None,
     /// Simulated devices, labelled as such in all output.
     Simulated {
-        /// Groups of identical devices.
         groups: Vec<SimulatedDevices>,
         /// Optional file with utilization readings, reread for each sample.
         readings: Option<PathBuf>,
@@ -71,7 +70,6 @@ pub trait Telemetry: Send + Sync + 'static {
     /// Returns the node's devices. The list is fixed for the agent's lifetime.
     fn devices(&self) -> Vec<Device>;
 
-    /// Returns the CUDA index of each device.
     fn cuda_indices(&self) -> CudaIndices;
 
     /// Returns the driver and CUDA versions for display, or an empty string without a driver.
@@ -80,10 +78,8 @@ pub trait Telemetry: Send + Sync + 'static {
     /// Returns whether devices have appeared since start-up, or `None` if none are missing. Can block like [`open`].
     fn has_new_devices(&self) -> Option<bool>;
 
-    /// Returns the interval between samples.
     fn sample_interval(&self) -> Duration;
 
-    /// Returns the interval between reports to the coordinator.
     fn report_interval(&self) -> Duration;
 
     /// Takes a sample. `rank_roots` are the root processes of running ranks. Any GPU process outside their process
@@ -330,7 +326,6 @@ impl Telemetry for NodeTelemetry {
 /// listed separately.
 const MPS_SERVER: &str = "nvidia-cuda-mps";
 
-/// Returns the GPU processes that belong to no rank.
 fn foreign_processes(
     observed: Vec<GpuProcess>,
     roots: &BTreeSet<u32>,
@@ -356,7 +351,6 @@ fn foreign_processes(
         .collect()
 }
 
-/// Sums GPU memory use by rank and device.
 fn memory_by_rank(
     observed: Vec<GpuProcess>,
     rank_roots: &[(Key, u32)],

@@ -16,7 +16,6 @@ const OTHERS: &str = "(others)";
 /// Operating-system user and command.
 pub(crate) type UsageKey = (String, String);
 
-/// Off-platform GPU usage counters.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct OffPlatformUsage {
     /// Start of counting, or 0 before the first sample.
@@ -62,7 +61,6 @@ impl OffPlatformUsage {
         self.total.iter().map(|(key, seconds)| (key, *seconds))
     }
 
-    /// Returns the time at which counting started.
     pub fn since_us(&self) -> u64 {
         self.since_us
     }

@@ -14,9 +14,7 @@ use std::{fs, thread};
 /// Process attributes from `/proc`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Process {
-    /// Parent pid.
     pub parent: u32,
-    /// Process group id.
     pub group: u32,
     /// Real user id.
     pub user_id: u32,
@@ -24,7 +22,6 @@ pub struct Process {
     pub command: String,
 }
 
-/// A source of process information.
 pub trait ProcessSource {
     /// Looks up a running process by pid.
     fn process(&self, process: u32) -> Option<Process>;
@@ -198,7 +195,6 @@ fn parse(stat: &str, status: &str) -> Option<Process> {
 
 /// How long to wait for a user name lookup, e.g. in LDAP. The user's processes are not reported meanwhile.
 const USER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Retry delay after a failed user name lookup.
 const USER_LOOKUP_RETRY_DELAY: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -270,7 +266,6 @@ fn parse_users(passwd: &str) -> BTreeMap<u32, String> {
     names
 }
 
-/// Returns whether a process belongs to the run of one of `roots`.
 pub fn belongs_to_run(process: u32, roots: &BTreeSet<u32>) -> bool {
     owner(process, roots, &ProcFs).is_some()
 }

@@ -71,7 +71,6 @@ impl ProcessTree {
         self.0.values().map(|stat| stat.started_us).min()
     }
 
-    /// CPU time used since an earlier snapshot.
     pub fn cpu_us_since(&self, earlier: &Self) -> u64 {
         let survivor = |id: u32| {
             let ancestors = std::iter::successors(Some(id), |id| Some(earlier.0.get(id)?.parent));

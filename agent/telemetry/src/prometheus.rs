@@ -36,7 +36,6 @@ pub struct RunLabels {
 }
 
 impl RunLabels {
-    /// Returns the labels of the assigned run.
     pub fn of(assignment: &Assignment) -> Self {
         let workload = &assignment.workload;
         Self {
@@ -51,11 +50,8 @@ impl RunLabels {
 /// The node state that a scrape reports.
 #[derive(Debug, Clone, Default)]
 pub struct NodeSnapshot {
-    /// The node's name.
     pub node: String,
-    /// The node's GPUs.
     pub devices: Vec<Device>,
-    /// The latest reading.
     pub sample: Sample,
     /// Runs on each device, by device id.
     pub holders: BTreeMap<String, Vec<RunLabels>>,

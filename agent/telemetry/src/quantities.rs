@@ -10,35 +10,24 @@ pub enum Quantity {
     Utilization,
     /// Share of time during which memory was read or written.
     MemoryUtilization,
-    /// Total memory.
     MemoryTotal,
-    /// Memory in use.
     MemoryUsed,
-    /// Memory reserved by the driver.
     MemoryReserved,
-    /// Free memory.
     MemoryFree,
-    /// Power drawn.
     Power,
     /// Energy since the driver was loaded.
     Energy,
-    /// Core temperature.
     Temperature,
-    /// Memory temperature.
     MemoryTemperature,
-    /// Streaming multiprocessor clock frequency.
     SmClock,
-    /// Memory clock frequency.
     MemoryClock,
     /// Bits of `nvmlClocksThrottleReasons`.
     ThrottleReasons,
-    /// The most recent XID error.
     LastXid,
     /// Corrected ECC errors since the driver was loaded.
     CorrectedErrors,
     /// Uncorrectable ECC errors since the driver was loaded.
     UncorrectedErrors,
-    /// Corrected ECC errors over the device's lifetime.
     LifetimeCorrectedErrors,
     /// Uncorrectable ECC errors over the device's lifetime.
     LifetimeUncorrectedErrors,
@@ -54,15 +43,12 @@ pub enum Quantity {
     RowsRemappedUncorrected,
     /// Whether row remapping is pending until the next reset.
     RowsPending,
-    /// Whether row remapping has failed.
     RemapFailed,
     /// Recovery action requested by the driver, as `nvmlDeviceGpuRecoveryAction_t`.
     RecoveryAction,
-    /// PCIe packet replays.
     PcieReplays,
     /// PCIe transmit rate.
     PcieSent,
-    /// PCIe receive rate.
     PcieReceived,
     /// Transmit rate over all NVLinks.
     NvlinkSent,
@@ -73,11 +59,9 @@ pub enum Quantity {
 /// Metadata of a [`Quantity`].
 #[derive(Debug, Clone, Copy)]
 pub struct QuantityInfo {
-    /// The quantity described.
     pub quantity: Quantity,
     /// Metric name in DCGM exporter releases before 4.9.0.
     pub name: &'static str,
-    /// Help text, including the unit.
     pub help: &'static str,
     /// Whether the metric is a counter rather than a gauge.
     pub is_counter: bool,

@@ -9,7 +9,6 @@ use std::path::PathBuf;
 /// Whether a device can be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum DeviceCondition {
-    /// The device responds to queries.
     #[default]
     Responsive,
     /// The driver hangs, so the device's state is unknown.
@@ -20,12 +19,9 @@ pub enum DeviceCondition {
     Lost,
 }
 
-/// One reading of one device.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct DeviceSample {
-    /// Device id.
     pub device: String,
-    /// Whether the device could be read.
     pub condition: DeviceCondition,
     /// UUID of the physical GPU, if the device is a MIG instance.
     pub board: Option<String>,
@@ -61,15 +57,10 @@ impl DeviceSample {
 /// A GPU process that belongs to no attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForeignProcess {
-    /// Device id.
     pub device: String,
-    /// Process id.
     pub process: u32,
-    /// Name of the process's user.
     pub operating_system_user: String,
-    /// Whether the process runs as the same user as the agent.
     pub is_agent_user: bool,
-    /// Short command name.
     pub command: String,
     /// GPU memory use, if the driver reports it.
     pub memory_mib: Option<u64>,
@@ -77,12 +68,9 @@ pub struct ForeignProcess {
     pub is_computing: bool,
 }
 
-/// One reading of the node.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Sample {
-    /// Per-device readings.
     pub devices: Vec<DeviceSample>,
-    /// Host readings.
     pub host: HostSample,
     /// GPU processes outside the platform.
     pub foreign: Vec<ForeignProcess>,

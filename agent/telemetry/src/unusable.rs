@@ -11,7 +11,6 @@ const RESTART: &str = "restart the node; if it happens again, the device or its 
 pub struct UnusableGpu {
     /// Description of the GPU and its problem.
     pub what: String,
-    /// Instructions for the operator.
     pub remedy: String,
 }
 

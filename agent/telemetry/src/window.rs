@@ -20,7 +20,6 @@ pub struct SampleWindow {
 }
 
 impl SampleWindow {
-    /// Adds a sample.
     pub fn add(&mut self, sample: Sample) {
         for device in &sample.devices {
             for quantity in AVERAGED {

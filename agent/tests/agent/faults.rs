@@ -37,7 +37,6 @@ fn disk_faults_under_load_never_lose_records_silently() {
     }
 }
 
-/// Appends a record as a workload would.
 fn record(journal: &Path, number: u64) -> WriteOutcome {
     let line = format!("{{\"s\":{number},\"k\":\"progress\",\"done\":{number},\"total\":0}}\n");
     let Ok(mut file) = File::options().create(true).append(true).open(journal) else {

@@ -10,7 +10,6 @@ use std::io::Write as _;
 use std::path::Path;
 
 const RUNS: u64 = 6;
-/// Records in each run's journal.
 const RECORDS: usize = 50;
 
 #[test]

@@ -168,7 +168,6 @@ async fn log_batches(server: &Arc<Server>) -> Result<Vec<Duration>> {
     time_calls(CALLERS, move || Instant::now() < deadline, log).await
 }
 
-/// Creates runs through the API.
 async fn fill(server: &Server, experiment: &str, numbers: Range<u64>) -> Result<()> {
     let callers = (0..CALLERS).map(|caller| {
         let numbers = numbers.clone().skip(caller).step_by(CALLERS);

@@ -41,7 +41,6 @@ pub fn last_endpoint() -> Option<Endpoint> {
     LAST_ENDPOINT.lock().ok()?.clone()
 }
 
-/// API client for one platform.
 #[derive(Clone)]
 pub struct Client {
     http: HttpClient<Body>,
@@ -54,20 +53,14 @@ pub struct Client {
 /// A request body that can be sent again on retry.
 #[derive(Clone)]
 pub enum Payload {
-    /// No body.
     Empty,
-    /// A body held in memory.
     Memory {
-        /// Content type.
         content_type: &'static str,
-        /// Body content.
         bytes: Bytes,
     },
     /// A body streamed from a file, with progress reporting.
     File {
-        /// File to read from.
         file: Arc<File>,
-        /// Number of bytes to send.
         size_bytes: u64,
         /// Called with the bytes sent so far.
         progress: Arc<dyn Fn(u64) + Send + Sync>,
@@ -222,7 +215,6 @@ impl Client {
             .into_body())
     }
 
-    /// Returns whether the blob store has this digest.
     pub async fn has_blob(&self, sha256: &str) -> Result<bool, Failure> {
         match self
             .send_with_retry(
@@ -532,7 +524,6 @@ async fn read_body(mut body: Incoming) -> Result<Bytes, Failure> {
     Ok(buffer.into())
 }
 
-/// Describes the root cause of a transport error.
 pub fn describe_transport_error(error: &(dyn std::error::Error + 'static)) -> String {
     let root_cause = platform_transport::root_cause(error);
     match root_cause

@@ -9,9 +9,7 @@ use std::path::{Path, PathBuf};
 /// Contents of `client.json`. Written by `platform up` and `platform login`, and also read by the SDK.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClientFile {
-    /// Server URL.
     pub url: String,
-    /// Bearer token.
     pub token: String,
     /// The cluster's CA certificate in PEM format. `None` for a platform on loopback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -23,9 +21,7 @@ pub struct ClientFile {
 pub struct Endpoint {
     /// Comma-separated server URLs without trailing slashes.
     pub url: String,
-    /// Bearer token.
     pub token: String,
-    /// The cluster's CA certificate in PEM format.
     pub ca_pem: Option<String>,
 }
 

@@ -62,7 +62,6 @@ impl Global {
         config::endpoint(self.url.as_deref(), self.token.as_deref(), file)
     }
 
-    /// Creates a client for the resolved endpoint.
     pub fn client(&self) -> Result<Client, Failure> {
         Client::new(self.endpoint()?)
     }

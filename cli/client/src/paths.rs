@@ -30,12 +30,10 @@ pub fn with_query(path: &str, values: &[(&str, Option<String>)]) -> String {
     }
 }
 
-/// Returns whether `id` is an array id.
 pub fn is_array(id: &str) -> bool {
     id.starts_with("array-")
 }
 
-/// Returns the API path of a run or array.
 pub fn run_path(id: &str) -> String {
     let kind = if is_array(id) { "arrays" } else { "runs" };
     format!("/v1/{kind}/{id}")

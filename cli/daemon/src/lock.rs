@@ -16,7 +16,6 @@ pub struct DataFolderLock {
     _guard: FileLock,
 }
 
-/// Contents of the lock file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct LockHolder {
     pid: u32,

@@ -234,7 +234,6 @@ fn comment(text: &str) -> String {
     lines.join("\n") + "\n"
 }
 
-/// Returns whether a boolean setting is true.
 pub fn is_enabled(settings: &Table, key: &str) -> bool {
     settings.get(key).and_then(Value::as_bool) == Some(true)
 }

@@ -52,7 +52,6 @@ fn log_filter(text: &str) -> Result<EnvFilter, Failure> {
     })
 }
 
-/// Starts logging to standard error.
 pub(crate) fn init_logging(printer: &Printer, logging: &LoggingArgs) -> Result<(), Failure> {
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(log_filter(&logging.log)?)

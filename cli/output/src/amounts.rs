@@ -93,7 +93,6 @@ pub fn milli(milli: u64) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// Formats GPU-microseconds as GPU-hours.
 pub fn gpu_hours(gpu_us: u64) -> String {
     let milli_hours = gpu_us / 3_600_000;
     if milli_hours == 0 && gpu_us > 0 {
@@ -142,7 +141,6 @@ pub fn utc_timestamp(us: u64) -> String {
     )
 }
 
-/// Returns the current time in microseconds since the epoch.
 pub fn now_us() -> u64 {
     u64::try_from(jiff::Timestamp::now().as_microsecond()).unwrap_or_default()
 }

@@ -5,15 +5,12 @@ use std::fmt;
 
 /// Exit codes of the command line; `docs/reference/cli.md` lists them for users.
 pub mod exit {
-    /// Success.
     pub const DONE: u8 = 0;
-    /// General error.
     pub const ERROR: u8 = 1;
     /// Invalid command line or argument value.
     pub const USAGE: u8 = 2;
     /// Missing or invalid token, or insufficient permissions.
     pub const FORBIDDEN: u8 = 3;
-    /// Resource not found.
     pub const NOT_FOUND: u8 = 4;
     /// Rejected by admission control.
     pub const REFUSED: u8 = 5;
@@ -56,9 +53,7 @@ pub const EXIT_CODES: &[(&str, &str)] = &[
 /// An error to print and a code to exit with.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Failure {
-    /// Process exit code.
     pub exit: u8,
-    /// Error details, in the server's error format.
     pub body: ErrorBody,
 }
 
@@ -72,7 +67,6 @@ impl Failure {
         Failure { exit, body }
     }
 
-    /// Creates a general error.
     pub fn error(message: impl Into<String>) -> Failure {
         Failure::new(exit::ERROR, "error", message)
     }
@@ -82,7 +76,6 @@ impl Failure {
         Failure::new(exit::USAGE, "invalid", message)
     }
 
-    /// Creates an error for a missing resource.
     pub fn not_found(message: impl Into<String>) -> Failure {
         Failure::new(exit::NOT_FOUND, "not-found", message)
     }
@@ -115,7 +108,6 @@ impl Failure {
         Failure { exit, body }
     }
 
-    /// Adds a description of the allowed values.
     pub fn allowed(mut self, allowed: impl Into<String>) -> Failure {
         self.body.allowed = Some(allowed.into());
         self

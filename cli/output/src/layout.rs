@@ -2,7 +2,6 @@
 
 use unicode_width::UnicodeWidthStr;
 
-/// Spaces between columns.
 pub const GAP: u16 = 2;
 /// Rank of a column that is never hidden.
 pub const KEY_RANK: usize = 0;
@@ -19,7 +18,6 @@ pub struct Column {
 }
 
 impl Column {
-    /// Measures the cells of a column, including its heading.
     pub fn measure<'a>(cells: impl Iterator<Item = &'a str> + Clone, rank: usize) -> Self {
         let widest = |limit| {
             let lines = cells.clone().flat_map(|cell| wrap(cell, limit));

@@ -16,7 +16,6 @@ pub enum Colour {
 /// Colour and width settings of an output stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Paint {
-    /// Whether colour is enabled.
     pub on: bool,
     /// Terminal width, or `None` if the stream is not a terminal.
     pub columns: Option<u16>,
@@ -31,22 +30,18 @@ impl Paint {
         }
     }
 
-    /// Makes text bold, for emphasis.
     pub fn bold(self, text: &str) -> String {
         self.wrap("1", text)
     }
 
-    /// Dims text, for secondary information.
     pub fn dim(self, text: &str) -> String {
         self.wrap("2", text)
     }
 
-    /// Colours text red, for errors.
     pub fn red(self, text: &str) -> String {
         self.wrap("31", text)
     }
 
-    /// Colours text yellow, for warnings.
     pub fn yellow(self, text: &str) -> String {
         self.wrap("33", text)
     }

@@ -3,9 +3,7 @@
 use super::Paint;
 use super::amounts::metric;
 
-/// A named data series.
 pub struct Curve {
-    /// Label in the legend.
     pub name: String,
     /// `(x, y)` points in drawing order.
     pub points: Vec<(f64, f64)>,
@@ -15,7 +13,6 @@ pub struct Curve {
 const DEFAULT_COLUMNS: u16 = 100;
 const MAX_WIDTH: usize = 140;
 const HEIGHT: usize = 16;
-/// Dots per Braille character.
 const DOTS_X: usize = 2;
 const DOTS_Y: usize = 4;
 /// The blank Braille pattern. The low eight bits of the code point select the dots.

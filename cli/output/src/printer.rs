@@ -11,9 +11,7 @@ use std::io::{IsTerminal, Write};
 /// Writer for standard output and standard error.
 #[derive(Debug, Clone)]
 pub struct Printer {
-    /// Whether to print results as JSON.
     pub json: bool,
-    /// Whether to suppress notes.
     pub quiet: bool,
     /// Styling for standard output.
     pub out: Paint,
@@ -116,7 +114,6 @@ impl Printer {
         }
     }
 
-    /// Prints a pretty-printed JSON document.
     pub fn document<T: Serialize>(&self, value: &T) -> Result<(), Failure> {
         self.text(
             &serde_json::to_string_pretty(value)

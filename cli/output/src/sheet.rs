@@ -4,23 +4,18 @@
 use super::tables::{csv_cell, plain};
 use platform_proto::http::exact_amount;
 
-/// A table cell.
 #[derive(Debug, Clone)]
 pub enum Cell {
     /// Text that must not be interpreted as a number, date or formula.
     Text(String),
-    /// An integer.
     Integer(u64),
     /// A number in millionths.
     Micro(u64),
 }
 
-/// Column names and rows.
 #[derive(Debug, Clone)]
 pub struct Sheet {
-    /// Names of the columns.
     pub heading: Vec<String>,
-    /// Data rows.
     pub rows: Vec<Vec<Cell>>,
 }
 

@@ -9,7 +9,6 @@ use std::path::Path;
 
 const MAX_SECRET_BYTES: u64 = 64 << 10;
 
-/// Returns the type and size of the local terminal.
 pub fn current() -> Terminal {
     let size = tcgetwinsize(std::io::stdout()).ok();
     Terminal {

@@ -6,7 +6,6 @@ use std::process::{Command, Stdio};
 use toml::{Table, Value};
 
 const PYPROJECT: &str = "pyproject.toml";
-/// Name of uv's lock file.
 pub const UV_LOCK: &str = "uv.lock";
 /// Unsupported dependency files, each with a hint for converting it to requirements.txt.
 const UNSUPPORTED_FILES: [(&str, &str); 8] = [

@@ -7,7 +7,6 @@ const NAMES: [&str; 3] = ["torchrun", "accelerate", "deepspeed"];
 /// The SDK's module that configures a launcher from the run's variables.
 const MODULE: &str = "engineersofai_platform.launch";
 
-/// Parses the name of a launcher.
 pub fn name(text: &str) -> Result<String, Failure> {
     match NAMES.contains(&text) {
         true => Ok(text.to_owned()),

@@ -78,7 +78,6 @@ pub fn cause_of_usage(kind: ErrorKind) -> Option<FrictionCause> {
     })
 }
 
-/// Maps a command failure to a friction cause.
 pub fn cause_of(failure: &Failure) -> FrictionCause {
     FrictionCause::from_error(&failure.body.code, &failure.body.message)
 }

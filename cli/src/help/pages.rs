@@ -46,7 +46,6 @@ pub struct Section {
     weight: f64,
     /// Heading level; 1 is the page title.
     level: usize,
-    /// The heading.
     pub title: &'static str,
     lines: Vec<&'static str>,
 }
@@ -62,7 +61,6 @@ impl Section {
         format!("{}#{anchor}", self.page)
     }
 
-    /// Returns the section's searchable text.
     pub fn text(&self) -> Document<'static> {
         let has_words =
             |line: &&str| line.contains(char::is_alphanumeric) && !line.starts_with("```");
@@ -75,7 +73,6 @@ impl Section {
     }
 }
 
-/// Returns the sections of all pages, in order.
 pub fn sections() -> Vec<Section> {
     let mut sections: Vec<Section> = Vec::new();
     for (page, weight, content) in PAGES {

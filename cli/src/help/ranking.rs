@@ -34,13 +34,11 @@ const SYNONYMS: &[&str] = &[
     "replica scale",
 ];
 
-/// A searchable document.
 pub struct Document<'a> {
     /// Section heading or command name.
     pub title: &'a str,
     /// Name of the containing page.
     pub context: &'a str,
-    /// Lines of the body.
     pub lines: Vec<&'a str>,
     /// Score multiplier.
     pub weight: f64,

@@ -39,7 +39,6 @@ pub struct Sync {
 /// Maximum retries after the server reports a different watermark for a writer.
 const MAX_CONFLICTS: u32 = 5;
 
-/// Upload counters for one run.
 #[derive(Debug, Default, Serialize)]
 struct SyncStats {
     records: u64,

@@ -51,7 +51,6 @@ struct Policy {
     fair_share_half_life: Option<String>,
 }
 
-/// Reads and parses a proposal file.
 pub fn read(path: &Path) -> Result<ProposedChanges, Failure> {
     let text = read_text(path)?;
     parse(&text).map_err(|failure| Failure {

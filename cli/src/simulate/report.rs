@@ -9,17 +9,12 @@ use std::collections::BTreeMap;
 /// Output of `platform simulate --history`.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Report {
-    /// Start of the replayed period.
     pub since_us: u64,
-    /// End of the replayed period.
     pub until_us: u64,
-    /// Currency code.
     pub currency: String,
-    /// Simulated capacity, in thousandths of a GPU.
     pub capacity_milli: u64,
     /// Runs submitted before the period that had not ended when it began.
     pub carried_over: usize,
-    /// Actual and simulated results.
     #[serde(flatten)]
     pub comparison: Comparison,
     /// Rejected runs by reason. With a proposal, excludes runs that the current quotas also reject.
@@ -30,7 +25,6 @@ pub struct Report {
     pub times_real_time: f64,
 }
 
-/// Renders the report as text.
 pub fn comparison(report: &Report, paint: Paint) -> String {
     let header = tables::pairs(&[
         (

@@ -8,22 +8,17 @@ use std::collections::BTreeMap;
 /// The parts of the cluster state that admission rules read.
 #[derive(Debug, Clone, Copy)]
 pub struct AdmissionContext<'a> {
-    /// Current policy.
     pub policy: &'a Policy,
-    /// Pools by name.
     pub pools: &'a BTreeMap<PoolName, Pool>,
     /// Node shapes of each non-empty pool.
     pub shapes: &'a BTreeMap<PoolName, NodeShapes>,
-    /// All tenants.
     pub tenants: &'a TenantTree,
-    /// Tenant to be charged.
     pub tenant: &'a Tenant,
     /// Submitter's role. `None` when an admitted spec is rechecked, or when the log entry has no role.
     pub role: Option<Role>,
 }
 
 impl AdmissionContext<'_> {
-    /// Sets the submitter's role.
     pub fn with_role(self, role: Option<Role>) -> Self {
         Self { role, ..self }
     }

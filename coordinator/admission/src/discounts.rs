@@ -28,7 +28,6 @@ impl<'a> Selector<'a> {
     }
 }
 
-/// Returns the largest discount that matches a run, in percent.
 pub fn discount_percent(
     policy: &Policy,
     tenants: &TenantTree,

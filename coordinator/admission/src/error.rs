@@ -14,13 +14,10 @@ pub fn ensure(condition: bool, rejection: impl FnOnce() -> Rejection) -> Result<
 /// The reason that a command was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rejection {
-    /// Machine-readable category.
     pub kind: RejectionKind,
     /// Error message, including the offending value. Lower case, without a final period.
     pub message: String,
-    /// Description of the accepted values.
     pub allowed: Option<String>,
-    /// Suggested next step.
     pub hint: Option<String>,
 }
 
@@ -34,12 +31,10 @@ pub enum RejectionKind {
     Refused,
     /// A referenced resource does not exist.
     NotFound,
-    /// The request conflicts with the current state.
     Conflict,
 }
 
 impl Rejection {
-    /// Creates a rejection of the given kind.
     pub fn new(kind: RejectionKind, message: impl Into<String>) -> Self {
         Self {
             kind,
@@ -49,7 +44,6 @@ impl Rejection {
         }
     }
 
-    /// Creates a rejection for an invalid value.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(RejectionKind::Invalid, message)
     }

@@ -9,21 +9,15 @@ use std::sync::Arc;
 /// A node's resources, as reported by its agent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct NodeDescription {
-    /// Node name.
     pub name: NodeName,
-    /// Pool that the node belongs to.
     pub pool: PoolName,
     /// Kernel boot ID. A change means that no earlier process is still running.
     pub boot_id: String,
-    /// Devices in index order.
     pub devices: Vec<DeviceDescription>,
-    /// CPU capacity, in millicores.
     pub cpu_milli: u64,
-    /// Memory capacity, MiB.
     pub memory_mib: u64,
     /// Available runtimes: `process`, `docker`.
     pub runtimes: BTreeSet<String>,
-    /// Version of the agent.
     pub agent_version: String,
     /// Rack (shared power and network switch), if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -39,17 +33,12 @@ pub struct NodeDescription {
 /// One device as the agent describes it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DeviceDescription {
-    /// Device ID.
     pub id: DeviceId,
-    /// Index on its node.
     pub index: u32,
     /// Short model name, such as `A100-80G`.
     pub model: String,
-    /// Memory, MiB.
     pub memory_mib: u64,
-    /// Whether the device is simulated.
     pub simulated: bool,
-    /// Interconnect topology.
     #[serde(default, skip_serializing_if = "DeviceTopology::is_unknown")]
     pub wiring: DeviceTopology,
 }
@@ -61,16 +50,13 @@ pub struct DeviceTopology {
     /// ID of the group of NVLink-connected devices.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nvlink_island: Option<u32>,
-    /// ID of the PCIe switch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pcie_switch: Option<u32>,
-    /// ID of the NUMA node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub numa_node: Option<u32>,
 }
 
 impl DeviceTopology {
-    /// Returns whether all levels are unknown.
     pub fn is_unknown(&self) -> bool {
         *self == Self::default()
     }

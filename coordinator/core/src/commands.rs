@@ -41,7 +41,6 @@ pub struct Entry {
     pub actor: String,
     /// Deduplication key. A repeated entry is not applied again and returns the original result.
     pub idempotency_key: Option<String>,
-    /// Command to apply.
     pub command: Command,
 }
 

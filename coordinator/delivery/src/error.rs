@@ -6,7 +6,6 @@
 pub struct DeliveryError {
     /// Description in lower case, without a trailing period.
     pub message: String,
-    /// Suggested fix.
     pub hint: Option<String>,
 }
 
@@ -19,7 +18,6 @@ impl DeliveryError {
         }
     }
 
-    /// Adds a suggested fix.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());

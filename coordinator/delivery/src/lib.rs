@@ -47,19 +47,15 @@ impl Settings {
 pub enum Destination {
     /// A Slack or Slack-compatible incoming webhook.
     Slack {
-        /// Webhook URL.
         url: String,
     },
     /// A webhook signed according to the Standard Webhooks specification.
     Webhook {
-        /// Webhook URL.
         url: String,
         /// The signing secret in base64, with or without `whsec_`.
         secret: String,
     },
-    /// An e-mail recipient.
     Email {
-        /// E-mail address.
         address: String,
     },
 }

@@ -18,9 +18,7 @@ const MAX_SETTING_BYTES: usize = 254;
 
 /// An SMTP server. It holds a password, so it has no `Debug`.
 pub struct MailServer {
-    /// Host name or address.
     pub host: String,
-    /// Port.
     pub port: u16,
     /// `starttls`, `tls` or `none`.
     pub security: String,

@@ -10,7 +10,6 @@ const ZERO_WIDTH_SPACE: char = '\u{200b}';
 pub struct Message {
     /// Idempotency key of letters, digits and `_`, constant across retries.
     pub key: String,
-    /// Creation time, in Unix microseconds.
     pub at_us: u64,
     /// Number of earlier notices dropped because the queue was full.
     pub dropped: u64,
@@ -18,18 +17,14 @@ pub struct Message {
     pub notices: Vec<Notice>,
 }
 
-/// A notification about one event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notice {
-    /// Time of the event, in Unix microseconds.
     pub at_us: u64,
     /// Topic, e.g. `run-ended`.
     pub topic: &'static str,
     /// The affected object, e.g. `run-17`.
     pub subject: String,
-    /// One-line summary.
     pub title: String,
-    /// Details, as plain text.
     pub text: String,
 }
 

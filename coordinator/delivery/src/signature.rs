@@ -6,7 +6,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::hmac;
 
-/// The key of one webhook.
 pub struct SigningKey(hmac::Key);
 
 impl SigningKey {

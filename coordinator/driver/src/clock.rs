@@ -21,7 +21,6 @@ impl LogClock {
         }
     }
 
-    /// Returns the log timestamp for the given clock readings.
     pub(crate) fn timestamp_at(self, wall_us: u64, monotonic_us: u64) -> u64 {
         let elapsed_us = monotonic_us.saturating_sub(self.monotonic_us);
         let elapsed_us = elapsed_us - elapsed_us / SLEW_DIVISOR;

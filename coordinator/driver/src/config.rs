@@ -7,18 +7,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A clock that returns microseconds.
 pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// Configuration of the Raft driver.
 pub struct DriverConfig {
-    /// Data folder of this member.
     pub directory: PathBuf,
-    /// Raft replica settings.
     pub replica: ReplicaConfig,
     /// Bootstrap mode, used when the data folder is empty.
     pub bootstrap: StartMode,
-    /// Raft tick interval.
     pub tick: Duration,
     /// Maximum proposals in flight; further callers wait. Bounds memory use and batch size.
     pub max_proposals: usize,

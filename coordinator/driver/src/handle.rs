@@ -14,9 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, oneshot, watch};
 /// The log index and events of an applied command.
 #[derive(Debug, Clone)]
 pub struct AppliedCommand {
-    /// Log index.
     pub index: u64,
-    /// Events that the command produced, in order.
     pub events: Arc<Vec<Event>>,
 }
 
@@ -29,7 +27,6 @@ pub enum ProposeError {
          data was lost)"
     )]
     DiskFull {
-        /// Current free space.
         free_bytes: u64,
         /// Minimum free space required.
         floor_bytes: u64,
@@ -85,16 +82,13 @@ pub(crate) struct Waiter {
 
 /// An event that wakes the driver loop.
 pub(crate) enum Wakeup {
-    /// Proposals are waiting in the batch queue.
     ProposalsQueued,
     Read(oneshot::Sender<Result<u64, ProposeError>>),
     Message(Box<Message>),
-    /// A snapshot from the leader.
     SnapshotReceived {
         message: Box<Message>,
         received: ReceivedSnapshot,
     },
-    /// The result of sending a snapshot to a peer.
     SnapshotSent {
         to: u64,
         arrived: bool,
@@ -233,7 +227,6 @@ impl DriverHandle {
             .map_err(|_| stopped())
     }
 
-    /// Returns this member's view of the Raft group.
     pub async fn status(&self) -> Result<GroupStatus, ProposeError> {
         let (reply, response) = oneshot::channel();
         self.wakeups
@@ -270,7 +263,6 @@ impl DriverHandle {
             .map_err(|_| stopped())
     }
 
-    /// Passes a snapshot received from the leader to Raft.
     pub(crate) fn receive_snapshot(
         &self,
         message: Box<Message>,
@@ -296,7 +288,6 @@ impl DriverHandle {
         let _ = self.wakeups.send(Wakeup::PeerDown(peer));
     }
 
-    /// Returns this member's current Raft role.
     pub fn role(&self) -> Role {
         *self.role.borrow()
     }
@@ -311,7 +302,6 @@ impl DriverHandle {
         file.map_err(|error| ProposeError::Rejected(error.to_string()))
     }
 
-    /// Returns the index of the last applied entry.
     pub fn applied_index(&self) -> u64 {
         *self.applied.borrow()
     }
@@ -326,7 +316,6 @@ impl DriverHandle {
         self.leader_term.clone()
     }
 
-    /// Watches this member's Raft role.
     pub fn watch_role(&self) -> watch::Receiver<Role> {
         self.role.clone()
     }

@@ -144,7 +144,6 @@ pub async fn remove(
     Ok(respond(json!({})))
 }
 
-/// The artifact folder to list.
 #[derive(Deserialize)]
 pub struct ListArtifacts {
     #[serde(default)]

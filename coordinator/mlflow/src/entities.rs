@@ -21,7 +21,6 @@ pub fn pairs<'a>(entries: impl IntoIterator<Item = (&'a String, &'a String)>) ->
         .collect()
 }
 
-/// Converts microseconds to milliseconds.
 pub fn ms(us: u64) -> u64 {
     us / 1000
 }
@@ -80,7 +79,6 @@ pub fn check_key(key: &str) -> Result<(), MlflowError> {
     )))
 }
 
-/// Parses the filter and sort order of a search.
 pub fn parse_search(
     filter: Option<&str>,
     order_by: &[String],
@@ -101,7 +99,6 @@ pub fn parse_search(
     Ok((filter, order))
 }
 
-/// Tag values by key.
 pub type Tags = BTreeMap<String, String>;
 
 #[cfg(test)]

@@ -8,7 +8,6 @@ use coordinator_services::credentials::secrets::RandomError;
 use coordinator_tracking::{BlobError, TrackingError};
 use serde_json::json;
 
-/// An MLflow error response.
 #[derive(Debug)]
 pub struct MlflowError {
     status: StatusCode,
@@ -25,28 +24,23 @@ impl MlflowError {
         }
     }
 
-    /// Returns the error for an invalid request.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "INVALID_PARAMETER_VALUE", message)
     }
 
-    /// Returns a not-found error with a custom message.
     pub fn not_found(message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "RESOURCE_DOES_NOT_EXIST", message)
     }
 
-    /// Returns a not-found error for an entity of this kind and name.
     pub fn unknown(kind: &str, name: &str) -> Self {
         let excerpt: String = name.chars().take(80).collect();
         Self::not_found(format!("{kind} {excerpt:?} does not exist"))
     }
 
-    /// Returns whether this is a not-found error.
     pub fn is_not_found(&self) -> bool {
         self.status == StatusCode::NOT_FOUND
     }
 
-    /// Returns the error for a name that is already in use.
     pub fn already_exists(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "RESOURCE_ALREADY_EXISTS", message)
     }

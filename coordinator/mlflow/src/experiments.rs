@@ -15,7 +15,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 const KIND: &str = "experiment";
-/// Id of the default experiment.
 pub const DEFAULT_ID: &str = "0";
 const DEFAULT_NAME: &str = "Default";
 const MAX_NAME_CHARS: usize = 500;
@@ -50,10 +49,8 @@ struct ExperimentData {
     deleted_us: Option<u64>,
 }
 
-/// An MLflow experiment.
 #[derive(Debug, Clone)]
 pub struct Experiment {
-    /// The id that clients see.
     pub id: String,
     tenant: String,
     created_us: u64,
@@ -91,7 +88,6 @@ impl Experiment {
         }
     }
 
-    /// Returns the root URI of the experiment's artifacts.
     pub fn location(&self) -> String {
         let custom = self.content.location.clone();
         custom.unwrap_or_else(|| format!("mlflow-artifacts:/{}", self.id))
@@ -274,7 +270,6 @@ fn check_name_unused(found: &[Document], name: &str) -> Result<(), TrackingError
     Ok(())
 }
 
-/// Identifies an experiment by id.
 #[derive(Deserialize)]
 pub struct ExperimentId {
     experiment_id: String,
@@ -286,7 +281,6 @@ pub async fn show(Args(call, args): Args<ExperimentId>) -> Result<Json<Value>, M
     Ok(respond(json!({ "experiment": found.json() })))
 }
 
-/// Identifies an experiment by name.
 #[derive(Deserialize)]
 pub struct ByName {
     experiment_name: String,
@@ -325,7 +319,6 @@ pub enum ViewType {
     /// Deleted entities only.
     #[serde(rename = "DELETED_ONLY")]
     Deleted,
-    /// Active and deleted entities.
     #[serde(rename = "ALL")]
     All,
 }
@@ -368,7 +361,6 @@ pub async fn search(Args(call, search): Args<Search>) -> Result<Json<Value>, Mlf
     ))
 }
 
-/// Returns the experiment's subject in the audit log.
 pub fn subject(id: &str) -> String {
     format!("experiment-{id}")
 }

@@ -8,11 +8,8 @@ use platform_spec::check_path;
 /// The entity that an artifact belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Owner {
-    /// A run id.
     Run(String),
-    /// A logged model id.
     Model(String),
-    /// A trace id.
     Trace(String),
 }
 

@@ -20,7 +20,6 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 const KIND: &str = "logged-model";
-/// Prefix of logged model ids.
 pub const ID_PREFIX: &str = "m-";
 /// The tag that the MLflow client sets when it registers a logged model, which may belong to another user.
 const VERSIONS_TAG: &str = "mlflow.modelVersions";
@@ -116,12 +115,10 @@ impl LoggedModel {
         Resource::new(&self.id, &self.content.user, &self.content.tenant)
     }
 
-    /// Returns the run that saved the model.
     pub fn run(&self) -> Option<&str> {
         self.content.run.as_deref()
     }
 
-    /// Returns the root URI of the model's artifacts.
     pub fn location(&self) -> &str {
         &self.content.location
     }
@@ -233,7 +230,6 @@ fn model_response(model: &LoggedModel) -> Json<Value> {
     respond(json!({ "model": model.json() }))
 }
 
-/// A logged model to create.
 #[derive(Deserialize)]
 pub struct NewLoggedModel {
     experiment_id: String,
@@ -377,7 +373,6 @@ pub async fn log_params(Args(call, new): Args<ModelPairs>) -> Result<Json<Value>
     Ok(respond(json!({})))
 }
 
-/// A tag to delete.
 #[derive(Deserialize)]
 pub struct DeleteTag {
     model_id: String,
@@ -479,7 +474,6 @@ impl Dataset {
     }
 }
 
-/// A field to sort by.
 #[derive(Deserialize)]
 pub struct OrderBy {
     field_name: String,

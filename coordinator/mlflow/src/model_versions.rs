@@ -104,7 +104,6 @@ async fn store(
     Ok(())
 }
 
-/// A version to register.
 #[derive(Deserialize)]
 pub struct CreateVersion {
     name: String,

@@ -101,7 +101,6 @@ pub fn check_not_deployed(app: &App, model: &str, version: Option<u64>) -> Resul
     Ok(())
 }
 
-/// A model to create.
 #[derive(Deserialize)]
 pub struct NewModel {
     name: String,
@@ -161,12 +160,9 @@ pub async fn show(Args(call, args): Args<ByName>) -> Result<Json<Value>, MlflowE
 /// A search for models or versions.
 #[derive(Deserialize)]
 pub struct Search {
-    /// Filter expression.
     pub filter: Option<String>,
-    /// Fields to sort by.
     #[serde(default)]
     pub order_by: StringList,
-    /// Pagination parameters.
     #[serde(flatten)]
     pub page: Page,
 }

@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, HashMap};
 
 pub const KIND: &str = "model";
 
-/// The tag that marks a registered model as a prompt.
 const IS_PROMPT_TAG: &str = "mlflow.prompt.is_prompt";
 
 /// MLflow-only metadata of a registered model.
@@ -26,7 +25,6 @@ pub struct ModelMetadata {
     pub description: String,
     #[serde(default)]
     pub tags: Tags,
-    /// Version numbers by alias.
     #[serde(default)]
     pub aliases: BTreeMap<String, u64>,
     /// The highest version number ever assigned, including deleted versions.
@@ -38,11 +36,8 @@ pub struct ModelMetadata {
     pub changed_us: u64,
 }
 
-/// A registered model.
 pub struct Model {
-    /// Model name.
     pub name: String,
-    /// Tenant that owns the model.
     pub tenant: String,
     /// MLflow-only metadata.
     pub content: ModelMetadata,
@@ -185,7 +180,6 @@ pub struct VersionMetadata {
     pub owner: Option<String>,
     #[serde(default)]
     pub source: String,
-    /// The logged model that the version was created from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model_id: Option<String>,
     /// Link to a run on another tracking server.
@@ -227,7 +221,6 @@ impl Version {
         ))
     }
 
-    /// Returns the registration time.
     pub fn created_us(&self) -> u64 {
         self.record.created_us
     }
@@ -334,7 +327,6 @@ pub async fn find_version(
     Ok((model, version))
 }
 
-/// Returns the version's subject in the audit log.
 pub fn subject(name: &str, version: u64) -> String {
     format!("{name}/v{version}")
 }

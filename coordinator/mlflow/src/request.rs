@@ -160,10 +160,8 @@ impl<'de> Deserialize<'de> for StringList {
     }
 }
 
-/// A tag or parameter.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Pair {
-    /// Tag or parameter name.
     pub key: String,
     /// Value, empty if omitted.
     #[serde(default)]
@@ -181,9 +179,7 @@ pub fn into_map(pairs: Vec<Pair>) -> BTreeMap<String, String> {
 /// Offset-based pagination parameters.
 #[derive(Debug, Clone, Default, Deserialize)]
 pub struct Page {
-    /// Requested page size.
     pub max_results: Option<Int64>,
-    /// Token returned with the previous page.
     pub page_token: Option<String>,
 }
 
@@ -201,7 +197,6 @@ impl Page {
         }
     }
 
-    /// Returns the offset encoded in the page token.
     pub fn offset(&self) -> Result<usize, MlflowError> {
         match self.page_token.as_deref() {
             None | Some("") => Ok(0),

@@ -34,7 +34,6 @@ const MAX_HISTORY_POINTS: usize = 25_000;
 const RUN_NAME: &str = "mlflow.runName";
 const PARENT: &str = "mlflow.parentRunId";
 
-/// GET server-info.
 pub async fn server_info(Args(..): Args<Value>) -> Json<Value> {
     respond(json!({
         "store_type": "SqlStore",
@@ -85,7 +84,6 @@ pub async fn find_for_logging(call: &Call, run: &str) -> Result<RunSummary, Mlfl
     Ok(found)
 }
 
-/// Stores a batch in a run that the caller may log to.
 pub async fn log_authorized(
     call: &Call,
     run: &str,
@@ -123,7 +121,6 @@ fn is_visible(Call { app, identity }: &Call, run: &RunSummary) -> bool {
     app.driver.read(|state| may_see_run(state, identity, run))
 }
 
-/// Returns the root URI of a run's artifacts.
 pub fn artifact_uri(run: &RunSummary) -> String {
     let custom = run.context["artifact_uri"].as_str().map(str::to_owned);
     custom.unwrap_or_else(|| {

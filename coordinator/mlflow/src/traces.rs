@@ -188,7 +188,6 @@ async fn change<T: Send + 'static>(
         .await?)
 }
 
-/// A completed trace to store.
 #[derive(Deserialize)]
 pub struct StartTrace {
     trace: NewTrace,
@@ -250,7 +249,6 @@ pub async fn start(Args(call, args): Args<StartTrace>) -> Result<Json<Value>, Ml
     Ok(respond(json!({ "trace": { "trace_info": trace.info } })))
 }
 
-/// Identifies a trace by id.
 #[derive(Deserialize)]
 pub struct TraceId {
     trace_id: String,

@@ -18,19 +18,15 @@ const MAX_METADATA_BYTES: u32 = 64 * 1024;
 /// An error encoding or decoding a log entry or snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
-    /// The record is empty.
     #[error("empty record where a version byte was expected")]
     Empty,
-    /// The record has an unsupported format version.
     #[error(
         "unknown {what} version {found}, this binary reads version {known}; run the version that wrote it"
     )]
     UnknownVersion {
         /// `log entry` or `snapshot`.
         what: &'static str,
-        /// Version of the record.
         found: u8,
-        /// Version that this binary supports.
         known: u8,
     },
     /// The body could not be decoded.
@@ -38,7 +34,6 @@ pub enum CodecError {
     Decode {
         /// `log entry` or `snapshot`.
         what: &'static str,
-        /// Underlying decoder error.
         source: rmp_serde::decode::Error,
     },
     /// The body could not be encoded.
@@ -46,10 +41,8 @@ pub enum CodecError {
     Encode {
         /// `log entry` or `snapshot`.
         what: &'static str,
-        /// Underlying encoder error.
         source: rmp_serde::encode::Error,
     },
-    /// The metadata of a snapshot is malformed.
     #[error("malformed snapshot metadata: {0}")]
     Metadata(String),
     /// The underlying reader or writer failed.
@@ -142,7 +135,6 @@ pub fn read_snapshot(mut reader: impl Read) -> Result<(SnapshotMetadata, State),
     Ok((metadata, state))
 }
 
-/// Encodes a snapshot into a byte vector.
 pub fn encode_snapshot(metadata: &SnapshotMetadata, state: &State) -> Result<Vec<u8>, CodecError> {
     let mut bytes = Vec::new();
     write_snapshot(&mut bytes, metadata, state)?;

@@ -24,11 +24,9 @@ pub struct FileLocations {
 /// A summary of a [`FileLocations`]. Only copies on coordinators that responded count.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Health {
-    /// Number of known files.
     pub total: usize,
     /// Files with a copy, but not one on every coordinator.
     pub under_replicated: usize,
-    /// Files with exactly one copy.
     pub single_copy: usize,
     /// Files without a copy.
     pub unavailable: usize,
@@ -64,7 +62,6 @@ impl FileLocations {
         }
     }
 
-    /// All known files.
     pub fn files(&self) -> &BTreeSet<FileId> {
         &self.files
     }
@@ -100,7 +97,6 @@ impl FileLocations {
         repairs
     }
 
-    /// Summarises the replication status of all files.
     pub fn health(&self) -> Health {
         let total = self.files.len();
         let missing = self

@@ -70,7 +70,6 @@ impl MemoryLog {
         }
     }
 
-    /// Resets the log to a snapshot from the leader.
     pub(crate) fn restore(&mut self, metadata: &SnapshotMetadata) {
         self.entries.clear();
         self.staged = None;

@@ -7,9 +7,7 @@ use raft::eraftpb::{ConfChange, ConfChangeType};
 pub enum MembershipChange {
     /// Add a learner, which replicates the log but does not vote.
     Add(u64),
-    /// Promote a learner to a voter.
     Promote(u64),
-    /// Remove a member from the group.
     Remove(u64),
 }
 
@@ -27,12 +25,9 @@ impl MembershipChange {
     }
 }
 
-/// A member's Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// This member is the leader.
     Leader,
-    /// This member is not the leader.
     Follower {
         /// The current leader, if known.
         leader: Option<u64>,
@@ -42,17 +37,11 @@ pub enum Role {
 /// One member's view of the Raft group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupStatus {
-    /// Id of this member.
     pub id: u64,
-    /// Role of this member.
     pub role: Role,
-    /// Current Raft term.
     pub term: u64,
-    /// Index of the last committed entry.
     pub commit_index: u64,
-    /// Index of the last applied entry.
     pub applied_index: u64,
-    /// Index of the last entry in the log.
     pub last_index: u64,
     /// All members, sorted by id.
     pub members: Vec<MemberStatus>,
@@ -87,9 +76,7 @@ impl GroupStatus {
 /// The status of one Raft member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Member id.
     pub id: u64,
-    /// Whether the member is a voter rather than a learner.
     pub is_voter: bool,
     /// Highest index known to be replicated on the member. A follower knows only its own.
     pub matched_index: Option<u64>,

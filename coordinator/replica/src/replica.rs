@@ -32,11 +32,9 @@ pub struct ReplicaConfig {
     pub id: u64,
     /// Ticks without a leader before an election.
     pub election_ticks: usize,
-    /// Ticks between heartbeats.
     pub heartbeat_ticks: usize,
     /// Limit on uncommitted bytes, above which proposals are rejected.
     pub max_uncommitted_bytes: u64,
-    /// Maximum size of an encoded entry.
     pub max_entry_bytes: usize,
     /// Fixes the randomised election timeout, for simulations.
     pub pinned_election_ticks: Option<usize>,
@@ -62,7 +60,6 @@ pub struct RestoredState {
     pub hard_state: HardState,
     /// Metadata of the snapshot that `state` was loaded from.
     pub snapshot: SnapshotMetadata,
-    /// The state at the snapshot's index.
     pub state: State,
     /// Every entry after the snapshot, in order.
     pub entries: Vec<RaftEntry>,
@@ -84,11 +81,8 @@ pub fn joining_metadata() -> SnapshotMetadata {
     SnapshotMetadata::default()
 }
 
-/// An input to the replica.
 pub enum Input {
-    /// A tick of the driver's clock.
     Tick,
-    /// Propose a command.
     Propose {
         /// Id that is returned with the outcome.
         token: Token,
@@ -101,21 +95,15 @@ pub enum Input {
     Message(Box<Message>),
     /// A snapshot from the leader, already decoded by the driver.
     Snapshot {
-        /// The Raft message that carried the snapshot.
         message: Box<Message>,
-        /// The decoded state.
         state: Box<State>,
     },
-    /// Propose a membership change.
     ChangeMembership {
         /// Id that is returned with the outcome.
         token: Token,
-        /// The change to make.
         change: MembershipChange,
     },
-    /// Transfer leadership to another member.
     TransferLeader {
-        /// Id of the new leader.
         to: u64,
     },
     /// A peer is unreachable, so Raft probes it before resuming replication.
@@ -128,9 +116,7 @@ pub enum Input {
     Campaign,
     /// The result of a snapshot transfer. Raft pauses replication to the peer until it is reported.
     SnapshotSent {
-        /// Id of the receiving peer.
         to: u64,
-        /// Whether the transfer succeeded.
         arrived: bool,
     },
 }
@@ -138,7 +124,6 @@ pub enum Input {
 /// The reason an input was rejected. The replica is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum InputError {
-    /// This member is not the leader.
     #[error("this member is not the leader")]
     NotLeader {
         /// The current leader, if known.
@@ -159,7 +144,6 @@ pub enum InputError {
     /// The entry exceeds the size limit.
     #[error("command of {bytes} bytes exceeds the log entry limit of {limit} bytes")]
     TooLarge {
-        /// Size of the encoded entry.
         bytes: usize,
         /// Maximum entry size in bytes.
         limit: usize,
@@ -167,16 +151,11 @@ pub enum InputError {
     /// The entry could not be encoded.
     #[error(transparent)]
     Codec(#[from] CodecError),
-    /// A peer message failed validation.
     #[error("invalid peer message: {0}")]
     BadMessage(String),
     /// This member is already ahead of the snapshot. Raft notifies the leader.
     #[error("snapshot at index {index} is older than the local state")]
-    StaleSnapshot {
-        /// Index of the snapshot.
-        index: u64,
-    },
-    /// An error from the Raft library.
+    StaleSnapshot { index: u64 },
     #[error("raft error: {0}")]
     Raft(String),
 }
@@ -185,9 +164,7 @@ pub enum InputError {
 #[derive(Debug, thiserror::Error)]
 #[error("log index {index}: {source}")]
 pub struct FatalError {
-    /// Log index of the unreadable record.
     pub index: u64,
-    /// Underlying codec error.
     pub source: CodecError,
 }
 
@@ -215,20 +192,16 @@ pub struct Effects {
     reads: Vec<(ReadToken, u64)>,
 }
 
-/// A command that was applied.
 pub struct AppliedEntry {
-    /// Log index of the command.
     pub index: u64,
     /// Token of the proposal, if this member made it.
     pub token: Option<Token>,
-    /// Events that the command produced.
     pub events: Vec<Event>,
 }
 
 /// The result of [`Replica::persisted`].
 #[derive(Default)]
 pub struct Outcome {
-    /// Applied commands, in log order.
     pub applied: Vec<AppliedEntry>,
     /// Proposals that were not applied, because another leader's entry replaced them.
     pub overwritten: Vec<Token>,
@@ -236,7 +209,6 @@ pub struct Outcome {
     pub unknown: Vec<Token>,
     /// Reads, each with the index that must be applied before serving it.
     pub reads: Vec<(ReadToken, u64)>,
-    /// Whether a snapshot replaced the state.
     pub restored: bool,
 }
 
@@ -331,7 +303,6 @@ impl Replica {
         })
     }
 
-    /// Processes one input.
     pub fn input(&mut self, input: Input) -> Result<(), InputError> {
         match input {
             Input::Tick => {
@@ -650,12 +621,10 @@ impl Replica {
         Arc::clone(&self.state)
     }
 
-    /// Returns the index of the last applied entry.
     pub fn applied_index(&self) -> u64 {
         self.applied_index
     }
 
-    /// Returns the metadata for a snapshot of the current state.
     pub fn snapshot_metadata(&self) -> SnapshotMetadata {
         let mut metadata = SnapshotMetadata::default();
         metadata.set_conf_state(self.conf_state.clone());
@@ -674,12 +643,10 @@ impl Replica {
         self.raw.mut_store().compact(index.min(self.applied_index));
     }
 
-    /// First index still in the log.
     pub fn first_index(&self) -> u64 {
         self.raw.store().first_index().unwrap_or(1)
     }
 
-    /// Returns this member's Raft role.
     pub fn role(&self) -> Role {
         if self.raw.raft.state == StateRole::Leader {
             Role::Leader
@@ -690,7 +657,6 @@ impl Replica {
         }
     }
 
-    /// Returns this member's view of the Raft group.
     pub fn status(&self) -> GroupStatus {
         let role = self.role();
         let last_index = self.raw.raft.raft_log.last_index();
@@ -737,7 +703,6 @@ impl Replica {
         last_seen.is_some_and(|at| self.ticks - at <= within_ticks as u64)
     }
 
-    /// Current term.
     pub fn term(&self) -> u64 {
         self.raw.raft.term
     }

@@ -21,7 +21,6 @@ fn decrypt(cipher: &SecretCipher, label: &str, ciphertext: &[u8]) -> Option<Stri
     String::from_utf8(cipher.decrypt(&TenantName::default_tenant(), label, ciphertext)?).ok()
 }
 
-/// Encrypts a channel's destination.
 pub fn encrypt_destination(
     cipher: &SecretCipher,
     destination: &Destination,
@@ -30,7 +29,6 @@ pub fn encrypt_destination(
     encrypt(cipher, CHANNEL_LABEL, &text)
 }
 
-/// Encrypts the mail server password.
 pub fn encrypt_password(cipher: &SecretCipher, password: &str) -> Result<Vec<u8>, RandomError> {
     encrypt(cipher, PASSWORD_LABEL, password)
 }
@@ -65,7 +63,6 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    /// Decrypts a channel's destination.
     pub fn new(state: &State, cipher: &SecretCipher, channel: &Channel) -> Self {
         let plaintext = decrypt(cipher, CHANNEL_LABEL, &channel.target.sealed);
         Self {
@@ -84,7 +81,6 @@ impl Receiver {
     }
 }
 
-/// Converts a stored message for delivery.
 pub fn message(stored: &ChannelMessage) -> Message {
     let notices = stored.notices.iter().map(|notice| Notice {
         at_us: notice.at_us,

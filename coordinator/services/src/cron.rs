@@ -18,7 +18,6 @@ pub struct CronSchedule {
     cron: Option<Cron>,
 }
 
-/// Cron occurrences that are due.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct DueTimes {
     /// Missed occurrences, oldest first.
@@ -28,7 +27,6 @@ pub struct DueTimes {
 }
 
 impl CronSchedule {
-    /// Parses the time zone and cron expression.
     pub fn parse(triggers: &Triggers) -> Result<Self, Rejection> {
         let name = &triggers.time_zone;
         let zone = TimeZone::get(name).map_err(|_| {

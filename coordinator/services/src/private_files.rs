@@ -9,9 +9,7 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {source}", path.display())]
 pub struct FileError {
-    /// The file or folder.
     pub path: PathBuf,
-    /// The cause.
     pub source: std::io::Error,
 }
 

@@ -8,7 +8,6 @@ use platform_spec::{Date, InvalidValue, Zone};
 /// Range of years covered by the offset table. Outside it, the nearest offset applies.
 const YEARS: [u64; 2] = [2020, 2100];
 
-/// Looks a zone up in this machine's database.
 pub fn look_up(name: &str) -> Result<Zone, InvalidValue> {
     let zone = TimeZone::get(name).ok().filter(|zone| !zone.is_unknown());
     let zone = zone.ok_or_else(|| {

@@ -35,7 +35,6 @@ impl Traffic {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records a gateway's report.
     pub fn record(&self, report: TrafficReport) {
         let mut inner = self.inner();
         let now = Instant::now();

@@ -22,12 +22,10 @@ pub(crate) struct Leader {
     pub sso: Arc<SsoClient>,
     pub token_uses: TokenUses,
     pub cipher: SecretCipher,
-    /// Lease duration granted to agents.
     pub lease: Duration,
 }
 
 impl Leader {
-    /// Reads the replicated state.
     pub fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
         self.driver.read(read)
     }

@@ -106,13 +106,11 @@ async fn record_unsent(leader: &Leader, node: &NodeName, silent_since_us: u64) {
 /// Inputs for lease expiry, which uses only the monotonic clock.
 #[derive(Debug, Clone, Copy)]
 pub struct LeaseClock {
-    /// Current time.
     pub now: Instant,
     /// Time at which this member became leader or last resumed from a pause.
     pub leading_since: Instant,
     /// Last wall-clock time before `leading_since` at which the platform was known to be up.
     pub silent_since_us: u64,
-    /// Lease duration.
     pub lease: Duration,
 }
 

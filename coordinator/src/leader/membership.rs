@@ -9,10 +9,8 @@ use std::time::Duration;
 /// Learner progress causes no state change, so it has to be polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The next reconciliation action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MembershipStep {
-    /// Change the Raft configuration.
     Change(MembershipChange),
     /// Transfer leadership to this member, because the leader itself is being removed.
     TransferLeadership(u64),

@@ -24,7 +24,6 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Bounds how long a new leader holds the state lock.
 const MAX_RUNS_PER_POLL: usize = 20_000;
 
-/// Assigns buddies and notifies them.
 pub async fn assign_buddies(leader: &Leader) {
     let mut sent = BTreeSet::new();
     loop {

@@ -25,7 +25,6 @@ pub struct SsoIdentity {
     pub email: Option<String>,
     /// Full name.
     pub name: Option<String>,
-    /// Group names.
     pub groups: BTreeSet<String>,
 }
 

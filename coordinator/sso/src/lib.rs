@@ -16,7 +16,6 @@ pub use requests::{check_issuer, check_public_url};
 pub struct ClientRegistration {
     /// Issuer URL, exactly as the provider reports it.
     pub issuer: String,
-    /// Client id.
     pub client_id: String,
     /// Client secret. Absent for a public client.
     pub client_secret: Option<String>,
@@ -28,7 +27,6 @@ pub struct ClientRegistration {
     pub prompt: String,
     /// The claim that suggests a user name.
     pub user_claim: String,
-    /// The claim that lists groups.
     pub groups_claim: String,
 }
 

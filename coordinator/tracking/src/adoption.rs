@@ -14,7 +14,6 @@ const LOGGED: &str = "FROM tracked_run r WHERE parent IS NULL AND status <> 'unk
 /// Logins and deployments since the platform was installed, each as user and time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Milestones {
-    /// User logins.
     pub logins: Vec<(String, u64)>,
     /// Requests for a deployment.
     pub requests: Vec<(String, u64)>,
@@ -22,14 +21,10 @@ pub struct Milestones {
     pub deployments: Vec<(String, u64)>,
 }
 
-/// A tracked run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoggedRun {
-    /// Run id.
     pub run: String,
-    /// User who logged the run.
     pub user: String,
-    /// Start time of the run.
     pub started_us: u64,
 }
 

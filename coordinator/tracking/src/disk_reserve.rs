@@ -14,7 +14,6 @@ const MAX_HEADROOM_BYTES: u64 = 1 << 30;
 /// The space on one file system.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// Size of the file system.
     pub total_bytes: u64,
     /// Free space, including the reserve.
     pub free_bytes: u64,

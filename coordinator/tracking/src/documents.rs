@@ -12,16 +12,13 @@ use serde_json::Value;
 use sqlx::AssertSqlSafe;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// A stored JSON document.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Document {
     /// Id, unique within the document's kind.
     pub id: String,
     /// Key of the parent entity, by which documents are listed.
     pub scope: String,
-    /// Creation time.
     pub created_us: u64,
-    /// JSON content.
     pub body: Value,
 }
 
@@ -57,17 +54,14 @@ impl Edits {
         Ok(self)
     }
 
-    /// Removes a document.
     pub fn remove(mut self, id: impl Into<String>) -> Self {
         self.removed.push(id.into());
         self
     }
 }
 
-/// Selects documents of one kind.
 #[derive(Debug, Clone, Copy)]
 pub enum Selector<'a> {
-    /// The document with this id.
     Id(&'a str),
     /// All documents in this scope, oldest first.
     Scope(&'a str),
@@ -200,7 +194,6 @@ pub(crate) fn now_us() -> u64 {
 }
 
 impl Tracking {
-    /// Returns the selected documents of a kind.
     pub async fn documents(
         &self,
         kind: &str,

@@ -11,7 +11,6 @@ pub enum TrackingError {
         watermark + 1
     )]
     Gap {
-        /// Id of the journal writer.
         writer: String,
         /// First sequence number after the gap.
         given: u64,
@@ -21,20 +20,13 @@ pub enum TrackingError {
     /// The request is malformed, for example an invalid run id or a line without a sequence number.
     #[error("{0}")]
     Invalid(String),
-    /// The entity does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// An entity with that name already exists.
     #[error("{0}")]
     Exists(String),
     /// The request exceeds the size limit.
     #[error("request of {given} bytes exceeds the limit of {limit}; send fewer lines at a time")]
-    TooLarge {
-        /// Request size in bytes.
-        given: usize,
-        /// Maximum size in bytes.
-        limit: usize,
-    },
+    TooLarge { given: usize, limit: usize },
     /// The disk is full. Nothing was stored, and the request can be retried.
     #[error("the disk of the tracking store is full; free some space (no data was lost)")]
     DiskFull,
@@ -72,7 +64,6 @@ pub enum TrackingError {
 }
 
 impl TrackingError {
-    /// Adds the name of the database to the message.
     pub(crate) fn with_database(self, database: impl std::fmt::Display) -> Self {
         match self {
             Self::Unavailable(reason) => Self::Unavailable(format!("{database}: {reason}")),

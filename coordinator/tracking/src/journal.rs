@@ -22,7 +22,6 @@ const LOST: &str = "lost";
 /// Maximum number of records that one `lost` record may cover.
 const MAX_LOST_RECORDS: u64 = 1 << 33;
 
-/// One line of a journal.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Record {
     /// Sequence number, contiguous from 1 for each writer.

@@ -11,13 +11,10 @@ use platform_spec::tracking::Artifact;
 /// A model version to register through the API.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NewVersion {
-    /// Model name.
     pub model: String,
-    /// User who registers the version.
     pub author: Author,
     /// Run that trained the model, or empty if unknown.
     pub run: String,
-    /// ML framework of the model.
     pub framework: String,
     /// Manifest: a JSON object.
     pub manifest: serde_json::Value,

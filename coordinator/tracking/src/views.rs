@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 /// The identity under which records are written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Author {
-    /// User name, stored as the owner of a new run.
     pub user: String,
     /// The run's tenant, which becomes the owner of any new model name that the run registers.
     pub tenant: String,
@@ -15,11 +14,9 @@ pub struct Author {
 /// A request for a new model version number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Registration {
-    /// Model name.
     pub model: String,
     /// User and tenant registering the version.
     pub author: Author,
-    /// Id of the registering run.
     pub run: String,
     /// Latest version in the database, or 0 if there is none.
     pub last_known: u64,
@@ -53,7 +50,6 @@ pub struct RunSummary {
     pub run: String,
     /// Display name. Empty until an SDK opens the run.
     pub name: String,
-    /// Parent run id, for a nested run.
     pub parent: Option<String>,
     /// `running`, `finished`, `failed`, or `unknown` until an SDK opens the run.
     pub status: String,
@@ -63,15 +59,12 @@ pub struct RunSummary {
     pub tenant: String,
     /// Start time in microseconds since the Unix epoch, or 0 until an SDK opens the run.
     pub started_us: u64,
-    /// End time in microseconds since the Unix epoch.
     pub ended_us: Option<u64>,
     /// Traceback, if the run ended with an exception.
     pub error: Option<String>,
     /// JSON object from the SDK that describes the script, host, and Python and SDK versions.
     pub context: serde_json::Value,
-    /// Tag values by name.
     pub tags: BTreeMap<String, String>,
-    /// Progress last reported.
     pub progress: Option<Progress>,
     /// Experiment id, or empty if there is none.
     pub experiment: String,
@@ -84,24 +77,18 @@ pub struct RunSummary {
 /// All tracked data of a run except its metric history.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TrackedRun {
-    /// Run metadata.
     pub summary: RunSummary,
-    /// Parameters as JSON scalars.
     pub params: BTreeMap<String, serde_json::Value>,
     /// Latest point of each metric.
     pub metrics: BTreeMap<String, LatestPoint>,
-    /// Artifacts by path.
     pub artifacts: Vec<Artifact>,
-    /// Model versions that the run registered.
     pub models: Vec<ModelVersion>,
 }
 
 /// The most recently received point of a series, regardless of its timestamp.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct LatestPoint {
-    /// The latest point.
     pub point: Point,
-    /// Number of points in the series.
     pub count: u64,
 }
 
@@ -129,12 +116,10 @@ pub struct BlobReferrer {
     pub is_shared: bool,
 }
 
-/// A registered model.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RegisteredModel {
     /// Owning tenant, whose members may add versions. Empty if unknown.
     pub tenant: String,
-    /// Model name.
     pub name: String,
     /// Versions, oldest first. Never empty.
     pub versions: Vec<ModelVersion>,

@@ -28,7 +28,6 @@ impl Activity {
         self.waiting += 1;
     }
 
-    /// Records that a request has stopped waiting.
     pub fn end_wait(&mut self) {
         self.latest.0 += 1;
         self.waiting -= 1;

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use http::Uri;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 
-/// The header that correlates a request across logs.
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -16,7 +15,6 @@ const MAX_REQUEST_ID_LEN: usize = 128;
 /// The client side of a request, for the `x-forwarded-*` headers.
 #[derive(Debug, Clone)]
 pub struct Origin {
-    /// Client IP address.
     pub address: HeaderValue,
     /// `http` or `https`.
     pub scheme: HeaderValue,
@@ -109,7 +107,6 @@ pub fn upstream_headers(incoming: &HeaderMap, origin: &Origin, id: HeaderValue) 
     headers
 }
 
-/// Strips hop-by-hop headers from a replica's response.
 pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     // Most responses have none, and one pass over the names is cheaper than a lookup per header.
     if !headers.keys().any(is_hop_by_hop) {
@@ -133,7 +130,6 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     }
 }
 
-/// Removes the headers listed in the `connection` headers of `message`.
 fn remove_connection_options(headers: &mut HeaderMap, message: &HeaderMap) {
     for value in message.get_all(header::CONNECTION) {
         for name in value.as_bytes().split(|byte| *byte == b',') {

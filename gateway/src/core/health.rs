@@ -15,7 +15,6 @@ const MAX_CONSECUTIVE_ERRORS: u32 = 5;
 pub enum Outcome {
     /// The replica returned a status below 500.
     Success,
-    /// The replica returned a server error.
     Error,
     /// The replica was overloaded or not ready, and did not process the request.
     Rejected,
@@ -26,7 +25,6 @@ pub enum Outcome {
 /// The load and health of one replica.
 #[derive(Debug, Clone, Default)]
 pub struct ReplicaHealth {
-    /// Number of in-flight requests.
     pub in_flight: u32,
     consecutive_errors: u32,
     failures: u32,
@@ -41,16 +39,13 @@ pub struct ReplicaHealth {
 /// A health summary of the other replicas of the same version.
 #[derive(Debug, Clone, Copy)]
 pub struct PeerHealth {
-    /// Number of peers.
     pub count: usize,
-    /// Number of ejected peers.
     pub ejected: usize,
     /// Whether any peer is serving without errors.
     pub any_healthy: bool,
 }
 
 impl PeerHealth {
-    /// Summarizes the given replicas.
     pub fn summarize<'a>(peers: impl Iterator<Item = &'a ReplicaHealth>) -> Self {
         let mut summary = Self {
             count: 0,
@@ -72,7 +67,6 @@ impl PeerHealth {
 }
 
 impl ReplicaHealth {
-    /// Returns whether the replica is ejected.
     pub fn is_ejected(&self) -> bool {
         self.ejected_until_us.is_some()
     }
@@ -84,7 +78,6 @@ impl ReplicaHealth {
                 .is_some_and(|until_us| until_us <= now_us)
     }
 
-    /// Records the start of a request.
     pub fn begin(&mut self, now_us: u64) {
         self.in_flight += 1;
         self.is_probing |= self.is_probe_due(now_us);
@@ -136,7 +129,6 @@ impl ReplicaHealth {
         self.ejected_until_us = Some(now_us + duration_us.min(MAX_EJECTION_US));
     }
 
-    /// Ends the replica's ejection.
     pub fn reinstate(&mut self) {
         self.ejected_until_us = None;
     }

@@ -1,9 +1,7 @@
 //! Parses request paths: `/NAME` or `/NAME/vN`, followed by the path to forward to the replica.
 
-/// A parsed request path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestTarget<'a> {
-    /// Model name.
     pub model: &'a str,
     /// Requested version, or `None` for production traffic.
     pub version: Option<u64>,

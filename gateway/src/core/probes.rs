@@ -18,7 +18,6 @@ pub struct ProbeSchedule {
 }
 
 impl ProbeSchedule {
-    /// Records the start of a request.
     pub fn record_request(&mut self, now_us: u64) {
         if self.started_us.len() == TARGET_REQUESTS_PER_SECOND {
             self.started_us.pop_front();
@@ -26,7 +25,6 @@ impl ProbeSchedule {
         self.started_us.push_back(now_us);
     }
 
-    /// Returns whether a probe should be sent now.
     pub fn is_due(&self, now_us: u64) -> bool {
         let is_enough = self.started_us.len() == TARGET_REQUESTS_PER_SECOND
             && self
@@ -36,7 +34,6 @@ impl ProbeSchedule {
         !is_enough && !self.is_probing && now_us >= self.not_before_us
     }
 
-    /// Records the start of a probe.
     pub fn begin_probe(&mut self) {
         self.is_probing = true;
     }

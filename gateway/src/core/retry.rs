@@ -5,7 +5,6 @@ use http::Method;
 /// How far a request got before its replica failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Failure {
-    /// No connection could be made.
     NoConnection,
     /// The replica's machine is up, but its agent does not listen, as during a restart.
     AgentDown,

@@ -1,6 +1,5 @@
 //! Smooth weighted round-robin over versions: evenly interleaved, and exact over every 100 requests.
 
-/// A weighted candidate.
 pub struct Share<'a> {
     /// Relative weight. A candidate with weight 0 is never picked.
     pub weight: u32,

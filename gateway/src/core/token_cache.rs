@@ -20,7 +20,6 @@ const MAX_ENTRIES: usize = 10_000;
 /// BLAKE3 hash of a token. The token itself is never cached.
 pub type TokenHash = [u8; 32];
 
-/// The identity behind a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {
     /// Tenant whose rate limit applies.
@@ -30,25 +29,19 @@ pub struct Caller {
 /// The result of validating a token with the coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Validation {
-    /// The token is valid for this caller.
     Valid(Arc<Caller>),
-    /// The token was rejected.
     Rejected,
-    /// The coordinator was unavailable.
     Unavailable,
 }
 
 /// The result of a cache lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TokenStatus {
-    /// The token is valid.
     Valid {
-        /// The authenticated caller.
         caller: Arc<Caller>,
         /// Whether this request should start a background refresh.
         needs_refresh: bool,
     },
-    /// The token was rejected recently.
     Rejected,
     /// The token must be validated with the coordinator.
     Unknown,
@@ -61,7 +54,6 @@ struct CacheEntry {
     last_attempt_us: u64,
 }
 
-/// Cached token validation results.
 #[derive(Debug, Default)]
 pub struct TokenCache {
     valid: BTreeMap<TokenHash, CacheEntry>,
@@ -71,7 +63,6 @@ pub struct TokenCache {
 }
 
 impl TokenCache {
-    /// Looks up a token.
     pub fn lookup(&mut self, token: &TokenHash, now_us: u64) -> TokenStatus {
         if let Some(valid) = self.valid.get_mut(token) {
             let age_us = now_us.saturating_sub(valid.validated_us);
@@ -99,7 +90,6 @@ impl TokenCache {
         }
     }
 
-    /// Records a validation result and returns the token's new status.
     pub fn record(
         &mut self,
         token: TokenHash,

@@ -7,9 +7,7 @@ use std::sync::Arc;
 /// One version's traffic since the last report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TrafficCounters {
-    /// Model name.
     pub model: Arc<str>,
-    /// Model version.
     pub version: u64,
     /// Completed requests by response status.
     pub statuses: BTreeMap<u16, u64>,
@@ -17,7 +15,6 @@ pub struct TrafficCounters {
     pub latencies: BTreeMap<u32, u64>,
     /// Number of completed requests that were gateway probes.
     pub probes: u64,
-    /// Number of requests currently in flight.
     pub in_flight: u64,
 }
 
@@ -46,7 +43,6 @@ impl TrafficCounters {
         self.statuses.is_empty() && self.in_flight == 0
     }
 
-    /// Converts the counters to the coordinator's report format.
     pub fn to_report(&self) -> VersionTraffic {
         let errors = self.statuses.range(500..).map(|(_, count)| count).sum();
         VersionTraffic {

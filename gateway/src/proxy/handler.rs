@@ -39,7 +39,6 @@ const MAX_ATTEMPTS: usize = 4;
 /// Matches hyper's default limit for HTTP/1.1.
 const MAX_HEADERS: usize = 100;
 
-/// Handles one request.
 pub async fn handle(
     shared: &Arc<Shared>,
     origin: &Origin,
@@ -326,7 +325,6 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// Builds the request to send to a replica.
     fn request(&self, body: RequestBody) -> Request<RequestBody> {
         let mut request = Request::new(body);
         *request.method_mut() = self.parts.method.clone();

@@ -31,12 +31,10 @@ impl InFlightRequest {
         }
     }
 
-    /// Returns the request's routing ticket.
     pub fn ticket(&self) -> &Ticket {
         &self.ticket
     }
 
-    /// Records that the response headers have arrived.
     pub fn record_response(&mut self, status: StatusCode) {
         self.has_head = true;
         let outcome = match status.is_server_error() {
@@ -67,7 +65,6 @@ impl InFlightRequest {
         self.completion.status = None;
     }
 
-    /// Records a replica failure that is returned to the client.
     pub fn fail(mut self, failure: Failure, status: StatusCode) {
         self.completion.outcome = Some(failure_outcome(failure));
         self.completion.status = Some(status.as_u16());

@@ -13,9 +13,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 /// A response body for the client.
 pub enum ResponseBody {
-    /// A complete body in memory.
     Buffered(Bytes),
-    /// A body streamed from the replica.
     Streaming(Box<ResponseStream>),
 }
 

@@ -14,12 +14,10 @@ use std::task::{Context, Poll, ready};
 pub struct ActivityTracker(Arc<Mutex<Activity>>);
 
 impl ActivityTracker {
-    /// Locks the activity state.
     pub fn activity(&self) -> MutexGuard<'_, Activity> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Marks a new request as waiting for its response.
     pub fn wait(&self) -> ResponseWait {
         self.activity().begin_wait();
         ResponseWait {

@@ -40,10 +40,8 @@ const TCP_USER_TIMEOUT_MS: u32 = 5_000;
 
 type Socket = TokioIo<Either<UnixStream, Box<TlsStream<TcpStream>>>>;
 
-/// The address of a replica.
 #[derive(Clone)]
 pub enum Endpoint {
-    /// A local Unix socket.
     Unix(PathBuf),
     /// A remote replica, reached through its node's agent.
     Node {
@@ -127,7 +125,6 @@ pub struct ConnectionPool {
 }
 
 impl ConnectionPool {
-    /// Creates an empty pool.
     pub fn new(endpoint: Endpoint) -> Arc<Self> {
         Arc::new(Self {
             endpoint,
@@ -223,7 +220,6 @@ impl ConnectionPool {
         }
     }
 
-    /// Closes connections that have exceeded the idle timeout.
     pub fn close_idle(&self) {
         let mut expired = Vec::new();
         for thread in 0..self.idle.len() {
@@ -237,7 +233,6 @@ impl ConnectionPool {
     }
 }
 
-/// One connection to a replica.
 #[derive(Debug)]
 pub struct PooledConnection {
     is_local: bool,
@@ -255,7 +250,6 @@ pub struct PooledConnection {
 pub struct UpstreamResponse {
     /// Connection to return to the pool once the body is complete.
     pub connection: PooledConnection,
-    /// Response headers and streaming body.
     pub response: Response<Incoming>,
     /// The request body, if it can be resent.
     pub retry_body: Option<RequestBody>,
@@ -309,7 +303,6 @@ impl PooledConnection {
         poll_fn(|context| self.wakeups.poll(context, &mut poll)).await
     }
 
-    /// Restarts the read timer.
     pub fn reset_timer(&mut self, read_timeout: Duration) {
         self.timer.as_mut().reset(Instant::now() + read_timeout);
     }

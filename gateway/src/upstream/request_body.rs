@@ -14,7 +14,6 @@ pub const MAX_BUFFERED_BYTES: u64 = 64 * 1024;
 /// An error reading a request body. It never counts against the replica.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub enum BodyError {
-    /// The body exceeds the size limit.
     #[error("the body is larger than {0} bytes")]
     TooLarge(u64),
     /// The client disconnected or sent malformed HTTP.
@@ -27,7 +26,6 @@ pub enum BodyError {
 pub enum RequestBody {
     /// A complete body in memory, which can be resent.
     Buffered(Bytes),
-    /// A body streamed from the client.
     Streaming(Box<RequestStream>),
 }
 

@@ -20,7 +20,6 @@ use tokio_rustls::client::TlsStream;
 
 /// The client connection preface, followed by an empty SETTINGS frame.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-/// The header of a GOAWAY frame.
 const GOAWAY: &[u8] = b"\0\0\x08\x07\0\0\0\0\0";
 
 /// A gateway with a certificate in front of one replica.

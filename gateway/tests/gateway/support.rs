@@ -275,17 +275,13 @@ pub struct ReplicaState {
     name: String,
     /// Gate that blocks predictions while it is `false`.
     pub is_open: watch::Sender<bool>,
-    /// Number of predictions started.
     pub started: watch::Sender<u64>,
     /// Whether to return 503, as an overloaded replica does.
     pub is_overloaded: AtomicBool,
-    /// Whether the model has an example input.
     pub has_example: AtomicBool,
-    /// Path and headers of each request.
     pub requests: Mutex<Vec<(String, HeaderMap)>>,
 }
 
-/// A mock model server.
 pub struct MockReplica {
     pub state: Arc<ReplicaState>,
     socket: PathBuf,
@@ -376,7 +372,6 @@ async fn record_request(
     next.run(request).await
 }
 
-/// Responds with the replica's name and the request body.
 async fn predict(State(state): State<Arc<ReplicaState>>, body: Bytes) -> Response {
     if state.is_overloaded.load(Ordering::Relaxed) {
         let error = Json(json!({"error": "32 requests wait already"}));
@@ -465,7 +460,6 @@ impl TestResponse {
         serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
-    /// Asserts success and returns the name of the replica that responded.
     pub fn replica(&self) -> String {
         assert_eq!(self.status, 200, "{self:?}");
         self.json()["replica"].as_str().unwrap().to_owned()

@@ -35,7 +35,6 @@ impl Exception {
         }
     }
 
-    /// Parses a name returned by [`Self::as_str`].
     pub fn parse(text: &str) -> Option<Self> {
         Self::ALL
             .into_iter()

@@ -44,7 +44,6 @@ impl PoolOrder {
 /// A node pool.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Pool {
-    /// Pool name.
     pub name: PoolName,
     /// Human-readable description.
     pub description: String,

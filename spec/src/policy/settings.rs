@@ -310,7 +310,6 @@ impl Policy {
         24 * 3_600 * 1000
     }
 
-    /// Returns the list price per GPU-hour of a device model.
     pub fn price_per_gpu_hour_micro(&self, device_model: &str) -> u64 {
         self.gpu_hour_price_micro
             .get(device_model)

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 pub struct Decision {
     /// Log index of the state that the decision was based on.
     pub index: u64,
-    /// Time of the decision.
     pub now_us: u64,
     /// Version of the coordinator that made the decision.
     pub version: String,
@@ -27,7 +26,6 @@ pub struct Decision {
 pub enum Verdict {
     /// The run was allocated devices.
     Granted {
-        /// Attempt number.
         attempt: u32,
         /// Placement of each rank, in rank order.
         members: Vec<GrantedRank>,
@@ -36,9 +34,7 @@ pub enum Verdict {
     },
     /// The run was preempted.
     Preempted {
-        /// Number of the preempted attempt.
         attempt: u32,
-        /// The preempting run.
         claimant: RunId,
         /// Unsaved work that was lost, in GPU-microseconds.
         lost_gpu_us: u64,

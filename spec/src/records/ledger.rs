@@ -37,7 +37,6 @@ pub enum OutboxBody {
 /// Request statistics reported by gateways for one model version and time window.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrafficRow {
-    /// Model name.
     pub model: ModelName,
     /// Model version.
     pub version: u64,
@@ -76,11 +75,8 @@ pub struct OffPlatformRow {
 /// One rank's allocation of a device share. A rank without devices gets a row too, so that its run is counted.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LedgerRow {
-    /// Run id.
     pub run: RunId,
-    /// Run name.
     pub run_name: String,
-    /// Attempt number.
     pub attempt: u32,
     /// Rank index.
     pub member: u32,

@@ -16,7 +16,6 @@ pub struct ArrayElement {
     pub array: ArrayId,
     /// Array index, as given at submission.
     pub index: u32,
-    /// Sweep parameters, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub parameters: BTreeMap<String, SweepParameter>,
 }
@@ -59,7 +58,6 @@ pub struct ArrayRequest {
 /// An inclusive range of array indexes with a stride.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexRange {
-    /// First index.
     pub first: u32,
     /// Inclusive upper bound.
     pub last: u32,

@@ -11,14 +11,12 @@ pub const MAX_RETAINED: u32 = 100;
 /// Maximum files in one shard, so that its journal record stays below the size limit.
 pub const MAX_FILES: usize = 10_000;
 
-/// A file of a checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct CheckpointFile {
     /// Relative to the working directory. A path outside it begins with `/`, `~/` or `../`.
     pub path: String,
     /// Content address.
     pub sha256: String,
-    /// File size.
     pub size_bytes: u64,
     /// Modification time. It is restored because scripts often use it to find the newest checkpoint.
     pub modified_us: u64,

@@ -14,7 +14,6 @@ pub struct Grant {
 /// Resources that one rank needs on one node, derived from a resolved spec.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RankDemand {
-    /// Number of devices.
     pub devices: u32,
     /// Share of each device, in thousandths.
     pub share_milli: u32,
@@ -72,7 +71,6 @@ impl RankDemand {
         device_memory_mib.saturating_sub(self.gpu_memory_reserve_mib)
     }
 
-    /// Returns the grant for this demand on a device with the given memory.
     pub fn grant_on(&self, device_memory_mib: u64) -> Grant {
         Grant {
             share_milli: self.share_milli,

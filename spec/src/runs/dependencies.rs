@@ -10,7 +10,6 @@ use std::str::FromStr;
 pub enum Submission {
     /// A run, which may be an element of an array.
     Run(RunId),
-    /// An array.
     Array(ArrayId),
 }
 

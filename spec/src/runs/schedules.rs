@@ -52,10 +52,7 @@ pub struct DataTrigger {
 /// What to do about missed times: `skip` them, run `once` for the latest, or run `all` one after the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[allow(
-    missing_docs,
-    reason = "doc comments on variants would split the OpenAPI enum"
-)]
+// Doc comments on the variants would split the OpenAPI enum.
 pub enum Missed {
     Skip,
     #[default]
@@ -66,10 +63,7 @@ pub enum Missed {
 /// What to do while the previous run has not ended: `refuse` the new one, `queue` it, or `replace` the previous one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[allow(
-    missing_docs,
-    reason = "doc comments on variants would split the OpenAPI enum"
-)]
+// Doc comments on the variants would split the OpenAPI enum.
 pub enum Overlap {
     #[default]
     Refuse,

@@ -2,7 +2,6 @@
 //!
 //! Leap seconds are ignored. [`Zone`](crate::Zone) converts to the platform's time zone.
 
-/// Microseconds in a day.
 pub const DAY_US: u64 = 24 * crate::HOUR_US;
 /// 9999-12-31, in days since the Unix epoch. Later dates are clamped to it.
 const LAST_DAY: u64 = 2_932_896;

@@ -12,7 +12,6 @@ pub fn duration(us: u64) -> String {
     }
 }
 
-/// [`duration`] for milliseconds.
 pub fn duration_ms(ms: u64) -> String {
     duration(ms.saturating_mul(1000))
 }

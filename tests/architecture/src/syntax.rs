@@ -17,7 +17,6 @@ const PATH_KEYS: &[&str] = &[
     "with",
 ];
 
-/// The contents of one module.
 #[derive(Default)]
 pub struct Syntax {
     /// The items that the module defines, and whether each has a `pub` of any kind.
@@ -45,7 +44,6 @@ pub struct Import {
     pub is_public: bool,
 }
 
-/// A `mod` declaration.
 pub(crate) struct ModDeclaration {
     pub name: String,
     pub is_public: bool,
@@ -69,7 +67,6 @@ enum Position {
 }
 
 impl Syntax {
-    /// Returns the paths in the module's imports and code.
     pub fn all_paths(&self) -> impl Iterator<Item = &[String]> {
         let imported = self.imports.iter().map(|import| &import.path);
         imported.chain(&self.paths).map(Vec::as_slice)

@@ -5,13 +5,10 @@ use crate::repository::{folder_of, run, try_read};
 use serde_json::Value;
 use std::sync::LazyLock;
 
-/// A member of the workspace.
 pub struct Crate {
     /// Folder relative to the workspace root, such as `coordinator/core`.
     pub folder: String,
-    /// Direct dependencies on all platforms.
     pub dependencies: Vec<Dependency>,
-    /// Library and binary targets.
     pub targets: Vec<ModuleTree>,
 }
 
@@ -19,9 +16,7 @@ pub struct Crate {
 pub struct Dependency {
     /// The folder of a workspace member, or the name of a third-party package.
     pub name: String,
-    /// Whether the dependency is a workspace member.
     pub is_member: bool,
-    /// Whether this is a dev-dependency.
     pub is_dev: bool,
 }
 

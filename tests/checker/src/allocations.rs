@@ -81,7 +81,6 @@ impl<'a> Allocations<'a> {
         allocations
     }
 
-    /// Records an allocation on a node.
     pub fn add(&mut self, node: NodeName, allocation: Allocation) {
         if let Some(run) = self.state.runs().get(&allocation.run) {
             let usage = self.by_run.entry(run.id).or_insert_with(|| RunUsage {
@@ -116,7 +115,6 @@ impl<'a> Allocations<'a> {
         rest
     }
 
-    /// Returns the allocations on a node.
     pub fn on_node(&self, node: &NodeName) -> &[Allocation] {
         self.by_node.get(node).map_or(&[], Vec::as_slice)
     }
@@ -205,7 +203,6 @@ pub struct AppliedPlacements<'a> {
 }
 
 impl<'a> AppliedPlacements<'a> {
-    /// Returns the allocations with only the placements of preemptors applied.
     pub fn with_preemptors_only(&self, state: &State) -> Allocations<'a> {
         let is_preemptor = |run: &RunId| state.runs().get(run).is_some_and(|run| run.has_claim);
         let others = self.runs.keys().filter(|run| !is_preemptor(run));

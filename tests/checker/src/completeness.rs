@@ -106,7 +106,6 @@ fn queued_shape_count(state: &State, run: &Run, (choice, pool): (usize, &PoolNam
     distinct.len()
 }
 
-/// Returns the nodes on which the plan reserves devices for other runs.
 pub fn nodes_reserved_for_others<'p>(run: &Run, plan: &'p Plan) -> BTreeSet<&'p NodeName> {
     plan.reservations
         .iter()

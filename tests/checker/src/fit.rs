@@ -40,7 +40,6 @@ impl<'a> RankRequest<'a> {
         }
     }
 
-    /// Retargets the request at another pool.
     pub fn in_pool(self, pool: &'a PoolName) -> Self {
         Self {
             pool: Some(pool),
@@ -48,7 +47,6 @@ impl<'a> RankRequest<'a> {
         }
     }
 
-    /// Returns the target pool.
     pub fn pool(&self) -> Option<&'a PoolName> {
         self.pool
     }
@@ -96,7 +94,6 @@ impl<'a> RankRequest<'a> {
         dimensions
     }
 
-    /// Returns the number of devices per rank.
     pub fn devices(&self) -> u64 {
         match self.spec.gpu_share_milli {
             Some(_) => 1,
@@ -138,7 +135,6 @@ impl<'a> RankRequest<'a> {
         self.spec.memory_mib.unwrap_or(0)
     }
 
-    /// Returns the milli-GPUs requested by all ranks together.
     pub fn total_milli(&self) -> u64 {
         self.devices() * self.share_milli() * u64::from(self.spec.nodes)
     }
@@ -197,7 +193,6 @@ impl<'a> RankRequest<'a> {
             && memory + self.node_memory_mib() <= node.description.memory_mib
     }
 
-    /// Whether one rank fits on the node.
     pub fn fits(&self, node: &Node, allocations: &Allocations<'_>) -> bool {
         let fitting_devices = node
             .description
@@ -210,7 +205,6 @@ impl<'a> RankRequest<'a> {
             && fitting_devices as u64 >= self.devices()
     }
 
-    /// Returns the nodes on which one rank fits.
     pub fn fitting_nodes<'s>(
         &self,
         state: &'s State,

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A matching of ranks to distinct nodes.
 #[derive(Debug, Clone, Default)]
 pub struct NodeMatching<'a> {
-    /// Candidate nodes of each rank.
     candidates: Vec<Vec<&'a NodeName>>,
     matched: BTreeMap<&'a NodeName, usize>,
 }

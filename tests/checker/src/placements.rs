@@ -24,7 +24,6 @@ fn choice(state: &State, run: &Run, placement: &Placement) -> usize {
     .unwrap_or(0)
 }
 
-/// Checks and applies the plan's placements in order.
 pub fn check<'a>(
     state: &'a State,
     before: &Allocations<'a>,

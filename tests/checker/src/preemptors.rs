@@ -16,7 +16,6 @@ use platform_spec::{NodeName, RunId, TenantName};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of preemptor layouts to search.
 const MAX_LAYOUTS: usize = 1_000;
 
 /// In-flight preemptions from earlier plans.

@@ -256,7 +256,6 @@ impl Cluster {
             .unwrap_or_else(|error| panic!("cannot start {name}: {error}"))
     }
 
-    /// Returns the temporary folder that contains all of the cluster's files.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
@@ -273,12 +272,10 @@ impl Cluster {
         work_folder
     }
 
-    /// The data folder of a coordinator.
     pub fn data(&self, id: u64) -> PathBuf {
         self.folder.path().join(format!("data-{id}"))
     }
 
-    /// The administrator's token.
     pub fn token(&self) -> &str {
         &self.token
     }
@@ -293,7 +290,6 @@ impl Cluster {
         urls.join(",")
     }
 
-    /// The URL of one coordinator.
     pub fn url(&self, id: u64) -> String {
         format!("https://{}", self.coordinators[id as usize - 1].address)
     }
@@ -322,7 +318,6 @@ impl Cluster {
         (finished.code == 0).then(|| finished.json())
     }
 
-    /// Returns one coordinator's entry in the cluster status.
     pub fn status_of(&self, id: u64) -> Option<Value> {
         let mut status = self.status()?;
         let all = status["coordinators"].as_array_mut()?;
@@ -378,7 +373,6 @@ impl Cluster {
         }
     }
 
-    /// Removes all network partitions.
     #[track_caller]
     pub fn heal(&self) {
         self.network().heal();
@@ -413,7 +407,6 @@ impl Cluster {
             .unwrap_or_else(|error| panic!("failed to remove the ballast file: {error}"));
     }
 
-    /// Process id of a coordinator.
     pub fn pid(&self, id: u64) -> Option<u32> {
         self.coordinators[id as usize - 1]
             .child
@@ -453,7 +446,6 @@ impl Cluster {
         });
     }
 
-    /// Returns the IP address of a simulated host.
     #[track_caller]
     pub fn address(&self, machine: &str) -> Ipv4Addr {
         self.network().address(machine)
@@ -543,7 +535,6 @@ impl Cluster {
         kill_processes_using(&self.folder.path().join(format!("agent-{node}")));
     }
 
-    /// Whether a node's agent has exited.
     pub fn has_agent_exited(&mut self, number: usize) -> bool {
         let child = self.agents[number - 1].child.as_mut();
         child.is_none_or(|child| matches!(child.try_wait(), Ok(Some(_))))
@@ -585,7 +576,6 @@ impl Cluster {
         self.spawn(&mut command, &format!("gateway-{}", address.port()))
     }
 
-    /// Returns the log of the named process.
     pub fn log(&self, name: &str) -> String {
         fs::read_to_string(self.folder.path().join(format!("{name}.log"))).unwrap_or_default()
     }

@@ -12,23 +12,18 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// An HTTP client for one server and identity.
 #[derive(Debug, Clone)]
 pub struct HttpClient {
-    /// The platform's address.
     pub address: SocketAddr,
     /// Bearer token, or `None` for anonymous requests.
     pub token: Option<String>,
 }
 
-/// A complete HTTP response.
 #[derive(Debug, Clone)]
 pub struct HttpResponse {
-    /// HTTP status.
     pub status: u16,
-    /// Body bytes.
     pub body: Vec<u8>,
 }
 
 impl HttpResponse {
-    /// The body as text.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
@@ -52,7 +47,6 @@ impl HttpResponse {
 }
 
 impl HttpClient {
-    /// Returns a client for the same server with a different token.
     pub fn with_token(&self, token: Option<&str>) -> HttpClient {
         HttpClient {
             address: self.address,
@@ -81,7 +75,6 @@ impl HttpClient {
         self.send(method, path, Some(key), &body)
     }
 
-    /// Sends one request and reads the response.
     pub fn send(
         &self,
         method: &str,

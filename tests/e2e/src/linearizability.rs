@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-/// An operation on the register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
     /// A write of this value. Without a response, it may or may not have taken effect.
@@ -20,11 +19,9 @@ pub enum Operation {
 /// An operation and its time interval, in nanoseconds since an arbitrary origin.
 #[derive(Debug, Clone, Copy)]
 pub struct Call {
-    /// Time of the request.
     pub start_ns: u64,
     /// Time of the response, or `u64::MAX` if there was none.
     pub end_ns: u64,
-    /// The read or write.
     pub operation: Operation,
 }
 
@@ -35,7 +32,6 @@ pub struct History {
 }
 
 impl History {
-    /// Creates the history of a register with the given initial value.
     pub fn new(first: u64) -> History {
         let written = Call {
             start_ns: 0,
@@ -64,7 +60,6 @@ impl History {
         self.calls().push(call);
     }
 
-    /// Returns all recorded calls.
     pub fn calls(&self) -> std::sync::MutexGuard<'_, Vec<Call>> {
         self.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }

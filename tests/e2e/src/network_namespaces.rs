@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 /// A network of simulated hosts. Dropping it deletes their namespaces.
 pub struct VirtualNetwork {
-    /// Name prefix of this network's namespaces.
     prefix: String,
     names: Vec<String>,
 }
@@ -48,12 +47,10 @@ impl VirtualNetwork {
         Ok(network)
     }
 
-    /// Returns the name of a host's network namespace.
     pub fn namespace(&self, name: &str) -> String {
         format!("{}-{name}", self.prefix)
     }
 
-    /// Returns a host's IP address.
     pub fn address(&self, name: &str) -> Ipv4Addr {
         let position = self.names.iter().position(|known| known == name);
         let position = position.unwrap_or_else(|| panic!("unknown host {name}"));
@@ -79,7 +76,6 @@ impl VirtualNetwork {
             .unwrap_or_else(|error| panic!("{error}"));
     }
 
-    /// Removes all partitions.
     #[track_caller]
     pub fn heal(&self) {
         for name in &self.names {

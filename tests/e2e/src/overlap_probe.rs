@@ -11,9 +11,7 @@ use std::path::{Path, PathBuf};
 /// Exit code of an attempt that started while another was still running.
 pub const OVERLAP_EXIT_CODE: i64 = 9;
 
-/// A submitted probe run.
 pub struct OverlapProbe {
-    /// The run id.
     pub id: String,
     /// File that lists the attempts that acquired the lock, one per line.
     holders: PathBuf,

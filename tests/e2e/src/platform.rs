@@ -41,9 +41,7 @@ impl Default for Options {
 pub struct CommandOutput {
     /// Exit code, or 128+N if killed by signal N.
     pub code: i32,
-    /// Standard output.
     pub stdout: String,
-    /// Standard error.
     pub stderr: String,
 }
 
@@ -90,7 +88,6 @@ impl Platform {
         Self::start_with(Options::default())
     }
 
-    /// Starts a platform with the given simulated devices.
     pub fn with_devices(devices: &[&str]) -> Platform {
         let devices = devices.iter().map(|device| (*device).to_owned()).collect();
         Self::start_with(Options {
@@ -130,7 +127,6 @@ impl Platform {
         self.folder.path()
     }
 
-    /// Returns the platform's `PLATFORM_HOME`.
     pub fn home(&self) -> PathBuf {
         self.folder.path().join("home")
     }
@@ -267,7 +263,6 @@ impl Platform {
         }
     }
 
-    /// Returns the base URL of the API.
     pub fn url(&self) -> String {
         format!("http://{}", self.http().address)
     }
@@ -332,7 +327,6 @@ impl Platform {
             .to_owned()
     }
 
-    /// Fetches a run from the API.
     #[track_caller]
     pub fn run(&self, id: &str) -> Value {
         self.http().get(&format!("/v1/runs/{id}"))
@@ -379,7 +373,6 @@ impl Drop for Platform {
     }
 }
 
-/// Runs a command to completion and captures its output.
 #[track_caller]
 pub fn finish(command: &mut Command) -> CommandOutput {
     let output = command
@@ -402,7 +395,6 @@ pub fn code(status: ExitStatus) -> i32 {
         .unwrap_or(-1)
 }
 
-/// Sends a signal to a process that this test started.
 pub fn signal(pid: u32, signal: rustix::process::Signal) {
     if let Some(pid) = rustix::process::Pid::from_raw(pid.cast_signed()) {
         let _ = rustix::process::kill_process(pid, signal);

@@ -51,7 +51,6 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    /// Whether PostgreSQL is installed.
     pub fn is_installed() -> bool {
         programs().is_some()
     }

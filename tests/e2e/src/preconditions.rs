@@ -4,7 +4,6 @@
 use std::os::unix::net::UnixStream;
 use std::process::Command;
 
-/// Whether the tests run as root.
 pub fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }

@@ -72,7 +72,6 @@ impl Proxy {
         Proxy { address, shared }
     }
 
-    /// Returns the proxy's URL.
     pub fn url(&self) -> String {
         format!("http://{}", self.address)
     }

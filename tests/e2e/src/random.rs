@@ -21,7 +21,6 @@ impl Random {
         Random(seed)
     }
 
-    /// Returns the next random number.
     pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.0;
@@ -30,7 +29,6 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// Returns a random number in `low..high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.next_u64() % (high - low)
     }

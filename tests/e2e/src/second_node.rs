@@ -96,24 +96,20 @@ impl SecondNode {
         });
     }
 
-    /// Kills and restarts the agent.
     pub fn restart(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
         self.process = self.command.spawn().unwrap();
     }
 
-    /// Returns the node name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Returns the agent's process id.
     pub fn pid(&self) -> u32 {
         self.process.id()
     }
 
-    /// Returns the agent's data folder.
     pub fn data(&self) -> PathBuf {
         self.folder.clone()
     }

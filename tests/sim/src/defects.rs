@@ -62,7 +62,6 @@ pub enum Defect {
 }
 
 impl Defect {
-    /// Returns all defects.
     pub fn all() -> &'static [Self] {
         Self::value_variants()
     }

@@ -34,7 +34,6 @@ pub enum SimEvent {
     MemberStart(usize),
     /// An event for an agent, addressed by index and incarnation.
     Machine(usize, u64, MachineEvent),
-    /// An agent starts.
     AgentStart(usize),
     /// A workload process exits. Ignored if its node has rebooted since the event was scheduled.
     Exit {
@@ -62,7 +61,10 @@ pub enum SimEvent {
         response: Response,
     },
     /// A request times out, and the user retries it.
-    RequestTimeout { call: usize, attempt: u32 },
+    RequestTimeout {
+        call: usize,
+        attempt: u32,
+    },
     /// The watcher reconnects to a random coordinator.
     Watch,
     /// A request for the events after log index `seen` reaches a coordinator.
@@ -72,7 +74,10 @@ pub enum SimEvent {
         seen: u64,
     },
     /// An update reaches the watcher.
-    WatchUpdate { session: u64, update: WatchUpdate },
+    WatchUpdate {
+        session: u64,
+        update: WatchUpdate,
+    },
     /// A random fault begins.
     InjectFault,
     /// A fault ends.
@@ -84,7 +89,6 @@ pub enum SimEvent {
 /// The result of simulating one seed.
 #[derive(Debug, Clone)]
 pub struct Outcome {
-    /// The seed.
     pub seed: u64,
     /// The first invariant that did not hold.
     pub violation: Option<Violation>,
@@ -94,7 +98,6 @@ pub struct Outcome {
     pub events: u64,
     /// Number of committed commands.
     pub commands: u64,
-    /// Time simulated, in microseconds.
     pub simulated_us: u64,
     /// Hash of the event sequence.
     pub trace: String,

@@ -113,7 +113,6 @@ impl CertificateAuthority {
         Ok(request.signed_by(&self.issuer)?.pem())
     }
 
-    /// Returns the CA certificate in PEM.
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }

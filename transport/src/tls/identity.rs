@@ -40,7 +40,6 @@ impl Identity {
         Ok(())
     }
 
-    /// Returns the subject of the current certificate.
     pub fn subject(&self) -> Option<Subject> {
         Subject::from_certificate(self.certified_key().end_entity_cert().ok()?)
     }

@@ -20,7 +20,6 @@ pub fn replica_name(replica: &str) -> Result<ServerName<'static>, TransportError
         .map_err(|_| TransportError::Malformed(format!("invalid replica name {replica:?}")))
 }
 
-/// Extracts the replica id from an SNI name.
 pub fn replica_from_sni(name: &str) -> Option<&str> {
     name.strip_suffix(DOMAIN)
 }

@@ -7,7 +7,6 @@ use x509_parser::prelude::FromDer as _;
 
 const SCHEME: &str = "platform://";
 
-/// The holder of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Party {
     /// A coordinator, identified by its id.
@@ -21,9 +20,7 @@ pub enum Party {
 /// A certificate holder and its cluster credential.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subject {
-    /// The certificate holder.
     pub party: Party,
-    /// Id of the credential.
     pub credential: String,
 }
 

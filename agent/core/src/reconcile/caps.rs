@@ -20,9 +20,7 @@ pub enum MemoryCap {
 /// One rank's memory usage on one device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeviceMemoryUsage {
-    /// Rank identifier.
     pub key: Key,
-    /// Id of the device.
     pub device: String,
     /// Total over the rank's processes.
     pub memory_mib: u64,

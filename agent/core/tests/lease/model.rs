@@ -22,9 +22,7 @@ pub enum Rule {
     Margin,
     /// A new leader waits for a full timeout before it declares a node lost.
     NewLeaderWaits,
-    /// A deposed leader stops responding.
     DeposedLeaderStops,
-    /// A lease counts from the request, not from the response.
     LeaseCountsFromRequest,
     /// The watchdog fences when the agent cannot.
     Watchdog,
@@ -104,7 +102,6 @@ pub struct World {
     /// Attempts running on this node.
     alive_here: u8,
     alive_elsewhere: u8,
-    /// Ticks since the clocks last drifted.
     ticks_since_drift: u8,
     /// Whether a stale attempt has changed the run.
     pub is_overwritten: bool,
@@ -132,7 +129,6 @@ pub fn initial_state() -> World {
 }
 
 impl World {
-    /// Counts the running attempts.
     pub fn alive(&self) -> u32 {
         (self.alive_here | self.alive_elsewhere).count_ones()
     }

@@ -56,7 +56,6 @@ pub fn search<S: Copy + Eq + Hash + Debug>(
 }
 
 impl<S: Copy + Debug> StateGraph<S> {
-    /// Returns the number of states.
     pub fn count(&self) -> usize {
         self.states.len()
     }

@@ -221,7 +221,6 @@ impl fmt::Display for LogPosition {
 /// The prefix of the daemon's log that has already been copied.
 #[derive(Debug, PartialEq)]
 enum ResumePoint {
-    /// A byte count from the start.
     Bytes(u64),
     /// After rotation: everything before the timestamp, plus `bytes` bytes with that timestamp.
     Until {

@@ -627,7 +627,6 @@ pub(crate) struct PreparedImage {
     pub(crate) image: String,
     /// Library search path, if the run or the image sets one.
     pub(crate) library_path: Option<String>,
-    /// Environment variables set by the image.
     pub(crate) variables: BTreeMap<String, String>,
 }
 

@@ -43,7 +43,6 @@ const REQUEST_TIMEOUT_S: u64 = 120;
 pub(crate) struct Daemon {
     client: Docker,
     socket: PathBuf,
-    /// Path of the registry credentials file.
     pub(crate) credentials_file: Option<PathBuf>,
     capabilities: Mutex<Arc<Capabilities>>,
     pub(crate) version: String,
@@ -57,7 +56,6 @@ pub(crate) enum ContainerStatus {
     Created,
     /// Started and not yet exited.
     Running,
-    /// Started and since exited.
     Ended,
 }
 
@@ -152,7 +150,6 @@ impl From<ContainerInspectResponse> for ContainerInfo {
 }
 
 impl Daemon {
-    /// Connects to the local daemon and queries its capabilities.
     pub(crate) async fn connect(credentials_file: Option<PathBuf>) -> Result<Self, LaunchFailure> {
         let address = std::env::var("DOCKER_HOST").unwrap_or_default();
         let address = match address.as_str() {
@@ -268,7 +265,6 @@ impl Daemon {
         started.map_err(|error| rejected(error, failures::start))
     }
 
-    /// Inspects a container by name or id.
     pub(crate) async fn find(&self, name: &str) -> Result<Option<ContainerInfo>, LaunchFailure> {
         let _crash_point = around(DAEMON_REQUEST, "find");
         match self.client.inspect_container(name, None).await {
@@ -364,7 +360,6 @@ impl Daemon {
         }
     }
 
-    /// Lists the names of this agent's networks.
     pub(crate) async fn networks(&self, owner: &Owner) -> Result<Vec<String>, LaunchFailure> {
         let _crash_point = around(DAEMON_REQUEST, "list networks");
         let options = ListNetworksOptionsBuilder::default()
@@ -375,7 +370,6 @@ impl Daemon {
         Ok(networks.filter_map(|network| network.name).collect())
     }
 
-    /// Lists the names of this agent's containers.
     pub(crate) async fn container_names(
         &self,
         owner: &Owner,

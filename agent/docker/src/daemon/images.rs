@@ -26,10 +26,8 @@ const MAX_IMAGE_NAMES: usize = 200;
 const MAX_PRUNE_TRIES: usize = 40;
 const PRUNE_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A local image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Image {
-    /// Content-addressed image id.
     pub(crate) id: String,
     /// Repository digests. Some daemons also assign them to locally built images.
     pub(crate) digests: Vec<String>,
@@ -87,7 +85,6 @@ pub(crate) struct BuildRequest<'a> {
 }
 
 impl Daemon {
-    /// Inspects a local image.
     pub(crate) async fn image(&self, name: &str) -> Result<Option<Image>, LaunchFailure> {
         let _crash_point = around(DAEMON_REQUEST, "inspect an image");
         let info = match self.client().inspect_image(name).await {
@@ -143,7 +140,6 @@ impl Daemon {
         Ok(())
     }
 
-    /// Prunes dangling images that have all of the labels.
     pub(crate) async fn prune_dangling(&self, labels: &[String]) -> Result<(), LaunchFailure> {
         let filters = HashMap::from([("label", labels.to_vec())]);
         let options = PruneImagesOptionsBuilder::default()

@@ -20,7 +20,6 @@ const DOCKER_HUB: &str = "docker.io";
 pub(crate) struct ImageStore {
     /// Folders that hold images and writable container layers.
     pub(crate) folders: Vec<PathBuf>,
-    /// Whether containerd stores the images.
     uses_containerd: bool,
 }
 

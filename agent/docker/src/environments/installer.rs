@@ -41,7 +41,6 @@ pub(crate) struct Installation<'a> {
     pub(crate) sources: Option<&'a Sources>,
     /// Package index settings. The image's own variables take precedence.
     pub(crate) variables: BTreeMap<String, String>,
-    /// Labels for the container and the committed image.
     pub(crate) labels: HashMap<String, String>,
 }
 

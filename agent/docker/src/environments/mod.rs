@@ -40,11 +40,9 @@ pub struct ImageSettings {
     pub registry: Option<String>,
     /// Number of images to keep. The least recently used are evicted first.
     pub limit: usize,
-    /// Path of Docker's config file with registry credentials.
     pub credentials_file: Option<PathBuf>,
 }
 
-/// Builds and caches environment images.
 #[derive(Debug)]
 pub(crate) struct Environments {
     settings: ImageSettings,

@@ -145,7 +145,6 @@ impl Recipe {
         archive.into_inner()
     }
 
-    /// Returns the installer's input archive and environment variables.
     pub(super) fn installer(
         &self,
         mut variables: BTreeMap<String, String>,
@@ -171,7 +170,6 @@ impl Recipe {
         Ok((archive.into_inner()?, variables))
     }
 
-    /// Returns the image's OCI labels.
     pub(super) fn labels(&self, base: &str, base_digest: &str) -> BTreeMap<String, String> {
         let digest = self.digest();
         [

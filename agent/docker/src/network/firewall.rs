@@ -109,7 +109,6 @@ mod tests {
     use std::os::fd::AsFd as _;
     use std::process::Child;
 
-    /// An isolated network namespace.
     struct NetworkNamespace(Child);
 
     impl NetworkNamespace {

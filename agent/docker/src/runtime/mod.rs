@@ -62,7 +62,6 @@ pub fn inspect_without_daemon(
 /// Diagnostic information about the local Docker daemon.
 #[derive(Debug, Clone)]
 pub struct DaemonInfo {
-    /// Daemon version.
     pub version: String,
     /// A storage folder whose disk is nearly full, if any.
     pub full_folder: Option<PathBuf>,

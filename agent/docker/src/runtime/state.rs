@@ -38,16 +38,17 @@ pub(crate) struct Shared {
 #[derive(Debug, Clone)]
 pub(crate) enum RankState {
     /// The start is in flight. A signal received meanwhile is sent once the container runs.
-    Starting { pending: Option<Signal> },
-    /// The container is running.
+    Starting {
+        pending: Option<Signal>,
+    },
     Running {
         process: u32,
         observation: Observation,
-        /// The attempt's folder.
         folder: PathBuf,
     },
-    /// The exit has been reported.
-    Ended { observation: Observation },
+    Ended {
+        observation: Observation,
+    },
 }
 
 impl Shared {

@@ -14,7 +14,6 @@ const FILE: &str = "container.json";
 /// The persisted start of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerRecord {
-    /// The container's id.
     pub container: String,
     /// Start time, on `CLOCK_BOOTTIME`.
     pub started_boottime_us: u64,
@@ -25,7 +24,6 @@ pub struct ContainerRecord {
 }
 
 impl ContainerRecord {
-    /// Creates the record for a container that is about to start.
     pub fn requested(container: &str) -> Self {
         Self {
             is_asked_for: true,
@@ -85,20 +83,17 @@ impl ContainerRecord {
         })
     }
 
-    /// Writes the record to an attempt's folder.
     pub fn write(&self, folder: &Path) -> Result<(), LaunchFailure> {
         let write = || disk::replace(folder, FILE, &serde_json::to_vec(self)?);
         write().map_err(|error| storage_failure(&folder.join(FILE), &error))
     }
 
-    /// Removes the record from an attempt's folder.
     pub fn remove(folder: &Path) {
         // A leftover record makes a later start report "lost", which is safe.
         let _ = fs::remove_file(folder.join(FILE));
     }
 }
 
-/// Parses the rank key from a container's labels.
 pub fn key_from_labels(labels: &HashMap<String, String>) -> Option<Key> {
     let [run, attempt, rank] =
         ["run", "attempt", "member"].map(|name| labels.get(&format!("platform.{name}")));

@@ -99,7 +99,6 @@ pub enum ContainerEnd {
     LeftRunning,
 }
 
-/// Reads the launcher's record of how an attempt's container ended.
 pub fn read_container_end(attempt: &Path) -> Option<ContainerEnd> {
     serde_json::from_slice(&fs::read(attempt.join(CONTAINER_END_FILE)).ok()?).ok()
 }

@@ -31,7 +31,6 @@ impl LaunchFailure {
         }
     }
 
-    /// Prefixes the message with context.
     #[must_use]
     pub fn with_prefix(self, prefix: &str) -> Self {
         Self {

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 /// One rank's assignment and its folder on this node.
 #[derive(Debug)]
 pub struct Attempt {
-    /// The coordinator's assignment.
     pub assignment: Assignment,
     /// `<agent folder>/attempts/run-17-1-0`; exists before `prepare` is called.
     pub folder: PathBuf,
@@ -22,12 +21,10 @@ impl Attempt {
         module.is_some_and(|name| name.starts_with("engineersofai_platform.pipelines"))
     }
 
-    /// Returns the rank key.
     pub fn key(&self) -> Key {
         self.assignment.key
     }
 
-    /// Returns the run id used by tracking.
     pub fn tracked_run(&self) -> String {
         match self.assignment.workload.display_id.as_str() {
             "" => format!("run-{}", self.key().run),
@@ -35,7 +32,6 @@ impl Attempt {
         }
     }
 
-    /// Returns the agent's data folder.
     pub fn agent_folder(&self) -> &Path {
         self.folder.ancestors().nth(2).unwrap_or(&self.folder)
     }

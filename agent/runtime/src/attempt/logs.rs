@@ -23,7 +23,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const DROPPED_RANGES_FILE: &str = "log.cuts";
 /// Stores the number of log bytes that are platform notices.
 const NOTICE_BYTES_FILE: &str = "log.noted";
-/// Interval between log limit checks.
 pub const LIMIT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum growth per check interval, about 25 MiB/s.
 const MAX_BURST_BYTES: u64 = 128 << 20;
@@ -32,7 +31,6 @@ const UNKNOWN_LENGTH: u64 = u64::MAX;
 
 #[derive(Debug, Clone, Copy)]
 struct Limits {
-    /// Maximum retained size.
     log_bytes: u64,
     /// Maximum growth between two checks.
     burst_bytes: u64,
@@ -208,7 +206,6 @@ pub fn tail(log: &Path, max_bytes: u16) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// Appends a platform notice to a log, on its own line.
 pub fn append_notice(log: &Path, text: &str) -> io::Result<()> {
     use std::io::Write;
     let mut file = OpenOptions::new()

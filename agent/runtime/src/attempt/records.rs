@@ -229,7 +229,6 @@ fn devices_last_read(attempt: &Attempt) -> Option<SystemTime> {
     Some(newest.into_std())
 }
 
-/// Removes all of an attempt's files.
 pub fn remove(attempt: &Path) -> io::Result<()> {
     let _crash_point = agent_host::crash_points::around("remove", "an attempt");
     socket::remove(attempt)?;

@@ -12,7 +12,6 @@ pub fn folder(attempt: &Path) -> PathBuf {
     attempt.with_extension("state")
 }
 
-/// Whether a value is stored under this name.
 pub fn exists(attempt: &Attempt, name: &str) -> bool {
     folder(&attempt.folder).join(name).exists()
 }
@@ -22,7 +21,6 @@ pub fn load<T: DeserializeOwned>(attempt: &Attempt, name: &str) -> Option<T> {
     serde_json::from_slice(&fs::read(folder(&attempt.folder).join(name)).ok()?).ok()
 }
 
-/// Stores a value under this name, atomically.
 pub fn save(attempt: &Attempt, name: &str, value: &impl Serialize) -> io::Result<()> {
     let folder = folder(&attempt.folder);
     fs::create_dir_all(&folder)?;

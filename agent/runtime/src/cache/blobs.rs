@@ -43,7 +43,6 @@ pub struct Blob {
 }
 
 impl Blob {
-    /// Returns the path of the cached file.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -158,7 +157,6 @@ impl BlobCache {
         Some(blob)
     }
 
-    /// Whether the cached file exists and matches its hash.
     async fn is_intact(&self, sha256: &str) -> bool {
         let path = self.folder.join(sha256);
         let read = match fs::File::open(&path) {

@@ -35,55 +35,30 @@ struct FileList {
     files: Vec<Artifact>,
 }
 
-/// A file list validation error.
 #[derive(Debug, thiserror::Error)]
 pub enum FileListError {
-    /// The list cannot be parsed.
     #[error(
         "invalid file list: {0}; expected {{\"files\":[{{\"path\":...,\"sha256\":...,\"size_bytes\":...}}]}}"
     )]
     Malformed(serde_json::Error),
-    /// The list exceeds the size limit.
     #[error("file list has {size_bytes} bytes; the limit is {limit_bytes}")]
-    TooLong {
-        /// Actual size.
-        size_bytes: u64,
-        /// Maximum size.
-        limit_bytes: u64,
-    },
-    /// Too many files.
+    TooLong { size_bytes: u64, limit_bytes: u64 },
     #[error("file list has {count} files; the limit is {limit}")]
-    TooMany {
-        /// Actual number of files.
-        count: usize,
-        /// Maximum number of files.
-        limit: usize,
-    },
+    TooMany { count: usize, limit: usize },
     /// A path is absolute, escapes the root, or is otherwise invalid.
     #[error(
         "invalid path {0:?} in file list: expected a plain relative path of at most {MAX_PATH_BYTES} \
          bytes, without \"..\""
     )]
     Path(String),
-    /// A content hash is malformed.
     #[error("invalid hash {sha256:?} for {path:?} in file list: expected a lower-case SHA-256")]
-    InvalidHash {
-        /// Path of the entry.
-        path: String,
-        /// The malformed hash.
-        sha256: String,
-    },
+    InvalidHash { path: String, sha256: String },
     /// Two entries have the same path.
     #[error("file list contains {0:?} twice")]
     Duplicate(String),
     /// An entry is nested under another file.
     #[error("invalid path {path:?} in file list: its parent {file:?} is a file")]
-    ParentIsFile {
-        /// Path of the nested entry.
-        path: String,
-        /// Path of the conflicting file.
-        file: String,
-    },
+    ParentIsFile { path: String, file: String },
 }
 
 /// Parses and validates a file list.

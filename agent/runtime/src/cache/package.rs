@@ -17,13 +17,10 @@ use tar::EntryType;
 pub const MAX_UNPACKED_BYTES: u64 = 20 << 30;
 /// Limits an entry's name, link target and other metadata, which are read into memory.
 const MAX_HEADER_BYTES: u64 = 1 << 20;
-/// Maximum number of entries in a package.
 pub const MAX_ENTRIES: u64 = 500_000;
 
-/// A package extraction error.
 #[derive(Debug, thiserror::Error)]
 pub enum PackageError {
-    /// An entry has an absolute path.
     #[error("package entry {0:?} is an absolute path; entries must be relative")]
     Absolute(PathBuf),
     /// An entry's path contains `..`.
@@ -31,45 +28,22 @@ pub enum PackageError {
     Escapes(PathBuf),
     /// A symlink points outside the root.
     #[error("package entry {path:?} links to {target:?}, which leaves the folder")]
-    LinkEscapes {
-        /// Path of the symlink.
-        path: PathBuf,
-        /// Target of the symlink.
-        target: PathBuf,
-    },
+    LinkEscapes { path: PathBuf, target: PathBuf },
     /// An entry has an unsupported type, such as a device or FIFO.
     #[error(
         "package entry {path:?} is of kind {kind:?}; only files, folders and links are unpacked"
     )]
-    UnsupportedType {
-        /// Path of the entry.
-        path: PathBuf,
-        /// Type of the entry.
-        kind: EntryType,
-    },
+    UnsupportedType { path: PathBuf, kind: EntryType },
     /// The unpacked size exceeds the limit.
     #[error("the package unpacks to more than {limit} bytes")]
-    TooManyBytes {
-        /// Maximum size in bytes.
-        limit: u64,
-    },
-    /// Too many entries.
+    TooManyBytes { limit: u64 },
     #[error("the package holds more than {limit} entries")]
-    TooManyEntries {
-        /// Maximum number of entries.
-        limit: u64,
-    },
-    /// The archive is corrupt.
+    TooManyEntries { limit: u64 },
     #[error("the package cannot be read as tar.zst: {0}")]
     Corrupt(io::Error),
     /// A local I/O error.
     #[error("{path}: {error}")]
-    Storage {
-        /// Path being accessed.
-        path: PathBuf,
-        /// Underlying error.
-        error: io::Error,
-    },
+    Storage { path: PathBuf, error: io::Error },
 }
 
 /// Unpacks into `root`, replacing any existing content.
@@ -94,7 +68,6 @@ pub(crate) fn clear(root: &Path) -> Result<(), LaunchFailure> {
         .map_err(|error| storage_failure(root, &error))
 }
 
-/// Unpacks a stream within the given limits.
 pub fn unpack_from(
     archive: impl Read,
     root: &Path,

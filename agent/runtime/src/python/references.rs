@@ -41,7 +41,6 @@ pub struct References {
     pub base: PathBuf,
     /// Requirements files (including the top-level one), wheels and archives.
     pub files: BTreeSet<PathBuf>,
-    /// Source project folders.
     pub projects: BTreeSet<PathBuf>,
     /// Paths outside the run's folder, verbatim.
     pub external: Vec<String>,
@@ -56,7 +55,6 @@ pub struct References {
 /// Selects which of a project's files are hashed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProjectScope {
-    /// All source files.
     Everything,
     /// Only files that may declare dependencies.
     Dependencies,
@@ -203,7 +201,6 @@ pub fn strip_undecodable_comments(folder: &Dir, file: &Path) -> Option<String> {
     without_comments.filter(|_| !is_readable)
 }
 
-/// Hashes the paths and contents of the files.
 pub fn digest(folder: &Dir, paths: &BTreeSet<PathBuf>) -> [u8; 32] {
     let mut all = Sha256::new();
     for path in paths {

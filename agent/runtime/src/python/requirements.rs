@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 
 /// File name under which installers get the constraints.
 pub const CONSTRAINTS: &str = "constraints.txt";
-/// The module that runs notebooks.
 const NOTEBOOK_MODULE: &str = "engineersofai_platform.notebook";
 const NOTEBOOK_PACKAGES: &[&str] = &["nbclient", "ipykernel"];
 
@@ -18,7 +17,6 @@ const NOTEBOOK_PACKAGES: &[&str] = &["nbclient", "ipykernel"];
 pub struct Requirements {
     /// Path of the requirements file, if any. Paths in it are relative to it.
     pub file: Option<PathBuf>,
-    /// Content of the requirements file.
     pub text: String,
     /// Files of the package that the requirements refer to.
     pub references: References,

@@ -39,7 +39,6 @@ pub(crate) struct EnvironmentBuilder {
     pub(crate) interpreters: InterpreterCache,
     python: OnceCell<Python>,
     uv: OnceCell<Option<PathBuf>>,
-    /// The node's pip configuration.
     settings: OnceCell<pip::Settings>,
 }
 

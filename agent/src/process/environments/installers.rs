@@ -36,7 +36,6 @@ pub(crate) struct Python {
     /// The base interpreter, outside any virtual environment.
     pub(crate) base: PathBuf,
     pub(crate) prefix: PathBuf,
-    /// Whether the interpreter belongs to a virtual environment.
     pub(crate) is_virtual: bool,
     implementation: String,
     pub(crate) version: String,
@@ -45,12 +44,10 @@ pub(crate) struct Python {
     pub(crate) packages: PathBuf,
     /// The interpreter's own `site-packages` folders.
     pub(crate) sites: Vec<PathBuf>,
-    /// Folders of installed scripts.
     pub(crate) scripts: Vec<PathBuf>,
 }
 
 impl Python {
-    /// Runs the interpreter to read its properties.
     pub(crate) async fn query(interpreter: &Path) -> Result<Self, String> {
         let name = interpreter.display();
         let output = Command::new(interpreter)

@@ -54,7 +54,6 @@ const NODE: &str = "node";
 /// Folder of the interpreter cache.
 const PYTHONS: &str = "pythons";
 
-/// The cache of environments.
 #[derive(Debug)]
 pub struct Environments {
     folder: PathBuf,
@@ -308,7 +307,6 @@ impl Environments {
         }
     }
 
-    /// Waits for the environment's exclusive lock.
     async fn lock(
         &self,
         environment: &Path,

@@ -44,7 +44,6 @@ pub struct Environment {
 pub(crate) struct BaseLayer {
     /// Package folders, in import order.
     sites: Vec<PathBuf>,
-    /// Script folders.
     programs: Vec<PathBuf>,
     /// Whether to enable `include-system-site-packages`.
     uses_system_packages: bool,

@@ -113,7 +113,6 @@ pub(crate) fn variables(settings: &Settings) -> BTreeMap<String, String> {
     named.collect()
 }
 
-/// Translates uv's index variables to pip's.
 pub(crate) fn variables_from_uv(
     variable: impl Fn(&str) -> Option<String>,
 ) -> BTreeMap<&'static str, String> {

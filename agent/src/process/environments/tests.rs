@@ -364,7 +364,6 @@ async fn build_waits_for_other_process_holding_lock() {
     assert!(receiver.try_recv().is_err(), "nothing should be installed");
 }
 
-/// Locks an environment as another process would.
 fn acquire_lock(environment: &Path, try_lock: TryLock) -> EnvironmentLock {
     let locks = environment.parent().unwrap().join(LOCKS);
     let path = locks.join(environment.file_name().unwrap());

@@ -48,9 +48,7 @@ pub struct Fault {
 /// Node problems that a sample does not show. Each message includes a remedy.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NodeProblems<'a> {
-    /// Problem with the Docker daemon.
     pub container_engine: Option<&'a str>,
-    /// Problem with the NVIDIA Container Toolkit.
     pub container_toolkit: Option<&'a str>,
     /// Reason why the node accepts no new runs.
     pub launches: Option<&'a str>,
@@ -61,9 +59,7 @@ pub struct NodeProblems<'a> {
 /// A GPU held by a killed process that is stuck in the kernel.
 #[derive(Debug, Clone)]
 pub struct HungProcess {
-    /// The id of the GPU.
     pub device: String,
-    /// The attempt that holds the GPU.
     pub key: Key,
     /// Pid of the run's root process.
     pub process: u32,

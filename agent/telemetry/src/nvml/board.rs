@@ -86,7 +86,6 @@ pub(super) struct BoardWorker<'nvml> {
 }
 
 impl<'nvml> BoardWorker<'nvml> {
-    /// Returns whether a query is in flight.
     pub(super) fn is_busy(&self) -> bool {
         self.is_busy.load(Ordering::Relaxed)
     }
@@ -115,9 +114,7 @@ impl<'nvml> BoardWorker<'nvml> {
     }
 }
 
-/// A physical GPU.
 pub(super) struct Board<'nvml> {
-    /// NVML device index.
     pub(super) number: u32,
     pub(super) uuid: String,
     pub(super) handle: nvml_wrapper::Device<'nvml>,
@@ -185,7 +182,6 @@ impl<'nvml> Board<'nvml> {
         self.is_mig && self.devices.is_empty() && self.unusable.is_empty()
     }
 
-    /// Finds one of the board's devices by id.
     pub fn device(&self, id: &str) -> Option<&NvmlDevice<'nvml>> {
         self.devices.iter().find(|entry| entry.device.id == id)
     }
@@ -375,7 +371,6 @@ fn readings(handle: &nvml_wrapper::Device<'_>) -> BTreeMap<Quantity, f64> {
     values
 }
 
-/// Reads all NVML field values in one call.
 fn fields(handle: &nvml_wrapper::Device<'_>) -> Vec<(Quantity, f64)> {
     let requested: Vec<(Quantity, FieldId)> = Quantity::ALL
         .iter()
@@ -427,7 +422,6 @@ fn describe(handle: &nvml_wrapper::Device<'_>) -> Result<(Device, bool), NvmlErr
     Ok((device, is_integrated))
 }
 
-/// One reading of all devices.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Reading {
     pub(crate) devices: Vec<DeviceSample>,

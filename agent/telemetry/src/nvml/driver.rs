@@ -21,7 +21,6 @@ use std::time::{Duration, Instant};
 
 /// `NVML_NVLINK_MAX_LINKS` from nvml.h, as of driver 590.
 const MAX_NVLINKS: u32 = 36;
-/// Maximum XID events consumed per sample.
 const MAX_EVENTS_PER_SAMPLE: usize = 256;
 /// Retry delay after a board fails to register for XID events.
 const RESUBSCRIBE_DELAY: Duration = Duration::from_secs(600);
@@ -31,7 +30,6 @@ const XID_UNCONTAINED: u64 = 95;
 pub(super) struct Driver<'nvml> {
     nvml: &'nvml Nvml,
     boards: Vec<BoardWorker<'nvml>>,
-    /// Allocatable devices of all boards.
     devices: Vec<Device>,
     /// XID subscription, or `None` while no board is registered.
     events: Option<EventSet<'nvml>>,
@@ -39,13 +37,11 @@ pub(super) struct Driver<'nvml> {
     events_unsupported: BTreeSet<String>,
     /// Next registration attempt for each board that was busy or failed, by UUID.
     resubscribe_at: BTreeMap<String, Instant>,
-    /// Whether the last poll for events failed.
     event_poll_failed: bool,
     /// XID errors by device id.
     errors: BTreeMap<String, XidErrors>,
     /// Previous value and read time of each traffic counter, by device.
     traffic: BTreeMap<(String, Quantity), (f64, Instant)>,
-    /// Timeout for a query to one board.
     board_timeout: Duration,
     /// Number of boards that the driver lists, including unusable ones.
     pub(super) board_count: usize,
@@ -146,7 +142,6 @@ impl<'nvml> Driver<'nvml> {
         self.devices.clone()
     }
 
-    /// Returns the memory cap mechanism of each device.
     pub(super) fn memory_caps(&self) -> BTreeMap<String, MemoryCap> {
         let cap = |board: &Board<'_>, one: &NvmlDevice<'_>| {
             if one.device.id != board.uuid {
@@ -423,7 +418,6 @@ fn read_topology(nvml: &Nvml, devices: &[&nvml_wrapper::Device<'_>]) -> Vec<Devi
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NvmlTimeouts {
     pub(super) open: Duration,
-    /// Timeout for opening one board.
     pub(super) board: Duration,
     /// Timeout for a query. Each board gets half, so that healthy boards are still reported in time.
     pub(super) query: Duration,

@@ -164,7 +164,6 @@ pub(super) struct NvmlThread {
     inventory: Inventory,
     worker: Mutex<DriverWorker>,
     timeout: Duration,
-    /// Path of the loaded library.
     library: Option<PathBuf>,
     bound_gpus: BoundGpus,
 }

@@ -11,7 +11,6 @@ use std::str::FromStr;
 const MAX_DEVICES: u32 = 1_024;
 const MAX_MEMORY_GIB: u64 = 1_024;
 
-/// Default memory size of common models.
 const DEFAULT_MEMORY_GIB: [(&str, u64); 18] = [
     ("T4", 16),
     ("P100", 16),
@@ -44,52 +43,27 @@ pub enum SimulatedDevicesError {
     Syntax(String),
     /// The count is not a number, or out of range.
     #[error("devices {value:?}: count {count:?} must be 1 to {MAX_DEVICES}; {SYNTAX_HINT}")]
-    Count {
-        /// The full specification.
-        value: String,
-        /// The invalid count.
-        count: String,
-    },
-    /// The model contains invalid characters.
+    Count { value: String, count: String },
     #[error(
         "devices {value:?}: model {model:?} must be letters, digits, dots and dashes; {SYNTAX_HINT}"
     )]
-    Model {
-        /// The full specification.
-        value: String,
-        /// The invalid model.
-        model: String,
-    },
-    /// The memory is out of range.
+    Model { value: String, model: String },
     #[error("devices {value:?}: memory {memory:?} must be 1G to {MAX_MEMORY_GIB}G; {SYNTAX_HINT}")]
-    Memory {
-        /// The full specification.
-        value: String,
-        /// The invalid memory size.
-        memory: String,
-    },
+    Memory { value: String, memory: String },
     /// The island size does not divide the device count.
     #[error(
         "devices {value:?}: island size {island:?} must divide the device count {count}; {SYNTAX_HINT}"
     )]
     Island {
-        /// The full specification.
         value: String,
-        /// The invalid island size.
         island: String,
-        /// The device count.
         count: u32,
     },
     /// The memory size is omitted and the model has no default.
     #[error(
         "devices {value:?}: the memory of model {model:?} is not known; add it, such as {value}-24G"
     )]
-    UnknownModel {
-        /// The full specification.
-        value: String,
-        /// The unknown model.
-        model: String,
-    },
+    UnknownModel { value: String, model: String },
 }
 
 impl FromStr for SimulatedDevices {
@@ -196,11 +170,8 @@ pub fn devices(node: &str, groups: &[SimulatedDevices]) -> Vec<Device> {
 /// A group of identical simulated devices, such as `8xA100-80G` or `8xA100-80G/4`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SimulatedDevices {
-    /// Number of devices.
     pub count: u32,
-    /// Short model name.
     pub model: String,
-    /// Memory per device.
     pub memory_mib: u64,
     /// Devices per NVLink island, or `None` for an unknown topology.
     pub island: Option<u32>,

@@ -14,10 +14,8 @@ pub(crate) type Readings = BTreeMap<String, SimulatedReading>;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SimulatedReading {
-    /// GPU utilization.
     #[serde(default)]
     used_percent: Option<f64>,
-    /// GPU memory in use.
     #[serde(default)]
     memory_used_mib: Option<u64>,
 }

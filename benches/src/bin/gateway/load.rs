@@ -53,7 +53,6 @@ pub enum Protocol {
     Http2,
 }
 
-/// Parameters of the generated load.
 #[derive(Clone, Copy)]
 pub struct Load {
     pub protocol: Protocol,

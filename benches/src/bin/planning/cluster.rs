@@ -123,7 +123,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// Submits one run for `tenant` and returns its id.
     pub fn submit_spec(&mut self, spec: WorkloadSpec, tenant: TenantName) -> anyhow::Result<RunId> {
         let events = self.apply(Command::Submit(commands::Submit {
             spec: Box::new(WorkloadSpec {
@@ -159,12 +158,10 @@ impl Cluster {
         }
     }
 
-    /// Advances the simulated clock.
     pub fn advance_time(&mut self, elapsed_us: u64) {
         self.now_us += elapsed_us;
     }
 
-    /// Reports every placed run as running.
     pub fn start_placed_runs(&mut self) -> anyhow::Result<()> {
         let placed: Vec<RunId> = self.state.active_runs().map(|run| run.id).collect();
         for run in placed {
@@ -249,7 +246,6 @@ impl Cluster {
         Ok((first, second))
     }
 
-    /// Cancels a queued run.
     pub fn cancel(&mut self, run: RunId) -> anyhow::Result<()> {
         self.apply(Command::Cancel(commands::Cancel { run, reason: None }))?;
         Ok(())

@@ -144,7 +144,6 @@ async fn main() -> Result<()> {
 }
 
 struct WriteStats {
-    /// Acknowledged writes per second.
     rate: f64,
     p50_ms: f64,
     p99_ms: f64,

@@ -40,7 +40,6 @@ const TIMES_ALLOWED: &str =
     "2026-11, 2026-11-01, 2026-11-01T08:30 (the platform's time zone), 2026-11-01T08:30+01:00";
 const DURATION_ALLOWED: &str = "numbers and units: 30s, 90m, 2h, 1h30m, 7d";
 
-/// Parses a size into bytes.
 pub fn size_bytes(text: &str) -> Result<u64, Failure> {
     let invalid = |hint: String| {
         Failure::usage(format!("`{text}` is not a size"))
@@ -122,9 +121,7 @@ pub fn on_disconnect(text: &str) -> Result<DisconnectSpec, Failure> {
 /// A duration setting that can be disabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OptionalDuration {
-    /// Disabled.
     Off,
-    /// Duration in milliseconds.
     Ms(u64),
 }
 
@@ -151,7 +148,6 @@ pub fn duration(text: &str) -> Result<Duration, Failure> {
     duration_ms(text).map(Duration::from_millis)
 }
 
-/// Parses a duration into milliseconds.
 pub fn duration_ms(text: &str) -> Result<u64, Failure> {
     let invalid = |hint: &str| {
         Failure::usage(format!("`{text}` is not a duration"))
@@ -195,7 +191,6 @@ pub fn duration_or_zero_ms(text: &str) -> Result<u64, Failure> {
     }
 }
 
-/// Parses an integer GPU count.
 pub fn gpus(text: &str) -> Result<u32, Failure> {
     text.trim().parse().map_err(|_| {
         let failure = Failure::usage(format!("`{text}` is not a whole number of GPUs"));
@@ -404,12 +399,9 @@ pub fn tag_rule(text: &str) -> Result<(String, Vec<String>), Failure> {
     Ok((key.trim().to_owned(), values))
 }
 
-/// Pools in order of preference.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pools {
-    /// Preferred pool.
     pub first: String,
-    /// Pools to try next, in order.
     pub fallbacks: Vec<String>,
 }
 

@@ -6,16 +6,13 @@ use platform_spec::{Date, Zone, parse_month};
 /// A month argument, not yet resolved against the clock and time zone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MonthChoice {
-    /// The current month.
     This,
-    /// The previous month.
     Last,
     /// The month that contains this date.
     Of(Date),
 }
 
 impl MonthChoice {
-    /// Returns a date in the selected month.
     pub fn date(self, zone: &Zone, now_us: u64) -> Date {
         let today = zone.date(now_us);
         match self {
@@ -26,7 +23,6 @@ impl MonthChoice {
     }
 }
 
-/// Parses a month argument.
 pub fn choice(text: &str) -> Result<MonthChoice, Failure> {
     match text.trim() {
         "this" => Ok(MonthChoice::This),

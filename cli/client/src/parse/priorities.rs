@@ -9,7 +9,6 @@ const CLASS_ALLOWED: &str = "NAME=NUMBER, then any of :role=ROLE, :tenants=A,B a
 /// A priority given as a class name or a number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Priority {
-    /// Name of a priority class in the policy.
     Class(String),
     /// Numeric priority from -100 to 100.
     Number(i32),

@@ -32,7 +32,6 @@ pub struct Invite {
 /// An invitation link. The secret and CA fingerprint are in the URL fragment, which browsers do not send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InvitationLink {
-    /// Server URL.
     pub url: String,
     /// SHA-256 fingerprint of the cluster's CA. `None` for a platform on loopback.
     pub ca_fingerprint: Option<String>,
@@ -76,7 +75,6 @@ impl InvitationLink {
     }
 }
 
-/// Creates an invitation and prints its link.
 pub async fn create(client: &Client, printer: &Printer, args: Invite) -> Outcome {
     let cluster: ClusterView = client.get("/v1/cluster").await?;
     let request = InvitationRequest {

@@ -56,7 +56,6 @@ pub struct Login {
     pub device: bool,
 }
 
-/// Prints the authenticated user.
 pub async fn whoami(client: &Client, printer: &Printer) -> Outcome {
     let whoami: Whoami = client.get("/v1/whoami").await?;
     printer.finish(&whoami, |_| cli_views::whoami(&whoami, client.url()))
@@ -117,7 +116,6 @@ async fn has_provider(client: &Client) -> Result<bool, Failure> {
     }
 }
 
-/// Exchanges an invitation for an endpoint with a personal token.
 async fn accept_invitation(
     link: &InvitationLink,
     user: Option<String>,
@@ -172,7 +170,6 @@ async fn verify_and_save(printer: &Printer, endpoint: Endpoint) -> Outcome {
     Ok(exit::DONE)
 }
 
-/// Removes the saved credentials.
 pub async fn logout(printer: &Printer) -> Outcome {
     let saved = config::read_client_file(&config::home()?).ok().flatten();
     // Revoke an SSO token, which the platform would otherwise keep renewing. Other tokens may be in use elsewhere.

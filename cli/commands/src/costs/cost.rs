@@ -126,7 +126,6 @@ async fn means_tag(
     Ok(is_tagged && report("calendar").await?.by == by)
 }
 
-/// Returns the API path of a cost report.
 pub fn path(by: &str, since_us: u64, until_us: Option<u64>) -> String {
     query("/v1/cost", by, since_us, until_us)
 }

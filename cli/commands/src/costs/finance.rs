@@ -75,7 +75,6 @@ pub struct Chargeback {
     format: CostFormat,
 }
 
-/// Runs a finance subcommand.
 pub async fn run(client: &Client, printer: &Printer, command: Finance) -> Outcome {
     let zone = time_zone::platform_zone(client).await?;
     let now_us = amounts::now_us();

@@ -21,7 +21,6 @@ pub struct Start {
     pub folder: PathBuf,
 }
 
-/// Runs the remaining steps of the tutorial.
 pub async fn run(global: &Global, printer: &Printer, args: Start) -> Outcome {
     let client = global.client()?;
     let whoami: Whoami = client.get("/v1/whoami").await?;
@@ -84,7 +83,6 @@ async fn latest_version(client: &Client, model: &str) -> Option<u64> {
 struct Tutorial<'a> {
     global: &'a Global,
     printer: &'a Printer,
-    /// Command that resumes the tutorial.
     resume_command: String,
 }
 

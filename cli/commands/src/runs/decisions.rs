@@ -34,7 +34,6 @@ pub async fn run(client: &Client, printer: &Printer, command: Decisions) -> Outc
     }
 }
 
-/// Lists the scheduling decisions about one run.
 pub async fn list_for_run(client: &Client, printer: &Printer, run: &str) -> Outcome {
     let path = format!("/v1/runs/{}/decisions", escape(run));
     let list: ReportWithGaps<DecisionList> = client.get(&path).await?;

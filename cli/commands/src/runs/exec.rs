@@ -338,7 +338,6 @@ fn connection_error(reason: impl std::fmt::Display) -> Failure {
     Failure::unavailable(format!("lost the connection to the run: {reason}"))
 }
 
-/// Fetches the run, and fails unless it is running.
 pub async fn require_running(client: &Client, run: &str) -> Result<RunView, Failure> {
     let view: RunView = client.get(&format!("/v1/runs/{run}")).await?;
     if view.state == "running" {

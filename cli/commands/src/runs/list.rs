@@ -35,7 +35,6 @@ async fn list_matching(client: &Client, printer: &Printer, args: List) -> Outcom
     Ok(exit::DONE)
 }
 
-/// Prints a comparison of runs.
 pub async fn compare(client: &Client, printer: &Printer, runs: &[String]) -> Outcome {
     let (arrays, runs): (Vec<&String>, Vec<&String>) = runs.iter().partition(|run| is_array(run));
     if arrays.is_empty() && runs.len() <= MAX_COLUMNS {
@@ -165,7 +164,6 @@ const RUN_STATES: [&str; 9] = [
     "cancelled",
 ];
 
-/// Lists the runs that match the flags.
 pub async fn list(client: &Client, printer: &Printer, args: List) -> Outcome {
     if args.filter.is_some() || args.sort.is_some() {
         return list_matching(client, printer, args).await;

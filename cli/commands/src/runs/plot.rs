@@ -61,7 +61,6 @@ struct RunSeries {
     series: MetricSeries,
 }
 
-/// Fetches and plots the selected metrics.
 pub async fn run(client: &Client, printer: &Printer, args: Plot) -> Outcome {
     let mut plotted: Vec<RunSeries> = Vec::new();
     for run in &args.runs.0 {

@@ -129,7 +129,6 @@ async fn pin_packages(
     })
 }
 
-/// Returns the original run's spec, overridden by the given flags.
 fn rerun_spec(original: RunView, flags: RunArgs) -> Result<RunSpec, Failure> {
     let (id, mut spec) = (original.id, original.spec);
     let module = spec

@@ -72,14 +72,10 @@ pub struct Label {
     pub version: Option<u64>,
 }
 
-/// Source of the input rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RowSource {
-    /// Text given on the command line.
     Inline(String),
-    /// A file, given as `@FILE`.
     File(PathBuf),
-    /// Standard input.
     Stdin,
 }
 

@@ -4,7 +4,6 @@ use cli_client::escape;
 use cli_output::failure::Failure;
 use platform_proto::http::{DeploymentView, ReleaseView};
 
-/// Returns the URL path of a deployment.
 pub fn path(name: &str) -> String {
     format!("/v1/deployments/{}", escape(name))
 }

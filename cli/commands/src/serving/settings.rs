@@ -120,7 +120,6 @@ pub fn serving_setting(text: &str) -> Result<ServingSetting, Failure> {
 }
 
 impl ServingSetting {
-    /// Applies the setting to `policy`.
     pub fn apply(self, policy: &mut ServingPolicy) {
         match self.0 {
             ServingField::Replicas(count) => policy.replicas = count,

@@ -9,7 +9,6 @@ use platform_proto::http::AlertList;
 /// Maximum number of alerts printed below another command's output.
 const MAX_INLINE_ALERTS: usize = 3;
 
-/// Lists the alerts.
 pub async fn list(client: &Client, printer: &Printer) -> Outcome {
     let list: AlertList = client.get("/v1/alerts").await?;
     printer.finish(&list, |paint| cli_views::alerts(&list.alerts, paint))

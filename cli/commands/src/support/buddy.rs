@@ -37,7 +37,6 @@ pub struct Buddy {
     withdraw: bool,
 }
 
-/// Shows or changes buddies.
 pub async fn run(client: &Client, printer: &Printer, args: Buddy) -> Outcome {
     let path = |list: &str| {
         format!(

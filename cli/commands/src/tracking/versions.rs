@@ -29,7 +29,6 @@ const REGISTRATION_FIELDS: [&str; 5] = ["id", "name", "run", "created_us", "mani
 /// Excluded from the file diff, because manifests are compared field by field.
 const MANIFEST: &str = "manifest.json";
 
-/// Fetches both versions from the registry.
 async fn fetch_versions(client: &Client, args: &VersionPair) -> Result<[ModelVersion; 2], Failure> {
     let name = &args.name;
     let model: ModelView = client.get(&format!("/v1/models/{}", escape(name))).await?;

@@ -30,7 +30,6 @@ pub struct Manifest {
     pub unavailable: Vec<String>,
 }
 
-/// Summary of a backup's contents.
 #[derive(Serialize)]
 pub struct BackupSummary {
     #[serde(flatten)]

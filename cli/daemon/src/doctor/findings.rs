@@ -11,14 +11,12 @@ const MIN_PYTHON_VERSION: [u32; 3] = [3, 9, 0];
 /// Free space below which packages and images may soon fill the disk.
 const LOW_DISK_MIB: u64 = 20 << 10;
 
-/// Facts collected on the node.
 #[derive(Debug, Clone)]
 pub struct NodeFacts {
     /// Driver version and device count, if the driver responds.
     pub driver: Option<(String, usize)>,
     /// Driver error that makes the devices unusable, with a suggested fix.
     pub driver_error: Option<String>,
-    /// Whether the NVIDIA kernel module is loaded.
     pub has_kernel_module: bool,
     /// Number of GPUs on the PCI bus that are unusable. `unusable` has the reasons that the driver reports.
     pub missing_devices: usize,
@@ -31,9 +29,7 @@ pub struct NodeFacts {
     pub docker: Result<DaemonInfo, String>,
     pub toolkit: Option<String>,
     pub has_mps: bool,
-    /// Whether the agent's settings enable MPS.
     pub mps_enabled: bool,
-    /// Whether the agent is installed as a systemd service.
     pub is_installed: bool,
     /// Whether the installed service has joined a cluster.
     pub is_shared: bool,
@@ -72,7 +68,6 @@ pub enum Health {
     Bad,
 }
 
-/// Result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
     pub what: &'static str,
@@ -107,7 +102,6 @@ fn bad(what: &'static str, found: impl Into<String>, fix: impl Into<String>) -> 
     }
 }
 
-/// Formats the findings as a table.
 pub fn text(findings: &[Finding], paint: Paint) -> String {
     let rows = findings.iter().map(|finding| {
         let health = match finding.health {
@@ -423,7 +417,6 @@ fn coordinators(facts: &NodeFacts) -> Vec<Finding> {
     findings.collect()
 }
 
-/// Checks the agent and watchdog services.
 fn service(facts: &NodeFacts) -> Vec<Finding> {
     let mut findings = Vec::new();
     match facts.service.as_deref() {

@@ -191,7 +191,6 @@ pub fn csv_cell(text: &str) -> String {
     }
 }
 
-/// Escapes text for HTML and SVG.
 pub fn escape_markup(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")

@@ -15,10 +15,8 @@ const ZIP64_LOCATOR_MAGIC: &[u8] = b"PK\x06\x07";
 const ZIP64_EOCD_MAGIC: &[u8] = b"PK\x06\x06";
 const DIRECTORY_ENTRY_MAGIC: &[u8] = b"PK\x01\x02";
 
-/// One file in a zip.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ZipEntry {
-    /// Path within the zip.
     pub name: String,
     /// Header offset and data size, if the entry is uncompressed.
     stored_range: Option<(u64, u64)>,

@@ -6,19 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A framework supported by the model registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Framework {
-    /// Hugging Face Transformers.
     Transformers,
-    /// TensorFlow and Keras.
     Tensorflow,
-    /// LightGBM.
     Lightgbm,
-    /// XGBoost.
     Xgboost,
     /// scikit-learn and compatible estimators.
     Sklearn,
-    /// ONNX.
     Onnx,
-    /// PyTorch.
     Pytorch,
     /// Any pickled object with a `predict` method.
     Pickle,
@@ -37,7 +31,6 @@ impl Framework {
         (Framework::Pickle, &["pickle", "custom"]),
     ];
 
-    /// Returns the canonical name.
     pub fn name(self) -> &'static str {
         let is_self = |(framework, _): &&(Framework, _)| *framework == self;
         Self::ALL
@@ -46,12 +39,10 @@ impl Framework {
             .map_or("", |(_, names)| names[0])
     }
 
-    /// Returns all canonical names, separated by commas.
     pub fn names() -> String {
         Self::ALL.map(|(_, names)| names[0]).join(", ")
     }
 
-    /// Parses a canonical name or an alias.
     pub fn parse(text: &str) -> Option<Self> {
         let has_name = |(_, names): &&(_, &[&str])| names.contains(&text);
         Self::ALL
@@ -66,16 +57,13 @@ impl Framework {
 pub struct FileInfo {
     /// Relative path with `/` separators.
     pub path: String,
-    /// File size.
     pub size_bytes: u64,
-    /// Detected format.
     pub content: Content,
 }
 
 /// A possible model in the folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
-    /// Framework that saved the model.
     pub framework: Framework,
     /// Confidence, from 0 to 100.
     pub score: u32,
@@ -102,7 +90,6 @@ pub struct LoadPlan {
     pub pipeline: Option<&'static str>,
     /// Module name and path of each Python file that defines a required class.
     pub sources: Vec<(String, String)>,
-    /// Required packages.
     pub packages: BTreeSet<&'static str>,
     /// Versions of the packages that saved the model.
     pub versions: BTreeMap<&'static str, String>,
@@ -113,9 +100,7 @@ pub struct LoadPlan {
 /// Explanation of why a detected model cannot be loaded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoadProblem {
-    /// Description of the problem.
     pub reason: String,
-    /// Suggested fix.
     pub hint: String,
 }
 

@@ -49,7 +49,6 @@ const PREPROCESSOR_SUFFIXES: &[&str] = &[
 /// Modules imported by a PyTorch state dict. A pickled `nn.Module` imports its own class before any of these.
 const STATE_DICT_MODULES: &[&str] = &["collections", "torch", "torch._utils"];
 
-/// Returns all candidates, in file order.
 pub fn candidates(files: &[FileInfo]) -> Vec<Candidate> {
     files
         .iter()
@@ -256,7 +255,6 @@ fn has_tokenizer(model_folder: Option<&str>, files: &[FileInfo]) -> bool {
     file_names_in(model_folder, files).any(|name| tokenizer_files.contains(&name))
 }
 
-/// Infers the pipeline task from the suffix of a Transformers class name.
 fn pipeline_task(class: &str, tasks: &[(&str, &'static str)]) -> Option<&'static str> {
     let task = tasks.iter().find(|(suffix, _)| class.ends_with(suffix))?;
     Some(task.1)

@@ -15,7 +15,6 @@ const MAX_TEXT_BYTES: u64 = 1 << 20;
 /// Limit on streamed decompression, as a guard against decompression bombs.
 const MAX_DECOMPRESSED_BYTES: u64 = 16 << 20;
 
-/// Detected format of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Content {
     /// `torch.jit.save`: code with its weights.
@@ -24,7 +23,6 @@ pub enum Content {
     Torch(PickleInfo),
     /// `pickle.dump` or `joblib.dump`.
     Pickle {
-        /// Result of scanning the pickle.
         pickled: PickleInfo,
         /// Whether the pickle is compressed, in which case only joblib can load it directly.
         is_compressed: bool,
@@ -42,7 +40,6 @@ pub enum Content {
     },
     /// The `saved_model.pb` of a TensorFlow SavedModel folder.
     SavedModel,
-    /// ONNX.
     Onnx,
     /// XGBoost's native format.
     Xgboost {
@@ -61,7 +58,6 @@ pub enum Content {
     Transformers(TransformersConfig),
     /// Python code, and the classes that it defines.
     Python(Vec<String>),
-    /// An unrecognised format.
     Other,
 }
 
@@ -73,7 +69,6 @@ pub struct TransformersConfig {
     pub architectures: Vec<String>,
     /// Model family, such as `bert`.
     pub model_type: Option<String>,
-    /// Transformers version that saved the model.
     pub transformers_version: Option<String>,
 }
 

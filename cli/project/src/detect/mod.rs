@@ -18,7 +18,6 @@ pub use candidates::candidates;
 use cli_output::failure::Failure;
 use std::collections::BTreeSet;
 
-/// Maximum number of files listed in an error message.
 const MAX_LISTED_FILES: usize = 8;
 
 /// Returns the best candidate and the loadable alternatives, restricted to the `requested` framework if given.

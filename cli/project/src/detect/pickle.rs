@@ -21,7 +21,6 @@ const TAIL_SCAN_BYTES: u64 = 4 << 20;
 const JOBLIB_ARRAY: &str = "joblib.numpy_pickle.NumpyArrayWrapper";
 const SKLEARN_VERSION: &str = "_sklearn_version";
 
-/// Result of scanning a pickle.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PickleInfo {
     /// Imported classes and functions, in order of appearance.
@@ -73,11 +72,9 @@ impl PickleInfo {
     }
 }
 
-/// Encoding of an opcode's argument.
 enum Argument {
     /// A fixed number of bytes.
     Fixed(u64),
-    /// One newline-terminated line.
     Line,
     /// Two lines: a module and a name.
     TwoLines,
@@ -329,7 +326,6 @@ fn container_kind([first, second, last]: [u8; 3]) -> Option<&'static str> {
     }
 }
 
-/// Finds SHORT_BINUNICODE strings in arbitrary bytes.
 fn find_short_strings(bytes: &[u8]) -> Vec<&str> {
     let mut found = Vec::new();
     let mut rest = bytes;

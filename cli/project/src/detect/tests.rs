@@ -54,7 +54,6 @@ fn file_info(path: &str, bytes: &[u8]) -> FileInfo {
     }
 }
 
-/// Returns the detected framework, format and class.
 fn detect(files: &[FileInfo]) -> Result<(Framework, &'static str, Option<String>), Failure> {
     let (chosen, _) = choose(files, None)?;
     let plan = chosen.plan.expect("chosen model should be loadable");

@@ -57,7 +57,6 @@ pub struct Package {
     pub file: File,
     /// SHA-256 of the archive, in hex.
     pub sha256: String,
-    /// Compressed size.
     pub packed_bytes: u64,
 }
 
@@ -76,7 +75,6 @@ impl Listing {
             .insert(PathBuf::from(path), Entry::Generated(text));
     }
 
-    /// Returns whether a relative path is included.
     pub fn contains(&self, path: &Path) -> bool {
         self.entries.contains_key(path)
     }

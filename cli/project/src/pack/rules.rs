@@ -16,7 +16,6 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 const GITIGNORE: &str = ".gitignore";
-/// Name of the platform's ignore file.
 pub const PLATFORMIGNORE: &str = ".platformignore";
 /// Per-clone ignore file, relative to the git directory.
 const EXCLUDE: &str = "info/exclude";
@@ -141,7 +140,6 @@ impl Folder {
         })
     }
 
-    /// Opens a subfolder.
     fn enter(&self, path: &Path) -> Result<Self, Failure> {
         let rules = IgnoreRules::read(path, Some(Rc::clone(&self.rules)))?;
         let is_repository_root = rules.is_repository;

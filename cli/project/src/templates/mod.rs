@@ -27,39 +27,29 @@ const TOOL_CACHE_FOLDERS: [&str; 3] = ["__pycache__", ".pytest_cache", ".ruff_ca
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TemplateManifest {
-    /// One-sentence description.
     pub description: String,
     /// Typical cost of a run with real data, such as `$2–10 on CPU`.
     pub cost: String,
     /// Typical duration of a run, such as `2–6 hours`.
     pub time: String,
-    /// Variables that the user can set, by name.
     #[serde(default)]
     pub variables: BTreeMap<String, Variable>,
 }
 
-/// A template variable.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Variable {
-    /// Value type.
     #[serde(rename = "type")]
     pub kind: VariableKind,
-    /// Default value.
     pub default: Value,
-    /// Description shown to the user.
     pub description: String,
 }
 
-/// Type of a template variable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum VariableKind {
-    /// A non-empty string.
     Text,
-    /// The path of a file or folder.
     Path,
-    /// An integer.
     Integer,
 }
 
@@ -68,28 +58,21 @@ pub enum VariableKind {
 pub struct ProjectMetadata {
     /// Project name, also used for the project's registered models.
     pub project_name: String,
-    /// Name of the source template.
     pub template: String,
-    /// Creation time in UTC.
     pub created_at: String,
-    /// Values of the template variables.
     pub variables: Map<String, Value>,
 }
 
 /// A file's relative path and contents.
 pub type File = (PathBuf, Cow<'static, [u8]>);
 
-/// A project template.
 pub struct Template {
-    /// Template name.
     pub name: String,
-    /// Description and variables.
     pub manifest: TemplateManifest,
     /// Project files, with paths relative to the project root.
     files: Vec<File>,
 }
 
-/// Returns the built-in templates, sorted by name.
 pub fn built_in() -> Result<Vec<Template>, Failure> {
     let mut files = Vec::new();
     collect(&BUILT_IN, &mut files);
@@ -107,7 +90,6 @@ fn collect(folder: &'static Dir<'static>, files: &mut Vec<File>) {
     }
 }
 
-/// Finds a template by name.
 pub fn find_by_name(mut all: Vec<Template>, name: &str) -> Result<Template, Failure> {
     match all.iter().position(|template| template.name == name) {
         Some(at) => Ok(all.swap_remove(at)),
@@ -188,7 +170,6 @@ impl Template {
         known.iter().map(value).collect()
     }
 
-    /// Renders the project's files, keyed by relative path.
     pub fn render(
         &self,
         project_name: &str,

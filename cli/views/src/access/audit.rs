@@ -13,9 +13,7 @@ use std::fmt;
 /// An audit entry that breaks the hash chain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ChainBreak {
-    /// Sequence number of the entry.
     pub sequence: u64,
-    /// Reason that verification failed.
     pub why: String,
 }
 
@@ -24,9 +22,7 @@ pub struct ChainBreak {
 pub struct AuditVerification {
     /// Whether the hash chain is intact and ends at the cluster's latest hash.
     pub holds: bool,
-    /// Number of verified entries.
     pub entries: u64,
-    /// Hash of the last verified entry.
     pub hash: String,
     /// Number of entries not yet written to the database, and therefore not verified.
     pub waiting: u64,
@@ -137,10 +133,8 @@ impl<'de> Deserialize<'de> for DetailFields {
     }
 }
 
-/// Header row of the CSV export.
 pub const CSV_HEADER: &str = "entry,at,at_us,actor,action,subject,detail,previous,hash\r\n";
 
-/// Formats entries as CSV rows.
 pub fn csv_rows(entries: &[AuditEntry]) -> String {
     let row = |entry: &AuditEntry| {
         let at = i64::try_from(entry.at_us).ok();
@@ -164,7 +158,6 @@ pub fn csv_rows(entries: &[AuditEntry]) -> String {
     entries.iter().map(row).collect()
 }
 
-/// Formats entries as JSON Lines.
 pub fn json_lines(entries: &[AuditEntry]) -> Result<String, Failure> {
     let mut lines = String::new();
     for entry in entries {

@@ -48,7 +48,6 @@ fn fault_line(fault: &FaultView) -> String {
 const DEFAULT_RESPONSES: &str = "default     quarantine a GPU that needs a reset; avoid an unresponsive GPU and a node whose launches fail; notify of \
                             container-engine, driver-hangs, ecc, memory-hidden, missing-devices, reset-pending";
 
-/// Renders the policy's fault names, grouped by response.
 pub fn responses(policy: &PolicyView) -> String {
     let mut by_response: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (fault, response) in policy.fault_responses.iter().flatten() {

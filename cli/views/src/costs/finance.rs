@@ -10,7 +10,6 @@ use platform_proto::http::{
 };
 use platform_spec::Zone;
 
-/// GPU-microseconds in a millionth of a GPU-hour.
 pub(crate) const US_PER_MICRO_HOUR: u64 = 3_600;
 
 fn describe_rule(rule: SharedCost) -> &'static str {

@@ -77,7 +77,6 @@ fn truncate_label(text: &str) -> String {
     }
 }
 
-/// Renders the pipeline graph as SVG.
 pub fn svg(pipeline: &PipelineView, now_us: u64) -> String {
     let nodes = lay_out(&pipeline.steps);
     let mut drawn = String::new();

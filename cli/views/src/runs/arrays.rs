@@ -10,7 +10,6 @@ use platform_spec::duration;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Maximum parameter sets shown in a plan.
 const MAX_PARAMETER_SETS: usize = 3;
 
 /// Formats an array's progress, such as `3 of 10 ended, 1 failed; 2 running, 1 queued, 4 held`.

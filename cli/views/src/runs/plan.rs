@@ -22,11 +22,9 @@ type Rows = Vec<(&'static str, String)>;
 /// Statistics of the source package, shown in the plan.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Upload {
-    /// Number of files.
     pub files: usize,
     /// Total size of the files before packing.
     pub folder_bytes: u64,
-    /// Size of the package.
     pub packed_bytes: u64,
     /// Whether the server already has the package.
     pub stored: bool,
@@ -163,7 +161,6 @@ fn array_rows(plan: &SubmitResponse) -> Rows {
     ]
 }
 
-/// Returns the rows for time limits and retries.
 fn limit_rows(plan: &SubmitResponse) -> Rows {
     let spec = &plan.spec;
     let limit = spec.time_limit_ms;
@@ -271,7 +268,6 @@ fn price(plan: &SubmitResponse) -> String {
     )
 }
 
-/// Renders the summary of a finished run.
 pub fn summary(
     run: &RunView,
     tracked: Option<&TrackedRun>,
@@ -374,7 +370,6 @@ fn metrics(tracked: &TrackedRun) -> String {
     metrics.join("\n")
 }
 
-/// Lists the devices of the run's last attempt.
 fn allocated_devices(run: &RunView) -> String {
     let ranks = run.attempts.last().map(|attempt| &attempt.members);
     let lines: Vec<String> = ranks
@@ -408,7 +403,6 @@ fn team(run: &RunView, report: Option<&CostReport>) -> Option<String> {
     Some(format!("{} has spent {spent} in 30 days", plain(team)))
 }
 
-/// Returns the last line of the script's traceback.
 fn last_error_line(tracked: &TrackedRun) -> Option<String> {
     let mut lines = tracked.error.as_deref()?.lines().rev();
     lines.find(|line| !line.trim().is_empty()).map(plain)

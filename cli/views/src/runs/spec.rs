@@ -60,7 +60,6 @@ pub fn on_disconnect(spec: &RunSpec) -> String {
     }
 }
 
-/// Formats a command with shell quoting.
 pub fn command_line(command: &[String]) -> String {
     let quoted: Vec<String> = command
         .iter()

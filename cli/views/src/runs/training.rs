@@ -17,7 +17,6 @@ fn names(paths: &[String], count: u64) -> String {
     }
 }
 
-/// Lists the retained checkpoints, one per line.
 pub fn checkpoints(tracked: &TrackedRun) -> String {
     let line = |checkpoint: &CheckpointView| {
         let step = checkpoint

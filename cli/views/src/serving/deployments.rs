@@ -10,19 +10,15 @@ use platform_proto::http::{
 use platform_spec::duration;
 use std::collections::BTreeMap;
 
-/// Column width for stage titles.
 const TITLE_WIDTH: usize = 24;
 
 /// One stage of a release, as `platform deploy` shows it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Stage {
-    /// Stage title.
     pub title: &'static str,
-    /// Elapsed time.
     pub elapsed_us: u64,
     /// Median duration in microseconds and its sample count, if known.
     pub typical: Option<(u64, u32)>,
-    /// Whether the stage has finished.
     pub is_finished: bool,
     /// Result or current activity.
     pub message: String,
@@ -364,7 +360,6 @@ fn typical_duration(release: &ReleaseView, state: &str) -> Option<(u64, u32)> {
     Some((typical.median_ms * 1000, typical.count))
 }
 
-/// Summarizes the results of the validation run.
 fn validation_summary(release: &ReleaseView, measured: &BTreeMap<String, MetricLatest>) -> String {
     let value = |key: &str| measured.get(key).map(|latest| latest.value);
     let mut parts = Vec::new();
@@ -387,7 +382,6 @@ fn validation_summary(release: &ReleaseView, measured: &BTreeMap<String, MetricL
     parts.join(" · ")
 }
 
-/// Formats a stage as one line.
 pub fn stage_line(stage: &Stage) -> String {
     let seconds = stage.elapsed_us / 1_000_000;
     let typical = match stage.typical.filter(|_| !stage.is_finished) {

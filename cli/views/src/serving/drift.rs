@@ -6,12 +6,9 @@ use cli_output::tables::{escape_markup, plain, ranked_table};
 use serde::Serialize;
 use std::fmt::Write as _;
 
-/// Drift report for one release.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Drift {
-    /// Model name.
     pub model: String,
-    /// Model version.
     pub version: u64,
     /// Drift per column, largest first.
     pub columns: Vec<ColumnDrift>,
@@ -20,7 +17,6 @@ pub struct Drift {
 /// Drift of one column, on the replica where it is largest.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ColumnDrift {
-    /// Name of the input or prediction column.
     pub column: String,
     /// Population stability index.
     pub psi: f64,
@@ -32,7 +28,6 @@ pub struct ColumnDrift {
     pub verdict: &'static str,
     /// Run ID of the replica that measured the drift.
     pub run: String,
-    /// Time of the measurement.
     pub at_us: u64,
 }
 

@@ -87,7 +87,6 @@ pub fn run() -> RunView {
     }
 }
 
-/// Returns a queued run with a fallback pool.
 pub fn waiting_for_pools() -> RunView {
     let waiting = waiting();
     RunView {
@@ -100,7 +99,6 @@ pub fn waiting_for_pools() -> RunView {
     }
 }
 
-/// Returns a run that was placed in its fallback pool.
 pub fn in_fallback_pool() -> RunView {
     let mut run = run();
     run.attempts[0].pool = Some("t4".to_owned());
@@ -594,7 +592,6 @@ pub fn start_estimate() -> StartEstimate {
     }
 }
 
-/// Returns priority classes that cover every option.
 fn priority_classes() -> std::collections::BTreeMap<String, PriorityClassView> {
     [
         "low=-50",

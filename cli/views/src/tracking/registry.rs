@@ -10,12 +10,10 @@ use std::collections::BTreeMap;
 /// Result of a model import or of its dry run.
 #[derive(Debug, Serialize)]
 pub struct ImportSummary {
-    /// Model name.
     pub model: String,
     /// Registered version, or `None` if nothing was registered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
-    /// Detected framework.
     pub framework: String,
     /// Evidence for the detected framework.
     pub reason: String,
@@ -24,9 +22,7 @@ pub struct ImportSummary {
     pub class: Option<String>,
     /// Packages required to load the model.
     pub requirements: Vec<String>,
-    /// Number of files.
     pub files: usize,
-    /// Total size of the files.
     pub size_bytes: u64,
     /// Other model candidates that were detected.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -39,9 +35,7 @@ pub struct ImportSummary {
 /// Differences between two versions of a model.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct ModelDiff {
-    /// Model name.
     pub model: String,
-    /// Compared versions.
     pub versions: [u64; 2],
     /// Total file size of each version.
     pub size_bytes: [u64; 2],

@@ -9,7 +9,6 @@ use super::tree::TenantTree;
 use platform_spec::TenantName;
 use std::collections::BTreeMap;
 
-/// Tenants by name.
 pub type Tenants = TenantTree;
 
 /// A tenant's quota status after an additional allocation.
@@ -19,18 +18,15 @@ pub enum QuotaStatus {
     Guaranteed,
     /// Above the tenant's guaranteed quota.
     Borrows {
-        /// Borrowed amount, in thousandths of a GPU.
         milli: u64,
         /// Nearest ancestor whose quota covers the allocation. `None` means borrowing from the entire pool.
         within: Option<TenantName>,
     },
-    /// Above a hard limit.
     OverLimit {
         /// The tenant or ancestor whose limit is exceeded.
         tenant: TenantName,
         /// Current usage of that tenant and its descendants.
         used_milli: u64,
-        /// The exceeded limit.
         limit_milli: u64,
     },
 }
@@ -349,7 +345,6 @@ impl<'a> MaxBorrowed<'a> {
     }
 }
 
-/// Returns whether `amount / weight < other / other_weight`.
 fn has_lower_share((amount, weight): (u64, u32), (other, other_weight): (u64, u32)) -> bool {
     u128::from(amount) * u128::from(other_weight) < u128::from(other) * u128::from(weight)
 }

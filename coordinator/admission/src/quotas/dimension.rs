@@ -6,14 +6,12 @@ use std::fmt;
 /// The scope of a quota: all devices in a pool, or those of one model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QuotaDimension<'a> {
-    /// Pool name.
     pub pool: &'a PoolName,
     /// Device model as reported by nodes, or `None` for all models.
     pub model: Option<&'a str>,
 }
 
 impl<'a> QuotaDimension<'a> {
-    /// Creates the dimension for one device model in a pool.
     pub fn for_model(pool: &'a PoolName, model: &'a str) -> Self {
         Self {
             pool,

@@ -5,10 +5,8 @@ use serde::{Deserialize, Serialize};
 /// The record of an exception granted to a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExceptionGrant {
-    /// Justification for the exception.
     pub reason: String,
     /// Actor who granted the exception, as named in the audit log.
     pub by: String,
-    /// Time at which the exception was granted.
     pub since_us: u64,
 }

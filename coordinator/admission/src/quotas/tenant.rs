@@ -12,9 +12,7 @@ pub const MAX_TENANT_DEPTH: usize = 6;
 /// An owner of quota. A tenant's usage includes that of its descendants.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Tenant {
-    /// Tenant name.
     pub name: TenantName,
-    /// Creation time.
     pub created_us: u64,
     /// Parent tenant, or `None` at the top level.
     #[serde(default)]
@@ -103,7 +101,6 @@ impl Tenant {
         }
     }
 
-    /// Returns the tenant's quota in a dimension.
     pub fn quota(&self, dimension: QuotaDimension<'_>) -> Option<&Quota> {
         match dimension.model {
             None => self.quotas.get(dimension.pool),
@@ -111,7 +108,6 @@ impl Tenant {
         }
     }
 
-    /// Sets or removes the tenant's quota in a dimension.
     pub fn set_quota(&mut self, dimension: QuotaDimension<'_>, quota: Option<Quota>) {
         match (dimension.model, quota) {
             (None, Some(quota)) => drop(self.quotas.insert(dimension.pool.clone(), quota)),

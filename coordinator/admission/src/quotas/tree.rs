@@ -54,7 +54,6 @@ impl TenantTree {
             .filter_map(|children| self.by_name.get(children))
     }
 
-    /// Returns the names of all descendants of a tenant.
     pub fn descendants(&self, tenant: &TenantName) -> BTreeSet<TenantName> {
         let mut found = BTreeSet::new();
         let mut parents = vec![tenant.clone()];
@@ -68,7 +67,6 @@ impl TenantTree {
         found
     }
 
-    /// Returns whether any tenant has a quota in the dimension.
     pub fn has_quotas<'a>(&self, dimension: impl Into<QuotaDimension<'a>>) -> bool {
         let dimension = dimension.into();
         match dimension.model {
@@ -77,7 +75,6 @@ impl TenantTree {
         }
     }
 
-    /// Returns whether any tenant has a lending limit in the dimension.
     pub fn has_lend_limits<'a>(&self, dimension: impl Into<QuotaDimension<'a>>) -> bool {
         let dimension = dimension.into();
         match dimension.model {
@@ -88,17 +85,14 @@ impl TenantTree {
         }
     }
 
-    /// Returns whether the pool has any per-model quota.
     pub fn has_model_quotas(&self, pool: &PoolName) -> bool {
         self.models.contains_key(pool)
     }
 
-    /// Returns the pools that have per-model quotas.
     pub fn pools_with_model_quotas(&self) -> impl Iterator<Item = &PoolName> {
         self.models.keys()
     }
 
-    /// Returns the device models that have a quota in the pool.
     pub fn models_with_quotas(&self, pool: &PoolName) -> impl Iterator<Item = &str> {
         self.models
             .get(pool)

@@ -20,7 +20,6 @@ const MAX_REASON_BYTES: usize = 1_000;
 const MIN_PRODUCTION_REPLICAS: u32 = 2;
 /// Frameworks that run inference on a GPU if one is available. The others use only the CPU.
 const GPU_FRAMEWORKS: [&str; 3] = ["pytorch", "tensorflow", "transformers"];
-/// Framework names used by the model registry.
 const FRAMEWORKS: [&str; 8] = [
     "lightgbm",
     "onnx",
@@ -39,7 +38,6 @@ pub struct AdmittedRelease {
     pub spec: ReleaseSpec,
     /// Reasons that approval is required. Empty if it is not.
     pub needs_approval: Vec<String>,
-    /// Guardrail warnings.
     pub warnings: Vec<String>,
 }
 
@@ -232,7 +230,6 @@ pub fn check_replicas(policy: &ServingPolicy, replicas: u32) -> Result<(), Rejec
     .hint("this limit cannot be overridden; an administrator can raise it: platform policy set --serving max-replicas=N"))
 }
 
-/// Describes the overrides that require a reason.
 fn overrides_requiring_reason(policy: &ServingPolicy, spec: &ReleaseSpec) -> Vec<String> {
     let requested = &spec.request.overrides;
     let mut deviations = Vec::new();
@@ -270,7 +267,6 @@ fn lacks_redundancy(spec: &ReleaseSpec) -> bool {
     spec.request.goal == Goal::Production && spec.replicas < MIN_PRODUCTION_REPLICAS
 }
 
-/// Returns the reasons that a release requires approval.
 fn approval_reasons(spec: &ReleaseSpec) -> Vec<String> {
     let mut reasons = Vec::new();
     if lacks_redundancy(spec) && !spec.request.is_stateful {
@@ -371,7 +367,6 @@ fn check_score(spec: &ReleaseSpec) -> Result<(), Rejection> {
     )))
 }
 
-/// Validates a serving policy.
 pub fn check_policy(policy: &ServingPolicy) -> Result<(), Rejection> {
     let is_known = |framework: &str| framework == ANY_FRAMEWORK || FRAMEWORKS.contains(&framework);
     if let Some(unknown) = policy.images.keys().find(|name| !is_known(name)) {

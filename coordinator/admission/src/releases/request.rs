@@ -12,7 +12,6 @@ pub const MODEL_FOLDER: &str = "platform-model";
 pub const REQUIREMENTS_FILE: &str = "platform-requirements.txt";
 const VALIDATION_TIMEOUT_MS: u64 = 30 * 60 * 1000;
 
-/// Target stage of a release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Goal {
@@ -25,11 +24,8 @@ pub enum Goal {
 /// A request to deploy a model, completed by the server with data from the registry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DeployRequest {
-    /// Model name.
     pub model: ModelName,
-    /// Model version.
     pub version: u64,
-    /// Framework from the model's manifest.
     pub framework: String,
     /// Hash of the model's file list, which includes its requirements.
     pub files_sha256: String,
@@ -37,11 +33,8 @@ pub struct DeployRequest {
     pub source_sha256: Option<String>,
     /// The training run's value of the threshold metric (accuracy by default).
     pub score: Option<Score>,
-    /// Target stage.
     pub goal: Goal,
-    /// Pool for the release's runs.
     pub pool: Option<PoolName>,
-    /// Cost tags for the release's runs.
     pub tags: BTreeMap<String, String>,
     /// Whether the model keeps state between requests, which can justify a single replica.
     pub is_stateful: bool,
@@ -50,16 +43,13 @@ pub struct DeployRequest {
     /// Whether replicas wait for the memory measurement from validation before they start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_measure: bool,
-    /// Overrides of the policy's defaults.
     pub overrides: ServingOverrides,
-    /// Justification for the overrides.
     pub reason: Option<String>,
 }
 
 /// A metric of the run that trained a model.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Score {
-    /// Metric name.
     pub metric: String,
     /// Last logged value.
     pub value: f64,
@@ -71,7 +61,6 @@ pub struct Score {
 /// A bound that a model's metric must meet.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Threshold {
-    /// Metric name.
     pub metric: String,
     /// Whether higher values are better.
     pub at_least: bool,
@@ -100,32 +89,24 @@ impl std::fmt::Display for Threshold {
 /// Per-release overrides of the serving defaults.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct ServingOverrides {
-    /// Number of replicas.
     pub replicas: Option<u32>,
     /// GPUs per replica.
     pub gpus: Option<u32>,
-    /// CPU per replica, in millicores.
     pub cpu_milli: Option<u64>,
-    /// Memory per replica, in MiB.
     pub memory_mib: Option<u64>,
-    /// Quality threshold.
     pub threshold: Option<Threshold>,
 }
 
 /// A release's settings, with all defaults applied.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReleaseSpec {
-    /// Original request.
     pub request: DeployRequest,
-    /// Initial number of replicas.
     pub replicas: u32,
     /// GPUs per replica. `None` uses the pool's default.
     pub gpus: Option<u32>,
     /// CPU per replica, in millicores. `None` reserves no CPU.
     pub cpu_milli: Option<u64>,
-    /// Memory per replica, in MiB.
     pub memory_mib: Option<u64>,
-    /// Quality threshold.
     pub threshold: Threshold,
     /// Settings that differ from the defaults.
     pub overrides: Vec<Override>,

@@ -3,7 +3,6 @@
 use super::request::{Score, Threshold};
 use std::collections::BTreeMap;
 
-/// Names that frameworks use for classification accuracy.
 const ACCURACIES: [&str; 6] = [
     ACCURACY,
     "acc",
@@ -48,7 +47,6 @@ const TOLERANCE: f64 = 1e-6;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum DataSplit {
     Training,
-    /// The name does not specify a split.
     Unspecified,
     Validation,
     Test,
@@ -94,7 +92,6 @@ fn parse_name(name: &str) -> (DataSplit, String) {
     (found, words.join("_"))
 }
 
-/// Returns whether a metric is an accuracy, on any split.
 pub fn is_accuracy(name: &str) -> bool {
     ACCURACIES.contains(&parse_name(name).1.as_str())
 }

@@ -20,9 +20,7 @@ pub enum Shortfall {
     Devices,
     /// The rank would fit without the driver's memory reserve on shared devices.
     DriverReserve,
-    /// Not enough unreserved CPU.
     Cpu,
-    /// Not enough unreserved memory.
     Memory,
 }
 

@@ -97,7 +97,6 @@ pub struct AdmittedRun {
     pub spec: WorkloadSpec,
     /// Names of the fields that were set by default.
     pub defaulted: Vec<String>,
-    /// Guardrail warnings.
     pub warnings: Vec<String>,
 }
 

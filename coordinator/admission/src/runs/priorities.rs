@@ -144,7 +144,6 @@ impl<'a> PriorityResolver<'a> {
     }
 }
 
-/// Validates a policy's priority classes.
 pub fn check_classes(policy: &Policy, tenants: &TenantTree) -> Result<(), Rejection> {
     let classes = &policy.priority_classes;
     if classes.len() > MAX_CLASSES {

@@ -28,9 +28,7 @@ use platform_spec::SignOnSettings;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-/// Path that signs a browser in to the console.
 pub const START_PATH: &str = "/v1/sign-on/start";
-/// Cookie with the ticket of a browser's login.
 const TICKET_COOKIE: &str = "platform-login";
 /// Login timeout, long enough to enter a password and a second factor.
 const LOGIN_TTL_S: u64 = 600;

@@ -16,7 +16,6 @@ const DEFAULT_TTL_MS: u64 = 90 * 24 * 3_600 * 1000;
 /// Maximum token lifetime. Platform administrators are exempt.
 const MAX_TTL_MS: u64 = 365 * 24 * 3_600 * 1000;
 
-/// Builds a token's HTTP view.
 pub fn view(app: &App, state: &State, token: &Token) -> TokenView {
     let now_us = coordinator_driver::now_us();
     let creator = token.created_by.as_deref();
@@ -161,13 +160,9 @@ pub async fn create_token(
     .await
 }
 
-/// Parameters of a new token.
 pub struct NewToken {
-    /// User that the token authenticates.
     pub user: UserName,
-    /// Tenant whose quota the token uses.
     pub tenant: TenantName,
-    /// Role that the token grants.
     pub role: Role,
     /// Token lifetime. Defaults to 90 days.
     pub ttl_ms: Option<u64>,
@@ -201,7 +196,6 @@ pub async fn issue(
     Ok(Json(TokenCreated { token, secret }))
 }
 
-/// Looks up a token by id.
 pub fn find_token(app: &App, id: &str) -> Result<TokenView, ApiError> {
     app.driver
         .read(|state| Ok(view(app, state, state.token(id)?)))

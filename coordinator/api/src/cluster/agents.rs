@@ -52,7 +52,6 @@ pub struct AgentServer {
 }
 
 impl AgentServer {
-    /// Creates the service.
     pub fn new(app: App) -> Self {
         Self { app }
     }
@@ -103,7 +102,6 @@ impl AgentServer {
 }
 
 struct AuthenticatedAgent {
-    /// The agent's credential and key hash.
     identity: AgentIdentity,
     /// The node that the agent's certificate is bound to.
     node: Option<String>,
@@ -744,7 +742,6 @@ async fn run_session(
     Ok(())
 }
 
-/// Commits a batch of rank reports and acknowledges it.
 async fn handle_reports(
     app: &App,
     node: &NodeName,

@@ -5,7 +5,6 @@ use coordinator_core::budgets::{Budget, BudgetAccount, BudgetPeriod, BudgetScope
 use platform_proto::http::{BudgetRequest, BudgetTag, BudgetView};
 use platform_spec::{RunId, TenantName};
 
-/// Parses a budget request.
 pub fn budget_from_http(name: &str, request: BudgetRequest) -> Result<Budget, ApiError> {
     let scope = match (request.tenant, request.tag) {
         (Some(tenant), None) => BudgetScope::Tenant(TenantName::new(&tenant)?),

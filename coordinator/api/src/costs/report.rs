@@ -186,7 +186,6 @@ pub(crate) fn row(total: &CostTotal) -> CostRow {
     }
 }
 
-/// Converts milli-GPU microseconds to GPU microseconds.
 pub fn milli_to_gpu_us(gpu_milli_us: u128) -> u64 {
     u64::try_from(gpu_milli_us / 1000).unwrap_or(u64::MAX)
 }

@@ -29,17 +29,14 @@ pub enum Access {
     Open,
 }
 
-/// Metadata of one API operation.
 pub struct Operation {
     /// OpenAPI operation id. Must never change, because generated clients use it as a method name.
     pub id: &'static str,
     /// OpenAPI tag, used as the section heading in the reference.
     pub subject: &'static str,
-    /// HTTP method, in upper case.
     pub method: &'static str,
     /// Path, with its parameters in braces.
     pub path: &'static str,
-    /// Access rule.
     pub access: Access,
     /// Documentation: a summary line, followed by details.
     pub text: &'static [&'static str],
@@ -87,7 +84,6 @@ impl Routes {
         self
     }
 
-    /// Returns the router that serves these operations.
     pub fn into_router(self) -> Router<App> {
         self.router
     }

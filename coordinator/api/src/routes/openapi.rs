@@ -25,7 +25,6 @@ versions: ignore those that you do not know. A field without a value is left out
 To repeat a request safely, send the same `Idempotency-Key` within 24 hours: the change is made once, and the response \
 is the same.";
 
-/// Builds the OpenAPI document.
 pub fn document(operations: impl IntoIterator<Item = (Operation, Describe)>) -> Value {
     let settings = SchemaSettings::draft2020_12().with(|settings| {
         settings.definitions_path = "/components/schemas".into();
@@ -145,7 +144,6 @@ fn security(access: Access) -> Value {
     }
 }
 
-/// Describes an access rule for the documentation.
 pub(crate) fn access(access: Access) -> String {
     match access {
         Access::Anyone(role) => format!("`{}`", role.as_str()),

@@ -23,9 +23,7 @@ const MAX_CERTIFICATE_BYTES: usize = 64 * 1024;
 
 /// Routes of another API that shares this one's port and middleware.
 pub struct ExtraRoutes {
-    /// Routes that need an access token.
     pub authenticated: Router<App>,
-    /// Routes that anybody may call.
     pub public: Router<App>,
 }
 

@@ -417,7 +417,6 @@ pub fn local_routes() -> Routes {
     }
 }
 
-/// The unauthenticated liveness check.
 pub fn health_routes() -> Routes {
     routes! {
         "Monitoring":

@@ -17,7 +17,6 @@ use std::time::Duration;
 
 /// Minimum time between watch updates, since thousands of elements may change per second.
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(200);
-/// Maximum updates buffered for a slow reader.
 const MAX_BUFFERED_LINES: usize = 4;
 
 /// Looks up an array. One that the caller may not see is reported as not found.

@@ -13,7 +13,6 @@ const MAX_UPLOAD_WAIT_US: u64 = 3_600 * 1_000_000;
 
 /// A rank's request for the checkpoint to restore.
 pub struct RestoreRequest {
-    /// The node that runs the rank.
     pub node: NodeName,
     key: RankKey,
     placed_us: u64,

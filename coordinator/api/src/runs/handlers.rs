@@ -163,7 +163,6 @@ pub async fn submit(
     })
 }
 
-/// Builds the response to a dry run.
 async fn plan(
     app: &App,
     identity: &Identity,

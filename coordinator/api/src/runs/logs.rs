@@ -141,13 +141,10 @@ struct LogStreamer<'a> {
 }
 
 enum NodeReadOutcome {
-    /// The whole log was sent.
     Complete,
-    /// The client closed the response stream.
     ClientDisconnected,
     /// The node is not connected, has disconnected, or cannot read the log.
     Unavailable(String),
-    /// The node has no log for this rank.
     NotFound(String),
 }
 

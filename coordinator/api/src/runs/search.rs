@@ -102,7 +102,6 @@ impl<'a> JoinedRun<'a> {
             .filter(|name| !name.is_empty())
     }
 
-    /// Maps the run state to a tracked run status.
     fn status(&self) -> &str {
         match self.state {
             "held" | "queued" => "scheduled",
@@ -183,7 +182,6 @@ impl Entity for Hit {
     }
 }
 
-/// A validated request.
 struct Search {
     /// The requested ids, which the database can look up.
     scope: Filter,

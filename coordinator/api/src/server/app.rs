@@ -35,33 +35,24 @@ pub struct AppState {
     pub driver: DriverHandle,
     /// Database of experiments, metrics, registered models and the ledger.
     pub tracking: Tracking,
-    /// Content-addressed blob store.
     pub blobs: Blobs,
     /// Tracks blob replicas across coordinators.
     pub replication: Arc<Replication>,
-    /// Sessions of connected agents.
     pub agent_sessions: AgentSessions,
-    /// Exec sessions into live runs.
     pub exec_sessions: ExecSessions,
-    /// Encrypts and decrypts tenants' secrets.
     pub cipher: SecretCipher,
-    /// Verifies run tokens.
     pub run_tokens: RunTokens,
     /// This coordinator's cluster identity, or `None` if it is standalone.
     pub member: Option<Arc<Member>>,
-    /// Traffic statistics reported by gateways.
     pub traffic: Traffic,
     /// Deduplicates rejections before they are recorded.
     pub recent_rejections: RecentRejections,
     /// One-time codes that start console sessions.
     pub session_codes: SessionCodes,
-    /// Client for the SSO provider.
     pub sso: Arc<SsoClient>,
     /// Replay protection and concurrency limit for SSO logins.
     pub logins: LoginLimiter,
-    /// Last-use times of tokens.
     pub token_uses: TokenUses,
-    /// Duration of the lease granted to agents.
     pub lease: Duration,
     /// Prometheus recorder, if the process has one.
     pub metrics: Option<PrometheusHandle>,
@@ -75,7 +66,6 @@ impl std::ops::Deref for App {
 }
 
 impl App {
-    /// Creates the shared handle.
     pub fn new(parts: AppState) -> Self {
         Self(Arc::new(parts))
     }

@@ -32,9 +32,7 @@ const EXPIRY_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Extractor for authenticated handlers: the shared state and the caller's identity.
 #[derive(Clone)]
 pub struct Call {
-    /// Shared application state.
     pub app: App,
-    /// The authenticated caller.
     pub identity: Identity,
 }
 

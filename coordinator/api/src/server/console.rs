@@ -68,7 +68,6 @@ pub fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {
         )
 }
 
-/// Renders the error page for a failed SSO login.
 pub fn failed_login(error: &ApiError) -> Response {
     let text = |text: &str| text.replace('&', "&amp;").replace('<', "&lt;");
     let page = format!(

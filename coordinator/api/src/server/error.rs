@@ -11,12 +11,9 @@ use coordinator_tracking::{BlobError, TrackingError};
 use platform_proto::http::ErrorBody;
 use platform_spec::{InvalidName, InvalidValue};
 
-/// An error response.
 #[derive(Debug)]
 pub struct ApiError {
-    /// HTTP status.
     pub status: StatusCode,
-    /// JSON response body.
     pub body: ErrorBody,
 }
 
@@ -33,7 +30,6 @@ impl ApiError {
         }
     }
 
-    /// Sets the description of the allowed values.
     pub fn allowed(mut self, allowed: impl Into<String>) -> Self {
         self.body.allowed = Some(allowed.into());
         self

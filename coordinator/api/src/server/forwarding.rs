@@ -30,7 +30,6 @@ const NO_LEADER: &str = "the cluster has no leader";
 /// Delay between retries while leadership is changing.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 
-/// Proxies requests to the leader.
 pub struct Forwarder {
     driver: DriverHandle,
     client: HttpClient<Body>,

@@ -7,7 +7,6 @@ use axum::http::request::Parts;
 use platform_proto::http::IDEMPOTENCY_KEY;
 use std::convert::Infallible;
 
-/// Maximum length of an idempotency key.
 pub const MAX_KEY_BYTES: usize = 200;
 
 /// The raw header value. Validation is deferred to the handler, so that authorization errors take precedence.

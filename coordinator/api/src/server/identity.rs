@@ -14,11 +14,9 @@ const MAX_LISTED_ADMINS: usize = 3;
 pub struct Ownership<'a> {
     /// Display name, such as `run-17`.
     pub name: String,
-    /// The user who submitted the resource.
     pub user: &'a UserName,
     /// The owner's home tenant.
     pub users_tenant: &'a TenantName,
-    /// The tenant that the resource belongs to.
     pub tenant: &'a TenantName,
 }
 
@@ -44,16 +42,11 @@ impl<'a> From<&'a Array> for Ownership<'a> {
     }
 }
 
-/// An authenticated caller.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    /// User name.
     pub user: UserName,
-    /// The token's tenant.
     pub tenant: TenantName,
-    /// The token's role.
     pub role: Role,
-    /// Id of the token.
     pub token: String,
     pub(super) actor: String,
     /// Descendants of the caller's tenant. Empty unless the caller is a tenant administrator.

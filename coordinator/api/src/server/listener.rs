@@ -61,7 +61,6 @@ impl Connection {
 enum Stream {
     /// Plaintext, used only on loopback.
     Plain(TcpStream),
-    /// TLS, used in a cluster.
     Tls(Box<TlsStream<TcpStream>>),
 }
 

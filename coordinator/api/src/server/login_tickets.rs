@@ -33,9 +33,7 @@ pub(crate) enum Flow {
 pub(crate) struct Ticket {
     /// Random OAuth `state` value, which the provider returns with the code.
     pub state: String,
-    /// Expiry time of the login.
     pub until_us: u64,
-    /// The OAuth flow and its secrets.
     pub flow: Flow,
 }
 
@@ -45,7 +43,6 @@ pub fn login_failed(message: impl Into<String>) -> ApiError {
 }
 
 impl Ticket {
-    /// Encrypts and encodes the ticket for the client.
     pub fn encrypt(
         &self,
         client: &SsoClient,

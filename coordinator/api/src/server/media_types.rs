@@ -1,6 +1,5 @@
 //! Media types of files served to browsers.
 
-/// Returns the media type for a file name's extension.
 pub fn media_type(name: &str) -> &'static str {
     let extension = name.rsplit_once('.').map_or("", |(_, extension)| extension);
     match extension.to_ascii_lowercase().as_str() {

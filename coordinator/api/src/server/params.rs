@@ -12,7 +12,6 @@ pub fn run_id(text: &str) -> Result<RunId, ApiError> {
     text.parse::<RunId>().map_err(ApiError::from)
 }
 
-/// Validates a requested page size, or returns the default.
 pub fn page_size(requested: Option<usize>) -> Result<usize, ApiError> {
     let limit = requested.unwrap_or(DEFAULT_PAGE);
     if limit == 0 || limit > MAX_PAGE_SIZE {

@@ -13,7 +13,6 @@ use serde_json::{Map, Value, json};
 
 /// A handler whose extractors and return type can be described in OpenAPI.
 pub trait DescribeHandler<Arguments> {
-    /// Registers the handler's request and response types.
     fn describe(types: &mut OperationSchemas<'_>);
 }
 
@@ -25,7 +24,6 @@ pub trait Argument {
 
 /// A handler return type that can be described in OpenAPI.
 pub trait DescribeResponse {
-    /// Registers the possible responses.
     fn describe(types: &mut OperationSchemas<'_>);
 }
 

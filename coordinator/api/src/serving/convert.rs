@@ -17,7 +17,6 @@ use std::collections::BTreeMap;
 /// Number of recent releases used to estimate phase durations.
 const DURATION_SAMPLE_SIZE: usize = 12;
 
-/// Parses the overrides of a deployment request.
 pub fn overrides_from_http(requested: DeploymentOverrides) -> Result<ServingOverrides, ApiError> {
     Ok(ServingOverrides {
         replicas: requested.replicas,
@@ -84,7 +83,6 @@ pub fn deployment_view(
     }
 }
 
-/// Builds the view of a release for a dry run.
 pub fn planned_view(spec: &ReleaseSpec, user: &str) -> ReleaseView {
     let request = &spec.request;
     ReleaseView {
@@ -217,7 +215,6 @@ fn detail(state: &State, release: &Release) -> Option<String> {
     }
 }
 
-/// Builds an approval's HTTP view.
 pub fn approval_view(
     state: &State,
     model: &ModelName,
@@ -294,7 +291,6 @@ fn is_asleep(release: &Release) -> bool {
     release.can_scale_to_zero() && release.replicas == 0
 }
 
-/// Builds the gateways' routing table from the current state.
 pub fn route_table(state: &State) -> RouteTable {
     let models = state.deployments().values().filter_map(|deployment| {
         let versions: Vec<VersionRoute> = deployment

@@ -43,7 +43,6 @@ const HOUR_US: u64 = 3_600 * 1_000_000;
 const MAX_TRAFFIC_ROWS: u32 = 1_440;
 /// Actions accepted by [`change`].
 pub const CHANGES: [&str; 6] = ["scale", "shadow", "pause", "resume", "rollback", "stop"];
-/// Maximum updates buffered for a slow reader.
 const MAX_BUFFERED_LINES: usize = 16;
 
 fn visible_deployment<'a>(

@@ -55,7 +55,6 @@ fn floor_to_hour(us: u64) -> u64 {
     us - us % HOUR_US
 }
 
-/// Returns the GPU time used by runs and by off-platform processes.
 async fn gpu_usage(
     app: &App,
     since_us: u64,

@@ -19,13 +19,11 @@ pub type Details<'a> = &'a [(&'a str, &'a str)];
 /// An owned object in the tracking database, such as a run, experiment or model.
 #[derive(Debug, Clone)]
 pub struct Resource {
-    /// Name in errors and in the audit log.
     pub name: String,
     /// The owner. Empty if an earlier release did not record one.
     pub user: String,
     /// The owner's tenant.
     pub users_tenant: String,
-    /// The tenant that the resource belongs to.
     pub tenant: String,
 }
 
@@ -78,7 +76,6 @@ impl Call {
         })
     }
 
-    /// Whether the caller is the owner.
     pub fn owns(&self, resource: &Resource) -> bool {
         self.identity.user.as_str() == resource.user
             && self.identity.tenant.as_str() == resource.users_tenant
@@ -171,7 +168,6 @@ impl Call {
         self.audit("artifact.replace", subject, &details).await
     }
 
-    /// Adds an entry to the audit log.
     pub async fn audit(
         &self,
         action: &str,

@@ -51,7 +51,6 @@ pub fn is_lost(state: &State, node: &NodeName) -> bool {
     state.nodes().get(node).is_none_or(Node::is_lost)
 }
 
-/// Lists a run's pending uploads by node.
 pub fn view(app: &App, state: &State, id: RunId) -> Vec<UnsentView> {
     let run = state.runs().get(&id).into_iter();
     run.flat_map(|run| uploading_nodes(app, state, run))

@@ -10,7 +10,6 @@ pub fn platform_run(tracked: &str) -> Option<RunId> {
     tracked.split('.').next()?.parse().ok()
 }
 
-/// Validates a tracked run id.
 pub fn check_tracked_name(tracked: &str) -> Result<(), ApiError> {
     if store::is_tracked_run(tracked) {
         Ok(())

@@ -16,9 +16,7 @@ use std::collections::BTreeMap;
 /// Give a token a new expiry time. Its secret stays the same.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RenewToken {
-    /// Id of the token.
     pub id: String,
-    /// New expiry time.
     pub expires_us: u64,
 }
 
@@ -73,9 +71,7 @@ impl CommandHandler for RenewToken {
 /// Revoke a person's tokens, sessions and invitations, pause their schedules and remove their notification channels.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RevokeAccess {
-    /// User name.
     pub user: UserName,
-    /// The user's tenant.
     pub tenant: TenantName,
 }
 
@@ -85,7 +81,6 @@ impl RevokeAccess {
         *user == self.user && (*tenant == self.tenant || state.account(user).is_ok())
     }
 
-    /// Ids of the tokens and invitations to revoke.
     pub fn tokens(&self, state: &State, now_us: u64) -> Vec<String> {
         state.tokens_revoked_with(&self.user, now_us, &|token| {
             let is_own =
@@ -97,7 +92,6 @@ impl RevokeAccess {
         })
     }
 
-    /// The schedules to pause.
     pub fn schedules(&self, state: &State) -> Vec<ScheduleKey> {
         let all = state.schedules();
         let owned = all.filter(|(_, one)| self.applies_to(state, &one.owner, &one.owners_tenant));
@@ -149,7 +143,6 @@ impl CommandHandler for RevokeAccess {
     }
 }
 
-/// Add a token.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CreateToken {
     /// BLAKE3 of the secret, hex.
@@ -186,10 +179,8 @@ impl CommandHandler for CreateToken {
     }
 }
 
-/// Revoke a token.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RevokeToken {
-    /// Id of the token.
     pub id: String,
 }
 
@@ -206,7 +197,6 @@ impl CommandHandler for RevokeToken {
 /// Accept an invitation and create a token for the new user.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AcceptInvitation {
-    /// Id of the invitation's token.
     pub invitation: String,
     /// BLAKE3 of the new secret, hex.
     pub hash: String,
@@ -238,7 +228,6 @@ impl CommandHandler for AcceptInvitation {
 /// Record a login in the audit log. Changes no other state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteLogin {
-    /// The user who logged in.
     pub user: UserName,
 }
 

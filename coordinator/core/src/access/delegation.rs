@@ -39,7 +39,6 @@ impl Token {
 }
 
 impl State {
-    /// The token with this id.
     pub fn token(&self, id: &str) -> Result<&Token, Rejection> {
         self.token_entry(id).map(|(_, token)| token)
     }

@@ -8,17 +8,13 @@ use serde::{Deserialize, Serialize};
 pub struct Token {
     /// Public id, shown in listings.
     pub id: String,
-    /// User that the token authenticates.
     pub user: UserName,
     /// Tenant whose quota is used.
     pub tenant: TenantName,
-    /// Granted role.
     pub role: Role,
-    /// Creation time.
     pub created_us: u64,
     /// Expiry time, if any.
     pub expires_us: Option<u64>,
-    /// Whether the token was revoked.
     pub revoked: bool,
     /// Actor who created the token. Used to prevent self-approval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -31,9 +27,7 @@ pub struct Token {
 /// The user who delegated some of their rights to a token.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Grantor {
-    /// User name.
     pub user: UserName,
-    /// The user's tenant.
     pub tenant: TenantName,
     /// The role that the user must keep.
     pub role: Role,

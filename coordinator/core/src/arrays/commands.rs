@@ -5,7 +5,6 @@ use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{ArrayId, ArrayRequest, Role, TenantName, UserName, WorkloadSpec};
 use serde::{Deserialize, Serialize};
 
-/// Queue an array of runs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SubmitArray {
     /// Spec shared by all elements, as submitted. Resolved in `apply`.
@@ -14,7 +13,6 @@ pub struct SubmitArray {
     pub request: Box<ArrayRequest>,
     /// Tenant of the submitter.
     pub tenant: TenantName,
-    /// Submitter.
     pub user: UserName,
     /// Role of the submitter's token. `None` in entries that predate priority classes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -59,9 +57,7 @@ impl CommandHandler for SubmitArray {
 /// Stop every run of an array that has not ended.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CancelArray {
-    /// Array to cancel.
     pub array: ArrayId,
-    /// Cancellation reason.
     pub reason: Option<String>,
 }
 

@@ -15,7 +15,6 @@ pub struct ArrayProgress {
     succeeded: u32,
     failed: u32,
     pub(super) cancelled: u32,
-    /// Latest end time of any element.
     last_end_us: u64,
     /// Cost of released ranks, in millionths of the currency.
     pub(super) cost_micro: u64,
@@ -34,27 +33,22 @@ impl ArrayProgress {
         self.released
     }
 
-    /// Number of succeeded elements.
     pub fn succeeded(&self) -> u32 {
         self.succeeded
     }
 
-    /// Number of failed elements.
     pub fn failed(&self) -> u32 {
         self.failed
     }
 
-    /// Number of cancelled elements.
     pub fn cancelled(&self) -> u32 {
         self.cancelled
     }
 
-    /// End time of the most recently ended element.
     pub fn last_end_us(&self) -> u64 {
         self.last_end_us
     }
 
-    /// Whether every element has ended.
     pub fn is_finished(&self) -> bool {
         self.held.is_empty() && self.released == 0
     }

@@ -19,17 +19,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl State {
-    /// Every array.
     pub fn arrays(&self) -> &BTreeMap<ArrayId, Array> {
         &self.arrays
     }
 
-    /// Returns the progress of an array.
     pub fn array_progress(&self, array: ArrayId) -> Option<&ArrayProgress> {
         self.derived.array_progress.get(&array)
     }
 
-    /// Returns the elements of an array, in order.
     pub fn elements(&self, array: &Array) -> impl Iterator<Item = &Run> {
         self.runs.range(array.runs()).map(|(_, run)| run)
     }

@@ -7,13 +7,10 @@ use serde::{Deserialize, Serialize};
 /// An admitted array. The shared spec is stored in its elements.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Array {
-    /// Id.
     pub id: ArrayId,
     /// Tenant that is charged.
     pub tenant: TenantName,
-    /// Submitter.
     pub user: UserName,
-    /// Number of elements.
     pub size: u32,
     /// Maximum number of queued or active elements. `None` means unlimited.
     pub most_alive: Option<u32>,
@@ -23,12 +20,10 @@ pub struct Array {
 }
 
 impl Array {
-    /// Returns the submitter's tenant.
     pub fn submitter_tenant(&self) -> &TenantName {
         self.home.as_ref().unwrap_or(&self.tenant)
     }
 
-    /// Returns the range of the elements' run ids.
     pub fn runs(&self) -> std::ops::Range<RunId> {
         let first = self.id.first_run();
         first..RunId(first.0.saturating_add(u64::from(self.size)))

@@ -10,9 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct AuditChange {
     /// Audit action, such as `model.delete`.
     pub action: String,
-    /// The changed object.
     pub subject: String,
-    /// Names and values for the entry.
     pub details: Vec<(String, String)>,
 }
 

@@ -123,7 +123,6 @@ fn serving_text(policy: &ServingPolicy) -> String {
     format!("{legacy:?}")
 }
 
-/// Formats the audit detail of a command.
 pub(crate) fn detail(command: &Command) -> String {
     let mut text = String::new();
     let written = match command {

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 /// Create or replace a budget. `apply` sets `created_us`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SetBudget {
-    /// New budget definition.
     pub budget: Box<Budget>,
 }
 
@@ -31,10 +30,8 @@ impl CommandHandler for SetBudget {
     }
 }
 
-/// Remove a budget.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RemoveBudget {
-    /// Budget name.
     pub name: String,
 }
 

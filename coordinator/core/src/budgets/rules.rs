@@ -19,12 +19,10 @@ const MAX_BUDGETS: usize = 1_000;
 const ACTOR: &str = "budgets";
 
 impl State {
-    /// Every budget, by name.
     pub fn budgets(&self) -> impl Iterator<Item = &BudgetAccount> {
         self.budgets.accounts.values()
     }
 
-    /// Looks up a budget by name.
     pub fn budget(&self, name: &str) -> Result<&BudgetAccount, Rejection> {
         self.budgets
             .accounts
@@ -71,7 +69,6 @@ impl State {
             .any(BudgetAccount::blocks_runs)
     }
 
-    /// Returns the rejection for a run that an exhausted budget blocks.
     pub fn budget_rejection(&self, tenant: &TenantName, spec: &WorkloadSpec) -> Option<Rejection> {
         let account = self
             .budgets_of(tenant, spec)
@@ -217,7 +214,6 @@ impl State {
         self.recount_budgets(|budget| matches!(budget.scope, BudgetScope::Tenant(_)));
     }
 
-    /// Recounts the affected budgets for their current periods.
     pub(crate) fn recount_budgets(&mut self, is_affected: fn(&Budget) -> bool) {
         let affected: Vec<Budget> = self
             .budgets()

@@ -11,15 +11,12 @@ pub const CHARGE_PER_MICRO: u128 = WHOLE_DEVICE_MILLI as u128 * HOUR_US as u128;
 /// A budget definition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Budget {
-    /// Name.
     pub name: String,
     /// Tenant or cost tag that the budget covers.
     pub scope: BudgetScope,
     /// Limit per period, in millionths of the currency.
     pub amount_micro: u64,
-    /// Period after which spending resets.
     pub period: BudgetPeriod,
-    /// Warning threshold, as a percentage of the amount.
     pub warn_at_percent: u32,
     /// Whether to block new runs once exhausted. Active runs continue.
     pub stop: bool,
@@ -33,11 +30,8 @@ pub struct Budget {
 pub enum BudgetScope {
     /// Runs of a tenant and its descendants.
     Tenant(TenantName),
-    /// Runs with this cost tag.
     Tag {
-        /// Key.
         key: String,
-        /// Value.
         value: String,
     },
 }
@@ -66,7 +60,6 @@ pub enum BudgetPeriod {
 }
 
 impl BudgetPeriod {
-    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Week => "week",
@@ -116,7 +109,6 @@ impl BudgetPeriod {
 /// Spending in a budget's current period, stored as a total and a rate to avoid scanning runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BudgetMeter {
-    /// Start of the period, in Unix microseconds.
     pub period_start_us: u64,
     /// End of the period, if any.
     pub period_end_us: Option<u64>,
@@ -135,9 +127,7 @@ pub struct BudgetMeter {
 /// A budget's spending, and its projection at the current rate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BudgetForecast {
-    /// Spent in the period, in millionths of the currency.
     pub spent_micro: u64,
-    /// Current spending per hour.
     pub rate_micro_per_hour: u64,
     /// Projected spending at the end of the period. `None` if the period has no end.
     pub projected_micro: Option<u64>,
@@ -145,14 +135,10 @@ pub struct BudgetForecast {
     pub reached_us: Option<u64>,
 }
 
-/// A timed budget event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BudgetEvent {
-    /// Spending reaches the warning threshold.
     Warning,
-    /// Spending reaches the limit.
     Reached,
-    /// The period is over.
     PeriodEnd,
 }
 
@@ -259,12 +245,10 @@ impl BudgetMeter {
 }
 
 impl Budget {
-    /// Returns the limit in charge units.
     pub fn amount_charge(&self) -> u128 {
         u128::from(self.amount_micro) * CHARGE_PER_MICRO
     }
 
-    /// Returns the warning threshold in charge units.
     pub fn warning_charge(&self) -> u128 {
         self.amount_charge() / 100 * u128::from(self.warn_at_percent)
     }
@@ -285,12 +269,9 @@ pub fn format_money(micro: u64, currency: &str) -> String {
     format!("{} {currency}", format_amount(micro))
 }
 
-/// A budget and its spending.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct BudgetAccount {
-    /// Budget definition.
     pub budget: Budget,
-    /// Spending in the current period.
     pub meter: BudgetMeter,
     /// Time of the next event. Derived.
     #[serde(skip)]
@@ -298,7 +279,6 @@ pub struct BudgetAccount {
 }
 
 impl BudgetAccount {
-    /// Whether the budget blocks new runs.
     pub fn blocks_runs(&self) -> bool {
         self.budget.stop && self.meter.reached
     }

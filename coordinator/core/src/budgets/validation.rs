@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 const MAX_AMOUNT_MICRO: u64 = 1_000_000_000_000_000;
 const MAX_TAG_VALUE_BYTES: usize = 128;
 
-/// Validates a budget definition.
 pub fn check(budget: &Budget, tenants: &BTreeMap<TenantName, Tenant>) -> Result<(), Rejection> {
     let name = &budget.name;
     if !is_name(name) {
@@ -67,7 +66,6 @@ pub fn check(budget: &Budget, tenants: &BTreeMap<TenantName, Tenant>) -> Result<
     Ok(())
 }
 
-/// Describes the meter's current period.
 pub fn describe_period(budget: &Budget, meter: &BudgetMeter, zone: &Zone) -> String {
     match budget.period {
         BudgetPeriod::Once => format!("since {}", zone.text(meter.period_start_us)),

@@ -13,7 +13,6 @@ pub struct FoundCluster {
     pub address: String,
     /// Highest feature level that the coordinator supports.
     pub feature_level: u32,
-    /// Id of the coordinator's credential.
     pub credential: String,
 }
 
@@ -38,7 +37,6 @@ impl CommandHandler for FoundCluster {
 pub struct CreateJoinToken {
     /// BLAKE3 of the secret, hex.
     pub hash: String,
-    /// The token's role and expiry.
     pub token: JoinToken,
 }
 
@@ -56,12 +54,10 @@ impl CommandHandler for CreateJoinToken {
     }
 }
 
-/// Use a join token.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Join {
     /// BLAKE3 of the token's secret, hex.
     pub hash: String,
-    /// Id of the credential to issue.
     pub credential: String,
     /// Advertised address of a coordinator, `HOST:PORT`. `None` for an agent.
     pub address: Option<String>,
@@ -87,7 +83,6 @@ impl CommandHandler for Join {
 /// Update a coordinator's address and feature level after it starts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SetCoordinator {
-    /// Coordinator id.
     pub id: u64,
     /// Advertised address, `HOST:PORT`.
     pub address: String,
@@ -114,7 +109,6 @@ impl CommandHandler for SetCoordinator {
 /// Remove a coordinator that raft has already removed from its group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RemoveCoordinator {
-    /// Coordinator id.
     pub id: u64,
 }
 
@@ -131,9 +125,7 @@ impl CommandHandler for RemoveCoordinator {
 /// Continue with a single coordinator after permanent loss of quorum.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RecoverCluster {
-    /// Id of the remaining coordinator.
     pub survivor: u64,
-    /// Operator's reason.
     pub reason: String,
 }
 
@@ -157,7 +149,6 @@ impl CommandHandler for RecoverCluster {
 /// at the same log index on every coordinator and on replay.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AdoptRules {
-    /// Feature level to adopt.
     pub level: u32,
 }
 
@@ -178,7 +169,6 @@ impl CommandHandler for AdoptRules {
 /// Revoke the credential of a node's agent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RevokeAgent {
-    /// Node.
     pub node: NodeName,
 }
 

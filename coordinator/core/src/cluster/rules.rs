@@ -11,7 +11,6 @@ use platform_spec::{Epoch, NodeName};
 const MAX_ADDRESS_BYTES: usize = 260;
 
 impl State {
-    /// Returns the cluster's membership.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }

@@ -4,10 +4,8 @@ use platform_spec::NodeName;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Maximum lifetime of a join token.
 pub const MAX_JOIN_TOKEN_TTL_US: u64 = 3_600 * 1_000_000;
 
-/// Cluster membership.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Cluster {
     /// Feature level that all coordinators support.
@@ -22,14 +20,12 @@ pub struct Cluster {
     pub credentials: BTreeMap<String, CredentialHolder>,
 }
 
-/// One coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coordinator {
     /// Address for peers, agents and clients: `HOST:PORT`.
     pub address: String,
     /// Highest supported feature level.
     pub feature_level: u32,
-    /// Join time.
     pub joined_us: u64,
 }
 
@@ -40,7 +36,6 @@ pub struct JoinToken {
     pub id: String,
     /// The party that may use the token.
     pub joiner: Joiner,
-    /// Expiry time.
     pub expires_us: u64,
 }
 
@@ -48,29 +43,16 @@ pub struct JoinToken {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Joiner {
-    /// A new coordinator.
     Coordinator,
-    /// The agent of this node.
-    Agent {
-        /// Node.
-        node: NodeName,
-    },
+    Agent { node: NodeName },
 }
 
 /// The party that a credential authenticates.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CredentialHolder {
-    /// A coordinator.
-    Coordinator {
-        /// Coordinator id.
-        id: u64,
-    },
-    /// An agent.
-    Agent {
-        /// The agent's node.
-        node: NodeName,
-    },
+    Coordinator { id: u64 },
+    Agent { node: NodeName },
 }
 
 impl Cluster {

@@ -9,11 +9,8 @@ use platform_spec::gpu_milli_us;
 /// A time interval with a constant price.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PriceInterval {
-    /// Start, in Unix microseconds.
     pub start_us: u64,
-    /// End, in Unix microseconds.
     pub end_us: u64,
-    /// Price per GPU-hour, in millionths of the currency.
     pub price_per_gpu_hour_micro: u64,
 }
 

@@ -42,7 +42,6 @@ pub fn run_ledger_rows(run: &Run, now_us: u64) -> Vec<LedgerRow> {
         .collect()
 }
 
-/// Returns the ledger rows of a run's released ranks.
 pub(crate) fn closed_ledger_rows(run: &Run) -> Vec<LedgerRow> {
     run.attempts
         .iter()

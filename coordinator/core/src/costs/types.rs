@@ -17,7 +17,6 @@ pub struct FinanceHistory {
 }
 
 impl FinanceHistory {
-    /// Whether nothing is recorded.
     pub fn is_empty(&self) -> bool {
         self.prices.is_empty()
     }
@@ -26,7 +25,6 @@ impl FinanceHistory {
 /// List prices and discounts, effective from `from_us`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PriceList {
-    /// Effective time, in Unix microseconds.
     pub from_us: u64,
     /// ISO 4217 code.
     pub currency: String,
@@ -39,7 +37,6 @@ pub struct PriceList {
 }
 
 impl PriceList {
-    /// The prices of a policy.
     pub fn of(policy: &Policy, from_us: u64) -> Self {
         Self {
             from_us,
@@ -50,7 +47,6 @@ impl PriceList {
         }
     }
 
-    /// List price of a GPU-hour of a device model.
     pub fn price_micro(&self, device_model: &str) -> u64 {
         let own = self.by_model_micro.get(device_model);
         own.copied().unwrap_or(self.default_micro)
@@ -60,23 +56,18 @@ impl PriceList {
 /// A node's device counts, effective from `from_us`. A lost node has none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeDevices {
-    /// Effective time, in Unix microseconds.
     pub from_us: u64,
-    /// Device count per model.
     pub by_model: BTreeMap<String, u32>,
 }
 
 /// Everything that decides which cost centre pays.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ChargebackRules {
-    /// Cost centres and shared cost.
     pub policy: FinancePolicy,
-    /// The parent of each tenant that has one.
     pub parents: BTreeMap<String, String>,
 }
 
 impl ChargebackRules {
-    /// The rules of a policy, for this tree of tenants.
     pub fn of(policy: &FinancePolicy, tenants: &TenantTree) -> Self {
         let mut parents = BTreeMap::new();
         if !policy.cost_centres.is_empty() {

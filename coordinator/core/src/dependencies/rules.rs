@@ -23,7 +23,6 @@ enum DependencyStatus {
     Failing,
     /// Succeeded or no longer stored: a failure would already have cancelled its dependents.
     Succeeded,
-    /// Failed or cancelled.
     Failed,
 }
 

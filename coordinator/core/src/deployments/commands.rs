@@ -18,9 +18,7 @@ pub struct Deploy {
     pub request: Box<DeployRequest>,
     /// Tenant that owns the deployment.
     pub tenant: TenantName,
-    /// Requester.
     pub user: UserName,
-    /// Requester's role.
     pub role: Role,
 }
 
@@ -61,17 +59,12 @@ impl CommandHandler for Deploy {
 /// Approve or deny a release.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Consent {
-    /// Model.
     pub model: ModelName,
-    /// Model version.
     pub version: u64,
     /// Digest of the spec that the approver reviewed.
     pub digest: String,
-    /// Whether the release is approved.
     pub agrees: bool,
-    /// Approver's reason.
     pub reason: Option<String>,
-    /// Approver.
     pub user: UserName,
     /// Id of the approver's token.
     pub token: String,
@@ -115,9 +108,7 @@ impl CommandHandler for Consent {
 /// Record the result of a canary analysis.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct JudgeCanary {
-    /// Model.
     pub model: ModelName,
-    /// Model version.
     pub version: u64,
     /// Traffic share that was analysed. The command is ignored if the share has changed.
     pub canary_percent: u32,
@@ -158,11 +149,8 @@ impl CommandHandler for JudgeCanary {
 /// Change how many replicas a release has.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Scale {
-    /// Model.
     pub model: ModelName,
-    /// Model version.
     pub version: u64,
-    /// Desired replica count.
     pub replicas: u32,
     /// Justification for exceeding the default count.
     pub reason: Option<String>,
@@ -196,9 +184,7 @@ impl CommandHandler for Scale {
 /// Mirror production traffic to a staged release.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Shadow {
-    /// Model.
     pub model: ModelName,
-    /// Model version.
     pub version: u64,
     /// Percentage of requests to mirror. 0 disables mirroring.
     pub percent: u32,
@@ -225,9 +211,7 @@ impl CommandHandler for Shadow {
 /// Scale a release to match its load.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Autoscale {
-    /// Model.
     pub model: ModelName,
-    /// Model version.
     pub version: u64,
     /// Desired replica count. An idle staged release scales to 0.
     pub replicas: u32,
@@ -254,9 +238,7 @@ impl CommandHandler for Autoscale {
 /// Record how much memory a model used when it was validated.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteMemory {
-    /// Model.
     pub model: ModelName,
-    /// Model version.
     pub version: u64,
     /// Memory use in MiB, or 0 if not measured.
     pub memory_mib: u64,
@@ -283,11 +265,8 @@ impl CommandHandler for NoteMemory {
 /// Record the input and output columns that have drifted from the training data.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteDrift {
-    /// Model.
     pub model: ModelName,
-    /// Model version.
     pub version: u64,
-    /// Names of all drifted columns.
     pub columns: BTreeSet<String>,
 }
 
@@ -312,9 +291,7 @@ impl CommandHandler for NoteDrift {
 /// Record that the live accuracy of a model has fallen, or has recovered.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteAccuracy {
-    /// Model.
     pub model: ModelName,
-    /// Model version.
     pub version: u64,
     /// The accuracy drop, or `None` after recovery.
     pub fallen: Option<AccuracyDrop>,
@@ -341,9 +318,7 @@ impl CommandHandler for NoteAccuracy {
 /// Pause or resume a rollout.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Pause {
-    /// Model.
     pub model: ModelName,
-    /// Model version.
     pub version: u64,
     /// `true` to pause, `false` to resume.
     pub is_paused: bool,
@@ -370,9 +345,7 @@ impl CommandHandler for Pause {
 /// Abort the rollout in progress, or else restore the previous production version.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RollBack {
-    /// Model.
     pub model: ModelName,
-    /// Reason for the rollback.
     pub reason: String,
 }
 
@@ -397,11 +370,9 @@ impl CommandHandler for RollBack {
 /// Stop serving one or all versions of a model.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StopServing {
-    /// Model.
     pub model: ModelName,
     /// Version to stop. `None` stops all.
     pub version: Option<u64>,
-    /// Reason for stopping.
     pub reason: Option<String>,
 }
 

@@ -21,9 +21,7 @@ const DEPLOYMENT: &str = "its deployment";
 
 /// A release's replicas, grouped by status.
 struct ReplicaSets {
-    /// Replicas that accept requests.
     ready: BTreeSet<RunId>,
-    /// Replicas that are not ready yet.
     starting: BTreeSet<RunId>,
     /// Replicas on draining nodes. They serve until their replacements are ready.
     draining: BTreeSet<RunId>,
@@ -415,7 +413,6 @@ impl State {
         node.is_some_and(|node| matches!(node.condition, NodeCondition::Draining { .. }))
     }
 
-    /// Whether a replica accepts requests.
     pub fn is_replica_ready(&self, run: RunId) -> bool {
         let attempt = self
             .runs

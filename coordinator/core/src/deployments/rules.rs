@@ -490,7 +490,6 @@ impl State {
 }
 
 impl Release {
-    /// Returns the requester as an actor string.
     pub fn requester(&self) -> String {
         let by = || format!("user:{}", self.by);
         self.actor.clone().unwrap_or_else(by)
@@ -508,7 +507,6 @@ impl Release {
         home.filter(|home| home != served_by)
     }
 
-    /// Enters a phase and records the transition.
     pub(crate) fn enter(&mut self, phase: ReleasePhase, at_us: u64) {
         self.phase = phase;
         self.steps.push(ReleaseStep {

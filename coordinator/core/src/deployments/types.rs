@@ -12,7 +12,6 @@ pub const CANARY_WEIGHTS_PERCENT: [u32; 2] = [10, 50];
 /// A model that is or was served.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Deployment {
-    /// Model name.
     pub model: ModelName,
     /// Tenant that owns and pays for the deployment.
     pub tenant: TenantName,
@@ -27,17 +26,13 @@ pub struct Deployment {
 /// The rollout of one model version.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Release {
-    /// Admitted serving spec.
     pub spec: Arc<ReleaseSpec>,
-    /// Target stage.
     pub goal: Goal,
-    /// Current phase.
     pub phase: ReleasePhase,
     /// Percentage of `/NAME` traffic received as a canary.
     pub canary_percent: u32,
     /// Percentage of `/NAME` traffic mirrored to the release while it is staged.
     pub shadow_percent: u32,
-    /// Whether the rollout is paused.
     pub is_paused: bool,
     /// Whether this is a rollback, which skips the canary steps.
     pub is_rollback: bool,
@@ -45,13 +40,11 @@ pub struct Release {
     pub replicas: u32,
     /// Requested replica count. Autoscaling goes below it only to scale to zero.
     pub least_replicas: u32,
-    /// Validation run.
     pub validation: Option<RunId>,
     /// Replica runs that have not ended.
     pub runs: BTreeSet<RunId>,
     /// Number of consecutive replicas that ended without becoming ready.
     pub unready_ends: u32,
-    /// Requester.
     pub by: UserName,
     /// Requester as a log actor. `None` for old entries whose actor has no tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -60,7 +53,6 @@ pub struct Release {
     pub steps: Vec<ReleaseStep>,
     /// Approval request, if one is required.
     pub approval: Option<Approval>,
-    /// Failure reason.
     pub failure: Option<String>,
     /// Input and output columns that have drifted from the training data.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -78,19 +70,15 @@ pub struct Release {
 pub struct AccuracyDrop {
     /// Accuracy on labelled rows when the drop was detected.
     pub live: f64,
-    /// Expected accuracy.
     pub expected: f64,
 }
 
-/// Rollout phase of a release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReleasePhase {
-    /// Waiting for a second person's approval.
     AwaitingApproval,
     /// A run is building the environment and testing the model.
     Validating,
-    /// Replicas are starting.
     Starting,
     /// Served at `/NAME/vN`.
     Staged,
@@ -107,7 +95,6 @@ pub enum ReleasePhase {
 }
 
 impl ReleasePhase {
-    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::AwaitingApproval => "awaiting-approval",
@@ -122,7 +109,6 @@ impl ReleasePhase {
         }
     }
 
-    /// Whether replicas should be running in this phase.
     pub fn needs_replicas(self) -> bool {
         matches!(
             self,
@@ -139,11 +125,8 @@ impl ReleasePhase {
 /// A phase transition of a release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseStep {
-    /// Phase entered.
     pub phase: ReleasePhase,
-    /// Transition time.
     pub at_us: u64,
-    /// Canary traffic percentage at this step.
     pub canary_percent: u32,
 }
 
@@ -154,22 +137,15 @@ pub struct Approval {
     pub needed_for: Vec<String>,
     /// Hex BLAKE3 of the spec to approve. A decision must carry the same digest.
     pub digest: String,
-    /// Deadline for the decision.
     pub expires_us: u64,
-    /// The decision, once made.
     pub consent: Option<ApprovalDecision>,
 }
 
-/// An approver's decision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApprovalDecision {
-    /// Approver.
     pub by: UserName,
-    /// Decision time.
     pub at_us: u64,
-    /// Whether the release was approved.
     pub agrees: bool,
-    /// Approver's reason.
     pub reason: Option<String>,
 }
 
@@ -250,7 +226,6 @@ impl Release {
         }
     }
 
-    /// Whether the release may scale to zero when idle.
     pub fn can_scale_to_zero(&self) -> bool {
         self.phase == ReleasePhase::Staged && self.goal == Goal::Staging
     }

@@ -6,7 +6,6 @@ use platform_spec::{RunId, WorkloadSpec};
 use std::sync::Arc;
 
 impl State {
-    /// Replaces the predicted duration of a queued run.
     pub fn set_prediction(&mut self, id: RunId, duration_ms: u64) {
         if self.derived.queues.position(id).is_some()
             && let Some(run) = self.runs.get_mut(&id)

@@ -10,11 +10,8 @@ use platform_spec::{Policy, TenantName, UserName, WorkloadSpec};
 pub struct DryRunRejection {
     /// Run or release, such as `run-17` or `churn/v3`.
     pub subject: String,
-    /// Submitter.
     pub user: UserName,
-    /// Charged tenant.
     pub tenant: TenantName,
-    /// The error that the submitter would get.
     pub rejection: Rejection,
 }
 

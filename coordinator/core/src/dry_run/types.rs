@@ -9,15 +9,12 @@ use std::collections::BTreeMap;
 /// A finished or ongoing run in the replayed period.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PastRun {
-    /// Id.
     pub id: RunId,
     /// Resolved spec without the command, environment and secrets, which are private and do not affect scheduling.
     pub spec: WorkloadSpec,
     /// Tenant that is charged.
     pub tenant: TenantName,
-    /// Submitter.
     pub user: UserName,
-    /// Submission time.
     pub submitted_us: u64,
     /// Parent array, if any.
     pub array: Option<ArrayId>,
@@ -29,12 +26,9 @@ pub struct PastRun {
     pub charge: Charge,
 }
 
-/// GPU time and its cost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Charge {
-    /// GPU time, in milli-GPU microseconds.
     pub gpu_milli_us: u128,
-    /// Cost, in millionths of the currency.
     pub cost_micro: u128,
 }
 
@@ -99,7 +93,6 @@ impl PastRun {
         waited_us + since_us.map_or(0, |since_us| ended_us.saturating_sub(since_us))
     }
 
-    /// Returns the number of preemptions.
     pub fn preemptions(&self) -> usize {
         self.attempts
             .iter()

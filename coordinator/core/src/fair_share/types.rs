@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 
 /// Fractional bits of the average. A million updates lose less than 0.001 milli-GPUs to rounding.
 const FRACTION_BITS: u32 = 32;
-/// Fractional bits of a decay factor.
 const FACTOR_BITS: u32 = 63;
 /// Fractional bits of an exponent. One microsecond of a one-month half-life is 2^-41.
 const EXPONENT_BITS: u32 = 56;
@@ -88,12 +87,10 @@ impl RecentUse {
         }
     }
 
-    /// Returns the time of the last update.
     pub fn at_us(self) -> u64 {
         self.at_us
     }
 
-    /// Returns the average in milli-GPUs.
     pub fn milli(self) -> u64 {
         self.fine >> FRACTION_BITS
     }

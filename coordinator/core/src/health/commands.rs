@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 /// Record all faults that an agent sees on its node and devices.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteFaults {
-    /// Node.
     pub node: NodeName,
     /// Current faults, without duplicates.
     pub faults: Vec<Fault>,
@@ -35,11 +34,8 @@ impl CommandHandler for NoteFaults {
 /// Quarantine a device until an operator releases it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Quarantine {
-    /// Node.
     pub node: NodeName,
-    /// Device.
     pub device: DeviceId,
-    /// Operator's reason.
     pub reason: String,
 }
 
@@ -64,9 +60,7 @@ impl CommandHandler for Quarantine {
 /// Return a quarantined device to service.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReleaseDevice {
-    /// Node.
     pub node: NodeName,
-    /// Device.
     pub device: DeviceId,
 }
 

@@ -8,7 +8,6 @@ use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{DeviceId, Fault, FaultResponse, NodeName, RunId};
 use std::collections::BTreeSet;
 
-/// Fault name of a manual quarantine.
 pub const OPERATOR_FAULT: &str = "operator";
 /// Maximum combined length of a fault's name and message.
 const MAX_FAULT_BYTES: usize = 1000;

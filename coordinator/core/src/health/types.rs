@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 pub struct KnownFault {
     /// The fault as first reported.
     pub fault: Fault,
-    /// Response in effect.
     pub response: FaultResponse,
     /// Boot in which the fault was seen, since a reboot may fix it. `None` for a manual quarantine, which persists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -31,12 +30,10 @@ impl KnownFault {
             )
     }
 
-    /// Whether the fault is on `device`.
     pub fn affects(&self, device: &DeviceId) -> bool {
         self.fault.device.as_ref() == Some(device)
     }
 
-    /// Returns the fault's message, prefixed with its device.
     pub fn describe(&self) -> String {
         match &self.fault.device {
             Some(device) => format!("{device}: {}", self.fault.words),

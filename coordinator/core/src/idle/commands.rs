@@ -38,7 +38,6 @@ impl CommandHandler for NoteUse {
 /// Record that an attempt has stalled or recovered.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteStall {
-    /// Run.
     pub run: RunId,
     /// Attempt number. The command is ignored if the attempt has ended.
     pub attempt: u32,
@@ -69,9 +68,7 @@ impl CommandHandler for NoteStall {
 /// Justify a run's idle GPUs, so that the idle policy does not stop it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Justify {
-    /// Run.
     pub run: RunId,
-    /// Justification text.
     pub reason: String,
     /// Duration from now, in milliseconds. Defaults to the policy's maximum.
     pub for_ms: Option<u64>,
@@ -96,7 +93,6 @@ impl CommandHandler for Justify {
 /// An observation of an attempt's device utilization.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeviceUse {
-    /// Run.
     pub run: RunId,
     /// Attempt number. Observations of older attempts are ignored.
     pub attempt: u32,
@@ -109,6 +105,5 @@ pub struct DeviceUse {
 pub struct IdleInterval {
     /// Time of the first sample.
     pub since_us: u64,
-    /// Time of the last sample.
     pub until_us: u64,
 }

@@ -116,7 +116,6 @@ impl State {
             .stop_at_us(idle, run.justification.as_deref())
     }
 
-    /// Returns the idle state of an active run.
     pub fn idleness<'a>(&self, run: &'a Run) -> Option<&'a Idleness> {
         (run.phase == RunPhase::Active)
             .then(|| run.last_attempt()?.idle.as_ref())

@@ -53,7 +53,6 @@ impl Run {
         stalled.count() >= MAX_STALLS
     }
 
-    /// The warning of a stalled run, for its log and its status.
     pub fn stall_notice(&self) -> Option<String> {
         let attempt = self.last_attempt()?;
         let since = utc_text(attempt.stalled_since_us?);

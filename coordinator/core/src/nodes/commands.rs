@@ -13,9 +13,7 @@ use std::collections::BTreeSet;
 /// Bind the name of a node to the agent that is about to register with it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct BindAgent {
-    /// Node.
     pub node: NodeName,
-    /// Agent.
     pub agent: AgentIdentity,
 }
 
@@ -61,7 +59,6 @@ impl CommandHandler for PassEpoch {
 /// Register a node when its agent opens a session.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RegisterNode {
-    /// The node's hardware and capabilities.
     pub description: Box<NodeDescription>,
 }
 
@@ -93,7 +90,6 @@ impl CommandHandler for RegisterNode {
 /// Declare a node lost: its agent was silent for longer than its lease and the safety margin.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LoseNode {
-    /// Node.
     pub node: NodeName,
     /// Last platform activity before an outage, set if this leader never saw the node. Its runs are charged only up to
     /// this time, because their true end is unknown.
@@ -122,9 +118,7 @@ impl CommandHandler for LoseNode {
 /// Confirm that nothing is running on a lost node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GiveUp {
-    /// Node.
     pub node: NodeName,
-    /// Operator's reason.
     pub reason: String,
     /// Time at which the node was lost. Runs pinned to it are charged up to this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -156,9 +150,7 @@ impl CommandHandler for GiveUp {
 /// Stop placing new runs on a node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Cordon {
-    /// Node.
     pub node: NodeName,
-    /// Reason for the cordon.
     pub reason: String,
 }
 
@@ -179,7 +171,6 @@ impl CommandHandler for Cordon {
 /// Place runs on a node again.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Uncordon {
-    /// Node.
     pub node: NodeName,
 }
 
@@ -196,9 +187,7 @@ impl CommandHandler for Uncordon {
 /// Cordon a node, and stop the runs that have not ended there by a deadline.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Drain {
-    /// Node.
     pub node: NodeName,
-    /// Reason for the drain.
     pub reason: String,
     /// Time that runs get to finish before eviction.
     pub grace_ms: u64,
@@ -223,7 +212,6 @@ impl CommandHandler for Drain {
 /// Evict the remaining runs from a draining node after its deadline.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Evict {
-    /// Node.
     pub node: NodeName,
 }
 
@@ -240,9 +228,7 @@ impl CommandHandler for Evict {
 /// Record the container images cached on a node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteImages {
-    /// Node.
     pub node: NodeName,
-    /// Image names as reported by the Docker daemon.
     pub images: BTreeSet<String>,
 }
 

@@ -99,7 +99,6 @@ impl State {
         events
     }
 
-    /// Queues a held run immediately.
     fn clear_hold(&mut self, id: RunId) -> Vec<Event> {
         self.dequeue(id);
         if let Some(run) = self.runs.get_mut(&id) {

@@ -6,7 +6,6 @@ use platform_spec::{NodeName, PoolName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Capacity index over all nodes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Capacity {
     by_node: BTreeMap<NodeName, NodeContribution>,

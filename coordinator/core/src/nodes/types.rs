@@ -16,9 +16,7 @@ pub struct Node {
     pub devices: Vec<DeviceGrants>,
     /// Whether runs may be placed.
     pub condition: NodeCondition,
-    /// CPU reserved, in thousandths.
     pub cpu_reserved_milli: u64,
-    /// Memory reserved, MiB.
     pub memory_reserved_mib: u64,
     /// Ranks with an allocation on this node.
     pub members: BTreeSet<RankKey>,
@@ -33,7 +31,6 @@ pub struct Node {
     /// Ranks that had unsent files, metrics, models or logs when the node was lost.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unsent: BTreeSet<RankKey>,
-    /// Faults of the node and its devices.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<KnownFault>,
     /// Normalized names of the cached container images.
@@ -45,20 +42,16 @@ fn has_no_images(images: &Arc<BTreeSet<String>>) -> bool {
     images.is_empty()
 }
 
-/// Scheduling status of a node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeCondition {
-    /// Accepts runs.
     Ready,
     /// Accepts no new runs.
     Cordoned {
-        /// Reason for the cordon.
         reason: String,
     },
     /// Accepts no new runs, and evicts the remaining ones at the deadline.
     Draining {
-        /// Reason for the drain.
         reason: String,
         /// Eviction time.
         deadline_us: u64,
@@ -67,14 +60,10 @@ pub enum NodeCondition {
     Lost,
 }
 
-/// The grants on one device.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct DeviceGrants {
-    /// Grants by rank.
     pub holders: BTreeMap<RankKey, Grant>,
-    /// Sum of the shares, in thousandths.
     pub share_milli: u32,
-    /// Sum of the memory, MiB.
     pub memory_mib: u64,
     /// Whether a fault blocks new grants. Existing ones may continue.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -89,7 +78,6 @@ impl DeviceGrants {
             && self.memory_mib.saturating_add(grant.memory_mib) <= allocatable_mib
     }
 
-    /// Returns the available share, in thousandths.
     pub fn idle_milli(&self) -> u32 {
         if self.is_withheld {
             0
@@ -105,7 +93,6 @@ impl DeviceGrants {
         self.holders.insert(holder, grant);
     }
 
-    /// Removes a holder and returns its grant.
     pub fn remove(&mut self, holder: RankKey) -> Option<Grant> {
         let grant = self.holders.remove(&holder)?;
         self.share_milli -= grant.share_milli;
@@ -166,12 +153,10 @@ impl Node {
         }
     }
 
-    /// Whether the agent's lease has expired.
     pub fn is_lost(&self) -> bool {
         self.lost_us.is_some() || self.condition == NodeCondition::Lost
     }
 
-    /// Whether any device is simulated.
     pub fn is_simulated(&self) -> bool {
         self.description
             .devices
@@ -203,7 +188,6 @@ impl AgentIdentity {
 /// The agent that owns a node name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BoundAgent {
-    /// The agent's identity.
     pub identity: AgentIdentity,
     /// Whether an operator has allowed the next registering agent to take over the name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -23,7 +23,6 @@ impl State {
         node.is_some_and(|node| node.is_lost() && node.unsent.contains(&key))
     }
 
-    /// Returns the ranks that ended on `node` since `since_us`.
     pub fn ranks_ended_on(&self, node: &NodeName, since_us: u64) -> BTreeSet<RankKey> {
         let newest = self.runs.values().rev().take(MAX_SCANNED_RUNS);
         let attempts = newest.filter_map(|run| Some((run.id, run.last_attempt()?)));

@@ -42,7 +42,6 @@ pub struct Notify {
     pub key: String,
     /// Notice topic.
     pub topic: Topic,
-    /// Recipients.
     pub to: Audience,
     /// One-line title, truncated to 200 bytes.
     pub title: String,
@@ -90,11 +89,8 @@ impl CommandHandler for Notify {
 /// Create a channel, or replace its destination and topics.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SetChannel {
-    /// Owner and name.
     pub key: ChannelKey,
-    /// Destination.
     pub target: ChannelTarget,
-    /// Subscribed topics.
     pub topics: Vec<Topic>,
     /// Whether to replace an existing channel of this name, keeping its queue.
     pub replace: bool,
@@ -169,7 +165,6 @@ impl CommandHandler for SetChannel {
 /// Remove a channel and its undelivered notices.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RemoveChannel {
-    /// Owner and name.
     pub key: ChannelKey,
 }
 
@@ -273,7 +268,6 @@ impl CommandHandler for AllowNetwork {
 /// Freeze the content and key of a channel's next message before the first delivery attempt.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ComposeMessage {
-    /// Id of the channel.
     pub channel: u64,
 }
 
@@ -312,9 +306,7 @@ impl CommandHandler for ComposeMessage {
 /// Record the result of a delivery attempt.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteDelivery {
-    /// Id of the channel.
     pub channel: u64,
-    /// Key of the message.
     pub key: String,
     /// Delivery error, or `None` on success.
     pub error: Option<String>,

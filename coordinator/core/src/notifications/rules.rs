@@ -18,7 +18,6 @@ const MAX_REASON_BYTES: usize = 500;
 type RecipientFilter<'a> = &'a dyn Fn(&State, &ChannelOwner) -> bool;
 
 impl State {
-    /// Channels and their settings.
     pub fn notifications(&self) -> &Notifications {
         &self.notifications
     }

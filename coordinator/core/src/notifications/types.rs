@@ -26,13 +26,10 @@ pub enum Topic {
     RunEnded,
     /// A budget has reached its warning threshold or limit.
     Budget,
-    /// A release needs approval.
     Approval,
     /// A model in production drifts, or its accuracy has fallen.
     Drift,
-    /// A node has a fault, or is lost.
     Node,
-    /// The weekly adoption report.
     Report,
     /// A help request or a reply to one.
     Help,
@@ -41,7 +38,6 @@ pub enum Topic {
 }
 
 impl Topic {
-    /// Every topic.
     pub const ALL: [Self; 8] = [
         Self::RunEnded,
         Self::Budget,
@@ -53,7 +49,6 @@ impl Topic {
         Self::Buddy,
     ];
 
-    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::RunEnded => "run-ended",
@@ -68,23 +63,18 @@ impl Topic {
     }
 }
 
-/// The recipients of a notice.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Audience {
-    /// One user in a tenant.
     UserIn(UserName, TenantName),
     /// The channels of the platform team, and those of platform administrators.
     PlatformTeam,
 }
 
-/// The owner of a channel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChannelOwner {
-    /// A user of a tenant.
     User(UserName, TenantName),
-    /// All platform administrators together.
     PlatformTeam,
 }
 
@@ -97,10 +87,8 @@ impl fmt::Display for ChannelOwner {
     }
 }
 
-/// Unique key of a channel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChannelKey {
-    /// Channel owner.
     pub owner: ChannelOwner,
     /// Channel name, unique per owner.
     pub name: String,
@@ -112,7 +100,6 @@ impl fmt::Display for ChannelKey {
     }
 }
 
-/// The destination of a channel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChannelTarget {
     /// `slack`, `webhook` or `email`.
@@ -123,18 +110,13 @@ pub struct ChannelTarget {
     pub sealed: Vec<u8>,
 }
 
-/// A notification of one event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
-    /// Event time.
     pub at_us: u64,
-    /// Notice topic.
     pub topic: Topic,
     /// Machine-readable subject, such as `run-17` or `churn/v3`.
     pub subject: String,
-    /// One-line title.
     pub title: String,
-    /// Details, as plain text.
     pub text: String,
 }
 
@@ -168,7 +150,6 @@ pub fn truncate_with_ellipsis(text: &str, max_bytes: usize) -> String {
 pub struct ChannelMessage {
     /// Idempotency key, identical across retries.
     pub key: String,
-    /// Creation time.
     pub at_us: u64,
     /// Number of earlier notices dropped because the queue was full.
     pub dropped: u64,
@@ -176,12 +157,10 @@ pub struct ChannelMessage {
     pub notices: Vec<Notice>,
 }
 
-/// An ongoing delivery failure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliveryFailure {
     /// Time of the first failed attempt.
     pub since_us: u64,
-    /// Latest error.
     pub error: String,
 }
 
@@ -192,7 +171,6 @@ pub struct ChannelQueue {
     pub sending: Option<ChannelMessage>,
     /// Set while delivery of the in-flight message is failing.
     pub failure: Option<DeliveryFailure>,
-    /// When the last message was delivered.
     pub delivered_us: Option<u64>,
     waiting: VecDeque<Notice>,
     waiting_bytes: usize,
@@ -206,7 +184,6 @@ impl ChannelQueue {
         &self.waiting
     }
 
-    /// Returns the number of undelivered notices.
     pub fn undelivered(&self) -> usize {
         self.waiting.len() + self.sending.as_ref().map_or(0, |one| one.notices.len())
     }
@@ -257,28 +234,21 @@ impl ChannelQueue {
 pub struct Channel {
     /// Index of the log entry that created the channel.
     pub id: u64,
-    /// Owner and name.
     pub key: ChannelKey,
-    /// Destination.
     pub target: ChannelTarget,
-    /// Subscribed topics.
     pub topics: Vec<Topic>,
     /// Log index of the last change to the channel or the settings. A change resets the retry backoff.
     pub revision: u64,
-    /// Pending notices.
     pub queue: ChannelQueue,
 }
 
 /// The SMTP server of all e-mail channels.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MailSettings {
-    /// Host name or address.
     pub host: String,
-    /// Port.
     pub port: u16,
     /// `starttls`, `tls` or `none`.
     pub security: String,
-    /// Sender of the messages.
     pub from: String,
     /// User name, if the server requires authentication.
     pub user: Option<String>,
@@ -291,7 +261,6 @@ pub struct MailSettings {
 pub struct Notifications {
     /// Every channel, by ascending id.
     pub channels: Vec<Channel>,
-    /// The server of e-mail channels.
     pub mail: Option<MailSettings>,
     /// Private networks that webhooks may reach, in CIDR notation.
     pub allowed_networks: BTreeSet<String>,
@@ -304,7 +273,6 @@ impl Notifications {
         *self == Self::default()
     }
 
-    /// Looks up a channel by owner and name.
     pub fn channel_by_key(&self, key: &ChannelKey) -> Result<&Channel, Rejection> {
         let found = self.channels.iter().find(|channel| channel.key == *key);
         found.ok_or_else(|| {
@@ -314,7 +282,6 @@ impl Notifications {
         })
     }
 
-    /// The channel with this id.
     pub fn channel(&self, id: u64) -> Option<&Channel> {
         self.channels.iter().find(|channel| channel.id == id)
     }

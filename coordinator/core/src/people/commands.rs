@@ -44,10 +44,8 @@ fn check_size(people: usize) -> Result<(), Rejection> {
     })
 }
 
-/// One row of an import.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ListedPerson {
-    /// User name on the platform.
     pub user: UserName,
     /// Name, address, team and operating-system users.
     pub details: PersonDetails,
@@ -82,13 +80,11 @@ impl ListedPerson {
 /// Add engineers to the directory, or update them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ImportPeople {
-    /// People to import.
     pub people: Vec<ListedPerson>,
     /// Whether to mark unlisted people as having left.
     pub replace: bool,
 }
 
-/// The effect of an import.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ImportPlan {
     /// The roster after the import.
@@ -194,7 +190,6 @@ impl CommandHandler for ImportPeople {
 /// Stop counting a person as an engineer, even one known only through SSO.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RemovePerson {
-    /// User to remove.
     pub user: UserName,
     /// Whether to erase the entry, which also removes the person from past reports.
     pub forget: bool,
@@ -231,7 +226,6 @@ impl CommandHandler for RemovePerson {
 /// Record work or help requests that happened outside the platform.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AddNote {
-    /// The note.
     pub note: AdoptionNote,
 }
 
@@ -270,15 +264,12 @@ impl CommandHandler for AddNote {
     }
 }
 
-/// Remove a note.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RemoveNote {
-    /// Note number.
     pub number: u64,
 }
 
 impl RemoveNote {
-    /// The note that would be removed.
     pub fn note<'a>(&self, state: &'a State) -> Result<&'a AdoptionNote, Rejection> {
         state.roster.notes.get(&self.number).ok_or_else(|| {
             let message = format!("note {} does not exist", self.number);

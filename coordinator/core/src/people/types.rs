@@ -9,23 +9,19 @@ use std::collections::BTreeMap;
 pub struct Roster {
     /// Current and former engineers.
     pub people: BTreeMap<UserName, Person>,
-    /// Notes by their number.
     pub notes: BTreeMap<u64, AdoptionNote>,
     /// Number of the newest note. No number is used twice.
     pub last_note: u64,
 }
 
 impl Roster {
-    /// Whether nothing was ever entered.
     pub fn is_empty(&self) -> bool {
         self.people.is_empty() && self.last_note == 0
     }
 }
 
-/// One engineer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Person {
-    /// Details from the latest import.
     pub details: PersonDetails,
     /// Time from which `stays` decides whether the person counts. Before it, their SSO account does.
     pub listed_us: u64,
@@ -33,14 +29,10 @@ pub struct Person {
     pub stays: Vec<Tenure>,
 }
 
-/// Imported details of a person.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PersonDetails {
-    /// Full name.
     pub name: Option<String>,
-    /// E-mail address.
     pub email: Option<String>,
-    /// Team.
     pub team: Option<String>,
     /// Their user names on the GPU nodes.
     pub os_users: Vec<String>,
@@ -100,14 +92,10 @@ impl Person {
 /// Work or a help request that happened outside the platform.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdoptionNote {
-    /// Kind of activity.
     pub kind: NoteKind,
-    /// Number of occurrences.
     pub count: u32,
-    /// Time of the activity.
     pub at_us: u64,
     /// Description. May be empty.
     pub text: String,
-    /// Author.
     pub by: UserName,
 }

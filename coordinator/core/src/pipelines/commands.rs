@@ -14,7 +14,6 @@ use std::sync::Arc;
 
 /// Maximum steps per pipeline. Each is a run in the replicated state.
 const MAX_STEPS: usize = 100_000;
-/// Maximum data sources per step.
 const MAX_SOURCES: usize = 100;
 /// Maximum length of an address, hash or reason.
 const MAX_TEXT_BYTES: usize = 1_024;
@@ -24,13 +23,10 @@ const MAX_DECISIONS: usize = 1_000;
 /// Submit a pipeline step, reusing a cached run if possible.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SubmitStep {
-    /// The pipeline's own run.
     pub pipeline: RunId,
     /// Name of the pipeline, for a run that was not submitted as one.
     pub pipeline_name: String,
-    /// Name of the step's function.
     pub function: String,
-    /// Name of the step's run.
     pub name: String,
     /// Hash of code, inputs and packages.
     pub key: String,
@@ -44,15 +40,12 @@ pub struct SubmitStep {
     /// With `cache_reason`: the only run of another pipeline that the client accepts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reuse: Option<RunId>,
-    /// Program and arguments.
     pub command: Vec<String>,
     /// SHA-256 of the input file manifest.
     pub files_sha256: Option<String>,
     /// Steps whose results are among the inputs.
     pub needs: Vec<RunId>,
-    /// External data sources.
     pub data: Vec<DataSource>,
-    /// Resources.
     pub options: Box<StepOptions>,
 }
 
@@ -215,13 +208,10 @@ impl CommandHandler for SubmitStep {
 /// Record the outcome of a pipeline's model deployment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DecideModel {
-    /// The pipeline's own run.
     pub pipeline: RunId,
     /// Name of the pipeline, for a run that was not submitted as one.
     pub pipeline_name: String,
-    /// Model.
     pub model: ModelName,
-    /// Model version.
     pub version: u64,
     /// Rejection message, if the deployment was rejected.
     pub refusal: Option<String>,

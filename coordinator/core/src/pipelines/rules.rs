@@ -11,7 +11,6 @@ use platform_spec::{LEADER, RunId, TenantName};
 use std::collections::BTreeSet;
 
 impl State {
-    /// Pipelines and their steps.
     pub fn pipelines(&self) -> &Pipelines {
         &self.pipelines
     }

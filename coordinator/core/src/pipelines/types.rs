@@ -16,43 +16,35 @@ pub struct Pipeline {
     pub started_by: Option<(ScheduleName, String)>,
     /// Steps, including those reused from other pipelines.
     pub steps: BTreeMap<RunId, StepUse>,
-    /// Attempted model deployments.
     pub decisions: Vec<ModelDecision>,
 }
 
 /// One pipeline's use of a step.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StepUse {
-    /// Position in submission order.
     pub position: usize,
     /// Upstream steps in the same pipeline.
     pub needs: Vec<RunId>,
-    /// Reason for the cache hit or miss.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache_reason: Option<String>,
 }
 
-/// A step's code and inputs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Step {
     /// The pipeline that started and pays for the step.
     pub pipeline: RunId,
     /// Hash of its code, inputs and environment. Steps of one tenant with equal keys are candidates for reuse.
     pub key: String,
-    /// Name of the Python function.
     pub function: String,
     /// Hash of that function and the project's code that it uses.
     pub code: String,
-    /// External data sources.
     pub data: Vec<DataSource>,
 }
 
 /// The outcome of a pipeline's model deployment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ModelDecision {
-    /// Model.
     pub model: ModelName,
-    /// Model version.
     pub version: u64,
     /// `production`, `staging`, `awaiting-approval`, or `kept` for one that is not served.
     pub outcome: String,
@@ -63,9 +55,7 @@ pub struct ModelDecision {
 /// All pipelines and steps, including ended ones.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Pipelines {
-    /// Pipelines, by their own run.
     pub runs: BTreeMap<RunId, Pipeline>,
-    /// Steps, by their run.
     pub steps: BTreeMap<RunId, Step>,
     /// Derived: the runs of each key, oldest first.
     #[serde(skip)]
@@ -119,7 +109,6 @@ impl Pipelines {
 }
 
 impl Pipeline {
-    /// Adds a step. Returns whether it is new to this pipeline.
     pub(super) fn add_step(
         &mut self,
         run: RunId,
@@ -142,7 +131,6 @@ impl Pipeline {
     }
 }
 
-/// Whether a run has succeeded or still can.
 pub(super) fn can_succeed(run: &Run) -> bool {
     match &run.phase {
         RunPhase::Ended { outcome, .. } => *outcome == RunOutcome::Succeeded,

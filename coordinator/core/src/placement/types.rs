@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 /// Devices proposed for the next attempt of a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Placement {
-    /// Run.
     pub run: RunId,
     /// Expected attempt number. The placement is rejected if it is stale.
     pub attempt: u32,
@@ -17,9 +16,7 @@ pub struct Placement {
 /// The node and devices of one rank.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RankPlacement {
-    /// Node.
     pub node: NodeName,
-    /// Devices.
     pub devices: Vec<DeviceId>,
 }
 

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 
 /// Window size of the median.
 const RECENT_RUNS: usize = 16;
-/// Minimum number of samples for a prediction.
 const MIN_RUNS: usize = 3;
 
 /// Durations of a group's most recent runs, in the caller's unit.

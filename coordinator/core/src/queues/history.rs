@@ -29,7 +29,6 @@ struct GroupHistory {
     took_ms: RecentDurations,
 }
 
-/// Durations of ended runs.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(
     from = "Vec<(RunGroup, GroupHistory)>",

@@ -24,7 +24,6 @@ pub struct QueueEntry {
 pub struct Shape {
     /// Demand per rank, before policy caps.
     pub demand: RankDemand,
-    /// Number of ranks.
     pub nodes: u32,
     /// Whether the run may borrow quota.
     pub preemptible: bool,
@@ -54,7 +53,6 @@ pub type ShapeQueues = BTreeMap<Shape, BTreeSet<QueuePosition>>;
 
 type QueuesByPool = BTreeMap<PoolName, BTreeMap<TenantName, ShapeQueues>>;
 
-/// Index of all queued runs.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Queues {
     /// Queues by pool preference, where 0 is the first choice.
@@ -88,7 +86,6 @@ impl Queues {
         }
     }
 
-    /// Removes a run from the queues of all its pools.
     pub(crate) fn remove(&mut self, run: &Run) {
         for (choice, pool) in run.spec.pools().enumerate() {
             let Some(entry) = self.entries.remove(&(run.id, choice)) else {
@@ -106,7 +103,6 @@ impl Queues {
         }
     }
 
-    /// Whether the run is queued.
     pub fn contains(&self, run: &Run) -> bool {
         self.entries.contains_key(&(run.id, 0))
     }

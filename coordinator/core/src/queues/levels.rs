@@ -59,7 +59,6 @@ impl LevelSchedule {
         Self { enters_us, waited }
     }
 
-    /// Returns the placement time.
     pub fn placed_us(&self) -> u64 {
         self.enters_us[0]
     }

@@ -31,7 +31,6 @@ fn take_due(timers: &mut BTreeSet<(u64, RunId)>, now_us: u64) -> Option<RunId> {
 }
 
 impl State {
-    /// Returns when the next timer fires.
     pub fn next_due_us(&self) -> Option<u64> {
         self.derived.timers.next_us()
     }

@@ -24,7 +24,6 @@ impl QueuePosition {
         }
     }
 
-    /// Returns the run at this position.
     pub fn run(self) -> RunId {
         self.run
     }

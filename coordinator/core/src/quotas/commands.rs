@@ -9,9 +9,7 @@ use serde::{Deserialize, Serialize};
 /// Set or remove a tenant's quota in a pool.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaChange {
-    /// Tenant.
     pub tenant: TenantName,
-    /// Pool.
     pub pool: PoolName,
     /// Device model as reported by nodes. `None` for the pool-wide quota.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -117,7 +117,6 @@ impl State {
             .sum()
     }
 
-    /// The device models of a pool's nodes.
     pub fn models_of(&self, pool: &PoolName) -> BTreeSet<&str> {
         self.node_types()
             .get(pool)

@@ -94,7 +94,6 @@ impl State {
         self.check_fits_parent(tenant, parent, dimension, quota)
     }
 
-    /// Checks that a tenant's quota covers the guarantees of its descendants.
     fn check_covers_descendants(
         &self,
         tenant: &TenantName,
@@ -286,7 +285,6 @@ impl State {
             .unwrap_or(0)
     }
 
-    /// Returns a tenant's current borrowing and lending in a quota dimension.
     pub fn quota_use<'m>(
         &self,
         tenant: &TenantName,

@@ -10,14 +10,12 @@ use platform_spec::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Queue a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Submit {
     /// The spec as submitted. Resolved in `apply`.
     pub spec: Box<WorkloadSpec>,
     /// Tenant of the submitter.
     pub tenant: TenantName,
-    /// Submitter.
     pub user: UserName,
     /// Role of the submitter's token. `None` in entries that predate priority classes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -51,9 +49,7 @@ impl CommandHandler for Submit {
 /// Stop a run, queued or active.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Cancel {
-    /// Run.
     pub run: RunId,
-    /// Cancellation reason.
     pub reason: Option<String>,
 }
 
@@ -74,9 +70,7 @@ impl CommandHandler for Cancel {
 /// Audit an exec session or a port forward into an active run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Enter {
-    /// Run.
     pub run: RunId,
-    /// Target rank.
     pub member: u32,
     /// Description of the session.
     pub purpose: String,
@@ -105,7 +99,6 @@ impl CommandHandler for Enter {
 /// Record a node's status reports for its ranks.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Report {
-    /// Node.
     pub node: NodeName,
     /// Reports, oldest first.
     pub members: Vec<RankReport>,
@@ -145,9 +138,7 @@ impl CommandHandler for Report {
 /// Record the ranks with unsent data on an unresponsive node, before it is declared lost.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteUnsent {
-    /// Node.
     pub node: NodeName,
-    /// All ranks with unsent data.
     pub members: BTreeSet<RankKey>,
 }
 
@@ -172,13 +163,9 @@ impl CommandHandler for NoteUnsent {
 /// A node's status report for one rank.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RankReport {
-    /// The reported rank.
     pub key: RankKey,
-    /// Epoch of the rank's grant.
     pub epoch: Epoch,
-    /// Current phase.
     pub phase: RankPhase,
-    /// Progress message.
     pub detail: Option<String>,
     /// Exit status, set in phase `Ended`.
     pub end: Option<RankEnd>,

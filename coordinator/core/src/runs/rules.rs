@@ -113,7 +113,6 @@ impl State {
         }
     }
 
-    /// Moves a held run to the queue.
     pub(crate) fn queue(&mut self, id: RunId) {
         if let Some(run) = self.runs.get_mut(&id) {
             run.phase = RunPhase::Queued;

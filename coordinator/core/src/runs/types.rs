@@ -14,17 +14,13 @@ const MAX_STOP_WARNING_MS: u64 = 300_000;
 /// One execution, from queue to end.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Run {
-    /// Id.
     pub id: RunId,
     /// Resolved specification; never changes.
     pub spec: Arc<WorkloadSpec>,
     /// Tenant that is charged.
     pub tenant: TenantName,
-    /// Submitter.
     pub user: UserName,
-    /// Submission time.
     pub submitted_us: u64,
-    /// Current phase.
     pub phase: RunPhase,
     /// Attempts, oldest first.
     pub attempts: Vec<Attempt>,
@@ -57,32 +53,25 @@ pub struct Run {
 /// A request to cancel a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Cancellation {
-    /// Requesting actor.
     pub by: String,
     /// Reason, if given.
     pub reason: Option<String>,
 }
 
-/// Life-cycle phase of a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RunPhase {
     /// Waiting outside the queue for dependencies or an array slot.
     Held,
-    /// Waiting for placement.
     Queued,
     /// The last attempt holds devices.
     Active,
-    /// The run has ended.
     Ended {
-        /// Final outcome.
         outcome: RunOutcome,
-        /// End time.
         at_us: u64,
     },
 }
 
-/// How a run ended.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RunOutcome {
@@ -90,7 +79,6 @@ pub enum RunOutcome {
     Succeeded,
     /// Failed. The last attempt's `end` has the cause.
     Failed,
-    /// Cancelled by a user or the platform.
     Cancelled,
 }
 
@@ -110,11 +98,9 @@ pub struct Attempt {
     pub started_us: Option<u64>,
     /// When the last rank was released.
     pub ended_us: Option<u64>,
-    /// Stop reason, once a stop was requested.
     pub stopping: Option<StopReason>,
     /// Overall exit status. Successful only if every rank succeeded.
     pub end: Option<RankEnd>,
-    /// Ranks, in order.
     pub members: Vec<Rank>,
     /// Milli-GPUs borrowed beyond the tenant's quota at placement.
     #[serde(default)]
@@ -136,11 +122,9 @@ pub struct Attempt {
     pub gang_addresses: Vec<IpAddr>,
 }
 
-/// Why an attempt is stopped.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StopReason {
-    /// Cancelled by a user.
     Cancelled,
     /// Another rank of the gang failed.
     MemberFailed,
@@ -148,9 +132,7 @@ pub enum StopReason {
     Idle,
     /// The node is being drained.
     Evicted,
-    /// One of the attempt's devices was quarantined.
     Quarantined {
-        /// Description of the fault.
         why: String,
     },
     /// Preempted by a higher-priority run of the same tenant.
@@ -209,21 +191,16 @@ impl StopReason {
 /// One node's part of an attempt.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Rank {
-    /// Assigned node.
     pub node: NodeName,
     /// Device grants. Empty for a CPU-only run.
     pub devices: Vec<DeviceGrant>,
-    /// CPU reserved, in thousandths.
     pub cpu_milli: u64,
-    /// Memory reserved, MiB.
     pub memory_mib: u64,
-    /// Current phase.
     pub phase: RankPhase,
     /// Progress message during preparation.
     pub detail: Option<String>,
     /// Cap enforcement mechanism, as reported by the node.
     pub enforcement: Option<String>,
-    /// Exit status.
     pub end: Option<RankEnd>,
     /// End of the charged allocation.
     pub released_us: Option<u64>,
@@ -241,17 +218,11 @@ pub struct Rank {
 /// A granted share of a named device.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DeviceGrant {
-    /// Device.
     pub device: DeviceId,
-    /// Index on its node.
     pub index: u32,
-    /// Device model.
     pub model: String,
-    /// Share of the device, in thousandths.
     pub share_milli: u32,
-    /// Memory, MiB.
     pub memory_mib: u64,
-    /// Whether the device is simulated.
     pub simulated: bool,
     /// Initial price per GPU-hour, in millionths of the currency.
     pub price_per_gpu_hour_micro: u64,
@@ -260,10 +231,8 @@ pub struct DeviceGrant {
     pub later_prices: Vec<GrantPriceChange>,
 }
 
-/// Exit status of a rank.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RankEnd {
-    /// Cause of the exit.
     pub kind: EndKind,
     /// Additional detail. May be empty.
     pub message: String,
@@ -275,19 +244,15 @@ pub struct RankEnd {
 pub enum EndKind {
     /// The process exited on its own.
     Exited {
-        /// Exit code.
         code: i32,
     },
     /// Killed by a signal that the platform did not send.
     Signaled {
-        /// Signal number.
         signal: i32,
     },
     /// Stopped at the coordinator's request.
     Stopped,
-    /// Exceeded the time limit.
     TimeLimit,
-    /// The process failed to start.
     LaunchFailed {
         /// Whether the node, rather than the workload, caused the failure.
         node_fault: bool,
@@ -296,7 +261,6 @@ pub enum EndKind {
     Fenced,
     /// The node was lost or rebooted, or the launcher disappeared.
     Lost,
-    /// Exceeded the memory limit.
     OutOfMemory,
 }
 
@@ -326,7 +290,6 @@ impl EndKind {
 }
 
 impl Run {
-    /// Returns the submitter's tenant.
     pub fn submitter_tenant(&self) -> &TenantName {
         self.home.as_ref().unwrap_or(&self.tenant)
     }
@@ -366,14 +329,12 @@ impl Run {
             )
     }
 
-    /// Returns the number of the next attempt.
     pub fn next_attempt(&self) -> u32 {
         u32::try_from(self.attempts.len())
             .unwrap_or(u32::MAX)
             .saturating_add(1)
     }
 
-    /// The attempt with this number.
     pub fn attempt(&self, number: u32) -> Option<&Attempt> {
         self.attempts.get((number as usize).checked_sub(1)?)
     }
@@ -388,7 +349,6 @@ impl Run {
         self.pool_of(self.last_attempt()?)
     }
 
-    /// Whether the run has ended.
     pub fn is_ended(&self) -> bool {
         matches!(self.phase, RunPhase::Ended { .. })
     }
@@ -453,7 +413,6 @@ impl Run {
             .fold(0, u64::saturating_add)
     }
 
-    /// Returns when the latest wait for devices began.
     pub fn waiting_since_us(&self) -> u64 {
         let mut latest_first = self.attempts.iter().rev();
         let ended_us = latest_first.find_map(|attempt| attempt.ended_us);
@@ -480,7 +439,6 @@ impl Run {
 }
 
 impl Rank {
-    /// Returns the total granted GPU memory, in MiB.
     pub fn gpu_memory_mib(&self) -> u64 {
         self.devices.iter().map(|grant| grant.memory_mib).sum()
     }
@@ -507,7 +465,6 @@ impl Attempt {
             .sum()
     }
 
-    /// Whether every rank has ended.
     pub fn is_ended(&self) -> bool {
         self.members
             .iter()
@@ -518,8 +475,6 @@ impl Attempt {
 /// A price change during a grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantPriceChange {
-    /// Effective time, in Unix microseconds.
     pub from_us: u64,
-    /// Price per GPU-hour, in millionths of the currency.
     pub price_per_gpu_hour_micro: u64,
 }

@@ -26,17 +26,13 @@ const MAX_REASON_BYTES: usize = 4_096;
 /// Creates a schedule or replaces its spec and triggers. Makes the caller the owner and clears any pause.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SetSchedule {
-    /// Schedule to create or replace.
     pub key: ScheduleKey,
-    /// Spec of the scheduled run.
     pub spec: Box<WorkloadSpec>,
     /// Triggers. The API has already validated the cron expression and time zone, which needs the tz database.
     pub triggers: Box<Triggers>,
-    /// Caller.
     pub user: UserName,
     /// The caller's tenant.
     pub users_tenant: TenantName,
-    /// The caller's role.
     pub role: Role,
 }
 
@@ -225,10 +221,7 @@ impl CommandHandler for SetSchedule {
 #[serde(rename_all = "snake_case")]
 pub enum ScheduleChange {
     /// Stops starting new runs. The current run continues.
-    Pause {
-        /// Reason for the pause.
-        reason: Option<String>,
-    },
+    Pause { reason: Option<String> },
     /// Pauses with the reason from [`State::auto_pause_reason`]. Rejected if there no longer is one, for example
     /// because the schedule was resumed or taken over after the leader checked.
     PauseIfUnable,
@@ -238,9 +231,7 @@ pub enum ScheduleChange {
     Start,
     /// Transfers ownership and resumes the schedule.
     TakeOver {
-        /// The new owner.
         user: UserName,
-        /// The new owner's tenant.
         users_tenant: TenantName,
     },
     /// Removes the schedule. The current run continues.
@@ -250,9 +241,7 @@ pub enum ScheduleChange {
 /// Pause, resume, start, take over or remove a schedule.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ChangeSchedule {
-    /// Schedule to change.
     pub key: ScheduleKey,
-    /// Operation to apply.
     pub change: ScheduleChange,
 }
 
@@ -392,7 +381,6 @@ fn is_catching_up(schedule: &Schedule) -> bool {
 /// Records that cron times of a schedule have become due.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteTimes {
-    /// Schedule.
     pub key: ScheduleKey,
     /// [`Schedule::handled_us`], from which the times were computed.
     pub after_us: u64,
@@ -462,7 +450,6 @@ impl CommandHandler for NoteTimes {
 /// Submit the run for the first start in a schedule's queue, or stop the run that it replaces.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StartScheduled {
-    /// Schedule.
     pub key: ScheduleKey,
     /// Expected head of the start queue.
     pub due: ScheduledStart,
@@ -576,7 +563,6 @@ impl CommandHandler for StartScheduled {
 /// Submits the run that fingerprints a schedule's data.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CheckData {
-    /// Schedule.
     pub key: ScheduleKey,
 }
 
@@ -627,9 +613,7 @@ impl CommandHandler for CheckData {
 /// Records the result of a schedule's data check.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteFingerprint {
-    /// Schedule.
     pub key: ScheduleKey,
-    /// Run that performed the check.
     pub run: RunId,
     /// Fingerprint of the data, or `None` if the check failed.
     pub fingerprint: Option<String>,

@@ -50,7 +50,6 @@ impl Schedule {
 }
 
 impl State {
-    /// Iterates over the schedules of all tenants.
     pub fn schedules(&self) -> impl Iterator<Item = (ScheduleKey, &Schedule)> {
         self.schedules.iter().flat_map(|(tenant, schedules)| {
             schedules.iter().map(|(name, schedule)| {
@@ -60,7 +59,6 @@ impl State {
         })
     }
 
-    /// Looks up a schedule.
     pub fn schedule(&self, key: &ScheduleKey) -> Result<&Schedule, Rejection> {
         let schedule = self
             .schedules
@@ -97,7 +95,6 @@ impl State {
         no_access.or_else(|| schedule.failure_limit_reason())
     }
 
-    /// Whether a run was started by a schedule that this user once owned.
     pub fn is_former_schedule_owner(
         &self,
         run: RunId,
@@ -142,7 +139,6 @@ impl State {
         }
     }
 
-    /// Triggers the schedules that subscribe to a model's alerts.
     pub(crate) fn raise_alert(&mut self, model: &ModelName, cause: &str) {
         let tenant = self
             .deployments
@@ -215,10 +211,8 @@ pub struct Alert {
     pub kind: &'static str,
     /// Tenant that owns the model or schedule.
     pub tenant: TenantName,
-    /// Name of the model or schedule.
     pub subject: String,
     /// User who deployed the model or owns the schedule.
     pub owner: UserName,
-    /// Description of the problem.
     pub message: String,
 }

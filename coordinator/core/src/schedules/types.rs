@@ -14,7 +14,6 @@ const MAX_HISTORY: usize = 50;
 pub const FINGERPRINT_TAG: &str = "data.fingerprint";
 /// Time limit of a data check, so that a hung check does not block later ones.
 const CHECK_TIMEOUT_MS: u64 = 3_600_000;
-/// Python module that performs the data check.
 pub const CHECK_MODULE: &str = "engineersofai_platform.pipelines.check";
 
 /// A run spec with the triggers that start it automatically.
@@ -22,7 +21,6 @@ pub const CHECK_MODULE: &str = "engineersofai_platform.pipelines.check";
 pub struct Schedule {
     /// Spec as submitted. Each start goes through admission under the policy in effect at that time.
     pub spec: WorkloadSpec,
-    /// Conditions that start a run.
     pub triggers: Triggers,
     /// User on whose behalf runs are submitted.
     pub owner: UserName,
@@ -30,11 +28,9 @@ pub struct Schedule {
     pub owners_tenant: TenantName,
     /// Previous owners. The schedule's runs may replace their releases.
     pub former_owners: BTreeSet<(UserName, TenantName)>,
-    /// Set while the schedule is paused.
     pub paused: Option<SchedulePause>,
     /// Time up to which cron times have been processed.
     pub handled_us: u64,
-    /// State of the data trigger.
     pub check: DataCheck,
     /// Starts queued behind the current run, oldest first.
     pub due: VecDeque<ScheduledStart>,
@@ -49,9 +45,7 @@ pub struct Schedule {
 /// Details of a schedule's pause.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SchedulePause {
-    /// Actor who paused the schedule.
     pub by: String,
-    /// Reason for the pause.
     pub reason: Option<String>,
 }
 
@@ -60,7 +54,6 @@ pub struct SchedulePause {
 pub struct DataCheck {
     /// Fingerprint from the last successful check.
     pub fingerprint: Option<String>,
-    /// The run of the latest check.
     pub run: Option<RunId>,
     /// Whether the result of the latest check is pending.
     pub is_open: bool,
@@ -73,7 +66,6 @@ pub struct DataCheck {
 /// A request to start a schedule's run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduledStart {
-    /// Scheduled time.
     pub at_us: u64,
     /// Human-readable description of the trigger.
     pub cause: String,
@@ -82,7 +74,6 @@ pub struct ScheduledStart {
 /// An entry in a schedule's history.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ScheduleEntry {
-    /// Requested start.
     pub due: ScheduledStart,
     /// The submitted run, or the reason why none was submitted.
     pub run: Result<RunId, String>,
@@ -94,7 +85,6 @@ impl Schedule {
         self.triggers.overlap == Overlap::Refuse && (self.current.is_some() || !self.due.is_empty())
     }
 
-    /// Returns whether a data check should start now.
     pub fn is_check_due(&self, now_us: u64) -> bool {
         let is_due = self.triggers.data.as_ref().is_some_and(|data| {
             now_us
@@ -176,13 +166,10 @@ fn pluralize(count: u32, noun: &str) -> String {
     }
 }
 
-/// Schedules by tenant and name.
 pub type Schedules = BTreeMap<TenantName, BTreeMap<ScheduleName, Schedule>>;
 
-/// Unique identifier of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleKey {
-    /// Owning tenant.
     pub tenant: TenantName,
     /// Name, unique within the tenant.
     pub name: ScheduleName,
@@ -195,7 +182,6 @@ impl fmt::Display for ScheduleKey {
 }
 
 impl ScheduleKey {
-    /// Returns the not-found rejection for this schedule.
     pub fn not_found(&self) -> Rejection {
         let message = format!("tenant {} has no schedule {}", self.tenant, self.name);
         Rejection::new(RejectionKind::NotFound, message)

@@ -7,9 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Creates or replaces a tenant's secret.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SetSecret {
-    /// Tenant.
     pub tenant: TenantName,
-    /// Secret name.
     pub name: String,
     /// Value, encrypted by the coordinator that received the request.
     pub sealed: Vec<u8>,
@@ -29,12 +27,9 @@ impl CommandHandler for SetSecret {
     }
 }
 
-/// Delete a secret.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RemoveSecret {
-    /// Tenant.
     pub tenant: TenantName,
-    /// Secret name.
     pub name: String,
 }
 

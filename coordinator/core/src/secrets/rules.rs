@@ -7,7 +7,6 @@ use platform_spec::{Epoch, NodeName, RankKey, RankPhase, TenantName};
 
 /// Maximum secrets per tenant.
 const MAX_SECRETS: usize = 256;
-/// Maximum number of secrets that one run can request.
 pub const MAX_SECRETS_PER_RUN: usize = 64;
 /// Maximum secret size plus the encryption overhead.
 const MAX_CIPHERTEXT_BYTES: usize = MAX_SECRET_BYTES + 64;
@@ -17,7 +16,6 @@ const MAX_CIPHERTEXT_BYTES: usize = MAX_SECRET_BYTES + 64;
 pub struct RankSecrets<'a> {
     /// The rank's node, which is the only one allowed to receive the secrets.
     pub node: &'a NodeName,
-    /// Tenant that owns the secrets.
     pub tenant: &'a TenantName,
     /// Secrets by name. `None` if the secret was removed after the run was submitted.
     pub secrets: Vec<(&'a str, Option<&'a Secret>)>,
@@ -71,7 +69,6 @@ impl State {
         Ok(vec![Event::SettingsChanged])
     }
 
-    /// A tenant's secrets by name.
     pub fn secrets(&self, tenant: &TenantName) -> impl Iterator<Item = (&str, &Secret)> {
         let secrets = self.secrets.get(tenant).into_iter().flatten();
         secrets.map(|(name, secret)| (name.as_str(), secret))

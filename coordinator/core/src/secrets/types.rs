@@ -20,18 +20,14 @@ pub fn is_secret_name(text: &str) -> bool {
         && bytes.iter().all(is_allowed)
 }
 
-/// A stored secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret {
     /// Encrypted value. Only this cluster's coordinators have the key; it is not in the state or in snapshots.
     pub sealed: Vec<u8>,
-    /// Time of the last update.
     pub set_us: u64,
-    /// Actor of the last update.
     pub set_by: String,
 }
 
-/// Secrets by tenant and name.
 pub(crate) type Secrets = BTreeMap<TenantName, BTreeMap<String, Secret>>;
 
 #[cfg(test)]

@@ -8,12 +8,9 @@ use platform_spec::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Create or change a pool.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SetPool {
-    /// Pool.
     pub pool: PoolName,
-    /// New description.
     pub description: Option<String>,
     /// Order of a tenant's queued runs within one priority. `None` leaves it unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -45,7 +42,6 @@ impl CommandHandler for SetPool {
 /// Replaces the policy. The `version` field must match the current version.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SetPolicy {
-    /// New policy.
     pub policy: Box<Policy>,
 }
 

@@ -42,15 +42,12 @@ impl CommandHandler for SetSso {
 /// Issues a token to a user whom the identity provider has authenticated.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SsoLogin {
-    /// Issuer URL of the provider.
     pub issuer: String,
-    /// User profile from the provider.
     pub profile: Box<Profile>,
     /// The user name for a new account.
     pub suggested_name: String,
     /// Encrypted refresh token.
     pub sealed_refresh: Option<Vec<u8>>,
-    /// Id of the new token.
     pub token: String,
     /// Hex-encoded BLAKE3 hash of the token's secret.
     pub hash: String,
@@ -92,7 +89,6 @@ fn access_record(state: &State, profile: &Profile) -> Record {
 /// Records the result of refreshing an account with the identity provider.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RenewAccount {
-    /// Account to renew.
     pub user: UserName,
     /// The account's `confirmed_us` when the refresh began. The command is rejected if it has changed.
     pub confirmed_us: u64,
@@ -124,11 +120,9 @@ impl CommandHandler for RenewAccount {
 /// Revokes an SSO user's access, after a rejection by the provider or at an administrator's request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct EndAccess {
-    /// Account to deactivate.
     pub user: UserName,
     /// Expected confirmation time, as in [`RenewAccount`]. `None` skips the check.
     pub confirmed_us: Option<u64>,
-    /// The provider's reason.
     pub reason: Option<String>,
 }
 
@@ -153,7 +147,6 @@ impl CommandHandler for EndAccess {
 /// Links an OIDC subject to a user name, which may already be in use.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LinkAccount {
-    /// User name to assign.
     pub user: UserName,
     /// The user's id at the provider.
     pub subject: String,

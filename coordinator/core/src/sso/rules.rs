@@ -62,7 +62,6 @@ impl State {
         self.directory.accounts.values()
     }
 
-    /// The account with this user name.
     pub fn account(&self, user: &UserName) -> Result<&Account, Rejection> {
         self.directory.accounts.get(user).ok_or_else(|| {
             Rejection::new(
@@ -81,7 +80,6 @@ impl State {
         })
     }
 
-    /// Returns the encrypted OIDC client secret.
     pub fn encrypted_client_secret(&self) -> Option<&[u8]> {
         self.directory.sealed_secret.as_deref()
     }

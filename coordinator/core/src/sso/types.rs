@@ -9,11 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Profile {
     /// The user's stable id at the provider.
     pub subject: String,
-    /// E-mail address.
     pub email: Option<String>,
-    /// Full name.
     pub name: Option<String>,
-    /// Groups.
     pub groups: BTreeSet<String>,
 }
 
@@ -26,9 +23,7 @@ pub struct Account {
     pub issuer: String,
     /// The user's stable id at the provider.
     pub subject: String,
-    /// E-mail address.
     pub email: Option<String>,
-    /// Full name.
     pub name: Option<String>,
     /// Groups at the last confirmation.
     pub groups: BTreeSet<String>,
@@ -63,7 +58,6 @@ impl Account {
     }
 }
 
-/// Stored SSO state.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(crate) struct SsoDirectory {
     pub(super) settings: Option<SignOnSettings>,
@@ -82,7 +76,6 @@ impl SsoDirectory {
         self.accounts.contains_key(user) || self.links.contains_key(user)
     }
 
-    /// The user name of a subject of the current provider.
     pub(super) fn user_of(&self, subject: &str) -> Option<&UserName> {
         let issuer = &self.settings.as_ref()?.issuer;
         let mut accounts = self.accounts.values();

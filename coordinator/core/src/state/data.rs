@@ -99,9 +99,7 @@ pub struct State {
     pub(crate) outbox: VecDeque<OutboxRecord>,
     /// Sequence number of the newest outbox record.
     pub(crate) outbox_sequence: u64,
-    /// Sequence number of the newest audit entry.
     pub(crate) audit_sequence: u64,
-    /// Head of the audit hash chain.
     pub(crate) audit_head: String,
     /// Cached responses by actor and idempotency key.
     pub(crate) answered: BTreeMap<String, Vec<Event>>,
@@ -181,7 +179,6 @@ fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
 }
 
 impl State {
-    /// Index of the last entry applied.
     pub fn index(&self) -> u64 {
         self.index
     }
@@ -191,22 +188,18 @@ impl State {
         self.time_us
     }
 
-    /// Current policy.
     pub fn policy(&self) -> &Policy {
         &self.policy
     }
 
-    /// Pools by name.
     pub fn pools(&self) -> &BTreeMap<PoolName, Pool> {
         &self.pools
     }
 
-    /// Tenants by name.
     pub fn tenants(&self) -> &TenantTree {
         &self.tenants
     }
 
-    /// Nodes by name.
     pub fn nodes(&self) -> &BTreeMap<NodeName, Node> {
         &self.nodes
     }
@@ -221,12 +214,10 @@ impl State {
         &self.live
     }
 
-    /// Queued runs by pool and tenant.
     pub fn queues(&self) -> &Queues {
         &self.derived.queues
     }
 
-    /// Durations of ended runs.
     pub fn history(&self) -> &RunHistory {
         &self.history
     }
@@ -318,7 +309,6 @@ impl State {
         self.outbox_sequence
     }
 
-    /// Hash of the newest audit entry.
     pub fn audit_head(&self) -> &str {
         &self.audit_head
     }

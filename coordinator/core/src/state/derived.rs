@@ -44,7 +44,6 @@ pub(crate) fn index_preemptible(preemptible: &mut PreemptibleRuns, run: &Run, is
 pub(crate) struct DerivedIndexes {
     /// Total and free resources by pool.
     pub capacity: Capacity,
-    /// Queued runs by pool and tenant.
     pub queues: Queues,
     /// Pending run timers, such as retry backoffs and start deadlines.
     pub timers: Timers,

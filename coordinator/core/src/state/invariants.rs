@@ -4,12 +4,10 @@ use super::data::State;
 use crate::runs::RunPhase;
 use platform_spec::{RankPhase, WHOLE_DEVICE_MILLI};
 
-/// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     /// Identifier of the invariant, such as `I1`.
     pub invariant: &'static str,
-    /// Description of the violation.
     pub detail: String,
 }
 

@@ -12,17 +12,14 @@ use serde::{Deserialize, Serialize};
 const MAX_EVENTS: usize = 200;
 
 impl State {
-    /// Returns the onboarding buddies and the support calendar.
     pub fn support(&self) -> &Support {
         &self.support
     }
 }
 
-/// A change to [`Support`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeSupport {
-    /// A user volunteers as a buddy.
     Volunteer(UserName),
     /// Removes a user from the volunteers and ends their buddy assignments.
     Withdraw(UserName),
@@ -30,9 +27,7 @@ pub enum ChangeSupport {
     SetBuddy(UserName, UserName),
     /// Automatic `SetBuddy` by the leader. A no-op if the user already has a buddy or the volunteer has withdrawn.
     AssignBuddy(UserName, UserName),
-    /// Adds an entry to the calendar.
     AddEntry(Box<CalendarEntry>),
-    /// Removes the entry with this number.
     RemoveEntry(u64),
     /// Assigns a number to a help request, which may refer to a run.
     OpenRequest(Option<RunId>),

@@ -26,7 +26,6 @@ impl Support {
         *self == Self::default()
     }
 
-    /// The buddy of a user.
     pub fn buddy_of(&self, user: &UserName) -> Option<&UserName> {
         let pair = self.buddies.iter().find(|pair| pair.user == *user);
         pair.map(|pair| &pair.buddy)

@@ -5,10 +5,8 @@ use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{Exception, HARDWARE_LEVEL, SECRETS_LEVEL, TenantName};
 use serde::{Deserialize, Serialize};
 
-/// Create a tenant.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CreateTenant {
-    /// Tenant.
     pub tenant: TenantName,
     /// Parent tenant, or `None` for a top-level tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -37,9 +35,7 @@ impl CommandHandler for CreateTenant {
 /// Move a tenant in the tree, or change its weight.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SetTenant {
-    /// Tenant.
     pub tenant: TenantName,
-    /// New position in the hierarchy.
     pub parent: ParentChange,
     /// Fair-share weight relative to sibling tenants. `None` leaves it unchanged.
     pub weight: Option<u32>,
@@ -64,9 +60,7 @@ impl CommandHandler for SetTenant {
 /// Grants or revokes a tenant's exception to the container restrictions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SetException {
-    /// Tenant.
     pub tenant: TenantName,
-    /// Exception to grant or revoke.
     pub exception: Exception,
     /// Justification for the exception, or `None` to revoke it.
     pub reason: Option<String>,
@@ -99,10 +93,7 @@ impl CommandHandler for SetException {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ParentChange {
-    /// Keeps the current parent.
     Keep,
-    /// Moves the tenant to the top level.
     Top,
-    /// Moves the tenant under the given parent.
     Under(TenantName),
 }

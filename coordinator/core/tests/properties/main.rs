@@ -237,7 +237,6 @@ impl History {
         self.world.state.runs().keys().nth(position).copied()
     }
 
-    /// Picks a run or its array.
     fn pick_submission(&self, pick: u8) -> Option<Submission> {
         let run = self.world.run(self.pick_run(pick)?);
         Some(match &run.element {

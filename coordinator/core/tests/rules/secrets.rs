@@ -37,7 +37,6 @@ fn allow(exception: Exception, reason: Option<&str>) -> Command {
     })
 }
 
-/// Returns the audit entries as text lines.
 fn audit(world: &World) -> Vec<String> {
     let records = world.state.outbox().iter();
     let entries = records.filter_map(|record| match &record.body {

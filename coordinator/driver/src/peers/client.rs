@@ -36,7 +36,6 @@ const KEEP_ALIVE: Duration = Duration::from_secs(2);
 /// A failure after this long without one counts as a new outage.
 const MIN_OUTAGE_GAP: Duration = Duration::from_secs(30);
 
-/// Clients for the other coordinators.
 #[derive(Clone)]
 pub struct Peers {
     shared: Arc<Shared>,
@@ -78,7 +77,6 @@ impl Peers {
         let _ = self.shared.driver.set(driver);
     }
 
-    /// Returns the ids of all other coordinators.
     pub fn peer_ids(&self) -> Vec<u64> {
         let known = self.shared.driver.get().map(|driver| {
             driver.read(|state| {

@@ -38,7 +38,6 @@ pub(super) fn encode(
     }))
 }
 
-/// Requests the inventory and the disk space of a peer.
 pub async fn request(
     mut client: PeerServiceClient<Channel>,
 ) -> Result<(Inventory, Option<DiskSpace>), Status> {

@@ -17,7 +17,6 @@ pub trait Disk: Send + Sync {
         Ok(())
     }
 
-    /// Runs before an fsync.
     fn before_sync(&self) -> io::Result<()> {
         Ok(())
     }

@@ -18,33 +18,16 @@ pub enum StoreError {
     Damaged {
         /// Path of the corrupt file or folder.
         path: String,
-        /// Description of the corruption.
         reason: String,
     },
     /// A record has an unsupported version or cannot be decoded.
     #[error("{path}: {source}")]
-    Codec {
-        /// Location of the record.
-        path: String,
-        /// Underlying codec error.
-        source: CodecError,
-    },
+    Codec { path: String, source: CodecError },
     /// Reading or writing failed.
     #[error("{path}: {source}")]
-    Io {
-        /// Path of the file or folder.
-        path: String,
-        /// Underlying I/O error.
-        source: io::Error,
-    },
-    /// An error from raft-engine.
+    Io { path: String, source: io::Error },
     #[error("raft log at {path}: {reason}")]
-    Log {
-        /// Path of the log folder.
-        path: String,
-        /// Error message from raft-engine.
-        reason: String,
-    },
+    Log { path: String, reason: String },
 }
 
 impl StoreError {

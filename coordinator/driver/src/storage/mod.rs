@@ -253,7 +253,6 @@ impl Store {
         }
     }
 
-    /// Size of the newest snapshot.
     pub fn last_snapshot_bytes(&self) -> u64 {
         self.last_snapshot_bytes
     }

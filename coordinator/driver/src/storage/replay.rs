@@ -8,9 +8,7 @@ use raft::eraftpb::EntryType;
 
 /// The result of reconstructing the state at a past log index.
 pub enum PastState {
-    /// The state was reconstructed.
     Available {
-        /// The state at the index.
         state: Box<State>,
         /// The next entry of the log, if it is a command.
         next: Option<Box<Entry>>,

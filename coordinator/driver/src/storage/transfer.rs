@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A partially received snapshot.
 pub struct IncomingSnapshot {
     path: PathBuf,
     file: SyncingWriter,
@@ -18,7 +17,6 @@ pub struct IncomingSnapshot {
 
 /// A snapshot that has been received, synced and verified.
 pub struct ReceivedSnapshot {
-    /// The decoded state.
     pub state: Box<State>,
     /// Temporary path of the file until the store installs it.
     pub path: PathBuf,
@@ -38,7 +36,6 @@ impl IncomingSnapshot {
         Ok(Self { path, file, disk })
     }
 
-    /// Appends a chunk.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         self.disk
             .before_write(bytes.len())

@@ -34,7 +34,6 @@ pub struct Engineer {
     pub user: String,
     /// Full name.
     pub name: Option<String>,
-    /// Team name.
     pub team: Option<String>,
     /// OS user names on the GPU nodes, in addition to `user`.
     pub os_users: Vec<String>,
@@ -54,7 +53,6 @@ impl Engineer {
 /// One action by a user.
 #[derive(Debug, Clone)]
 pub struct Activity {
-    /// User name.
     pub user: String,
     /// Time of the action, in Unix microseconds.
     pub at_us: u64,

@@ -35,7 +35,6 @@ fn monday_of(day: Date) -> Date {
 /// An invalid or future report period.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeriodError {
-    /// Error message.
     pub message: String,
     /// Description of the accepted values.
     pub allowed: &'static str,
@@ -152,12 +151,10 @@ impl Period {
         format!("{}-W{:02}", week.year(), week.week())
     }
 
-    /// Returns whether the period is a quarter.
     pub fn is_quarter(&self) -> bool {
         self.is_quarter
     }
 
-    /// Returns the period's time zone.
     pub fn zone(&self) -> &TimeZone {
         &self.zone
     }

@@ -71,7 +71,6 @@ impl Moment {
 }
 
 impl EndTime {
-    /// Returns the end time as of `now_us`.
     pub fn moment(self, now_us: u64) -> Moment {
         match self {
             Self::At(at_us) => Moment::At(at_us),
@@ -125,7 +124,6 @@ impl EndTime {
 }
 
 impl Allocation {
-    /// Returns all allocations on `node`.
     pub fn on(state: &State, node: &Node) -> Vec<Self> {
         node.members
             .iter()
@@ -133,7 +131,6 @@ impl Allocation {
             .collect()
     }
 
-    /// Returns the allocation of the rank `key` on `node`.
     pub fn of(state: &State, node: &Node, key: RankKey) -> Option<Self> {
         let run = state.runs().get(&key.run)?;
         let attempt = run.attempt(key.attempt)?;

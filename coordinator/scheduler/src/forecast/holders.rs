@@ -20,10 +20,7 @@ pub enum EndBound {
         at_us: u64,
     },
     /// The run has not started, so its time limit is not counting yet.
-    AfterStart {
-        /// Time limit, in microseconds.
-        limit_us: u64,
-    },
+    AfterStart { limit_us: u64 },
     /// The run has no time limit.
     NoLimit,
 }

@@ -87,7 +87,6 @@ pub(crate) struct NodeClass {
 pub struct FreeNode {
     /// Free CPU, in millicores.
     pub cpu_milli: i64,
-    /// Free memory, in MiB.
     pub memory_mib: i64,
     /// Free milli-GPUs and MiB of each device, in slot order.
     pub devices: Vec<(i32, i64)>,
@@ -183,7 +182,6 @@ impl Inventory {
         self.enter_class(position);
     }
 
-    /// Removes a node from the inventory.
     pub fn remove_node(&mut self, name: &NodeName) {
         if let Some(position) = self.positions.remove(name) {
             self.leave_class(position);
@@ -302,7 +300,6 @@ impl Inventory {
         self.change_held(rank, 1);
     }
 
-    /// Undoes [`Self::release`].
     pub fn undo_release(&mut self, rank: &Rank) {
         self.change_held(rank, -1);
     }

@@ -51,7 +51,6 @@ impl From<&Shape> for Shape {
 }
 
 impl Shape {
-    /// Returns whether the shape accepts this device model.
     pub fn accepts(&self, device_model: &str) -> bool {
         let is_listed = self.gpu_models.is_empty()
             || self

@@ -176,7 +176,6 @@ struct FairShareSim {
     ends: BTreeMap<(u64, RunId), usize>,
     /// GPU-hours per team, counted in full when a run starts.
     gpu_hours: Vec<u64>,
-    /// Time of the latest start per team.
     last_start_us: Vec<u64>,
     /// Longest gap between two starts of each team while it had queued runs.
     max_wait_us: Vec<u64>,

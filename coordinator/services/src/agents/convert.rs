@@ -38,7 +38,6 @@ pub fn key_from_proto(key: &proto::MemberKey) -> RankKey {
     }
 }
 
-/// Converts a fault reported by an agent.
 pub fn fault(mut reported: proto::Fault) -> Fault {
     // Truncate, so that one long message cannot get the other faults rejected.
     let length = reported.words.floor_char_boundary(MAX_FAULT_MESSAGE_BYTES);
@@ -52,7 +51,6 @@ pub fn fault(mut reported: proto::Fault) -> Fault {
     }
 }
 
-/// Builds a node description from an agent's hello.
 pub fn description(hello: &proto::Hello) -> Result<NodeDescription, InvalidName> {
     Ok(NodeDescription {
         name: NodeName::new(&hello.node)?,

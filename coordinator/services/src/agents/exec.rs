@@ -73,7 +73,6 @@ impl ExecSessions {
             .ok()
     }
 
-    /// Returns the node that a pending request was sent to.
     pub fn node(&self, request: u64) -> Option<NodeName> {
         let inner = self.inner();
         inner.pending.get(&request).map(|exec| exec.node.clone())

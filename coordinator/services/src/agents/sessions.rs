@@ -31,9 +31,7 @@ pub type AgentSender = mpsc::Sender<Result<CoordinatorMessage, Status>>;
 /// A node's latest liveness and telemetry data. Not replicated.
 #[derive(Debug, Clone)]
 pub struct NodeTelemetry {
-    /// Time of the agent's last message.
     pub last_seen: Instant,
-    /// Latest sample per device.
     pub samples: HashMap<String, DeviceSample>,
     /// Arrival time of the samples, by the local wall clock.
     pub sampled_us: u64,
@@ -84,7 +82,6 @@ struct Inner {
 struct Session {
     id: u64,
     outgoing: AgentSender,
-    /// Feature level of the agent.
     feature_level: u32,
 }
 
@@ -311,14 +308,12 @@ impl AgentSessions {
             });
     }
 
-    /// Records the GPU driver version from a node's hello.
     pub fn set_driver_version(&self, node: &NodeName, version: String) {
         if let Some(seen) = self.inner().seen.get_mut(node) {
             seen.driver_version = version;
         }
     }
 
-    /// Replaces a node's device samples and foreign processes.
     pub fn record_telemetry(
         &self,
         node: &NodeName,
@@ -335,7 +330,6 @@ impl AgentSessions {
         }
     }
 
-    /// Replaces a node's rank activity report.
     pub fn set_activity(&self, node: &NodeName, ranks: Vec<MemberActivity>) {
         self.inner()
             .activity
@@ -391,7 +385,6 @@ impl AgentSessions {
         self.inner().seen.get(node).cloned()
     }
 
-    /// Returns the time of a node's last message.
     pub fn last_seen_at(&self, node: &NodeName) -> Option<Instant> {
         self.inner().seen.get(node).map(|seen| seen.last_seen)
     }

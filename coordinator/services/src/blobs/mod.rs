@@ -171,7 +171,6 @@ impl Blobs {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends a blob to a peer that lacks it.
     async fn copy_to(&self, peer: u64, sha256: &str) -> Result<(), Status> {
         let Some(peers) = &self.peers else {
             return Ok(());

@@ -32,18 +32,14 @@ const ANNOUNCE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 pub struct Member {
     /// Contents of `member.json`.
     pub info: MemberInfo,
-    /// The cluster's certificate authority.
     pub ca: CertificateAuthority,
-    /// This coordinator's certificate and key.
     pub identity: Arc<Identity>,
 }
 
 /// Persistent identity of a cluster member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberInfo {
-    /// Raft member id.
     pub id: u64,
-    /// Credential id.
     pub credential: String,
     /// `HOST:PORT` advertised to peers, agents and clients.
     pub address: String,
@@ -56,35 +52,21 @@ pub struct MemberInfo {
 pub enum MemberError {
     /// The data folder already belongs to a cluster member.
     #[error("{} already contains coordinator {id} of a cluster", folder.display())]
-    Exists {
-        /// Data folder.
-        folder: PathBuf,
-        /// Coordinator id.
-        id: u64,
-    },
+    Exists { folder: PathBuf, id: u64 },
     /// The data folder belongs to a standalone coordinator.
     #[error("{} contains a standalone coordinator", folder.display())]
-    Standalone {
-        /// Data folder.
-        folder: PathBuf,
-    },
+    Standalone { folder: PathBuf },
     /// The coordinator has run before, but its Raft log is missing.
     #[error(
         "the Raft log of coordinator {id} is missing from {}: voting with an empty log is unsafe", folder.display()
     )]
-    LogMissing {
-        /// Data folder.
-        folder: PathBuf,
-        /// Coordinator id.
-        id: u64,
-    },
+    LogMissing { folder: PathBuf, id: u64 },
     /// Reading or writing a membership file failed.
     #[error(transparent)]
     File(#[from] FileError),
     /// No id could be generated.
     #[error(transparent)]
     Random(#[from] secrets::RandomError),
-    /// A certificate operation failed.
     #[error(transparent)]
     Transport(#[from] TransportError),
     /// The cluster rejected the request or did not respond.
@@ -173,7 +155,6 @@ impl Member {
         Ok(Self { info, ca, identity })
     }
 
-    /// Returns whether this member created the cluster.
     pub fn is_bootstrap_member(&self) -> bool {
         self.info.coordinators.is_empty()
     }
@@ -194,7 +175,6 @@ impl Member {
         })
     }
 
-    /// Returns whether this member has started before.
     pub fn has_started(&self, data_folder: &Path) -> bool {
         data_folder.join(FOLDER).join(STARTED_MARKER).exists()
     }

@@ -13,7 +13,6 @@ const PREFIX: &str = "plr_";
 /// BLAKE3 key derivation context, unique to run tokens.
 const CONTEXT: &str = "engineersofai-platform 2026-12-23 tokens of runs";
 
-/// Issues and verifies run tokens.
 #[derive(Clone)]
 pub struct RunTokens([u8; blake3::KEY_LEN]);
 
@@ -26,7 +25,6 @@ impl std::fmt::Debug for RunTokens {
 /// The identity that a run token authenticates as.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunPrincipal {
-    /// User who submitted the run.
     pub user: UserName,
     /// Tenant that the run is charged to.
     pub tenant: TenantName,
@@ -44,7 +42,6 @@ impl RunTokens {
         blake3::keyed_hash(&self.0, format!("{run}-{epoch}").as_bytes())
     }
 
-    /// Returns the token for a run and epoch.
     pub fn token(&self, run: u64, epoch: u64) -> String {
         format!("{PREFIX}{run}-{epoch}-{}", self.hash(run, epoch).to_hex())
     }

@@ -1,6 +1,5 @@
 //! Random secrets and ids, and the hash under which a secret is stored.
 
-/// The OS random source failed.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to get random bytes from the OS: {0}")]
 pub struct RandomError(String);
@@ -34,12 +33,10 @@ pub fn token_secret() -> Result<String, RandomError> {
     Ok(format!("plt_{}", random_hex::<32>()?))
 }
 
-/// Generates a token id.
 pub fn token_id() -> Result<String, RandomError> {
     Ok(format!("token-{}", random_hex::<6>()?))
 }
 
-/// Generates a credential id.
 pub fn credential_id() -> Result<String, RandomError> {
     random_hex::<8>()
 }

@@ -13,17 +13,13 @@ use platform_spec::{SignOnSettings, TenantName};
 /// send a secret to another provider.
 #[derive(Clone, Copy)]
 pub enum SsoSecretKind<'a> {
-    /// The platform's client secret.
     ClientSecret,
-    /// The refresh token of this subject.
     RefreshToken(&'a str),
     /// State of a login in progress.
     Ticket,
 }
 
-/// Client of the identity provider.
 pub struct SsoClient {
-    /// HTTP client for the provider's endpoints.
     pub provider: Provider,
     cipher: SecretCipher,
 }
@@ -45,7 +41,6 @@ impl SsoClient {
         Self { provider, cipher }
     }
 
-    /// Encrypts a value.
     pub fn encrypt(
         &self,
         settings: &SignOnSettings,
@@ -71,7 +66,6 @@ impl SsoClient {
         String::from_utf8(plaintext?).ok()
     }
 
-    /// Returns the SSO settings and the client registration derived from them.
     pub fn registration(
         &self,
         state: &State,

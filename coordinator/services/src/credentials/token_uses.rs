@@ -16,12 +16,10 @@ impl TokenUses {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records a use of a token.
     pub fn record(&self, token: &str, now_us: u64) {
         self.lock().insert(token.to_owned(), now_us);
     }
 
-    /// Returns the time of a token's last use.
     pub fn last_us(&self, state: &State, token: &str) -> Option<u64> {
         let buffered_us = self.lock().get(token).copied();
         buffered_us.max(state.last_use_us(token))

@@ -15,7 +15,6 @@ pub async fn list(tracking: &Tracking) -> Result<Vec<HelpView>, TrackingError> {
     documents.iter().map(|document| document.read()).collect()
 }
 
-/// Returns the help request with this id.
 pub async fn get(tracking: &Tracking, id: u64) -> Result<Option<HelpView>, TrackingError> {
     let documents = tracking
         .documents(KIND, Selector::Id(&id.to_string()))
@@ -46,7 +45,6 @@ pub async fn store(
     change.await
 }
 
-/// Deletes expired requests.
 pub async fn expire(tracking: &Tracking, now_us: u64) -> Result<(), TrackingError> {
     let change = tracking.update_documents(KIND, Selector::Scope(SCOPE), move |found, _| {
         let expired = found

@@ -7,11 +7,8 @@ use std::collections::BTreeMap;
 
 const NEWCOMER_PERIOD_US: u64 = 30 * 86_400 * 1_000_000;
 
-/// A user who has access.
 pub struct Person {
-    /// The user's tenant.
     pub tenant: TenantName,
-    /// The user's role.
     pub role: Role,
     /// Time at which the user first got access.
     pub first_us: u64,

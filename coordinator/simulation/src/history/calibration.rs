@@ -23,7 +23,6 @@ pub(super) struct EstimateSample {
     pub estimate: Option<StartInterval>,
 }
 
-/// Accuracy of start estimates.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct Calibration {
     /// Queued runs that got no estimate.
@@ -39,7 +38,6 @@ pub struct Calibration {
 pub struct LeadTimeBucket {
     /// Bucket label, such as `up to 1 h`.
     pub lead: &'static str,
-    /// Number of estimates.
     pub estimates: usize,
     /// Runs that started within the estimated interval.
     pub within: usize,

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 /// Statistics for one tenant or for all tenants over the period.
 #[derive(Debug, Clone, PartialEq, Default, Serialize)]
 pub struct PeriodStats {
-    /// Runs that were submitted in the period.
     pub runs: usize,
     /// Submitted runs that were rejected.
     pub refused: usize,
@@ -19,13 +18,11 @@ pub struct PeriodStats {
     pub wait_mean_us: u64,
     /// 95th percentile wait in microseconds.
     pub wait_p95_us: u64,
-    /// Number of preemptions.
     pub preemptions: usize,
     /// GPU-microseconds allocated within the period, including to runs submitted earlier.
     pub gpu_us: u64,
     /// `gpu_us` as a fraction of the cluster's capacity over the period.
     pub utilisation: f64,
-    /// Cost in millionths of the currency unit.
     pub cost_micro: u64,
 }
 
@@ -46,9 +43,7 @@ pub struct TenantComparison {
 /// Statistics of all tenants in each scenario.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Comparison {
-    /// Total over all tenants.
     pub total: TenantComparison,
-    /// Per-tenant statistics, sorted by name.
     pub tenants: Vec<TenantComparison>,
 }
 

@@ -19,13 +19,10 @@ use coordinator_core::dry_run::PastRun;
 /// The recorded workload of a period.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct History {
-    /// Start of the period.
     pub since_us: u64,
-    /// End of the period.
     pub until_us: u64,
     /// Runs that had not ended before the period, in submission order.
     pub runs: Vec<PastRun>,
-    /// Arrays that the runs belong to.
     pub arrays: Vec<Array>,
 }
 

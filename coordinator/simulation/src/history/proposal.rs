@@ -11,24 +11,19 @@ use platform_spec::{PoolName, PoolOrder, TenantName};
 pub struct ProposedChanges {
     /// Quota entries, each replacing the tenant's entry in that pool.
     pub quotas: Vec<QuotaChange>,
-    /// Fair-share weight per tenant.
     pub weights: Vec<(TenantName, u32)>,
-    /// Changes to queue ordering, per pool.
     pub pools: Vec<PoolChange>,
     /// Minimum run time before an attempt can be preempted.
     pub minimum_run_ms: Option<u64>,
     /// Wait time after which devices are reserved for a run that does not fit.
     pub reservation_after_ms: Option<u64>,
-    /// Half-life of past usage in fair-share ordering.
     pub fair_share_half_life_ms: Option<u64>,
 }
 
 /// Proposed queue ordering for a pool.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PoolChange {
-    /// Pool name.
     pub pool: PoolName,
-    /// Queue order.
     pub order: Option<PoolOrder>,
     /// Wait time after which a run goes first regardless of the order.
     pub age_bound_ms: Option<u64>,

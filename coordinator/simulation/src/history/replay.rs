@@ -23,16 +23,12 @@ const MAX_OUTBOX_RECORDS: usize = 4_096;
 /// Each estimate runs two simulations. A few hundred measure the hit rate to within a few percent.
 const MAX_ESTIMATES: usize = 300;
 
-/// Progress of a replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
-    /// Simulated time.
     pub now_us: u64,
-    /// Runs that have been submitted.
     pub submitted: usize,
 }
 
-/// Result of replaying a history.
 #[derive(Debug, Clone)]
 pub struct ReplayResult {
     /// Simulated runs in history order; `None` for a rejected run.
@@ -226,7 +222,6 @@ impl<'a> Replay<'a> {
         })
     }
 
-    /// Ends a run with its recorded outcome.
     fn end(&mut self, id: RunId) {
         let Some(index) = self.indexes.get(&id) else {
             return;

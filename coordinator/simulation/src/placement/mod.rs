@@ -24,11 +24,9 @@ pub struct Replay {
 /// Cumulative arrival and allocation counts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PlacementStats {
-    /// Number of pods that arrived.
     pub arrivals: u64,
     /// Number of pods that fit on no node.
     pub rejected: u64,
-    /// Cluster capacity in thousandths of a GPU.
     pub capacity_milli: u64,
     /// Total demand in thousandths of a GPU.
     pub arrived_milli: u64,
@@ -48,10 +46,8 @@ impl PlacementStats {
     }
 }
 
-/// Placement of one pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision {
-    /// Node name from the trace.
     pub node: String,
     /// Index and allocated thousandths of each GPU.
     pub gpus: Vec<(usize, u32)>,

@@ -18,68 +18,43 @@ const WHOLE_GPU_MILLI: u64 = 1_000;
 /// Errors from reading or replaying a placement trace.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TraceError {
-    /// A required column is missing.
     #[error("{file} has no column {column:?}")]
     Column {
-        /// File name.
         file: &'static str,
-        /// Missing column.
         column: &'static str,
-        /// Columns found in the header.
         present: Vec<String>,
     },
-    /// A field has an invalid value.
     #[error("line {line} of {file}: {column} is {given:?}, and must be {allowed}")]
     Field {
-        /// File name.
         file: &'static str,
         /// 1-based line number.
         line: u64,
-        /// Column name.
         column: &'static str,
-        /// The invalid value.
         given: String,
-        /// Description of the valid values.
         allowed: String,
     },
     /// Two rows have the same name.
     #[error("line {line} of {file}: duplicate name {name:?}")]
     DuplicateName {
-        /// File name.
         file: &'static str,
         /// 1-based line number.
         line: u64,
-        /// The duplicate name.
         name: String,
     },
     /// A file without rows.
     #[error("{file} has no rows")]
-    Empty {
-        /// File name.
-        file: &'static str,
-    },
-    /// An arrival refers to an unlisted pod.
+    Empty { file: &'static str },
     #[error("pod {name:?} not found in the pod list")]
-    UnknownPod {
-        /// Pod name.
-        name: String,
-    },
-    /// An arrival line is malformed.
+    UnknownPod { name: String },
     #[error("line {line} of the arrivals is {given:?}, and must be <index>,<pod name>")]
     Arrival {
         /// 1-based line number.
         line: u64,
-        /// Content of the line.
         given: String,
     },
     /// Invalid CSV, or an I/O error.
     #[error("{file}: {reason}")]
-    Unreadable {
-        /// File name.
-        file: &'static str,
-        /// Message of the underlying error.
-        reason: String,
-    },
+    Unreadable { file: &'static str, reason: String },
 }
 
 impl TraceError {
@@ -144,7 +119,6 @@ impl Nodes {
     }
 }
 
-/// The pods of a trace.
 pub struct Pods {
     shapes: BTreeMap<String, Shape>,
 }

@@ -15,12 +15,10 @@ pub enum Mode {
     Shared,
 }
 
-/// Configuration of the simulated cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cluster {
     /// How nodes are divided between tenants.
     pub mode: Mode,
-    /// Nodes in file order.
     pub nodes: Vec<ClusterNode>,
     /// Quota by tenant, in thousandths of GPUs.
     pub quota_milli: BTreeMap<String, u64>,
@@ -28,12 +26,9 @@ pub struct Cluster {
     overhead_us: Vec<(u64, u64)>,
 }
 
-/// A simulated node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterNode {
-    /// Node name.
     pub name: String,
-    /// Number of GPUs.
     pub gpus: u32,
     /// Owning tenant, in a partitioned cluster.
     pub tenant: Option<String>,

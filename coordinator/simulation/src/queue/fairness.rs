@@ -8,7 +8,6 @@ const WHOLE_GPU_MILLI: u64 = 1_000;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct TenantDemand {
     pub(super) used_milli: u64,
-    /// Total demand of queued runs.
     pub(super) waiting_milli: u64,
     /// Demand of the smallest queued run, if any.
     pub(super) min_waiting_milli: Option<u64>,
@@ -89,7 +88,6 @@ impl QuotaAccount {
     }
 }
 
-/// Quota accounts of all tenants.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Fairness {
     pub(super) accounts: Vec<QuotaAccount>,

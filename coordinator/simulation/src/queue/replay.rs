@@ -24,28 +24,21 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 /// Total padding that is exempt from quota. Any more counts against the tenants.
 const MAX_PADDING_GPUS: u32 = 1_024;
-/// The model of every GPU that runs are placed on.
 const GPU_MODEL: &str = "GPU";
 /// Gap between the history and the trace, long enough for fair-share usage to decay to zero.
 const HISTORY_GAP_US: u64 = 100 * 24 * 3_600 * 1_000_000;
 /// Outbox size at which the records, which the simulation never reads, are discarded.
 const MAX_OUTBOX_RECORDS: usize = 4_096;
-/// Number of events between progress reports.
 const PROGRESS_INTERVAL: u64 = 1_024;
 
-/// Progress of a simulation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
-    /// Runs that ended.
     pub ended: usize,
-    /// Simulated time.
     pub now_us: u64,
 }
 
-/// Settings of the simulated pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PoolSettings {
-    /// The order of a tenant's waiting runs.
     pub order: PoolOrder,
     /// Total wait after which a run goes first regardless of the order. `None` uses the pool default.
     pub age_bound_ms: Option<u64>,
@@ -64,7 +57,6 @@ struct Replay<'a> {
     trace: &'a Trace,
     cluster: &'a Cluster,
     sim: DryRun,
-    /// Simulated time at which the trace starts.
     trace_start_us: u64,
     /// Index of each distinct user and run name, the key for duration predictions.
     kinds: BTreeMap<&'a str, usize>,
@@ -262,7 +254,6 @@ fn quota(tenant: TenantName, quota_milli: u64) -> Result<Command, Rejection> {
     }))
 }
 
-/// Applies a command and turns a rejection into an error.
 fn try_apply(sim: &mut DryRun, command: Command) -> Result<Vec<Event>, Rejection> {
     let events = sim.apply(command);
     match events.iter().find_map(|event| match event {
@@ -274,7 +265,6 @@ fn try_apply(sim: &mut DryRun, command: Command) -> Result<Vec<Event>, Rejection
     }
 }
 
-/// Returns the index of a tenant's pool.
 fn pool_of(cluster: &Cluster, tenant: usize) -> usize {
     match cluster.mode {
         Mode::Shared => 0,
@@ -524,7 +514,6 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Submits a run and returns its platform id.
     fn submit_spec(&mut self, run: &TraceRun) -> Result<Option<RunId>, Rejection> {
         let tenant = tenant_name(self.tenant(run)?).map_err(invalid_name)?;
         let spec = Box::new(self.spec(run)?);

@@ -6,61 +6,45 @@ use serde::Serialize;
 const SECOND_US: f64 = 1e6;
 const GPU_HOUR: f64 = 3.6e12;
 
-/// Metrics over all runs.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Report {
-    /// Number of runs.
     pub runs: usize,
     /// Mean time from submission to end.
     pub average_completion_s: f64,
     /// Mean total queueing time per run.
     pub average_queue_s: f64,
-    /// Median queueing time.
     pub p50_queue_s: f64,
     /// 99th percentile queueing time.
     pub p99_queue_s: f64,
     /// 99.9th percentile queueing time.
     pub p999_queue_s: f64,
-    /// Maximum queueing time.
     pub longest_queue_s: f64,
     /// Number of preemptions, including migrations.
     pub preemptions: u64,
-    /// Preemptions that reclaimed borrowed quota.
     pub reclaimed: u64,
     /// Preemptions for time slicing or fair share.
     pub displaced: u64,
     /// Preemptions that migrated the run to another node.
     pub moved: u64,
-    /// Number of GPUs in the cluster.
     pub gpus: u64,
     /// Simulated time from the first submission to the last end.
     pub makespan_s: f64,
     /// GPU utilization between the first and last submission.
     pub utilisation_of_submit_window: f64,
-    /// Minimum quota satisfaction over all tenants.
     pub least_quota_satisfaction: f64,
-    /// Maximum quota violation share over all tenants.
     pub worst_quota_violation_share: f64,
-    /// Per-tenant metrics, sorted by name.
     pub tenants: Vec<TenantReport>,
 }
 
-/// Metrics over one tenant's runs.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct TenantReport {
-    /// Tenant name.
     pub tenant: String,
-    /// Number of runs.
     pub runs: usize,
-    /// Quota in GPUs.
     pub quota_gpus: f64,
-    /// GPU-hours used.
     pub gpu_hours: f64,
-    /// Mean queueing time.
     pub average_queue_s: f64,
     /// 99th percentile queueing time.
     pub p99_queue_s: f64,
-    /// Maximum queueing time.
     pub longest_queue_s: f64,
     /// In-quota usage divided by `min(quota, demand)`, both integrated over time.
     pub quota_satisfaction: f64,

@@ -10,14 +10,11 @@ const REQUIRED_COLUMNS: [&str; 5] = ["job_id", "submit", "tenant", "gpus", "dura
 const HINT: &str =
     "a trace has the columns job_id,submit,tenant,gpus,duration and optionally user,name,pred";
 
-/// One run of a trace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TraceRun {
-    /// Unique job id.
     pub name: String,
     /// Submission time relative to the start of the trace; negative in a history.
     pub submitted_us: i64,
-    /// Tenant whose quota the run uses.
     pub tenant: String,
     /// Total GPUs across all nodes.
     pub gpus: u32,
@@ -29,10 +26,8 @@ pub struct TraceRun {
     pub predicted_us: Option<u64>,
 }
 
-/// A parsed job trace.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Trace {
-    /// Runs in file order.
     pub runs: Vec<TraceRun>,
 }
 

@@ -32,7 +32,6 @@ struct ChannelPacing {
     /// Channel revision at the last attempt.
     revision: u64,
     in_flight: bool,
-    /// Consecutive failed attempts.
     failures: u32,
     ended_us: u64,
 }

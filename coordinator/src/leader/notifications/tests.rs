@@ -9,7 +9,6 @@ use coordinator_core::state::Event;
 use platform_spec::LEADER;
 use std::ops::Range;
 
-/// Behavior of a simulated endpoint.
 #[derive(Clone, Copy, PartialEq)]
 enum Endpoint {
     Accepts,
@@ -22,7 +21,6 @@ struct Simulation {
     state: State,
     pacing: Pacing,
     now_s: u64,
-    /// The text of every notice.
     text: String,
     /// Channel, second and message of each request.
     requests: Vec<(u64, u64, ChannelMessage)>,

@@ -14,7 +14,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 struct ScalingTarget {
     replicas: u32,
     ready: u32,
-    /// Devices of the ready replicas.
     devices: Vec<(NodeName, DeviceId)>,
     bounds: Bounds,
 }

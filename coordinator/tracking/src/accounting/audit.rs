@@ -29,7 +29,6 @@ pub struct AuditFilter {
 }
 
 impl AuditFilter {
-    /// Returns whether an entry matches the filter.
     pub fn matches(&self, entry: &AuditEntry) -> bool {
         let field_matches = |filter: &Option<String>, value: &str| {
             filter.as_deref().is_none_or(|filter| filter == value)

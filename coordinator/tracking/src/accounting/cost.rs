@@ -11,17 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 pub enum CostBy {
     /// The tenant that is charged.
     Tenant,
-    /// The user who submitted the run.
     User,
-    /// The model that the run belongs to.
     Model,
-    /// The run id.
     Run,
     /// Calendar month in a time zone. Rows that span months are split.
     Month(Zone),
     /// Calendar day in a time zone. Rows that span days are split.
     Day(Zone),
-    /// Value of a cost tag.
     Tag(String),
 }
 
@@ -70,9 +66,7 @@ impl CostBy {
 pub struct CostTotal {
     /// The group key, or empty for rows without a value.
     pub key: String,
-    /// Number of distinct runs.
     pub runs: u64,
-    /// Exact GPU time in milli-GPU microseconds.
     pub gpu_milli_us: u128,
     /// Cost in millionths of the currency unit. Each row is rounded down before summing.
     pub cost_micro: u128,
@@ -182,7 +176,6 @@ impl CostReport {
         self.through
     }
 
-    /// Returns whether any usage was on simulated devices.
     pub fn simulated(&self) -> bool {
         self.simulated
     }

@@ -8,14 +8,11 @@ use platform_spec::{Decision, OutboxRecord, RunId, TenantName, Verdict};
 /// One billing period. At one grant per second, that is at most about ten million rows of 0.5 KB.
 const RETENTION_US: u64 = 31 * 24 * 3_600 * 1_000_000;
 
-/// A stored scheduling decision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredDecision {
     /// Outbox sequence number, which serves as the decision's id.
     pub sequence: u64,
-    /// Time at which the decision was recorded.
     pub at_us: u64,
-    /// The scheduler's decision.
     pub decision: Decision,
 }
 
@@ -113,7 +110,6 @@ impl Tracking {
         decode_reversed(&rows)
     }
 
-    /// Looks up a decision by sequence number.
     pub async fn decision(&self, sequence: u64) -> Result<Option<StoredDecision>, TrackingError> {
         let row = self
             .read()

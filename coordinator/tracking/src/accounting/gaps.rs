@@ -11,11 +11,8 @@ use crate::store::Tracking;
 /// The number and time range of missing accounting records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AccountingGap {
-    /// Number of missing outbox records.
     pub records: u64,
-    /// Start of the affected time range.
     pub since_us: u64,
-    /// End of the affected time range.
     pub until_us: u64,
 }
 

@@ -8,7 +8,6 @@ use std::path::Path;
 /// A SHA-256 in binary form, for long lists.
 pub type BlobId = [u8; 32];
 
-/// Parses a content address.
 pub fn blob_id(sha256: &str) -> Option<BlobId> {
     hex::decode(sha256)
         .ok()
@@ -17,7 +16,6 @@ pub fn blob_id(sha256: &str) -> Option<BlobId> {
         .ok()
 }
 
-/// The blobs of one store.
 #[derive(Debug, Default)]
 pub struct Inventory {
     /// Blobs that are not known to be damaged.

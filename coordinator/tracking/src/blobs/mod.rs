@@ -47,10 +47,7 @@ pub enum BlobError {
     },
     /// The blob exceeds the size limit. Nothing was stored.
     #[error("the blob exceeds the limit of {limit_bytes} bytes")]
-    TooLarge {
-        /// Maximum blob size.
-        limit_bytes: u64,
-    },
+    TooLarge { limit_bytes: u64 },
     /// The disk is full, or only the reserve for the log is left. Nothing was stored.
     #[error(
         "the disk of the artifact store is full; free some space and retry (`platform cluster status` shows \
@@ -62,19 +59,12 @@ pub enum BlobError {
         "blob {sha256} was damaged on disk and cannot be read: upload the file again, or restore {file} in \
          the artifact store folder from a backup"
     )]
-    Damaged {
-        /// SHA-256 of the blob.
-        sha256: String,
-        /// Path of the blob within the store.
-        file: String,
-    },
-    /// There is no such blob.
+    Damaged { sha256: String, file: String },
     #[error("blob {0} not found")]
     NotFound(String),
     /// The upload stream failed. Nothing was stored.
     #[error("upload interrupted: {0}")]
     Source(String),
-    /// The underlying storage failed.
     #[error("the artifact store is unavailable: {0}")]
     Unavailable(String),
 }
@@ -117,9 +107,7 @@ fn is_full(error: &(dyn std::error::Error + 'static)) -> bool {
 /// The result of [`BlobStore::put`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PutOutcome {
-    /// Size of the blob.
     pub size_bytes: u64,
-    /// Whether the blob already existed.
     pub existed: bool,
 }
 
@@ -161,7 +149,6 @@ impl BlobStore {
         self
     }
 
-    /// Whether a blob of this size fits now.
     pub fn fits(&self, size_bytes: u64) -> bool {
         self.reserve
             .as_ref()
@@ -174,7 +161,6 @@ impl BlobStore {
         space.filter(|space| space.total_bytes > 0)
     }
 
-    /// Lists the blobs on the disk.
     pub async fn inventory(&self) -> Result<Inventory, BlobError> {
         let folder = Arc::clone(&self.folder);
         let listing = tokio::task::spawn_blocking(move || Inventory::read(&folder));
@@ -328,7 +314,6 @@ impl BlobStore {
         }
     }
 
-    /// Returns whether the blob exists.
     pub async fn exists(&self, sha256: &str) -> Result<bool, BlobError> {
         Ok(self.size(sha256).await?.is_some())
     }

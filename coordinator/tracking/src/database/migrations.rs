@@ -98,7 +98,6 @@ fn migrator(steps: &[Step]) -> Migrator {
     Migrator::with_migrations(steps.iter().map(migration).collect())
 }
 
-/// The newest version of the schema.
 pub(crate) const SCHEMA_VERSION: i64 = SQLITE[SQLITE.len() - 1].0;
 
 /// All tables in the order of their creation, so each comes after those that it references.

@@ -136,7 +136,6 @@ impl<'c> Query<'c> {
     }
 }
 
-/// A bind parameter.
 pub(crate) enum Value<'v> {
     Integer(Option<i64>),
     Bool(bool),

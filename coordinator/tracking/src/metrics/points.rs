@@ -9,7 +9,6 @@
 use platform_spec::tracking::Point;
 use sha2::{Digest as _, Sha256};
 
-/// Number of points in a full chunk.
 pub const CHUNK_POINTS: u64 = 4096;
 /// Number of points in a small chunk (3 KiB). Small chunks are not rewritten until they add up to a full one.
 pub(crate) const SMALL_POINTS: u64 = 256;
@@ -220,7 +219,6 @@ impl Downsampler {
             .extend(points.into_iter().map(|(_, point)| point));
     }
 
-    /// Returns the selected points, in order.
     pub(crate) fn finish(mut self) -> Vec<Point> {
         self.flush();
         if self.output.len() <= self.max {

@@ -16,7 +16,6 @@ const BATCH_SIZE: usize = 100;
 pub(crate) struct StoredSeries {
     id: i64,
     points: u64,
-    /// The point reported as the series' latest value.
     pub latest: Point,
     /// The open chunk, if it has room.
     open: Option<PackedChunk>,
@@ -72,7 +71,6 @@ type SeriesRow = (
     Option<Vec<u8>>,
 );
 
-/// Looks up a run's series by name.
 pub(crate) async fn find(
     transaction: &mut Transaction<'_>,
     run_id: i64,
@@ -131,7 +129,6 @@ pub(crate) async fn last_points(
     Ok(points)
 }
 
-/// Appends points to a run's series.
 pub(crate) async fn append(
     transaction: &mut Transaction<'_>,
     run_id: i64,

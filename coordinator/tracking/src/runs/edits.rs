@@ -26,23 +26,17 @@ const DEDUP_WINDOW_POINTS: u64 = 100_000;
 /// A request to create a run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NewRun {
-    /// Run id.
     pub run: String,
-    /// User and tenant creating the run.
     pub author: Author,
-    /// Display name.
     pub name: String,
-    /// Parent run id, for a nested run.
     pub parent: Option<String>,
     /// Experiment id, or empty if there is none.
     pub experiment: String,
     /// `running` or `scheduled`.
     pub status: String,
-    /// Start time in microseconds since the Unix epoch.
     pub started_us: u64,
     /// Client-supplied metadata, as a JSON object.
     pub context: serde_json::Value,
-    /// Initial tags.
     pub tags: BTreeMap<String, String>,
 }
 
@@ -51,9 +45,7 @@ pub struct NewRun {
 pub struct RunUpdate {
     /// `running`, `scheduled`, `finished`, `failed` or `killed`.
     pub status: Option<String>,
-    /// End time in microseconds since the Unix epoch.
     pub ended_us: Option<u64>,
-    /// New display name.
     pub name: Option<String>,
     /// Whether to soft-delete (`true`) or restore (`false`) the run.
     pub is_deleted: Option<bool>,
@@ -62,11 +54,9 @@ pub struct RunUpdate {
 /// The metrics, parameters and tags logged in one call.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Batch {
-    /// Points with their metric names.
     pub metrics: Vec<(String, Point)>,
     /// Parameter names and values. Parameters are immutable once logged.
     pub params: Vec<(String, String)>,
-    /// Tag names and values.
     pub tags: Vec<(String, String)>,
 }
 

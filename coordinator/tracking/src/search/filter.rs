@@ -15,29 +15,22 @@ const MAX_PATTERN_BYTES: usize = 1_000;
 pub enum Field {
     /// The latest value of the named metric.
     Metric(String),
-    /// The named parameter.
     Param(String),
-    /// The named tag.
     Tag(String),
     /// A built-in attribute, such as `status`.
     Attribute(&'static str),
-    /// An attribute of a run's input datasets.
     Dataset(&'static str),
 }
 
-/// Value of a field.
 #[derive(Debug, Clone, PartialEq)]
 pub enum FieldValue<'a> {
-    /// A numeric value.
     Number(f64),
-    /// A string value.
     Text(Cow<'a, str>),
     /// Several strings. A comparison matches if any of them does.
     AnyOf(Vec<Cow<'a, str>>),
 }
 
 impl<'a> FieldValue<'a> {
-    /// Creates a string value.
     pub fn text(text: impl Into<Cow<'a, str>>) -> Self {
         Self::Text(text.into())
     }
@@ -49,12 +42,9 @@ pub trait Entity {
     fn field_value(&self, field: &Field) -> Option<FieldValue<'_>>;
 }
 
-/// The type of an attribute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FieldType {
-    /// Compared as a number.
     Number,
-    /// Compared as text.
     Text,
     /// Compared as text, and supports `IN` even in strict mode.
     Id,
@@ -247,7 +237,6 @@ impl Filter {
         }
     }
 
-    /// Creates a filter that matches the given run ids.
     pub fn from_run_ids(values: Vec<String>) -> Self {
         let predicate = Predicate::In {
             values,
@@ -256,7 +245,6 @@ impl Filter {
         Self(vec![(Field::Attribute("run_id"), predicate)])
     }
 
-    /// Returns whether the filter has no comparisons.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -265,7 +253,6 @@ impl Filter {
         self.0.iter().map(|(field, predicate)| (field, predicate))
     }
 
-    /// Returns the fields that the filter references.
     pub fn fields(&self) -> impl Iterator<Item = &Field> {
         self.0.iter().map(|(field, _)| field)
     }
@@ -277,12 +264,9 @@ impl Filter {
     }
 }
 
-/// A field to sort by.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Order {
-    /// The sort key.
     pub field: Field,
-    /// Whether to sort in descending order.
     pub is_descending: bool,
     /// Whether numeric strings sort by value, before other strings. MLflow sorts them lexicographically.
     pub is_numeric: bool,

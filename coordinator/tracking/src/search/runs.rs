@@ -29,7 +29,6 @@ const ATTRIBUTES: &[(&str, &str, FieldType)] = &[
     ("user", "user_id", FieldType::Text),
 ];
 
-/// The run search grammar of the native API.
 pub const RUN_GRAMMAR: Grammar = Grammar {
     attributes: ATTRIBUTES,
     has_metrics: true,
@@ -46,16 +45,13 @@ pub const MLFLOW_RUN_GRAMMAR: Grammar = Grammar {
 /// Selects runs by deletion state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Stage {
-    /// Runs that are not deleted.
     #[default]
     Active,
-    /// Deleted runs.
     Deleted,
     /// Both active and deleted runs.
     All,
 }
 
-/// A search for runs.
 #[derive(Debug, Clone, Default)]
 pub struct RunSearch {
     /// Restricts the search to these experiments. An empty string matches runs without an experiment.
@@ -72,20 +68,16 @@ pub struct RunSearch {
     pub before: Option<String>,
     /// [`SearchPage::newest`] from the first page. Excludes later runs, which would shift the pages.
     pub newest: Option<i64>,
-    /// Number of matching runs to skip.
     pub skip: usize,
-    /// Maximum number of runs to return.
     pub limit: usize,
     /// Whether to include parameters and metrics.
     pub with_details: bool,
 }
 
-/// A page of search results.
 #[derive(Debug, Clone, Default)]
 pub struct SearchPage {
     /// Runs, without artifacts and models.
     pub runs: Vec<TrackedRun>,
-    /// Whether another page follows.
     pub has_more: bool,
     /// Highest row id searched. Pass it as [`RunSearch::newest`] for later pages.
     pub newest: i64,

@@ -16,7 +16,6 @@ const INFINITY_BITS: i64 = 0x7ff0_0000_0000_0000;
 /// Parts of a statement that selects from `tracked_run r`.
 #[derive(Debug, Default)]
 pub(super) struct QueryPlan {
-    /// Fields provided by the joined tables.
     pub joined: Vec<Field>,
     /// Select list for `joined`, each item preceded by a comma. Values are text, and metrics are their bit patterns.
     pub selected: String,
@@ -43,7 +42,6 @@ enum Column {
         bits: Option<String>,
     },
     Text(String),
-    /// A JSON-encoded parameter.
     Json(String),
 }
 

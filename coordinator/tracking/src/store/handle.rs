@@ -82,7 +82,6 @@ impl Tracking {
         admitted.transpose().map_err(|_| TrackingError::DiskFull)
     }
 
-    /// Sets the allocator for model version numbers.
     pub fn with_version_allocator(mut self, version_allocator: VersionAllocator) -> Self {
         self.version_allocator = Some(version_allocator);
         self

@@ -48,6 +48,5 @@ pub(crate) trait Change: Send {
     /// Replaces the result with the transaction's error.
     fn fail(&mut self, error: TrackingError);
 
-    /// Sends the result to the caller.
     fn respond(self: Box<Self>);
 }

@@ -35,7 +35,6 @@ impl TestDatabase {
         Tracking::open(&self.database()).await.unwrap()
     }
 
-    /// Returns the path of the SQLite database file.
     pub fn file(&self) -> Option<PathBuf> {
         match self {
             Self::Sqlite(folder) => Some(folder.path().join("tracking.sqlite")),

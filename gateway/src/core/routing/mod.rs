@@ -64,20 +64,15 @@ struct Replica<R> {
 /// The replica selected for a request.
 #[derive(Debug)]
 pub struct Selection<R> {
-    /// Handle to the replica.
     pub upstream: R,
     /// Ticket to pass to [`Routing::end`].
     pub ticket: Ticket,
 }
 
-/// Identifies an in-flight request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ticket {
-    /// Model name.
     pub model: Arc<str>,
-    /// Model version.
     pub version: u64,
-    /// Start time of the request, in microseconds.
     pub started_us: u64,
     /// Whether the request is a probe sent by the gateway.
     pub is_probe: bool,
@@ -133,7 +128,6 @@ impl RetryState {
 /// The reason that a request cannot be routed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RouteError {
-    /// No routing table has been received yet.
     NoTable,
     /// The model is not served. Contains the served models.
     NoModel(Vec<String>),
@@ -145,7 +139,6 @@ pub enum RouteError {
     AllTried,
 }
 
-/// How a request ended.
 #[derive(Debug, Clone, Copy)]
 pub struct Completion {
     /// Outcome for health tracking, or `None` if the request was cancelled.
@@ -249,7 +242,6 @@ impl<R: Clone> Routing<R> {
             .collect()
     }
 
-    /// Records the end of a request.
     pub fn end(&mut self, ticket: &Ticket, completion: Completion, now_us: u64) {
         if let Some(table) = self.tables.get_mut(&ticket.table) {
             table.in_flight = table.in_flight.saturating_sub(1);
@@ -296,7 +288,6 @@ impl<R: Clone> Routing<R> {
         })
     }
 
-    /// Unregisters a waiting request.
     pub fn end_wait(&mut self, target: &RequestTarget<'_>) {
         if let Some(version) = self.pinned_version(target) {
             version.waiting = version.waiting.saturating_sub(1);
@@ -356,7 +347,6 @@ impl<R: Clone> Routing<R> {
         Some(version.begin(replica, *table, now_us, false))
     }
 
-    /// Returns whether any version is a canary.
     pub fn has_canaries(&self) -> bool {
         let served = self.models.values().filter(|model| model.is_served);
         served

@@ -354,7 +354,6 @@ impl History {
         !is_empty
     }
 
-    /// Formats the state for failure messages.
     fn dump_state(&self) -> String {
         let mut lines = vec![format!("at {}", self.now_us)];
         for (name, tenant) in self.state.tenants() {

@@ -16,7 +16,6 @@ const GRACE_US: u64 = 30 * SECOND_US;
 /// A simulation in which each run has a fixed duration, and a preempted run stops after the grace period.
 struct Simulation {
     world: World,
-    /// Duration of each run.
     durations_us: BTreeMap<RunId, u64>,
     /// End time of each preempted run.
     stops_us: BTreeMap<RunId, u64>,

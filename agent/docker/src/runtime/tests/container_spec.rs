@@ -5,7 +5,6 @@ use crate::container::spec;
 use crate::container::spec::PreparedImage;
 use crate::daemon::capabilities::Capabilities;
 
-/// Returns the container's environment for the given image and run variables.
 fn variables(prepared: PreparedImage, overrides: &[(&str, &str)]) -> BTreeMap<String, String> {
     let folder = tempfile::tempdir().unwrap();
     let (context, _events) = context(folder.path(), Binds::default());

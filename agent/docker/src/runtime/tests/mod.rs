@@ -44,7 +44,6 @@ impl SecretSource for OneSecret {
     }
 }
 
-/// Creates a node context in `folder`, with the receiver of its events.
 fn context(
     folder: &Path,
     binds: Binds,

@@ -38,7 +38,6 @@ impl ChainVerifier {
         self.last_sequence().saturating_sub(1)
     }
 
-    /// Verifies the next page of entries.
     pub fn verify_page(&mut self, page: Vec<AuditEntry>) -> Result<(), ChainBreak> {
         self.before_page = self.last_sequence();
         let mut entries = page.into_iter();

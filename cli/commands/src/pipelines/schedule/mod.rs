@@ -172,7 +172,6 @@ impl ScheduleSelector {
     }
 }
 
-/// Creates or updates a schedule, or runs a subcommand.
 pub async fn run(global: &Global, printer: &Printer, args: ScheduleArgs) -> Outcome {
     let Some(verb) = args.verb else {
         return set(global, printer, args.when, args.run).await;

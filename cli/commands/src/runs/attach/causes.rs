@@ -57,7 +57,6 @@ enum FailureCause {
 }
 
 impl FailureScanner {
-    /// Scans the next chunk of the log.
     pub fn scan(&mut self, log: &[u8]) {
         for part in log.split_inclusive(|byte| *byte == b'\n') {
             if self.line.len() < MAX_LINE_BYTES {

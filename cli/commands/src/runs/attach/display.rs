@@ -35,14 +35,12 @@ pub struct RunDisplay<'a> {
     progress: Option<Progress>,
     metrics_dirty: bool,
     metrics_at: Option<Instant>,
-    /// The last line of metrics that was printed.
     metrics_line: String,
     disconnected: bool,
     scanner: FailureScanner,
 }
 
 impl<'a> RunDisplay<'a> {
-    /// Creates the display and prints the run's initial state.
     pub fn new(printer: &'a Printer, run: &RunView, follow: &FollowOptions) -> RunDisplay<'a> {
         let bar = (printer.live && follow.summary).then(|| {
             let bar = printer.bar(0, "{spinner} {wide_msg}");
@@ -71,7 +69,6 @@ impl<'a> RunDisplay<'a> {
         display
     }
 
-    /// Applies an update from the watch stream.
     pub fn update(&mut self, line: WatchLine) -> Result<(), Failure> {
         if self.disconnected {
             self.disconnected = false;
@@ -99,7 +96,6 @@ impl<'a> RunDisplay<'a> {
         Ok(())
     }
 
-    /// Prints a chunk of the log.
     pub fn log(&mut self, chunk: &[u8]) {
         self.scanner.scan(chunk);
         let shown = if self.raw {
@@ -128,7 +124,6 @@ impl<'a> RunDisplay<'a> {
         self.tick();
     }
 
-    /// Marks the start of a new attempt's log.
     pub fn attempt(&mut self, number: u32) {
         self.flush();
         self.note(&format!("attempt {number}"));

@@ -16,12 +16,10 @@ use tokio::sync::{mpsc, watch as latest};
 /// How long an attached client keeps reconnecting. Covers a server upgrade, which can take minutes.
 pub const RECONNECT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Options for following a run.
 #[derive(Debug, Clone)]
 pub struct FollowOptions {
     /// Attempt whose log to show. `None` follows the latest attempt and all later ones.
     pub attempt: Option<u32>,
-    /// Rank whose log to show.
     pub rank: u32,
     /// Whether to keep terminal escape sequences.
     pub raw: bool,
@@ -36,11 +34,8 @@ pub struct FollowOptions {
 /// An event from the watch or log stream to the display loop.
 #[derive(Debug)]
 pub enum Event {
-    /// The run has changed.
     Updated(Box<WatchLine>),
-    /// A chunk of the log.
     Log(Bytes),
-    /// The log of a new attempt begins.
     Attempt(u32),
     /// The log has ended. The value is `false` if part of it could not be fetched.
     LogEnded(bool),
@@ -60,7 +55,6 @@ const MAX_FAILURES_AFTER_END: u32 = 5;
 pub enum ReadUntil {
     /// Up to the current end of the log.
     Now,
-    /// Until the rank ends.
     Ended,
     /// Like `Ended`, but recorded in the audit log as an attach.
     Detached,
@@ -182,7 +176,6 @@ pub async fn watch(
 /// An event on a watch stream.
 #[derive(Debug)]
 pub enum WatchEvent {
-    /// An update of the run.
     Line(Box<WatchLine>),
     /// The connection was lost and is being re-established.
     Disconnected,

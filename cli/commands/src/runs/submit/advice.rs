@@ -28,7 +28,6 @@ pub struct ScriptSource {
 }
 
 impl ScriptSource {
-    /// Reads the files that the command names.
     pub fn load(folder: &Path, command: &[String]) -> Self {
         let mut code = Self::default();
         code.add(&command.join(" "));

@@ -11,7 +11,6 @@ use std::path::{Component, Path, PathBuf};
 /// A command to run, and the project script that it refers to.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ResolvedCommand {
-    /// Program and arguments.
     pub command: Vec<String>,
     /// The script, relative to the folder.
     pub script: Option<PathBuf>,
@@ -272,7 +271,6 @@ fn scripts(folder: &Path) -> Vec<String> {
     scripts
 }
 
-/// Derives a run's default name from its script and folder.
 pub fn default_name(folder: &Path, resolved: &ResolvedCommand) -> String {
     let script = match &resolved.script {
         Some(script) => script.file_stem(),

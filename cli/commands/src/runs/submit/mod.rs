@@ -46,7 +46,6 @@ pub struct PlannedSubmission {
     pub request: SubmitRequest,
     /// Response to the dry run.
     pub plan: SubmitResponse,
-    /// Packed folder.
     pub package: Package,
     /// Package size, and whether the server already has the package.
     pub upload: plan_output::Upload,
@@ -230,7 +229,6 @@ async fn plan(
     Ok(plan)
 }
 
-/// Uploads a packed folder.
 pub async fn upload_package(
     client: &Client,
     printer: &Printer,

@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 /// A run spec and the files to upload with it.
 #[derive(Debug)]
 pub struct PreparedRun {
-    /// Command-line arguments.
     pub args: RunArgs,
     /// The spec. Its package hash is set later, after packing.
     pub spec: RunSpec,

@@ -9,7 +9,6 @@ use cli_project::launcher;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Name of the project file.
 pub const FILE: &str = "platform.toml";
 
 const KEYS: [&str; 32] = [

@@ -8,15 +8,11 @@ use std::collections::BTreeMap;
 
 /// The server's limit, checked here before a large grid is expanded.
 const MAX_SWEEP_RUNS: u64 = 10_000;
-/// Significant digits of a sampled float.
 const SIGNIFICANT_DIGITS: usize = 6;
 
-/// Search space of one parameter.
 #[derive(Debug, Clone, PartialEq)]
 pub enum SearchSpace {
-    /// Explicit values.
     List(Vec<Value>),
-    /// Inclusive integer range.
     IntegerRange(i64, i64),
     /// Float range, sampled log-uniformly if the flag is set.
     FloatRange(f64, f64, bool),
@@ -32,7 +28,6 @@ pub enum SweepMode {
     Random,
 }
 
-/// Help heading for array and sweep flags.
 pub const SWEEP_HEADING: &str = "Arrays and sweeps";
 
 /// Flags of a sweep.

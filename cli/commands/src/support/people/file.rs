@@ -45,10 +45,8 @@ impl Column {
     }
 }
 
-/// A parsed list of people.
 #[derive(Debug, PartialEq)]
 pub struct PeopleFile {
-    /// One entry per person.
     pub people: Vec<PersonRow>,
     /// Names of unrecognised columns.
     pub ignored: Vec<String>,

@@ -19,10 +19,8 @@ const SKIPPED_NAMES: [&str; 5] = [
     ".DS_Store",
 ];
 
-/// One file to register.
 #[derive(Debug)]
 pub struct ModelFile {
-    /// Location on disk.
     pub disk_path: PathBuf,
     /// Relative path, size and detected format.
     pub info: FileInfo,

@@ -3,23 +3,18 @@
 use cli_project::detect::{Candidate, LoadPlan};
 use serde_json::{Map, Value, json};
 
-/// File name of the manifest.
 pub const FILE: &str = "manifest.json";
 
 /// Manifest fields that are specific to one registration.
 #[derive(Debug, Clone)]
 pub struct Registration {
-    /// Name of the model.
     pub name: String,
-    /// ID of the registering run.
     pub run: String,
     /// Unique ID, which differs even between registrations of identical files.
     pub id: String,
-    /// Creation time, in microseconds since the epoch.
     pub created_us: u64,
 }
 
-/// Generates a manifest for a model that has none.
 pub fn generate(
     chosen: &Candidate,
     plan: &LoadPlan,
@@ -63,7 +58,6 @@ pub fn parse_sdk_manifest(text: &[u8]) -> Option<Map<String, Value>> {
     (has_version && is_string("framework") && is_string("format")).then_some(manifest)
 }
 
-/// Adds the registration fields to a manifest.
 pub fn with_registration(
     mut manifest: Map<String, Value>,
     registration: &Registration,

@@ -41,7 +41,6 @@ pub struct Import {
     pub dry_run: bool,
 }
 
-/// Sequence number of the journal record that registers the model.
 const MODEL_RECORD_SEQUENCE: u64 = 2;
 /// Maximum size of one journal request to the tracking store.
 const MAX_JOURNAL_BYTES: usize = 4 << 20;
@@ -348,7 +347,6 @@ fn new_local_run_id() -> Result<String, Failure> {
     ))
 }
 
-/// Parses a framework name or alias.
 pub fn framework(text: &str) -> Result<Framework, Failure> {
     Framework::parse(&text.to_ascii_lowercase()).ok_or_else(|| {
         Failure::usage(format!("unknown framework `{text}`")).allowed(Framework::names())

@@ -5,7 +5,6 @@ use coordinator_core::nodes::Node;
 use platform_proto::http::FaultView;
 use platform_spec::DeviceId;
 
-/// Builds a fault's HTTP view.
 pub fn fault_view(node: &Node, known: &KnownFault) -> FaultView {
     let mut devices = node.description.devices.iter();
     let response = if known.is_released {

@@ -56,7 +56,6 @@ pub fn quota_view(state: &State, tenant: &TenantName, dimension: QuotaDimension<
     }
 }
 
-/// Builds the HTTP view of a preempted run.
 pub fn preempted_view(state: &State, preemption: Preemption) -> PreemptedView {
     let find = |id| state.runs().get(&id);
     let tenant = |id| find(id).map_or_else(String::new, |run| run.tenant.to_string());
@@ -69,7 +68,6 @@ pub fn preempted_view(state: &State, preemption: Preemption) -> PreemptedView {
     }
 }
 
-/// Parses a pool's scheduling order.
 pub fn parse_pool_order(text: &str) -> Result<PoolOrder, ApiError> {
     PoolOrder::parse(text).ok_or_else(|| {
         ApiError::invalid(format!("invalid pool order {text:?}"))

@@ -14,7 +14,6 @@ use serde_json::Value;
 
 /// Exit code of an attached client if any element failed, regardless of that element's exit code.
 const EXIT_FAILED: i32 = 1;
-/// Number of parameter sets shown in a dry run.
 const PREVIEW_PARAMETER_SETS: usize = 3;
 /// 128 + SIGTERM, as for a cancelled run.
 const EXIT_CANCELLED: i32 = 143;

@@ -63,7 +63,6 @@ pub fn run_view(state: &State, identity: &Identity, run: &Run, now_us: u64) -> R
     }
 }
 
-/// Returns the name of a run's state in the API.
 pub fn run_state(run: &Run) -> &'static str {
     match &run.phase {
         RunPhase::Held => "held",

@@ -24,7 +24,6 @@ fn node(runtimes: &[&str]) -> NodeDescription {
     }
 }
 
-/// Creates a world with one node that supports the given runtimes.
 fn with_runtimes(runtimes: &[&str]) -> World {
     let mut world = World::new();
     world.join(node(runtimes));

@@ -88,7 +88,6 @@ pub fn validate(world: &mut World, version: u64, code: i32) {
     world.end(run, 0, EndKind::Exited { code });
 }
 
-/// Reports all stopping runs as stopped.
 pub(crate) fn finish_stopping(world: &mut World) {
     let stopping: Vec<RunId> = world.state.stopping_runs().map(|run| run.id).collect();
     for run in stopping {

@@ -29,7 +29,6 @@ fn give_up() -> Command {
     })
 }
 
-/// Creates a world with one node bound to the given agent.
 fn bound(credential: &str, key: &str) -> World {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     world.accept(bind(credential, key));

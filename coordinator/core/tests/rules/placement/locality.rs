@@ -29,7 +29,6 @@ fn report_images(world: &mut World, node: &str, images: &[&str]) {
     assert_eq!(world.state.outbox().len(), audited, "should not be audited");
 }
 
-/// Places a run with this image and returns its node.
 fn place_with_image(world: &mut World, image: &str) -> String {
     let run = world.submit(WorkloadSpec {
         image: Some(image.to_owned()),

@@ -26,7 +26,6 @@ use std::ops::Range;
 pub struct DirectoryEntry<'a> {
     /// Record from the imported directory.
     pub listed: Option<&'a Person>,
-    /// Single sign-on account.
     pub account: Option<&'a Account>,
 }
 

@@ -172,7 +172,6 @@ async fn corrupt_chunk_does_not_affect_other_data(db: TestDatabase) {
 enum Damage {
     /// Removes the second half of the file.
     Truncate,
-    /// Overwrites pages in the middle of the file.
     Overwrite,
 }
 

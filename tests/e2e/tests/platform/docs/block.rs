@@ -4,7 +4,6 @@ use platform_e2e::binary;
 use platform_e2e::platform::finish;
 use std::process::Command;
 
-/// A fenced code block.
 #[derive(Debug, PartialEq)]
 pub struct Block {
     /// Line number of the opening fence.

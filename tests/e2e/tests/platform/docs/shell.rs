@@ -37,7 +37,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 pub struct Shell {
     folder: TempDir,
     process: Child,
-    /// The exit code of each step.
     codes: Receiver<i32>,
     /// Maps each documented port to a free port.
     ports: BTreeMap<u16, u16>,

@@ -53,7 +53,6 @@ echo '{"s":1,"k":"tags","tags":{"a":"b"}}' > $writer/00000001.ndjson"#;
 /// A workload that drives the agent through crash points, as a process or in a container.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Scenario {
-    /// A run that exits normally.
     Exit,
     /// A run that is warned and then stopped at its time limit.
     Timeout,
@@ -63,7 +62,6 @@ enum Scenario {
     Install,
     /// A container run whose requirements need an image build.
     Build,
-    /// A run that waits for an exec session.
     Exec,
     /// A run on a fractional GPU under MPS, with GPU metrics in its journal.
     Share,

@@ -44,7 +44,6 @@ impl Node {
         self.runtime.shared.prepared()[&attempt.key()].image.clone()
     }
 
-    /// Removes all containers and then the images.
     async fn remove_images(&self, images: &[String]) {
         for name in self.containers().await {
             self.runtime.shared.daemon.remove(&name).await.unwrap();
@@ -70,7 +69,6 @@ fn builds(messages: &[String]) -> usize {
     messages.iter().filter(builds).count()
 }
 
-/// Adds a blob to the node's cache.
 fn store(node: &Node, content: &[u8]) -> String {
     use sha2::{Digest, Sha256};
     let sha256 = hex::encode(Sha256::digest(content));

@@ -96,7 +96,6 @@ impl Node {
         })
     }
 
-    /// Simulates an agent crash.
     async fn crash(&mut self) {
         let process = self.process.take().unwrap();
         tokio::task::spawn_blocking(move || process.shutdown_timeout(TIMEOUT))

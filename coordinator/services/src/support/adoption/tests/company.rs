@@ -35,7 +35,6 @@ pub enum Event {
     Leave(u64),
     SsoLogin(u64),
     Login(u64),
-    /// A user requests help through the platform.
     HelpRequest(u64),
     Run {
         person: u64,
@@ -49,7 +48,6 @@ pub enum Event {
     },
     /// A script started outside the platform logs to the tracking store.
     Track(u64),
-    /// A run of another tracking server is imported.
     ImportRun(u64),
     Deploy {
         person: u64,

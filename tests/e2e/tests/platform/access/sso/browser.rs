@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-/// An HTTP response.
 #[derive(Debug)]
 pub struct Page {
     pub status: u16,
-    /// Absolute redirect URL.
     pub location: Option<String>,
     pub head: String,
     pub body: String,
@@ -32,7 +30,6 @@ pub fn parameter<'a>(url: &'a str, name: &str) -> &'a str {
     found.unwrap_or_else(|| panic!("{url} has no {name}"))
 }
 
-/// Returns the URL with one query parameter replaced.
 pub fn with_parameter(url: &str, name: &str, value: &str) -> String {
     let old = format!("{name}={}", parameter(url, name));
     url.replace(&old, &format!("{name}={value}"))
@@ -86,7 +83,6 @@ impl Browser {
         self.send("GET", url, "")
     }
 
-    /// Requests a URL and returns its redirect target.
     #[track_caller]
     pub fn redirect_target(&mut self, url: &str) -> String {
         let page = self.get(url);
