@@ -45,7 +45,7 @@ pub async fn adoption(
         off_platform_gpu_us: off_platform.iter().map(|total| total.gpu_us).sum(),
         earlier_gpu_us: milli_to_gpu_us(earlier_runs.total().gpu_milli_us),
         earlier_off_platform_gpu_us: earlier_off_platform.iter().map(|total| total.gpu_us).sum(),
-        off_platform: off_platform,
+        off_platform,
         simulated: runs.simulated(),
     };
     app.with_gaps(earlier_us, report).await
