@@ -10,7 +10,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         ["proto"],
     )?;
     tonic_prost_build::configure()
-        // Decoded without a copy.
+        // Use `Bytes` for blob content, so that it is decoded without a copy.
         .bytes("PutBlobChunk.content")
         .bytes("BlobChunk.content")
         .compile_fds(descriptors)?;

@@ -29,7 +29,7 @@ impl From<&str> for AgentAuth {
 
 #[derive(Debug, Clone)]
 pub struct AgentConfig {
-    /// E.g. `http://127.0.0.1:7477`. Ignored with a certificate, whose membership lists the coordinators.
+    /// E.g. `http://127.0.0.1:7477`. Ignored on a node that joined a cluster, which stores the coordinators' URLs.
     pub coordinator_url: String,
     pub auth: AgentAuth,
     /// This node's name, unique among nodes.
@@ -73,7 +73,7 @@ pub struct AgentConfig {
     pub metrics: Option<MetricsEndpoint>,
     /// Service manager watchdog ping. Called after runs are adopted, then every second while the loop is responsive.
     pub notify_alive: fn(),
-    /// Restarts the process in place when devices or the network appear late. `None` if unsupported.
+    /// Restarts the agent if GPUs or the network only become available after start-up. `None` if unsupported.
     pub restart: Option<fn()>,
     /// Set if this process also hosts the cluster's only coordinator.
     pub embedded_coordinator: Option<EmbeddedCoordinator>,
@@ -172,7 +172,7 @@ pub enum AgentError {
     #[error("{}: {error}", path.display())]
     Storage { path: PathBuf, error: io::Error },
     /// Another agent has locked the data folder.
-    #[error("another agent uses {}; stop it, or give this one another data folder", .0.display())]
+    #[error("another agent uses {}; stop that agent, or choose a different data folder", .0.display())]
     InUse(PathBuf),
     /// The coordinator's address or the token is malformed.
     #[error("coordinator {url:?}: {reason}")]

@@ -32,8 +32,8 @@ pub fn unpack(folder: &Path) -> io::Result<PathBuf> {
         if files().iter().all(is_intact) {
             return Ok(target);
         }
-        // Corrupted by a power loss. We verify instead of syncing, because an fsync on a busy disk can outlast the
-        // node's lease.
+        // The unpacked SDK is corrupt, e.g. after a power loss. We verify it here instead of syncing on write, because
+        // an fsync on a busy disk can outlast the node's lease.
         fs::remove_dir_all(&target)?;
     }
     // Publish atomically by rename.
@@ -57,7 +57,7 @@ pub fn unpack(folder: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Precompiles the SDK. Runs cannot write bytecode there, and compiling would dominate a short step's start-up.
+/// Precompiles the SDK. Runs cannot write bytecode to its folder, and compiling would slow each run's start-up.
 pub async fn compile(folder: &Path, python: &Path) {
     let mut command = tokio::process::Command::new(python);
     command.args(["-I", "-S", "-m", "compileall", "-q"]);

@@ -131,7 +131,7 @@ pub async fn run(config: AgentConfig, shutdown: CancellationToken) -> Result<(),
         AbortOnDropHandle::new(tokio::spawn(waiting))
     });
     let session = tokio::spawn(exit_on_panic("session", session::run(channel, events)));
-    // The supervisor renews the lease while the last requests finish, so the next agent has all of it to start.
+    // Keep renewing the lease while the last requests finish, so that the next agent has a full lease to start in.
     let drained = CancellationToken::new();
     let supervising = supervisor.run(event_queue, runtime_queue, drained.clone());
     let _draining = AbortOnDropHandle::new(tokio::spawn(async move {

@@ -303,7 +303,7 @@ fn process_group_is_killed_when_leader_exits() {
 }
 
 #[test]
-fn launcher_crash_kills_workloads_and_successor_reports_them_lost() {
+fn launcher_crash_kills_workloads_and_next_launcher_reports_them_lost() {
     let mut launcher = Launcher::start();
     let (mut cmdline, _) = launcher.connect();
     let request = launcher.request("run-1-1-0", "sleep 1000");

@@ -4,7 +4,6 @@ use coordinator_admission::NodeDescription;
 use platform_spec::WorkloadSpec;
 use serde_json::json;
 
-/// Number of GPUs on each fixture node.
 pub const GPUS_PER_NODE: u32 = 8;
 
 /// Returns a run spec without resource requests.

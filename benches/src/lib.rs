@@ -87,7 +87,7 @@ pub fn print(bench: &str, value: f64, unit: &str, target: &str, details: Value) 
 }
 
 fn rounded(value: f64) -> Value {
-    // No measurement is more precise than three decimal places.
+    // Round to three decimal places, since no measurement is more precise.
     Value::from((value * 1000.0).round() / 1000.0)
 }
 

@@ -115,7 +115,7 @@ fn serve(future: impl Future<Output = Outcome>) -> Outcome {
     block_on(tokio::runtime::Builder::new_multi_thread(), pin!(future))
 }
 
-/// A stack overflow aborts the process. Tests run the request handlers on 2 MiB, so this leaves a wide margin.
+/// Thread stack size. Request handlers pass their tests with 2 MiB, but an overflow aborts, so leave a wide margin.
 const STACK_BYTES: usize = 8 << 20;
 
 /// Time to wait for blocking threads after the command finishes.
@@ -143,7 +143,7 @@ fn block_on(
         .build()
         .map_err(|error| Failure::error(format!("failed to start the async runtime: {error}")))?;
     let outcome = runtime.block_on(future);
-    // A thread that is blocked on a hung GPU driver would never exit.
+    // Limit the wait for threads, because a thread blocked in a hung GPU driver never exits.
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     outcome
 }

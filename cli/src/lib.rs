@@ -41,7 +41,7 @@ pub fn main(version: &'static str) -> ExitCode {
         if let Some(cause) = friction::cause_of_usage(error.kind()) {
             record(cause);
         }
-        // Clap shows the help only if no option is set, and counts PLATFORM_URL and PLATFORM_TOKEN as options.
+        // Show help for a missing subcommand. Clap does not do so if PLATFORM_URL or PLATFORM_TOKEN is set.
         if error.kind() == clap::error::ErrorKind::MissingSubcommand {
             let with_help = arguments.iter().cloned().chain(["-h".into()]);
             if let Err(help) = args::definition().try_get_matches_from(with_help) {
@@ -53,7 +53,7 @@ pub fn main(version: &'static str) -> ExitCode {
     });
     let global = &cli.global;
     let printer = Printer::new(global.json, global.quiet, global.color);
-    // Service failures do not count as user friction.
+    // Record errors for `platform friction` only from user commands, not from long-running services.
     let records_friction = !matches!(
         cli.command,
         Command::Up(_) | Command::Service(_) | Command::Launcher(_) | Command::CheckSettings(_)

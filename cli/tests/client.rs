@@ -64,7 +64,7 @@ fn platform(home: &std::path::Path, url: &str, arguments: &[&str]) -> Output {
         .env("PLATFORM_HOME", home)
         .env("PLATFORM_URL", url)
         .env("PLATFORM_TOKEN", "secret")
-        // The mock server does not expect friction uploads.
+        // Turn off friction (usability) events, because the mock server has no response for their upload.
         .env("PLATFORM_FRICTION", "off")
         .current_dir(home)
         .output()
@@ -96,7 +96,7 @@ fn retries_dropped_connection_with_same_idempotency_key() {
 }
 
 #[test]
-fn retries_unavailable_but_not_rejection() {
+fn retries_when_server_is_unavailable_but_not_when_it_rejects() {
     let home = tempfile::tempdir().unwrap();
     let busy = r#"{"code":"unavailable","message":"no leader yet"}"#;
     let rejection = r#"{"code":"refused","message":"required cost tag missing: team","allowed":"nlp","hint":"add --tag team=nlp"}"#;

@@ -24,7 +24,7 @@ pub struct Summary {
     pub tokens: usize,
     /// Records that had not reached the tracking database.
     pub outbox: usize,
-    /// Number of the newest outbox record. A restored database must have no later one.
+    /// Sequence number of the newest outbox record. A database restored with this backup must have no later record.
     pub outbox_sequence: u64,
 }
 
@@ -63,7 +63,10 @@ pub struct Survivor {
 /// Applies a stopped coordinator's entire log, including uncommitted entries, which no peer is left to confirm.
 fn load_survivor(data_folder: &Path) -> Result<(Survivor, SnapshotMetadata, State), BackupError> {
     let member = Member::load(data_folder)?.ok_or_else(|| {
-        BackupError::Rejected(format!("{} belongs to no cluster", data_folder.display()))
+        BackupError::Rejected(format!(
+            "{} does not belong to a cluster",
+            data_folder.display()
+        ))
     })?;
     let id = member.info.id;
     let folder = data_folder.join("raft");
@@ -161,7 +164,7 @@ pub fn restore(
         None => check_unused(data_folder)?,
     }
     let (metadata, mut state) = load_snapshot(file)?;
-    // Members of the old cluster have certificates from a different CA.
+    // Forget the old cluster's members, because their certificates come from a different CA.
     state.leave_cluster();
     state.reset_after_restore(coordinator_driver::now_us());
     let folder = data_folder.join("raft");

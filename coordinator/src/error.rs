@@ -23,10 +23,8 @@ pub enum CoordinatorError {
     File(#[from] FileError),
     #[error("failed to open the Raft log: {0}")]
     Log(#[from] StoreError),
-    /// Opening the tracking store failed.
     #[error("failed to open the tracking store: {0}")]
     Tracking(#[from] coordinator_tracking::TrackingError),
-    /// Opening the artifact store failed.
     #[error("failed to open the artifact store: {0}")]
     Blobs(#[from] coordinator_tracking::BlobError),
     /// Loading the cluster membership failed.

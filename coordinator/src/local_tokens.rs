@@ -20,8 +20,8 @@ pub(crate) struct LocalTokens {
 }
 
 impl LocalTokens {
-    /// Loads or creates all three tokens on a standalone coordinator. In a cluster, the founder creates only the admin
-    /// token, at bootstrap. Later starts just read it, since the coordinator may not be the leader.
+    /// Loads or creates all three tokens on a standalone coordinator. A cluster's first coordinator creates only the
+    /// admin token, at bootstrap. Later starts only read that token, since the coordinator may not be the leader.
     pub async fn load_or_create(
         driver: &DriverHandle,
         member: Option<&Member>,
@@ -60,8 +60,8 @@ impl LocalTokens {
     }
 }
 
-/// Returns the secret stored at `path`, creating and registering it if needed (for example after the log was lost). A
-/// revoked token is replaced, because creating a new one through the API would require it.
+/// Returns the token stored at `path`, creating and registering it if needed (for example after the log was lost). A
+/// revoked token is replaced here, because creating a token through the API requires a valid token.
 async fn ensure_local_token(
     driver: &DriverHandle,
     path: &Path,

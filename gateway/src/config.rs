@@ -69,11 +69,11 @@ const RESERVED_FDS: u64 = 128;
 /// File descriptors that each runtime needs for polling, wake-ups and signals.
 const FDS_PER_THREAD: u64 = 4;
 
-/// Each connection uses about 20 KiB of memory.
+/// Upper bound on client connections, each of which uses about 20 KiB of memory.
 const MAX_CONNECTIONS: u64 = 20_000;
 
-/// Returns the client connection limit. It leaves each client a file descriptor for a replica connection, since running
-/// out would be counted as a replica failure.
+/// Returns the client connection limit. The limit leaves one spare file descriptor per client for connecting to a
+/// replica, because running out of descriptors would be counted as a replica failure.
 pub fn max_connections() -> u32 {
     let fd_limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
     let fd_limit = fd_limit.current.unwrap_or(u64::MAX);

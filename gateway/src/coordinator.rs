@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// The long-poll duration plus a margin, after which the coordinator is considered down.
 const ROUTES_TIMEOUT: Duration = Duration::from_millis(ROUTES_WAIT_MS + 10_000);
-/// Short because a client is waiting, but long enough for a follower to find the leader.
+/// Timeout for validating a token. A client is waiting, but a follower coordinator needs time to find the leader.
 const WHOAMI_TIMEOUT: Duration = Duration::from_secs(2);
 const REPLICA_END_TIMEOUT: Duration = Duration::from_millis(REPLICA_END_WAIT_MS + 1_000);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);

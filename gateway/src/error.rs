@@ -2,15 +2,13 @@
 
 use std::net::SocketAddr;
 
-/// An error that prevents the gateway from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum GatewayError {
     /// The address is not loopback and TLS is off, which would expose tokens.
     #[error(
-        "{address} is not a loopback address, and without a certificate tokens would be sent in the clear"
+        "{address} is not a loopback address: without a TLS certificate, tokens would be sent in the clear"
     )]
     NotLoopback { address: SocketAddr },
-    /// The address could not be bound.
     #[error("cannot listen on {address}: {source}")]
     Listen {
         address: SocketAddr,

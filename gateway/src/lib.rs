@@ -80,7 +80,7 @@ pub async fn start(
     let server = tokio::spawn(async move {
         listener::serve(listener, tls, &threads, shared, shutdown).await;
         stop_background.cancel();
-        // Stop the threads last: a background task may use a coordinator connection that one of them opened.
+        // Stop the worker threads last: a background task may use a coordinator connection that a worker opened.
         for task in background {
             let _ = task.await;
         }

@@ -89,7 +89,7 @@ impl Rejection {
         Self::new(
             status,
             "too-large",
-            format!("the request has {count} headers"),
+            format!("the request has too many headers ({count})"),
         )
         .allowed(format!("{limit} headers"))
     }
@@ -159,7 +159,7 @@ impl Rejection {
                 let message = format!("version {version} of {model} is not served");
                 Self::new(StatusCode::NOT_FOUND, "not-found", message)
                     .allowed(format!("/{model}, {}", versions(served)))
-                    .hint("see its versions with: platform models show NAME")
+                    .hint("list the model's versions with: platform models show NAME")
             }
             RouteError::NotReady(served) if target.version.is_none() && !served.is_empty() => {
                 Self::unavailable(format!("no production version of {model} is ready"))

@@ -17,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 /// Maximum number of requests waiting for a replica. Bounds the memory held for unavailable models.
 const MAX_WAITING_REQUESTS: usize = 1_024;
-/// Requests queued behind this limit usually find their token in the cache afterwards.
+/// Maximum concurrent token validations. Requests that have to wait usually find their token cached afterwards.
 const MAX_CONCURRENT_VALIDATIONS: usize = 8;
 
 pub struct Shared {

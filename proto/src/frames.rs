@@ -4,7 +4,7 @@ use futures::{Stream, StreamExt};
 use prost::Message;
 use prost::bytes::{Buf, Bytes, BytesMut};
 
-/// Far more than a full terminal redraw needs.
+/// Maximum size of one message. Far more than a full terminal redraw in an exec session needs.
 const MAX_FRAME_BYTES: usize = 1 << 20;
 
 /// Encodes a message with a length prefix.

@@ -1,4 +1,4 @@
-//! Types for the adoption report and the buddy programme.
+//! Types for the report on platform adoption, and for buddies: colleagues who are assigned to help a user.
 
 use crate::UserName;
 use schemars::JsonSchema;

@@ -1,7 +1,7 @@
-//! Declares a type whose HTTP and stored encodings differ, with each shared field written once.
+//! A macro for types that are encoded differently in the HTTP API and the Raft log. Shared fields are written once.
 //!
-//! One struct cannot serve both encodings. The API rejects unknown fields, omits absent ones and takes names as strings,
-//! so that it can explain an invalid one. The log has checked values, and its field order is part of the state hash.
+//! One struct cannot serve both. The API rejects unknown fields, omits absent ones and takes names as strings, so that
+//! it can explain why a name is invalid. The log holds validated values, and its field order affects the state hash.
 
 /// Declares a wire struct and a stored struct, with `Wire::from(&stored)` and `Stored::from_wire(wire, ..)`.
 ///

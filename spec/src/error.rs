@@ -8,7 +8,6 @@ use crate::InvalidName;
 pub struct InvalidValue {
     /// Error message, including the offending value.
     pub message: String,
-    /// The values that are accepted.
     pub allowed: Option<String>,
 }
 
@@ -21,7 +20,6 @@ impl InvalidValue {
         }
     }
 
-    /// Adds the accepted values.
     pub fn allowed(mut self, allowed: impl Into<String>) -> Self {
         self.allowed = Some(allowed.into());
         self

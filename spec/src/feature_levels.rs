@@ -13,7 +13,7 @@ pub const HEALTH_LEVEL: u32 = 3;
 /// Tenant secrets and container isolation exceptions.
 pub const SECRETS_LEVEL: u32 = 4;
 
-/// Private networks for containerized gangs.
+/// Private networks for containerized multi-node runs.
 pub const GANG_NETWORKS_LEVEL: u32 = 5;
 
 /// Scheduling backoff for nodes whose launches fail.
@@ -58,7 +58,7 @@ pub const AUDIT_RECORDS_LEVEL: u32 = 11;
 /// Invitations and audited logins.
 pub const INVITATIONS_LEVEL: u32 = 11;
 
-/// Runs may be submitted before the first node has joined.
+/// Submission of runs before the first node has joined.
 pub const FIRST_NODE_LEVEL: u32 = 11;
 
 /// Pipelines, schedules and live accuracy alerts.

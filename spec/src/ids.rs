@@ -13,9 +13,7 @@ use std::sync::Arc;
 pub struct InvalidName {
     /// Kind of name, such as `tenant`.
     pub kind: &'static str,
-    /// The rejected input.
     pub given: String,
-    /// Description of the accepted format.
     pub allowed: &'static str,
 }
 
@@ -32,8 +30,8 @@ pub fn is_name(text: &str) -> bool {
             .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_.".contains(byte))
 }
 
-/// A name with its first bytes stored inline as integers, which sort like the text without a pointer dereference. Names
-/// key the state's maps, and plain string comparison took a third of planning time.
+/// A name whose first bytes are also stored inline as integers, for comparison without a pointer dereference. Names are
+/// map keys throughout the state, and comparing them as plain strings took a third of the scheduler's time.
 #[derive(Clone)]
 struct Text {
     head: (u64, u64),
@@ -181,14 +179,12 @@ name_type!(
 );
 
 impl TenantName {
-    /// Returns the name of the built-in tenant.
     pub fn default_tenant() -> Self {
         Self(Text::new("default"))
     }
 }
 
 impl PoolName {
-    /// Returns the name of the built-in pool.
     pub fn default_pool() -> Self {
         Self(Text::new("default"))
     }

@@ -1,9 +1,9 @@
-//! JSON fields that have a standard name as well as their released one.
+//! Renamed JSON fields, whose old names must keep working.
 //!
-//! Requests accept the standard name through `#[serde(alias)]`. Responses carry both. Our own clients send and read only
-//! the released name, which every coordinator knows.
+//! Requests accept the new name through `#[serde(alias)]`. Responses carry both names. Our own clients send and read
+//! only the old name, which every coordinator version knows.
 
-/// The released and the standard name of each such field, in every type of the HTTP API that has it.
+/// The (old name, new name) of each renamed field. A rename applies to every HTTP API type that has the field.
 pub const RENAMED_FIELDS: [(&str, &str); 8] = [
     ("most_alive", "max_concurrent"),
     ("outlook", "start_estimate"),

@@ -43,7 +43,6 @@ pub enum CalendarKind {
 }
 
 impl CalendarKind {
-    /// All event kinds.
     pub const ALL: [Self; 5] = [
         Self::OfficeHours,
         Self::Tip,
@@ -52,7 +51,6 @@ impl CalendarKind {
         Self::UserInterview,
     ];
 
-    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::OfficeHours => "office-hours",
@@ -77,10 +75,8 @@ pub enum Repeat {
 }
 
 impl Repeat {
-    /// All recurrence intervals.
     pub const ALL: [Self; 3] = [Self::Weekly, Self::Fortnightly, Self::Monthly];
 
-    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Weekly => "weekly",

@@ -44,7 +44,7 @@ fn check<T: DeserializeOwned>(name: &str, header: &str, output: impl Fn(T) -> St
 }
 
 fn wire<T: Serialize + DeserializeOwned + JsonSchema>(name: &str) {
-    // docs/reference/http.md pins the descriptions.
+    // Field descriptions are not compared here, because docs/reference/http.md already pins them.
     let mut schema = schemars::schema_for!(T);
     RecursiveTransform(|part: &mut Schema| drop(part.remove("description"))).transform(&mut schema);
     let header = format!("schema: {}\n\n", json(&schema));
@@ -91,7 +91,7 @@ fn stored_encodings_are_unchanged() {
     stored::<Vec<RankPhase>>("member_phase");
 }
 
-/// Audit entries of earlier releases hash this text, so the names of these types and fields are stored data.
+/// Audit entries of earlier releases hash the policy's `Debug` output, so its type and field names must not change.
 #[test]
 fn debug_text_of_the_policy_is_unchanged() {
     check("stored/policy_debug", "", |policy: Policy| {
@@ -99,7 +99,7 @@ fn debug_text_of_the_policy_is_unchanged() {
     });
 }
 
-/// The second input of a file sets every field, to the same values in `wire/` and `stored/`.
+/// Parses the second input of a golden file, which sets every field and has the same values in `wire/` and `stored/`.
 fn full<T: DeserializeOwned>(name: &str) -> T {
     serde_json::from_str(&inputs(name)[1]).unwrap()
 }
@@ -118,7 +118,7 @@ fn read_policy(wire: PolicyView, before: &Policy) -> Result<Policy, InvalidValue
 }
 
 #[test]
-fn conversions_carry_every_field() {
+fn wire_and_stored_conversions_preserve_every_field() {
     let (mut wire, stored): (RunSpec, WorkloadSpec) =
         (full("wire/run_spec"), full("stored/run_spec"));
     assert_eq!(WorkloadSpec::from_wire(wire.clone()).unwrap(), stored);
@@ -136,7 +136,7 @@ fn conversions_carry_every_field() {
 }
 
 #[test]
-fn conversions_keep_defaults() {
+fn wire_and_stored_conversions_preserve_defaults() {
     let spec = WorkloadSpec::from_wire(minimal("wire/run_spec"));
     assert_eq!(spec, Ok(minimal("stored/run_spec")));
     let response = include_str!("golden/wire/default_policy.json");

@@ -22,7 +22,7 @@ pub struct HttpClient<B = Full<Bytes>> {
     pool: Client<Connector, B>,
 }
 
-// Deriving it would require `B: Clone`.
+// Implemented by hand, because `#[derive(Clone)]` would require `B: Clone`.
 impl<B> Clone for HttpClient<B> {
     fn clone(&self) -> Self {
         Self {
@@ -53,8 +53,8 @@ where
         })
     }
 
-    /// Creates a client for servers outside the cluster, which trusts the system CAs. It never reuses connections, so
-    /// that a request with a single-use token is not lost on a stale one.
+    /// Creates a client that trusts the system CAs, for servers outside the cluster. It never reuses connections, so
+    /// that a request with a single-use token is not lost on a stale connection.
     pub fn external() -> Self {
         Self::build(Connector::external(), |settings| {
             settings.pool_max_idle_per_host(0)
@@ -122,7 +122,7 @@ pub async fn request_once(
     let mut response = std::pin::pin!(sender.send_request(request));
     let response = tokio::select! {
         response = &mut response => response,
-        // The response, or the error that has ended the connection, is ready now.
+        // The connection has ended, so `response` resolves immediately, with either the response or the error.
         _ = connection => response.await,
     };
     Ok(response?.into_parts().0)

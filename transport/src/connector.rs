@@ -33,7 +33,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
 
 impl Connector {
-    /// For servers outside the cluster: verifies the URL's host name, speaks HTTP/1.1, and leaves timeouts to the caller.
+    /// Creates a connector for servers outside the cluster. It verifies host names, uses HTTP/1.1 and has no timeout.
     pub(crate) fn external() -> Self {
         let https = HttpsConnectorBuilder::new().with_tls_config(external_client_config());
         Self {

@@ -15,7 +15,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// Long enough to outlast a leader election, which takes a few seconds.
+/// Time to wait for a coordinator's response. Long enough to outlast a leader election, which takes a few seconds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
 const MAX_ATTEMPTS: u32 = 5;
@@ -134,7 +134,7 @@ pub async fn join(
         address: own_address,
         feature_level,
     };
-    // Sent as a header, because older coordinators reject unknown body fields.
+    // The agent key goes in a header, because older coordinators reject unknown fields in the body.
     let key = agent_key.and_then(|key| HeaderValue::from_str(key).ok());
     let key = key.map(|key| (HeaderName::from_static(AGENT_KEY), key));
     let headers: HeaderMap = key.into_iter().collect();

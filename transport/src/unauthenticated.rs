@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 const AUTH_TIMEOUT: Duration = Duration::from_secs(30);
 /// Unauthenticated connections may use a quarter of the process's file descriptors.
 const FD_LIMIT_DIVISOR: u64 = 4;
-/// Each connection uses a few kilobytes of memory.
+/// Upper limit on unauthenticated connections, which bounds their memory use (a few kilobytes each).
 const MAX_CONNECTIONS: u64 = 4_096;
 
 /// Tracks and limits one server's unauthenticated connections.

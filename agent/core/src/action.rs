@@ -3,7 +3,7 @@
 use crate::model::{Key, Signal, StopCause};
 use platform_spec::WarningSignal;
 
-/// A side effect that the shell must perform.
+/// A side effect that the agent's I/O layer must perform for the core.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Record the assignment and prepare the rank, then report `Prepared` or `LaunchFailed`.
@@ -20,7 +20,7 @@ pub enum Action {
     },
     /// Record the time limit warning, then send it. Happens once per attempt, even across agent restarts.
     Warn { key: Key, signal: WarningSignal },
-    /// Write the assignment's notice to the rank's log, unless a previous agent already did.
+    /// Write the assignment's notice to the rank's log, unless it was written before an agent restart.
     WriteNotice(Key),
     /// The rank survived SIGKILL. Report it as lost if it is stuck in the kernel.
     CheckHung(Key),

@@ -1,8 +1,8 @@
-//! Deadlines for stopping fenced ranks, shared by the agent and the watchdog.
+//! Deadlines by which the agent or the watchdog must stop fenced ranks, which may only run under a valid lease.
 
 use serde::{Deserialize, Serialize};
 
-/// Upper bound of the safety margin before expiry, which is otherwise a quarter of the lease.
+/// Fenced ranks are stopped a quarter of the lease before it expires, but at most this long before.
 const MAX_MARGIN_US: u64 = 5_000_000;
 
 /// Permission to run fenced ranks. Uses CLOCK_BOOTTIME, which keeps counting during suspend.
@@ -21,7 +21,7 @@ impl Lease {
         self.end_us.saturating_sub(self.margin_us())
     }
 
-    /// Returns the time at which fenced ranks get SIGKILL, leaving half of the margin for them to exit.
+    /// Returns the time at which fenced ranks get SIGKILL: halfway between SIGTERM and lease expiry.
     pub fn kill_at_us(self) -> u64 {
         self.stop_at_us().saturating_add(self.grace_us())
     }

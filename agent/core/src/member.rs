@@ -9,9 +9,9 @@ use platform_spec::RankPhase;
 
 /// SIGKILL is repeated because uninterruptible sleep delays it and a broken launcher connection can lose it.
 const KILL_RETRY_INTERVAL_US: u64 = 5_000_000;
-/// Time after SIGKILL at which a process may be stuck in the kernel. Even freeing 1 TB of memory is faster.
+/// A process still alive this long after SIGKILL may be stuck in the kernel. Even freeing 1 TB takes less time.
 pub const HANG_TIMEOUT: Duration = Duration::from_secs(120);
-/// Keeps frequent checkpoints from flooding the coordinator's log. Preemption needs no finer resolution.
+/// Limits how often checkpoints are reported, so that they do not flood the coordinator's log.
 const MIN_CHECKPOINT_REPORT_INTERVAL_US: u64 = 30_000_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,7 +63,7 @@ pub(crate) struct Rank {
     pub(crate) assignment: Assignment,
     phase: Phase,
     stopping: Option<StopState>,
-    /// Whether lease expiry caps the grace period, regardless of the stop cause.
+    /// Whether the rank must exit before the lease expires, even if that shortens its grace period.
     fenced: bool,
     /// Whether the time limit warning was sent or is no longer needed.
     warned: bool,
@@ -77,7 +77,7 @@ pub(crate) struct Rank {
     endpoint: String,
     /// Whether the coordinator has released the rank, so that it is removed once it ends.
     pub(crate) retire: bool,
-    /// Set for an adopted rank that never started. It stays idle until the coordinator assigns it again.
+    /// Set if the rank had not started when the agent restarted. It waits until the coordinator reassigns it.
     pub(crate) dormant: bool,
     /// Whether [`Action::Ended`] was emitted.
     pub(crate) end_emitted: bool,
@@ -155,7 +155,7 @@ impl Rank {
         if let Some(stopping) = &mut self.stopping
             && stopping.warned_us.is_some_and(|warned| warned <= at_us)
         {
-            // The workload saved after the warning, so terminate it now: a preemptor is waiting.
+            // The workload has saved its checkpoint, so send SIGTERM now: the preempting run is waiting.
             stopping.terminate_at_us = now.boottime_us;
             let grace_us = self.assignment.grace_ms.saturating_mul(1000);
             let kill_at_us = now.boottime_us.saturating_add(grace_us);
@@ -225,7 +225,7 @@ impl Rank {
             (Observation::Prepared, Phase::Preparing { .. }) if !self.dormant => {
                 self.phase = Phase::Starting;
                 actions.push(Action::Start(key));
-                // Skip this report, because "running" follows immediately.
+                // Do not report this state, because the "running" report follows immediately.
                 false
             }
             (
@@ -288,8 +288,8 @@ impl Rank {
         self.held_us = taken_us.map(|taken_us| at.boottime_us.saturating_sub(taken_us));
     }
 
-    /// Stops the rank and returns whether the report changed. A stop in progress keeps its cause, and the earlier
-    /// deadline wins.
+    /// Stops the rank and returns whether its report changed. If the rank is already stopping, the original cause is
+    /// kept and the earlier of the two deadlines applies.
     pub(crate) fn stop(
         &mut self,
         cause: StopCause,
@@ -318,7 +318,7 @@ impl Rank {
                 stopping.terminate_at_us = stopping.terminate_at_us.min(new.terminate_at_us);
                 stopping.kill_at_us = stopping.kill_at_us.min(new.kill_at_us);
                 self.signal_when_due(now, actions);
-                // The endpoint is now closed, which changes the report if it was open.
+                // Stopping closes the serving endpoint, so the report changes if the rank was serving.
                 was_serving
             }
         }

@@ -184,7 +184,7 @@ pub struct Device {
     /// Device UUID, or a stable synthetic id.
     pub id: String,
     pub index: u32,
-    /// Short model name, such as "A100-80G".
+    /// Short name of the GPU model, such as "A100-80G".
     pub model: String,
     pub memory_mib: u64,
     pub simulated: bool,
@@ -250,7 +250,7 @@ pub enum Observation {
         node_fault: bool,
     },
     Running {
-        /// Start time on CLOCK_BOOTTIME. The time limit counts from here, even after adoption.
+        /// Start time on CLOCK_BOOTTIME. The time limit counts from here, even after an agent restart.
         started_boottime_us: u64,
         /// Wall-clock start time, for display.
         at_us: u64,
@@ -280,7 +280,7 @@ pub enum End {
         /// Whether the node, rather than the user, is at fault.
         node_fault: bool,
     },
-    /// The lease was lost.
+    /// Stopped because the node lost its lease.
     Fenced,
     /// Disappeared without an exit status.
     Lost,
@@ -296,7 +296,7 @@ pub struct RankReport {
     pub state: RankPhase,
     /// Current preparation step.
     pub detail: String,
-    /// With [`RankPhase::Ended`].
+    /// Why the rank ended. Set only in [`RankPhase::Ended`].
     pub end: Option<End>,
     pub message: String,
     /// Wall-clock time of the last state change, for display.
@@ -305,11 +305,11 @@ pub struct RankReport {
     pub checkpointed_us: Option<u64>,
     /// Serving endpoint. Empty unless the workload is ready for requests.
     pub endpoint: String,
-    /// With [`RankPhase::Ended`]: how long this node held it; absent where nobody measured that.
+    /// Time from receiving the assignment until the rank ended, if measured. Set only in [`RankPhase::Ended`].
     pub held_us: Option<u64>,
 }
 
-/// A reading of both clocks, supplied by the shell.
+/// The current monotonic and wall-clock time, supplied by the caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Now {
     /// CLOCK_BOOTTIME. Monotonic, so it is used for deadlines and leases.
@@ -344,7 +344,7 @@ pub enum StopCause {
 }
 
 impl StopCause {
-    /// Clears the time to save once SIGTERM is sent, so that a restarted agent does not grant it again.
+    /// Clears the checkpoint deadline once SIGTERM is sent, so that a restarted agent does not wait for it again.
     pub(crate) fn clear_save_deadline(&mut self) {
         if let StopCause::Desired { save_until_us, .. } = self {
             *save_until_us = 0;

@@ -6,7 +6,7 @@
 use crate::model::{Key, RankReport};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Keeps the connection busy during a commit. More would only add to the resends after a disconnect.
+/// Enough to keep sending while the coordinator commits a batch. More would mean more resends after a disconnect.
 const MAX_BATCHES_IN_FLIGHT: usize = 4;
 /// Limits a batch to about 100 KiB, well below the 4 MiB message limit.
 const MAX_BATCH_RANKS: usize = 1024;
@@ -49,7 +49,7 @@ impl Outbox {
             .find(|(_, batch)| now_us >= batch.sent_us.saturating_add(RESEND_TIMEOUT_US));
         if let Some((sequence, batch)) = overdue {
             batch.sent_us = now_us;
-            // Resend the current state, so that a stale one cannot follow an end reported by a later batch.
+            // Resend each rank's current state: its old state could arrive after a later batch reported its end.
             batch.reports = batch
                 .reports
                 .iter()

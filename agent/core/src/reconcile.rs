@@ -14,7 +14,7 @@ use crate::model::{Assignment, Intent, Key, Now, Observation, RankReport, StopCa
 use crate::outbox::Outbox;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Retired keys are remembered so that a late assignment cannot restart them. Covers a minute at 1,000 runs/s.
+/// Number of retired ranks remembered so that a late assignment cannot restart them: one minute at 1,000 runs/s.
 const MAX_TOMBSTONES: usize = 65_536;
 
 /// The coordinator's desired state for this node.
@@ -58,7 +58,7 @@ impl Core {
         }
     }
 
-    /// Adopts a rank recorded by a previous agent.
+    /// Takes over a rank that was recorded before the agent restarted.
     pub fn adopt(
         &mut self,
         assignment: Assignment,
@@ -76,7 +76,7 @@ impl Core {
         actions
     }
 
-    /// Handles Welcome. The granted lease counts from `hello_us`, when Hello was sent.
+    /// Handles the coordinator's `Welcome`. The granted lease counts from `hello_us`, when `Hello` was sent.
     pub fn on_welcome(
         &mut self,
         session_epoch: u64,
@@ -84,7 +84,7 @@ impl Core {
         hello_us: u64,
     ) -> Result<(), StaleSession> {
         self.check_session(session_epoch)?;
-        // Replace even a longer lease: this coordinator only honours the one that it granted.
+        // Replace the old lease even if it lasts longer: the coordinator only honours the lease it just granted.
         let length_us = lease_ms.saturating_mul(1000);
         self.lease = Some(Lease {
             length_us,
@@ -250,7 +250,7 @@ impl Core {
 
     pub fn observe(&mut self, key: Key, observation: Observation, now: Now) -> Vec<Action> {
         let mut actions = Vec::new();
-        // Fence first, so that a rank prepared after lease expiry does not start.
+        // Check the lease first, so that a rank prepared after lease expiry does not start.
         self.fence_when_due(now, &mut actions);
         if let Some(rank) = self.ranks.get_mut(&key) {
             if rank.observe(observation, now, &mut actions) {
@@ -359,7 +359,7 @@ impl Core {
         } else if !rank.assignment.fence {
             self.fenced.remove(&key);
         } else if !rank.is_fenced() {
-            // Includes ranks that are already stopping or adopted after expiry. The next tick caps their grace.
+            // Also track ranks already stopping or adopted after lease expiry. The next tick caps their grace.
             self.fenced.insert(key);
         }
     }
@@ -392,7 +392,7 @@ impl Core {
         self.outbox.acknowledge(sequence);
     }
 
-    /// Returns all rank states for Hello. Ends are also requeued, so that the new session acknowledges them.
+    /// Returns all rank states for `Hello`, and requeues the reports of ended ranks to get them acknowledged.
     pub fn hello(&mut self) -> Vec<RankReport> {
         self.outbox.new_session();
         for (key, rank) in &self.ranks {

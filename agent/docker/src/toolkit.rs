@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::process::Stdio;
 use tokio::process::Command;
 
-/// The oldest version without the container escape.
+/// The oldest toolkit version that fixes the container escape CVE-2025-23266.
 pub const MIN_SAFE_VERSION: [u32; 3] = [1, 17, 8];
 
 const PROGRAM: &str = "nvidia-ctk";

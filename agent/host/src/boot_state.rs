@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::{fs, io};
 
-/// `T` is the value, or a reference to it.
+/// A stored value and the boot during which it was written. `T` may be a reference.
 #[derive(Debug, Serialize, Deserialize)]
 struct BootRecord<T> {
     boot_id: String,

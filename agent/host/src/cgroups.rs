@@ -10,7 +10,7 @@ pub const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 pub const PROCESSES: &str = "cgroup.procs";
 const CONTROLLERS: &str = "cgroup.controllers";
 const SUBTREE_CONTROL: &str = "cgroup.subtree_control";
-/// The device memory controller (Linux 6.14+). NVIDIA's driver only limits cgroups that have it.
+/// The device memory controller (Linux 6.14+). NVIDIA's driver needs it to limit a cgroup's GPU memory.
 pub const DEVICE_MEMORY: &str = "dmem";
 /// Extended attributes with which systemd marks a delegated cgroup.
 const DELEGATED: [&str; 2] = ["user.delegate", "trusted.delegate"];

@@ -18,7 +18,7 @@ pub fn now() -> Now {
     }
 }
 
-/// Converts a past wall-clock time to both clocks, assuming that the wall clock has not been stepped since.
+/// Derives CLOCK_BOOTTIME for a past wall-clock time, assuming that the wall clock has not jumped since.
 pub fn at(wall_us: u64) -> Now {
     let now = now();
     let ago_us = now.wall_us.saturating_sub(wall_us);

@@ -3,7 +3,7 @@
 //! `PLATFORM_CRASH_AT` selects a crash point, such as `after persist assignment.json#1` (its first hit).
 //! `PLATFORM_CRASH_LIST` names a file to which each crash point is appended when it is hit.
 
-/// Spans an operation that is visible to the disk, the coordinator or the Docker daemon.
+/// A guard that lets tests crash the agent before or after a disk write, coordinator message or Docker request.
 #[must_use]
 pub struct CrashPointGuard<'a> {
     #[cfg_attr(not(debug_assertions), allow(dead_code))]
@@ -62,7 +62,7 @@ mod watched {
 
     pub(crate) fn hit(when: &str, kind: &str, target: &str) {
         let Some(config) = config() else { return };
-        // Crash point names must be stable across runs, and content hashes are not.
+        // Leave content hashes out of crash point names, which must be the same in every test run.
         let is_hash = target.len() >= 32 && target.bytes().all(|byte| byte.is_ascii_hexdigit());
         let target = if is_hash { "what a hash names" } else { target };
         let name = format!("{when} {kind} {target}");

@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-/// Replaces a file atomically, without fsync: a machine crash ends all workloads and shows in the boot id.
+/// Replaces a file atomically but without fsync, for state that is obsolete after a machine crash anyway.
 pub fn replace(folder: &Path, name: &str, content: &[u8]) -> io::Result<()> {
     let _crash_point = crate::crash_points::around("persist", name);
     let temporary = folder.join(format!("{name}.new"));

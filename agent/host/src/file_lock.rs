@@ -9,7 +9,7 @@ use std::fs::File;
 use std::io;
 use std::time::Duration;
 
-/// One second in total: enough for a child to reach `exec`, but short enough to fail promptly.
+/// Lock retries, one second in total: enough for a forked child to reach `exec` and drop an inherited lock.
 const RETRIES: u32 = 20;
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -28,7 +28,7 @@ impl FileLock {
         Self::try_take(file, FlockOperation::NonBlockingLockExclusive)
     }
 
-    /// Takes an exclusive lock whose holder may just have been killed. Returns `None` after blocking for a second.
+    /// Takes an exclusive lock, waiting up to a second for a killed holder to release it. `None` on timeout.
     pub fn take_over(file: &File) -> io::Result<Option<Self>> {
         Self::retry(file, || std::thread::sleep(RETRY_INTERVAL))
     }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-/// Large enough to read most environments in one call.
+/// Buffer size, large enough to read the environment of most processes in one call.
 const READ_BYTES: usize = 128 << 10;
 const EXEC_WINDOW_US: u64 = 1_000_000;
 /// Bounds the retries, so that processes with an empty environment cannot stall a scan.
@@ -135,7 +135,7 @@ pub fn is_in_process_group(process: &Path, group: u32) -> bool {
     field(&stat, 5) == Some(group.into()) && !is_dead
 }
 
-/// Resets the negative OOM score adjustment that a child inherits, so that it is not protected over runs.
+/// Resets the negative OOM score that a child inherits, which would make the kernel kill runs before that child.
 pub fn reset_oom_score(process: Option<u32>) {
     let Some(process) = process else { return };
     let score = format!("/proc/{process}/oom_score_adj");
@@ -158,7 +158,7 @@ fn parse_state(stat: &str) -> char {
     state.unwrap_or('X')
 }
 
-/// Returns the CLOCK_BOOTTIME start of a socket's listener. With socket activation, finds it by program name.
+/// Returns when a socket's listener started (CLOCK_BOOTTIME). A socket-activated listener is found by `program`.
 pub fn listener_started_us(socket: &Path, program: &str) -> Option<u64> {
     let stream = UnixStream::connect(socket).ok()?;
     let listener = socket_peercred(&stream).ok()?.pid;
@@ -197,7 +197,7 @@ fn may_be_in_exec(process: &Path) -> bool {
     !is_kernel_thread && !is_dead && started_us(&stat).is_some_and(is_young)
 }
 
-/// Returns whether the environment range is set but empty. During `exec` it is first unset, then briefly empty.
+/// Returns whether a process's environment has an address but zero length, as also happens briefly during `exec`.
 fn has_empty_environment(process: &Path) -> bool {
     let stat = fs::read_to_string(process.join("stat")).unwrap_or_default();
     let [begins, ends] = ENVIRONMENT_FIELDS.map(|number| field(&stat, number).unwrap_or(0));

@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 const SHELLS: [&str; 7] = ["ash", "bash", "busybox", "dash", "ksh", "sh", "zsh"];
-/// Shells settle quickly unless they are blocked on disk or busy computing.
+/// Limits the wait for a shell to change state, which is quick unless it is blocked on disk or busy computing.
 const MAX_POLLS: u32 = 100;
 const POLL_INTERVAL: Duration = Duration::from_micros(100);
 
@@ -54,8 +54,8 @@ pub fn terminate(program: Pid) -> bool {
     was_alive
 }
 
-/// Signals the descendants that handle the signal, such as the workers of `torchrun`. If none does, signals the program
-/// itself, which terminates it. Returns whether a signal was sent.
+/// Signals the descendants that have a handler for the signal, such as the workers of `torchrun`. If there are none,
+/// signals the program itself, which then terminates. Returns whether a signal was sent.
 pub fn warn(program: Pid, signal: Signal) -> bool {
     let mut targets = vec![program];
     let mut next = 0;
@@ -85,7 +85,7 @@ fn wait_for_exec(started: Pid) {
 /// Stops a shell with SIGSTOP and returns the pidfd for resuming it.
 fn suspend(shell: Pid) -> Option<OwnedFd> {
     let handle = pidfd_open(shell, PidfdFlags::empty()).ok()?;
-    // Wait until the shell sleeps. Stopped midway through a pipeline, it would spawn the rest unsignalled.
+    // Wait until the shell sleeps. If stopped while spawning a pipeline, its later commands would miss the signal.
     wait_briefly(|| state(shell) != 'R');
     pidfd_send_signal(&handle, Signal::STOP).ok()?;
     wait_briefly(|| matches!(state(shell), 'T' | 't' | 'Z' | 'X'));
@@ -114,7 +114,7 @@ fn has_handler(process: Pid, signal: Signal) -> bool {
     has_signal(&status, "SigCgt:", signal)
 }
 
-/// Spares processes such as `tee` that read from a program with a SIGTERM handler, so that it can still write.
+/// Removes pipe readers such as `tee` from `targets` if their writer handles SIGTERM and may still write output.
 fn spare_readers(targets: &mut Vec<Pid>) {
     let target = |process: Pid, number| {
         let target = fs::read_link(format!("/proc/{process}/fd/{number}"));
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn warning_targets_handlers_and_falls_back_to_program() {
+    fn warning_goes_to_processes_with_handler_or_else_to_main_program() {
         let script = "trap 'echo warned; exit 3' USR1; echo ready; while :; do sleep 0.01; done";
         let ready = ReadyProcess::start(&["timeout", "1000", "sh", "-c", script]);
         assert!(warn(ready.process(), Signal::USR1));

@@ -6,7 +6,7 @@ use sha2::{Digest as _, Sha256};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-/// The artifact path limit minus room for a prefix. It also bounds the depth of a walk.
+/// Longest path that is listed: the limit for artifact paths, minus room for a prefix. Also bounds the walk depth.
 pub const MAX_PATH_BYTES: usize = 980;
 
 /// Identifies a version of a file without reading it.

@@ -12,7 +12,7 @@ use platform_spec::journal::{MAX_RECORD_BYTES, sequence_of, too_long_message};
 use serde::Deserialize;
 use std::borrow::Cow;
 
-/// A larger jump is treated as corruption, because no process logs that many records.
+/// A larger jump in sequence numbers is treated as corruption, because no process logs that many records.
 const MAX_GAP: u64 = 1 << 32;
 
 /// Ordered, gapless lines to send to the store, and the lines that were skipped.
@@ -24,7 +24,7 @@ pub struct RecordBatch {
     pub records: u64,
     /// Sequence number of the last record, or the starting watermark if there is none.
     pub last_sequence: u64,
-    /// Byte offset of the first line that is deferred until its sequence jump is confirmed, if any.
+    /// Byte offset of the first line held back until a later line confirms its jump in sequence numbers, if any.
     pub deferred_from: Option<usize>,
     /// Lines that the store can never accept.
     pub skipped: Vec<SkippedLine>,
@@ -52,8 +52,8 @@ pub struct SkippedLine {
     pub reason: String,
 }
 
-/// Builds a batch from the lines with sequence numbers above `after`. A jump is accepted once the next number continues
-/// from it. Until then, that line and all later ones are deferred.
+/// Builds a batch from the lines with sequence numbers above `after`. A line whose number skips ahead is held back,
+/// with all later lines, until the next number confirms the jump.
 pub fn build_batch(lines: &[u8], after: u64, lookahead: Lookahead) -> RecordBatch {
     let mut begin = 0;
     let numbered: Vec<ParsedLine<'_>> = lines
@@ -92,7 +92,7 @@ pub fn build_batch(lines: &[u8], after: u64, lookahead: Lookahead) -> RecordBatc
             continue;
         };
         if sequence <= after {
-            // Lines before a stored line were already reported when it was sent.
+            // This line is already stored, so the skipped lines before it have already been reported.
             batch.skipped.clear();
             continue;
         }
@@ -207,7 +207,7 @@ pub fn lost_record(first: u64, through: u64, reason: &str) -> String {
     serde_json::json!({"s": first, "through": through, "k": "lost", "why": reason}).to_string()
 }
 
-/// Returns the SHA-256 of each file that a line references. For speed, other lines are not parsed.
+/// Returns the SHA-256 of each file that a line references. Lines that cannot reference files are not parsed.
 pub fn referenced_files(line: &[u8]) -> Vec<String> {
     #[derive(Deserialize)]
     struct FileRefs {

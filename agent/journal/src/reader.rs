@@ -9,7 +9,7 @@ use platform_spec::journal::{MAX_RECORD_BYTES, sequence_of, too_long_message};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 
-/// Chunk size, unless one line is longer. The store accepts 4 MiB per request, but smaller ones are faster.
+/// Bytes read per chunk, unless one line is longer. The store accepts 4 MiB, but smaller requests are faster.
 pub(crate) const READ_BYTES: u64 = 1 << 20;
 const MAX_SCAN_BYTES: u64 = 256 << 20;
 /// Marker file in the folder of a finished writer.
@@ -67,7 +67,7 @@ impl Cursor {
 
     /// Reads the next chunk, if one is ready. `ended` means that the writer has finished.
     pub fn next(&self, folder: &Dir, ended: bool) -> io::Result<Option<JournalChunk>> {
-        // Check before reading, so that a closed journal is read in full.
+        // Check for the `closed` marker before reading, so that the writer's last lines are not missed.
         let ended = ended || folder.exists(CLOSED);
         let Some(read) = read_lines(folder, self.segment, self.offset)? else {
             return Ok(None);
@@ -311,7 +311,7 @@ mod tests {
         fs::write(&path, tags(1..=3) + &damaged).unwrap();
         assert_eq!(sent(&folder, &mut cursor, false), (vec![1, 2, 3], 0));
         assert_eq!(cursor.offset, tags(1..=3).len() as u64);
-        // A line without a sequence number does not confirm the jump.
+        // A line without a sequence number cannot confirm that the number before it is valid.
         fs::write(&path, tags(1..=3) + &damaged + "garbage\n").unwrap();
         assert_eq!(sent(&folder, &mut cursor, false), (vec![], 0));
         // The lookahead continues into the next segment.

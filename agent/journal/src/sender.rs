@@ -22,7 +22,7 @@ pub trait Destination {
         batch: &mut RecordBatch,
     ) -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// Appends the records. An empty batch only queries the watermark.
+    /// Appends the records to the store. An empty batch only asks for the highest stored sequence number.
     fn append(
         &mut self,
         batch: &mut RecordBatch,
@@ -64,7 +64,7 @@ impl<E> From<io::Error> for SendError<E> {
 /// Sends the journal of one writer.
 #[derive(Debug, Default)]
 pub struct Sender {
-    /// Restored from the watermark on first use.
+    /// The read position. On first use it is restored from the last acknowledged sequence number.
     cursor: Option<Cursor>,
 }
 
@@ -120,13 +120,13 @@ async fn send<D: Destination>(
     let text = watermark.to_string();
     ignore_race(beneath::replace(folder, WATERMARK, text.as_bytes()))?;
     if watermark < batch.last_sequence {
-        let reason = format!("the store accepted no record after {watermark}");
+        let reason = format!("the store accepted no record after sequence {watermark}");
         return Err(SendError::Conflict { reason, watermark });
     }
     Ok(())
 }
 
-/// Several senders may work in one folder. If another one changed the file first, at worst some records are sent twice.
+/// Ignores errors caused by another sender changing the same file. At worst, some records are sent twice.
 fn ignore_race(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error) if matches!(error.kind(), NotFound | AlreadyExists) => Ok(()),
@@ -140,8 +140,8 @@ pub(crate) fn read_watermark(folder: &Dir) -> Option<u64> {
     io::read_to_string(file).ok()?.trim().parse().ok()
 }
 
-/// Returns the saved watermark, or `None` if it is implausible and the store must be queried. A low one would report
-/// delivered lines as lost, and a high one would skip unsent lines.
+/// Returns the saved watermark (last acknowledged sequence number), or `None` if it is implausible. Too low a value
+/// would report delivered lines as lost, and too high a value would skip unsent lines.
 fn saved_watermark(folder: &Dir) -> io::Result<Option<u64>> {
     let segments = segments(folder)?;
     match read_watermark(folder) {

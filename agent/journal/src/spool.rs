@@ -177,7 +177,7 @@ impl Writer {
         Ok(count)
     }
 
-    /// Deletes the files of a delivered batch. The store has them now, even if a later record names them again.
+    /// Deletes the local files of a delivered batch. Later records that name them use the store's copies.
     pub fn remove_files(&self, batch: &RecordBatch) {
         for (address, _) in Record::with_files(&batch.lines).flat_map(|record| record.files()) {
             let _ = fs::remove_file(self.files().join(address));
@@ -249,7 +249,7 @@ impl Writer {
         Ok((opened && !closed && !others).then_some(last))
     }
 
-    /// Removes a writer that is closed and delivered.
+    /// Removes the folder of a writer that has finished and whose records are all delivered.
     pub fn clear(&self) {
         let _ = fs::remove_dir_all(&self.folder);
         // Both removals fail if another writer still has files there.
@@ -285,7 +285,7 @@ mod tests {
         writer: &'a Writer,
         records: Vec<Record>,
         skipped: Vec<String>,
-        /// Replaces the next response.
+        /// If set, returned instead of the next normal response.
         response: Option<Result<Appended, SendError<()>>>,
     }
 
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn dead_writer_is_truncated_and_closed_as_failed() {
+    fn dead_writer_loses_partial_line_and_its_run_is_marked_failed() {
         let spool = spool(&[&format!(
             "{OPEN}\n{{\"s\":2,\"k\":\"tags\",\"tags\":{{}}}}\n{{\"s\":3,\"k\":"
         )]);
@@ -463,7 +463,7 @@ mod tests {
         .unwrap();
         assert_eq!(store.drain(&mut sender).unwrap(), [2, 3, 4]);
         assert!(store.skipped[0].contains("400000"), "{:?}", store.skipped);
-        // A trailing jump is accepted once the writer is closed.
+        // A jump in sequence numbers on the last line is accepted once the writer is closed.
         fs::write(writer.folder.join("00000003.ndjson"), tags(9)).unwrap();
         assert!(store.drain(&mut sender).unwrap().is_empty());
         fs::write(writer.folder.join(CLOSED), b"").unwrap();

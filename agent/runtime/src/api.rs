@@ -19,7 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 pub const HOME: &str = "platform";
 /// Name of the socket in its folder.
 pub const SOCKET: &str = "socket";
-/// Each proxied connection uses two of the agent's file descriptors.
+/// Limit on proxied connections, each of which uses two of the agent's file descriptors.
 const MAX_CONNECTIONS: usize = 256;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -122,7 +122,7 @@ impl Binds {
             {
                 let protected = protected.display();
                 return Err(rejection(format!(
-                    "it overlaps {protected}, which holds private data"
+                    "the folder overlaps {protected}, which holds private data"
                 )));
             }
             // A container could replace anything under a writable mount with a symlink.
@@ -133,12 +133,12 @@ impl Binds {
             });
             if let Some((_, (other, _))) = conflict {
                 return Err(rejection(format!(
-                    "it is inside {other}, which is also mounted"
+                    "the folder is inside {other}, which is also mounted"
                 )));
             }
             if bind.is_writable && !is_setuid_safe(folder) {
                 return Err(rejection(
-                    "containers run as root and could create setuid programs there; mount it with nosuid"
+                    "containers run as root and could create setuid programs there; mount the file system with nosuid"
                         .to_owned(),
                 ));
             }
@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn validate_resolves_symlinks_and_rejects_unsafe_mounts() {
-        // `/tmp` is reserved, so it only holds the symlinks. Of the other paths, only link targets must exist.
+        // `/tmp` cannot be mounted, so it holds only the symlinks. Their targets must exist; other paths need not.
         let links = tempfile::tempdir().unwrap();
         let folder = |name: &str| match name {
             "settings" | "led-there" => links.path().join(name),

@@ -8,9 +8,9 @@ const SHELLS: [&str; 2] = ["bash", "sh"];
 /// Recognized shell options. Only `o` takes a value.
 const OPTIONS: &[u8] = b"acefhlouvx";
 const SH_TERM_TRAP: &str = "trap 'wait; exit 143' TERM; ";
-/// In bash, a bare `wait` would also block on process substitutions such as `exec > >(tee log)`.
+/// Waits for each job on SIGTERM. A bare `wait` would also block on process substitutions like `>(tee log)`.
 const BASH_TERM_TRAP: &str = "trap 'for job in $(jobs -p); do wait $job; done; exit 143' TERM; ";
-/// The script path is passed as `$0`.
+/// Shell command that sources the script whose path is passed as `$0`.
 const SOURCE_SCRIPT: &str = ". \"$0\"";
 
 /// Returns the workload's command, with signal traps added if it runs a shell script (a file or `-c`). Signals for such
@@ -46,7 +46,7 @@ pub fn with_signal_traps(workload: &Workload) -> Cow<'_, [String]> {
     let script = match is_inline {
         true => vec![format!("{prelude}{script}")],
         false => {
-            // `.` would look up a bare name in PATH.
+            // Prefix a bare name with `./`, or the shell's `.` command would look it up in PATH.
             let folder = if script.contains('/') { "" } else { "./" };
             let prelude = format!("{prelude}{SOURCE_SCRIPT}");
             vec!["-c".to_owned(), prelude, format!("{folder}{script}")]

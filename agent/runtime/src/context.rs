@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 /// Environment variable of the agent: the default interval of system metrics, in seconds, or `off`.
 pub const SYSTEM_METRICS: &str = "PLATFORM_SYSTEM_METRICS";
-/// Default port of the rendezvous, spread by run so that two runs on a node do not collide.
+/// Lowest port on which a gang's ranks find each other. Each run adds an offset, so runs on a node do not collide.
 const FIRST_RENDEZVOUS_PORT: u64 = 29_500;
 const RENDEZVOUS_PORTS: u64 = 1_000;
 /// Makes JAX and TensorFlow allocate GPU memory on demand (<https://docs.jax.dev/en/latest/gpu_memory_allocation.html>,
@@ -79,7 +79,7 @@ pub struct WorkloadLayout<'a> {
     pub coordinators: &'a str,
 }
 
-/// Whether other runs may share the device's memory. Total memory is parsed from the model, e.g. `A100-80G`.
+/// Whether other runs may share the device's memory. Its size is parsed from the GPU model name, e.g. `A100-80G`.
 fn is_fractional(device: &GrantedDevice) -> bool {
     let total_gib = device.model.rsplit_once('-');
     let total_gib = total_gib.and_then(|(_, memory)| memory.strip_suffix('G')?.parse::<u64>().ok());
@@ -121,7 +121,7 @@ impl NodeContext {
         }
         progress.report("fetching files");
         let list = self.blobs.fetch(&workload.files_sha256).await;
-        let list = list.map_err(|failure| failure.with_prefix("the list of files"))?;
+        let list = list.map_err(|failure| failure.with_prefix("cannot get the list of files"))?;
         files::materialize(files::read(list).await?, &work, &self.blobs).await
     }
 
@@ -164,7 +164,7 @@ impl NodeContext {
         variables
     }
 
-    /// Returns the CUDA indices of the attempt's devices, or `None` if one could select another run's GPU.
+    /// Returns the CUDA indices of the attempt's devices, or `None` if an index could select another run's GPU.
     fn device_indices(&self, attempt: &Attempt) -> Option<Vec<String>> {
         // An MPS daemon renumbers its GPU to 0, and a client that cannot reach it uses the node's GPU 0
         // (<https://docs.nvidia.com/deploy/mps/latest/appendix-environment-variables.html>).
@@ -231,7 +231,7 @@ fn defaults(assignment: &Assignment, layout: WorkloadLayout<'_>) -> Variables {
         (TORCHRUN_NPROC_VARIABLE, processes.to_string()),
         ("PET_MASTER_PORT", rendezvous_port(assignment).to_string()),
     ];
-    // The SDK reports its interval to the agent, so it needs the same default.
+    // Pass on the agent's default interval for system metrics, because the SDK tells the agent which to use.
     if let Ok(interval) = std::env::var(SYSTEM_METRICS) {
         variables.push((SYSTEM_METRICS, interval));
     }
@@ -242,8 +242,8 @@ fn defaults(assignment: &Assignment, layout: WorkloadLayout<'_>) -> Variables {
     if !is_gang(assignment) {
         return variables;
     }
-    // By default NCCL picks the first interface that is up, which may be a bridge, and Gloo the one that the host name
-    // resolves to, which may be loopback.
+    // Name the interface explicitly. Otherwise NCCL picks the first interface that is up, which may be a bridge, and
+    // Gloo picks the interface of the host name, which may be loopback.
     if let Some(interface) = layout.interface {
         variables.extend([
             ("NCCL_SOCKET_IFNAME", format!("={interface}")),

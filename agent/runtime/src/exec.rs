@@ -49,7 +49,6 @@ impl From<&wire::Terminal> for TerminalSize {
 pub struct CleanupGuard(Option<Box<dyn FnOnce() + Send>>);
 
 impl CleanupGuard {
-    /// Runs `cleanup` on drop.
     pub fn new(cleanup: impl FnOnce() + Send + 'static) -> Self {
         Self(Some(Box::new(cleanup)))
     }
@@ -124,7 +123,7 @@ impl ExecCommand {
     }
 }
 
-/// Streams chunks until EOF or an error, which is how a pty reports that its program has exited.
+/// Streams chunks until EOF or a read error. A pty reports its program's exit as a read error.
 pub fn read_chunks(reader: impl AsyncRead + Send + 'static) -> impl Stream<Item = Bytes> + Send {
     until_error(ReaderStream::with_capacity(reader, 16 * 1024))
 }

@@ -33,7 +33,7 @@ pub(super) fn all(root: &Path) -> Vec<Gpu> {
     folders.filter_map(read).collect()
 }
 
-/// Whether these indices by UUID follow the PCI bus order, as CUDA's do. NVML does not guarantee that its own do.
+/// Whether `index`, which maps a UUID to a GPU index, follows PCI bus order as CUDA does. NVML's indices may not.
 pub(super) fn is_bus_order(mut gpus: Vec<Gpu>, index: impl Fn(&str) -> Option<u32>) -> bool {
     gpus.sort_by(|one, other| one.address.cmp(&other.address));
     gpus.iter().filter_map(|gpu| index(&gpu.uuid)).is_sorted()

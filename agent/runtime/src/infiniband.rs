@@ -67,8 +67,8 @@ fn gpu_locations(root: &Path, devices: &[&str]) -> Vec<PciLocation> {
         .collect()
 }
 
-/// Returns the fastest active adapters of the link layer with the most total bandwidth. Different link layers cannot
-/// reach each other, and slower adapters may serve storage or management.
+/// Picks the link layer (InfiniBand or Ethernet) with the most total bandwidth and returns its fastest active adapters.
+/// Link layers cannot be mixed, and slower adapters may serve storage or management.
 fn active_adapters(root: &Path) -> Vec<(String, PciLocation)> {
     let adapters = fs::read_dir(root.join("sys/class/infiniband"));
     let adapters = adapters.into_iter().flatten().flatten();

@@ -95,11 +95,11 @@ pub trait Runtime: Send + Sync + 'static {
         None
     }
 
-    /// Returns the address at which other nodes reach its gang networks; `None` if gangs use the host network.
+    /// Returns this node's address for gang overlay networks, or `None` if gangs use the host network.
     fn gang_address(&self) -> Option<IpAddr> {
         None
     }
 
-    /// Returns the root PID of each live rank, so that telemetry can identify foreign processes.
+    /// Returns the root PID of each live rank, so that telemetry can detect processes that belong to no run.
     fn processes(&self) -> Vec<(Key, u32)>;
 }

@@ -13,7 +13,7 @@ pub(super) fn exemptions<'a>(
     if hosts.is_empty() || !PROXIES.into_iter().any(is_set) {
         return Vec::new();
     }
-    // Clients prefer different spellings, so a newly set one must not hide the entries of the other.
+    // Some clients prefer `NO_PROXY` and others `no_proxy`, so an unset variable starts with the other's entries.
     let extend = |(name, other): (&'static str, &str)| {
         let list = value(name).or(value(other)).unwrap_or_default();
         let mut entries: Vec<&str> = list.split(',').map(str::trim).collect();

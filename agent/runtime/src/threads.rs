@@ -13,7 +13,7 @@ const BLAS: [&str; 3] = [
     "OPENBLAS_NUM_THREADS",
     "BLIS_NUM_THREADS",
 ];
-/// Variables that ignore `OMP_NUM_THREADS`, which users set to 1 in order to run a joblib worker per CPU.
+/// Pool sizes that do not follow `OMP_NUM_THREADS`, because users set that to 1 to run one joblib worker per CPU.
 const WORKER_POOLS: [&str; 3] = [
     "LOKY_MAX_CPU_COUNT",
     "RAYON_NUM_THREADS",
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn user_values_win_and_openmp_carries_over_to_blas() {
+    fn user_thread_counts_override_defaults_and_blas_follows_openmp() {
         let found = variables(
             "python",
             8_000,

@@ -1,10 +1,10 @@
-//! Keeps a run's last uploaded snapshot for a while, so that an attempt that returns to this node downloads nothing.
+//! Caches a run's last uploaded checkpoint, so that an attempt that resumes on this node need not download it.
 //!
-//! This is not the blob cache, which all tenants share: the workload wrote these files and may still have them open. An entry
-//! goes only to a run that resumes from its writer. Any failure here only causes a download.
+//! This is separate from the blob cache, which all tenants share, because the workload may still have these files open.
+//! Only a run that resumes from the run that wrote an entry gets it. Any failure only causes a download.
 //!
-//! The coordinator has verified each entry's bytes during the upload, so they are not hashed again. An entry's modification
-//! time is set to zero, which any later write undoes. Entries are not synced, so a new agent starts with an empty cache.
+//! Entries were verified during upload and are not hashed again. Instead, their modification time is set to zero, so
+//! that a later write is noticed. Entries are not synced to disk, so a restarted agent clears the cache.
 
 use agent_host::beneath;
 use cap_std::fs::Dir;

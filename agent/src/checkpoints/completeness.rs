@@ -7,10 +7,10 @@ use agent_host::tree::Stamp;
 use platform_spec::checkpoints::series_of;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// File timestamps have the resolution of a kernel tick.
+/// Minimum time without writes before a save counts as finished. File times are only as precise as a kernel tick.
 const MIN_QUIET_US: u64 = 10_000;
 const MAX_QUIET_US: u64 = 10_000_000;
-/// How long an observed pause affects the estimate.
+/// How long an observed pause between writes affects the estimated interval between saves.
 const PAUSE_WINDOW_US: u64 = 60_000_000;
 const MIN_FIRST_PAUSE_US: u64 = 2_000_000;
 
@@ -60,9 +60,9 @@ pub(super) struct SaveCadence {
     polled_us: u64,
     /// Expiry and length of recent pauses. `None` before the first change.
     pauses: Option<Vec<(u64, u64)>>,
-    /// The entry of `pauses` that represents start-up.
+    /// The entry of `pauses` for the time from the script's start to its first write.
     start_up: (u64, u64),
-    /// The step of the first save, whose files the script may delete with the second.
+    /// Training step of the first save. Remembered because the second save may delete the first save's files.
     first_step: Option<i64>,
 }
 
@@ -103,7 +103,7 @@ impl SaveCadence {
         self.polled_us = now_us;
     }
 
-    /// Discards the start-up pause once two steps have been seen, because the real interval is then known.
+    /// Discards the start-up pause after saves of two training steps, which show the real interval between saves.
     pub(super) fn observe_steps(&mut self, written: &Listing) {
         let steps: BTreeSet<i64> = written.keys().filter_map(|path| parse_step(path)).collect();
         self.first_step = self.first_step.or(steps.first().copied());
@@ -167,7 +167,7 @@ pub(super) fn incomplete_reason(
         if saved.is_subset(&keys(previous))
             && let Some(path) = previous.keys().find(|path| !saved.contains(&key(path)))
         {
-            return Some(format!("it has no new version of {path}"));
+            return Some(format!("the latest save has no new version of {path}"));
         }
     }
     let mut smallest: BTreeMap<String, u64> = BTreeMap::new();
@@ -181,7 +181,7 @@ pub(super) fn incomplete_reason(
             .get(*path)
             .map(|old| old.size_bytes)
             .or_else(|| smallest.get(&series_of(path)).copied());
-        // Numbers in a small text file vary in length.
+        // A small text file may shrink just because the numbers in it have fewer digits.
         expected
             .is_some_and(|size| stamp.size_bytes < size - if size < 4096 { size / 10 } else { 0 })
     })?;
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn parses_step_only_from_labelled_numbers() {
+    fn parses_step_only_after_step_or_checkpoint_in_path() {
         let paths = [
             "o/checkpoint-500/a.pt",
             "o/epoch=3-step=70.ckpt",

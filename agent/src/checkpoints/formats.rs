@@ -12,7 +12,7 @@ const MAX_JSON_BYTES: u64 = 16 << 20;
 /// Maximum size of ZIP's end-of-central-directory record.
 const ZIP_END_BYTES: u64 = 22 + 65_535;
 
-/// Returns `None` if the format is unknown or does not reveal truncation.
+/// Returns whether the file is complete, or `None` if its format is unknown or does not reveal truncation.
 pub(super) fn is_complete(path: &str, file: &File) -> io::Result<Option<bool>> {
     let size = file.metadata()?.len();
     let read = |offset: u64, length: u64| {
@@ -20,7 +20,7 @@ pub(super) fn is_complete(path: &str, file: &File) -> io::Result<Option<bool>> {
         file.read_exact_at(&mut bytes, offset).map(|()| bytes)
     };
     let head = read(0, 8)?;
-    // torch.save, .npz and .keras.
+    // A ZIP archive, as used by `torch.save`, `.npz` and `.keras`.
     if head.starts_with(b"PK\x03\x04") {
         let tail = read(size.saturating_sub(ZIP_END_BYTES), ZIP_END_BYTES)?;
         let end = memchr::memmem::rfind(&tail, b"PK\x05\x06");
@@ -53,7 +53,7 @@ pub(super) fn is_complete(path: &str, file: &File) -> io::Result<Option<bool>> {
             match serde_json::from_slice::<IgnoredAny>(&read(0, size)?) {
                 Ok(_) => Some(true),
                 Err(error) if error.is_eof() && size > 0 => Some(false),
-                // Inconclusive: Python may write NaN or several documents.
+                // Invalid JSON does not prove truncation: Python may write NaN or several documents.
                 Err(_) => None,
             },
         );

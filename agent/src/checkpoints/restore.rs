@@ -17,10 +17,10 @@ use std::io::{self, Cursor, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-/// Spool file with the SDK's checkpoint settings. Files no newer than it were uploaded with the code.
+/// Spool file with the SDK's checkpoint settings. Files not modified after this one count as uploaded code.
 const SETTINGS: &str = "checkpoints.json";
-/// Spool folder for downloads, named by plan index. Files that belong outside the working directory stay here, and the
-/// SDK moves them with the run's permissions.
+/// Spool folder for downloaded files, each named by its index in the restore plan. Files that belong outside the
+/// working directory stay here until the SDK moves them with the run's permissions.
 const STAGING: &str = "restored";
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const PARALLEL_DOWNLOADS: usize = 4;
@@ -83,12 +83,12 @@ pub(crate) async fn restore(
             .map(Ok)
             .try_for_each_concurrent(PARALLEL_DOWNLOADS, restore_file)
             .await?;
-        // Fails if files are left for the SDK.
+        // Removal fails, as intended, if the folder still holds files for the SDK to move.
         let _ = spool.remove_dir(STAGING);
         uploads::add(attempt, &restored).map_err(storage)?;
         if let Some(path) = foreign_file(&work, &plan) {
             attempt.log_notice(&format!(
-                "{path:?} came with the code and is not part of the checkpoint; list its folder in .platformignore"
+                "{path:?} was uploaded with the code and is not part of the checkpoint; list its folder in .platformignore"
             ));
         }
     }
@@ -99,8 +99,8 @@ pub(crate) async fn restore(
         .collect())
 }
 
-/// Indices of the files to restore. A logged folder can hold code or settings that its run never changed, and a run with
-/// `--resume-from` must use its own versions of those.
+/// Returns the indices of the files to restore. A checkpoint can include code or settings that the original run never
+/// changed. A run started with `--resume-from` keeps its own versions of such files.
 fn files_to_restore(attempt: &Attempt, work: &Dir, files: &[CheckpointFile]) -> Vec<usize> {
     let has_other_code = attempt.assignment.workload.launch.resume_from.is_some();
     let is_wanted = |index: &usize| {

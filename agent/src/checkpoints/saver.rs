@@ -125,7 +125,7 @@ impl SaverState {
                 if std::mem::replace(&mut saved_us, shard.saved_us) != shard.saved_us {
                     on_save(saved_us);
                 }
-                // Slots use the wall clock, so that all nodes of a run upload the same save.
+                // Align upload intervals to the wall clock, so that all nodes of a run upload the same save.
                 let slot = Some(clock::now().wall_us / 1000 / interval_ms);
                 if upload.is_none() && saved_us != uploaded_us && slot != uploaded_slot {
                     (uploaded_us, uploaded_slot) = (saved_us, slot);
@@ -148,7 +148,7 @@ impl SaverState {
         }
     }
 
-    /// Returns only retryable errors. Others go to the run's log.
+    /// Uploads a snapshot. Returns only retryable errors, and writes the others to the run's log.
     async fn upload(&self, shard: &Shard) -> Result<(), TransferError> {
         let reason = match self.send(shard).await {
             Err(TransferError::Rejected(reason) | TransferError::HashMismatch(reason)) => reason,
@@ -163,7 +163,7 @@ impl SaverState {
         Ok(())
     }
 
-    /// The record goes last, so that a checkpoint never refers to a file that is not stored.
+    /// Sends a snapshot's files and then its record, so that a checkpoint never refers to a missing file.
     async fn send(&self, shard: &Shard) -> Result<(), TransferError> {
         let attempt = &self.attempt;
         let mut stored: BTreeSet<String> = uploads::list(attempt).map(|file| file.sha256).collect();

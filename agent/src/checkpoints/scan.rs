@@ -17,7 +17,7 @@ pub(super) struct Scan {
 }
 
 impl Scan {
-    /// `logs` are files known to be logs although their names do not show it.
+    /// Scans `folder`. Files in `logs` are treated as logs regardless of their names.
     pub(super) fn read(work: &Dir, folder: &str, logs: &BTreeSet<String>) -> Self {
         let mut scan = Self::default();
         let unreadable = tree::walk(work, Path::new(folder), |path, metadata| {

@@ -1,5 +1,5 @@
-//! Takes a local snapshot of the checkpoint folder after each finished save, so that there is a complete one even if the
-//! script is killed in the middle of the next.
+//! Takes a local snapshot of the checkpoint folder after each finished save, so that a complete checkpoint exists even
+//! if the script is killed during its next save.
 
 use super::completeness::{self, Listing, SaveCadence};
 use super::formats;
@@ -204,9 +204,9 @@ impl Snapshots {
         let blocker = if let Some(path) = self.open.keys().next() {
             Some(format!("{path} is open for writing"))
         } else if !self.cadence.is_quiet() {
-            Some("its files keep changing".to_owned())
+            Some("the folder's files keep changing".to_owned())
         } else {
-            // After SIGTERM, a worker may have died in its save while its launcher lives on.
+            // After SIGTERM, a worker may have died while saving even though its parent process still runs.
             let is_running = records::terminated_at(&self.attempt).is_none();
             let is_intentional = is_running && unsaved_us > ACCEPT_PARTIAL_AFTER_US;
             match verify(&work, &written) {
@@ -225,9 +225,10 @@ impl Snapshots {
         };
         match blocker {
             None if !self.has_exited() => return self.take(&work, scan, written),
-            Some(reason) if unsaved_us > WARN_AFTER_US && self.last_warning.is_empty() => {
-                self.warn(&format!("not saved for a minute: {reason}"))
-            }
+            Some(reason) if unsaved_us > WARN_AFTER_US && self.last_warning.is_empty() => self
+                .warn(&format!(
+                    "no snapshot could be taken for a minute: {reason}"
+                )),
             _ => {}
         }
         Ok(())
@@ -241,7 +242,7 @@ impl Snapshots {
     pub(super) fn finish(&mut self) -> io::Result<()> {
         let Some((work, scan, written)) = self.scan()? else {
             if self.saved.listing.is_empty() && self.attempt.key().member == 0 {
-                self.warn("the script saved nothing there");
+                self.warn("the script saved nothing in this folder");
             }
             return Ok(());
         };
@@ -298,7 +299,7 @@ impl Snapshots {
         let count = scan.files.len() + scan.logs.len() + scan.links.len();
         if count > MAX_FILES {
             return Err(io::Error::other(format!(
-                "it has more than {MAX_FILES} files"
+                "the folder has more than {MAX_FILES} files"
             )));
         }
         let store = store(&self.attempt);
@@ -350,7 +351,7 @@ impl Snapshots {
         let times = written
             .values()
             .map(|stamp| stamp.modified_us.min(clock::now().wall_us));
-        // A copied file may have an old time.
+        // Never date a save before the previous one: a file that the script copied may keep an old mtime.
         let earliest_us = self
             .latest()
             .map_or(self.saved.started_us, |shard| shard.saved_us + 1);
@@ -383,7 +384,7 @@ impl Snapshots {
         ) = (scan.files, written, None);
         match scan.skipped.first() {
             Some(path) => self.warn(&format!(
-                "{path:?} is left out: it is neither a readable file nor a relative link"
+                "{path:?} was skipped: it is neither a readable file nor a relative link"
             )),
             None => self.last_warning.clear(),
         }

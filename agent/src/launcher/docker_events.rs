@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 const REQUEST: &[u8] = b"GET /events?since=1&filters=\
     %7B%22type%22%3A%5B%22container%22%5D%2C%22event%22%3A%5B%22kill%22%2C%22die%22%5D%7D HTTP/1.0\r\n\
     Host: docker\r\n\r\n";
-/// Generous, because an event carries all of its image's labels.
+/// Size limit of one Docker event. It is large because an event carries all labels of the container's image.
 const MAX_EVENT_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Deserialize)]
@@ -116,7 +116,7 @@ impl DockerEventStream {
     }
 }
 
-/// The first outcome wins, so a `die` after a `kill` is not recorded as a voluntary exit.
+/// Records how a container ended, unless already recorded: a `die` event after a `kill` is not a voluntary exit.
 fn record_outcome(attempt: &Path, outcome: ContainerEnd) {
     if matches!(
         read_container_end(attempt),
@@ -132,7 +132,7 @@ fn record_outcome(attempt: &Path, outcome: ContainerEnd) {
     }
 }
 
-/// Called on disconnect. A daemon that shuts down gracefully has already signalled its containers by then.
+/// Marks the containers that were left running when the daemon disconnected without signalling them.
 fn mark_left_running(attempts: &Path) {
     for attempt in container_attempts(attempts) {
         record_outcome(&attempt, ContainerEnd::LeftRunning);

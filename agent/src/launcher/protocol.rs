@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 /// File next to the socket that lists features which older launchers lack.
 pub(crate) const CAPABILITIES_FILE: &str = "launcher.knows";
 pub(crate) const FILE_RULES: &str = "file-rules";
-/// Maximum frame size. A start request is a few kilobytes, and a batch has at most a few hundred.
+/// Maximum frame size. A frame holds at most a few hundred start requests of a few kilobytes each.
 pub const MAX_FRAME_BYTES: usize = 64 << 20;
 
 /// A message from the agent to the launcher.

@@ -34,13 +34,13 @@ use std::time::{Duration, Instant};
 
 /// The launcher exits after this long without children or connections.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Well below the service manager's one-minute watchdog timeout.
+/// How often the launcher pings the service manager, whose watchdog times out after one minute.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(10);
 /// How often a launcher service retries the lock while an agent-started launcher holds it.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// A fork takes about a millisecond, so this delays exit handling by only a few milliseconds.
+/// Limits the forks per loop iteration, about a millisecond each, so that child exits are handled promptly.
 const MAX_STARTS_PER_ITERATION: usize = 4;
-/// An agent with a larger send backlog is disconnected. It resynchronizes from the table on reconnect.
+/// An agent with more unsent data queued for it is disconnected. On reconnect it gets the full process table.
 const MAX_BACKLOG_BYTES: usize = 64 << 20;
 const DEFAULT_GRACE: Duration = Duration::from_secs(30);
 /// `RLIMIT_NOFILE` for workloads, capped by the hard limit.
@@ -113,7 +113,7 @@ struct Connection {
     input: Vec<u8>,
     output: Vec<u8>,
     wants_to_write: bool,
-    /// Events are sent only after the process table.
+    /// Whether the process table has been sent. No events are sent before it.
     table_sent: bool,
 }
 
@@ -141,7 +141,7 @@ struct Launcher {
 }
 
 impl Launcher {
-    /// Returns `None` if another launcher is running. A service waits for it instead, to avoid a restart loop.
+    /// Returns `None` if another launcher is running. In service mode, waits instead, to avoid a restart loop.
     fn open(socket: &Path, notify_alive: Option<fn()>) -> io::Result<Option<Self>> {
         // Fails harmlessly if we already are a session leader.
         let _ = rustix::process::setsid();
@@ -151,7 +151,7 @@ impl Launcher {
             let Some(notify_alive) = notify_alive else {
                 return Ok(None);
             };
-            // Report readiness so that the agent can start; the existing launcher serves it meanwhile.
+            // Report readiness so that the agent can start. It uses the existing launcher in the meantime.
             notify_alive();
             std::thread::sleep(LOCK_RETRY_INTERVAL);
         }
@@ -216,7 +216,7 @@ impl Launcher {
             let idle = self.children.is_empty()
                 && self.connections.is_empty()
                 && self.queue.is_empty()
-                // There may be containers to fence when the lease expires.
+                // Stay up while the watchdog is armed: it may have to kill containers at lease expiry.
                 && !self.watchdog.is_armed();
             let wait = if !self.queue.is_empty() {
                 self.idle_since = None;
@@ -386,7 +386,7 @@ impl Launcher {
                 Err(error) => break error.kind() == io::ErrorKind::WouldBlock,
             }
         };
-        // Process complete frames even if the agent has died: it has already persisted its intent.
+        // Process complete frames even if the agent has died: it recorded these requests before sending them.
         loop {
             let Some(connection) = self.connections.get_mut(&token) else {
                 return;
@@ -581,7 +581,7 @@ impl Launcher {
         let exit = ExitRecord {
             code: status.exit_status(),
             signal: status.terminating_signal(),
-            // Lost even with exit code 0: the workload may have checkpointed without finishing.
+            // Report "lost" even for exit code 0: the workload may have checkpointed without finishing.
             lost: is_stopping.then(|| "its node was being stopped".to_owned()),
             ..empty_exit_record()
         };

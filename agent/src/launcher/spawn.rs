@@ -173,7 +173,7 @@ fn classify_exec_error(request: &StartRequest, program: &str, error: &io::Error)
         ),
         io::ErrorKind::NotFound if program.contains('/') => (
             format!(
-                "command not found: {program:?}, or the interpreter that its first line names; looked in {}",
+                "command not found: {program:?}, or the interpreter in its shebang line; looked in {}",
                 request.working_folder.display()
             ),
             false,

@@ -200,7 +200,7 @@ impl Watchdog {
         self.lease().is_some_and(is_expired) && records::is_fenced(attempt)
     }
 
-    /// Signals fenced containers, and fenced processes that have left their process group.
+    /// Signals what a process group signal misses at lease expiry: containers, and processes that left the group.
     pub(super) fn signal_others(&self, signal: Signal) {
         let Some(watch) = &self.watch else { return };
         let fenced: Vec<FencedAttempt> = fs::read_dir(&watch.attempts)

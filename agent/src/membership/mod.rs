@@ -27,7 +27,7 @@ const FILE: &str = "member.json";
 /// Renewal polls the wall clock, because timers do not advance while the node is suspended.
 const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(300);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// Agents only need the base protocol.
+/// The protocol feature level of an agent. Agents only need the base level.
 const FEATURE_LEVEL: u32 = 1;
 
 /// An error joining a cluster, or loading or renewing the membership.

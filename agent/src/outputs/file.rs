@@ -15,7 +15,7 @@ pub(super) struct Output {
     pub(super) path: OsString,
     pub(super) stamp: Stamp,
     pub(super) status: OutputStatus,
-    /// Whether the file is exempt from the limit: listed in `--keep`, or already uploaded during the run.
+    /// Whether the output size limit ignores this file: it is listed in `--keep`, or was uploaded during the run.
     pub(super) is_exempt: bool,
     /// Set once the coordinator has the content.
     pub(super) sha256: Option<String>,

@@ -53,7 +53,7 @@ pub(crate) async fn collect(
 }
 
 impl Outputs {
-    /// Uploads files within the limit, retains the rest on the node, and reports both. Idempotent.
+    /// Uploads files up to the output size limit, keeps the rest on the node, and reports both groups. Idempotent.
     pub(crate) async fn store(
         &mut self,
         attempt: &Arc<Attempt>,

@@ -1,4 +1,4 @@
-//! Rescues files written to paths like `../outputs`, which without a container are in the attempt folder.
+//! Collects files written to paths like `../outputs`. Without a container, these end up in the attempt folder.
 
 use agent_host::beneath;
 use agent_runtime::attempt::Attempt;
@@ -15,7 +15,7 @@ const AGENT_FILES: &str = "assignment.json constrained.txt constraints.txt conta
     log log.cuts log.first log.kept log.last log.noted log.stored mps notice options.txt pip.log platform python ready \
     retired reuse.log serve spool started.json stop.json tmp told-to-end warned work";
 
-/// Moves the script's files from the parent folder into `work`, and returns those that failed. Idempotent.
+/// Moves the script's files from the parent folder into `work`. Returns the paths it could not move. Idempotent.
 pub(super) fn move_into(work: &Dir, attempt: &Attempt) -> io::Result<Vec<PathBuf>> {
     let mut unmoved = Vec::new();
     let Some(parent) = beneath::root(&attempt.folder)? else {

@@ -42,7 +42,7 @@ pub(super) fn retain(
     let Some(work) = attempt.open_work()? else {
         return Ok(());
     };
-    // Delete first, in case the run has filled the disk.
+    // Delete the other files first, in case the run has filled the disk.
     let retained: BTreeSet<&Path> = files
         .iter()
         .filter(|file| file.is_retained())
@@ -58,7 +58,7 @@ pub(super) fn retain(
         .agent_folder()
         .join(FOLDER)
         .join(attempt.key().to_string());
-    // A cluster that was restored from a backup can use a run's number again.
+    // The folder may already exist, because a cluster restored from a backup can reuse run numbers.
     beneath::remove_folder(&folder)?;
     fs::create_dir_all(&folder)?;
     replace(
@@ -98,7 +98,7 @@ impl RetainedOutputs {
         }
     }
 
-    /// Starts the upload unless it is in flight. The client repeats its request, which retries a failed one.
+    /// Starts the upload unless it is in progress. A failed upload is retried when the client repeats its request.
     pub(crate) fn upload(&mut self, key: Key, epoch: u64) {
         self.uploads.retain(|_, upload| !upload.is_finished());
         let (folder, transfer) = (self.folder.join(key.to_string()), self.transfer.clone());
@@ -130,7 +130,7 @@ async fn upload(folder: PathBuf, uploader: &Uploader<'_>) -> Result<(), Transfer
         let Key {
             attempt, member, ..
         } = uploader.key;
-        let error = Some("the node no longer has them".to_owned());
+        let error = Some("the node no longer has the outputs".to_owned());
         return uploader
             .report(&OutputReport {
                 attempt,

@@ -36,15 +36,15 @@ const IGNORED: [&str; 16] = [
 ];
 /// Entries that mark their folder as a virtual environment or a cache.
 const MARKERS: [&str; 3] = ["pyvenv.cfg", "conda-meta", "CACHEDIR.TAG"];
-/// A shorter secret occurs in any large binary file by chance, so it is searched for in text only.
+/// Shorter secrets are searched for only in text files, because they occur in any large binary file by chance.
 const MIN_BINARY_SECRET_BYTES: usize = 6;
-/// Minimum size for trusting a file's mtime. Smaller files can be rewritten within a tick, and are cheap to hash.
+/// Smaller files are hashed to detect changes, because they can be rewritten too quickly for the mtime to change.
 const TRUST_STAMP_BYTES: u64 = 16 << 20;
 
 type Baseline = BTreeMap<String, Stamp>;
 
-/// Records what the working directory holds before the workload starts. On the first node, `restored` files count as
-/// outputs: the attempt that wrote them may have lost its node. Another run's files do not, because they may hold its secrets.
+/// Records the working directory's files before the workload starts. On the first node, `restored` files count as
+/// outputs in case their node was lost, unless they come from another run and may hold that run's secrets.
 pub(crate) fn record_baseline(attempt: &Attempt, restored: &[CheckpointFile]) -> io::Result<()> {
     let Some(work) = attempt.open_work()? else {
         return Ok(());
@@ -64,7 +64,7 @@ pub(crate) fn record_baseline(attempt: &Attempt, restored: &[CheckpointFile]) ->
     state::save(attempt, BASELINE, &baseline)
 }
 
-/// Returns the outputs before the limit is applied. Without `secrets`, no file can be cleared for upload.
+/// Returns all outputs, ignoring the size limit. No file may be uploaded if `secrets` is unavailable to scan for.
 pub(super) fn outputs(
     attempt: &Attempt,
     secrets: Option<&secrets::SecretValues>,
@@ -155,7 +155,7 @@ fn is_ignored_by_default(work: &Dir, path: &Path, is_folder: bool) -> bool {
 struct IgnoreRules(BTreeMap<PathBuf, Gitignore>);
 
 impl IgnoreRules {
-    /// Skips unreadable rules, so that they never cause an output to be lost.
+    /// Reads a folder's `.platformignore`. Unreadable rules are skipped, so they never exclude an output.
     fn read(&mut self, work: &Dir, folder: &Path) -> Option<()> {
         let mut bytes = Vec::new();
         beneath::open(work, &folder.join(".platformignore"))
@@ -175,7 +175,7 @@ impl IgnoreRules {
         Some(())
     }
 
-    /// The nearest file with a matching rule decides.
+    /// Returns whether `path` is ignored. The nearest `.platformignore` with a matching rule decides.
     fn ignore(&self, path: &Path, is_folder: bool) -> bool {
         let decide = |folder: &Path| {
             let matched = self
@@ -209,7 +209,7 @@ fn contains_secret(mut file: impl Read, secrets: &secrets::SecretValues) -> io::
     Ok(false)
 }
 
-/// Exempts the outputs whose content the coordinator already has, as an artifact or a checkpoint.
+/// Exempts outputs from the size limit if the coordinator already has their content as an artifact or checkpoint.
 pub(super) fn match_uploads(
     work: &Dir,
     files: &mut [Output],
@@ -247,7 +247,7 @@ pub(super) fn match_uploads(
     }
 }
 
-/// Stores the smallest first, so that one large file does not push out all the others.
+/// Selects the files that fit in `limit_bytes`, smallest first, so that one large file cannot displace the rest.
 pub(super) fn apply_limit(files: &mut [Output], limit_bytes: u64) {
     files.sort_by(|one, other| {
         (one.stamp.size_bytes, &one.path).cmp(&(other.stamp.size_bytes, &other.path))

@@ -13,7 +13,7 @@ use std::io::{self, Seek as _};
 use std::sync::Arc;
 
 const PARALLEL_UPLOADS: usize = 8;
-/// Keeps a record below the size limit even with the longest paths.
+/// Maximum files listed in one journal record, which keeps it below the size limit even with the longest paths.
 const FILES_PER_RECORD: usize = 1000;
 
 pub(super) struct Uploader<'a> {

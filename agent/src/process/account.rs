@@ -38,7 +38,7 @@ pub struct Account {
     sandbox_support: Option<SandboxSupport>,
     /// Folders in `home` that other users' runs need in order to execute programs.
     programs: Vec<PathBuf>,
-    /// Whether the owner's runs use the real home. With only Landlock they could not create files directly in it.
+    /// Whether the machine owner's runs use the real home. Landlock alone would forbid new files directly in it.
     shares_home: bool,
     /// Whether the sandbox prevents creating files in the system's temporary folder; see [`crate::sandbox`].
     needs_private_tmp: bool,
@@ -160,7 +160,7 @@ impl Account {
         }
     }
 
-    /// Points MLflow clients at the platform. Empty if the run configures its own server, to avoid leaking the token.
+    /// Points MLflow clients at the platform. Empty if the run sets its own server, which must not get the token.
     fn mlflow_variables(&self, attempt: &Attempt) -> BTreeMap<String, String> {
         let workload = &attempt.assignment.workload;
         let mut own = workload.environment.keys();
@@ -196,7 +196,7 @@ impl Account {
         };
         set("HOME", self.home_of(attempt));
         set("PLATFORM_HOME", attempt.folder.join(api::HOME));
-        // pyenv writes its root into the shims it generates, which the user also runs outside the platform.
+        // Use the real pyenv root: pyenv writes that path into shims that the user also runs outside the platform.
         let pyenv = self.home.as_ref().map(|home| home.join(".pyenv"));
         if let Some(pyenv) = pyenv.filter(|pyenv| pyenv.is_dir()) {
             set("PYENV_ROOT", pyenv);
@@ -386,7 +386,7 @@ fn installations(python: &Path) -> Vec<PathBuf> {
         else {
             continue;
         };
-        // uv links `cpython-3.12` to `cpython-3.12.7`, and a link is visible only with its folder.
+        // Expose the parent folder too, because it holds uv's symlinks such as `cpython-3.12` to `cpython-3.12.7`.
         let versions = prefix.parent().filter(|folder| {
             prefix.is_symlink() && (folder.ends_with("python") || folder.ends_with("versions"))
         });

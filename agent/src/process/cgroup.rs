@@ -38,7 +38,7 @@ pub(super) struct Cgroups {
 }
 
 impl Cgroups {
-    /// Probes by creating cgroups, because permissions are inconclusive. `folder` is this agent's launcher folder.
+    /// Detects cgroup support by creating cgroups, as permissions are inconclusive. `folder` is the launcher folder.
     pub(super) fn detect(folder: &Path) -> Self {
         let root = Path::new(CGROUP_ROOT);
         let hierarchy = if has_cgroup_v2() {
@@ -49,7 +49,7 @@ impl Cgroups {
             let usable = |controller: &str, limit: &str| {
                 let folder = root.join(controller).join(NAME);
                 fs::create_dir_all(&folder).ok()?;
-                // It may exist already, left by an agent that ran as root.
+                // Check write access: the cgroup may have been left by an agent that ran as root.
                 rustix::fs::access(&folder, rustix::fs::Access::WRITE_OK).ok()?;
                 folder.join(limit).exists().then_some(folder)
             };
@@ -69,7 +69,7 @@ impl Cgroups {
 
     fn folders(&self, key: Key) -> Vec<PathBuf> {
         let roots: Vec<PathBuf> = match &self.hierarchy {
-            // A previous agent without delegation may have used the default root.
+            // Also look in the default root, which an earlier agent without a delegated cgroup may have used.
             Hierarchy::Unified(root) => {
                 BTreeSet::from([root.clone(), Path::new(CGROUP_ROOT).join(NAME)])
                     .into_iter()

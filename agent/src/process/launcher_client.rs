@@ -27,7 +27,7 @@ use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};
 
 const MAX_BATCH_SIZE: usize = 512;
-/// A healthy launcher binds its socket within milliseconds.
+/// How long to wait for a new launcher to bind its socket, which normally takes milliseconds.
 const LAUNCHER_START_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
@@ -325,8 +325,8 @@ impl Connection {
         for attempt in attempts {
             let key = attempt.key();
             let running = names.get(key.to_string().as_str()).copied();
-            // The table dates from connect time. A rank may have exited since, with its event dropped because it was
-            // not tracked yet, so the exit record takes precedence.
+            // Prefer the exit record to the process table, which dates from when we connected. The rank may have
+            // exited since then, and its exit event was dropped because the rank was not tracked yet.
             let on_disk = match running {
                 Some(_) if read_exit(&attempt.folder).is_some() => recover_event(&attempt, None),
                 running => recover_event(&attempt, running),
@@ -396,7 +396,7 @@ impl Connection {
                 node_fault,
             },
             Event::Ended { exit: record, .. } => {
-                // The sweeper thread lives as long as this connection.
+                // Sending cannot fail, because the sweeper thread lives as long as this connection.
                 let _ = self.ended.send(attempt.spool());
                 let at = record.at();
                 let exit = match record {
@@ -404,7 +404,8 @@ impl Connection {
                         lost: Some(message),
                         ..
                     } => lost(message),
-                    // Check any non-zero exit, because a shell turns its child's OOM kill into an exit code.
+                    // Check for an OOM kill on any non-zero exit: a shell turns its child's OOM kill into an exit
+                    // code.
                     ExitRecord { code, .. }
                         if code != Some(0) && self.cgroups.out_of_memory(&attempt.assignment) =>
                     {

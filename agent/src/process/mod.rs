@@ -61,7 +61,7 @@ const INHERITED_VARIABLES: &[&str] = &[
     "no_proxy",
 ];
 
-/// Enforcement text when sandboxing is disabled or the launcher predates it.
+/// Describes a run's file access when sandboxing is disabled or the launcher is too old to support it.
 const UNCONFINED: &str = "files: all that the agent's user may open";
 
 /// Runs workloads as processes of this node.
@@ -153,7 +153,7 @@ impl ProcessRuntime {
         {
             tracing::warn!(run = %attempt.key(), reason, "MPS is unavailable; GPU memory will only be monitored");
         }
-        // Bare commands skip the Python-only setup, so that they start within milliseconds.
+        // Commands that come without code skip the Python setup, so that they start within milliseconds.
         let has_code = !workload.source_sha256.is_empty()
             || !workload.files_sha256.is_empty()
             || attempt.is_pipeline_run();
@@ -186,7 +186,7 @@ impl ProcessRuntime {
         variables.extend(self.account.variables(attempt));
         let environment = self.prepared().remove(&key);
         if let Some(environment) = &environment {
-            // The original user site is already part of the base layer.
+            // Redirecting `pip install --user` hides nothing: existing user packages are in the base layer.
             let base = environment.user_base().display().to_string();
             variables.insert("PYTHONUSERBASE".to_owned(), base);
         }
@@ -239,7 +239,7 @@ fn working_folder(attempt: &Attempt) -> Result<PathBuf, LaunchFailure> {
     let folder = attempt.work().join(requested);
     if !inside || !folder.is_dir() {
         return Err(LaunchFailure::user(format!(
-            "the working folder {requested:?} is not a folder of the package"
+            "the working folder {requested:?} is not a folder in the package"
         )));
     }
     Ok(folder)
@@ -259,7 +259,7 @@ impl Runtime for ProcessRuntime {
             let (sender, receiver) = oneshot::channel();
             let _ = self.commands.send(Command::Adopt(attempts, sender));
             if is_empty {
-                // The command is sent anyway, to start the launcher before the first run.
+                // Nothing to adopt. The command was still sent, so that the launcher starts before the first run.
                 return Ok(Vec::new());
             }
             receiver

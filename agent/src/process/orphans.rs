@@ -1,4 +1,4 @@
-//! Kills orphaned processes: an attempt's after its launcher died, and an installer's after its agent died.
+//! Kills orphaned processes: those of an attempt whose launcher died, and of an installer whose agent died.
 //!
 //! PDEATHSIG only covers the launcher's direct children, not their descendants.
 
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 /// Tags installer processes with their target folder.
 pub(super) const INSTALL_TARGET_VARIABLE: &str = "PLATFORM_INSTALLS_INTO";
-/// A process scan takes milliseconds, and hundreds of runs may end per second.
+/// Minimum time between process scans. Each takes milliseconds, and hundreds of runs may end per second.
 const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 const SPOOL_VARIABLE: &str = "PLATFORM_SPOOL";
 /// A killed process can take a while to exit if it is blocked on a slow disk.

@@ -19,7 +19,7 @@ use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-/// Each upload waits for an fsync on the coordinator, and a run may log thousands of small files.
+/// Files upload concurrently because each waits for an fsync on the coordinator, and a run may log thousands.
 const MAX_CONCURRENT_UPLOADS: usize = 8;
 
 /// Upload state of an attempt's journals. Rebuilt from disk after a restart; the store skips duplicates.
@@ -141,7 +141,7 @@ impl Destination for GrpcDestination<'_> {
     type Error = TransferError;
 
     async fn upload_files(&mut self, batch: &mut RecordBatch) -> Result<(), TransferError> {
-        // Preemption needs the time of the last checkpoint even while the store is down.
+        // Note the checkpoint time before uploading, because preemption needs it even while the store is down.
         *self.checkpointed_us = last_checkpoint_us(&batch.lines).max(*self.checkpointed_us);
         let attempt = self.context.attempt;
         let uploaded = self
@@ -355,7 +355,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nested_run_requires_parent_id_and_hex_suffix() {
+    fn nested_run_name_must_be_parent_id_plus_hex_suffix() {
         assert!(is_nested("run-17.0a1b2c3d", "run-17"));
         assert!(!is_nested("run-171.0a1b2c3d", "run-17"));
         assert!(!is_nested("run-17.x", "run-17"));

@@ -26,17 +26,17 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// Enough to hide round trips without taking much CPU from workloads or the coordinator.
+/// Maximum attempts uploading at once: enough to hide round trips without taking much CPU from workloads.
 const MAX_CONCURRENT_PASSES: usize = 8;
 /// Upload interval for a journal that is written continuously.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
 const UNKNOWN_RUN_RETRY_INTERVAL: Duration = Duration::from_secs(3600);
-/// Fallback in case inotify is unavailable or misses events.
+/// How often journals are polled, in case inotify is unavailable or misses events.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Keeps one workload from exhausting the node's inotify watches.
 const MAX_WATCHES_PER_ATTEMPT: usize = 1024;
-/// Covers `SPOOL/RUN/WRITER`.
+/// Folder levels watched below the spool, enough for `SPOOL/RUN/WRITER`.
 const MAX_WATCH_DEPTH: usize = 2;
 /// Marker file created once the log is uploaded.
 const LOG_STORED: &str = "log.stored";
@@ -49,7 +49,7 @@ pub(crate) enum RelayCommand {
     /// The attempt has stopped writing.
     Ended {
         attempt: Arc<Attempt>,
-        /// Whether it was retired before this agent started.
+        /// Whether the coordinator had already retired the attempt when this agent started.
         retired: bool,
         /// Secret values to scan the outputs for; `None` if no longer available.
         secrets: Option<secrets::SecretValues>,
@@ -83,7 +83,7 @@ struct Entry {
     due: Option<Instant>,
     failures: u32,
     watches: usize,
-    /// Moved into the pass while one is in flight.
+    /// The upload state. `None` while a running upload pass owns it.
     progress: Option<UploadState>,
     secrets: Option<secrets::SecretValues>,
 }
@@ -198,7 +198,7 @@ fn remove(folders: Vec<PathBuf>) {
     tokio::task::spawn_blocking(move || {
         for folder in folders {
             if let Err(error) = records::remove(&folder) {
-                // The marker makes the agent retry at its next start.
+                // The marker makes the agent retry the removal at its next start.
                 let _ = fs::write(folder.join(RETIRED), b"");
                 tracing::warn!(folder = %folder.display(), %error, "failed to remove an attempt folder");
             }
@@ -371,7 +371,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
             Err(TransferError::UnknownAttempt(reason)) => {
                 if entry.failures == 0 {
                     let folder = entry.attempt.folder.display();
-                    tracing::warn!(run = %key, %reason, "journal and log stay in {folder}: the coordinator does not know the run");
+                    tracing::warn!(run = %key, %reason, "keeping the journal and log in {folder}: the coordinator does not know the run");
                     metrics::counter!("agent_relay_refused_total").increment(1);
                 }
                 // Also retried on the next session, whose coordinator may know the run.
@@ -388,7 +388,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
         };
         let ended_since = entry.ended && !result.ended;
         if all_stored {
-            // Deleting gigabytes takes seconds, for which the next attempt should not wait.
+            // Delete in the background: removing gigabytes takes seconds and must not delay the next attempt.
             entry.busy = true;
             self.passes.spawn(remove_work(Arc::clone(&entry.attempt)));
             self.mark_drained(key);
@@ -497,7 +497,7 @@ impl Entry {
     }
 }
 
-/// Returns whether both of the workload's folders are now gone.
+/// Removes the workload's two folders if they are empty, and returns whether both are gone.
 fn remove_work_if_empty(attempt: &Attempt) -> bool {
     let is_gone = |folder: PathBuf| match fs::remove_dir(folder) {
         Ok(()) => true,
@@ -529,7 +529,7 @@ async fn pass(
     transfer: TransferClient,
 ) -> PassResult {
     let outcome = async {
-        // Scan outputs before any network call, because the secrets are lost if the agent restarts.
+        // Scan outputs for secrets before any network call, because the secret values are lost if the agent restarts.
         if ended && progress.outputs.is_none() {
             progress.outputs = Some(outputs::collect(&attempt, secrets).await?);
             progress.saver = progress

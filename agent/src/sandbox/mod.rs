@@ -52,13 +52,13 @@ impl SandboxSupport {
         }
     }
 
-    /// Describes the exposure of runs without an image if no mechanism is available.
+    /// Describes what runs without an image can access if no sandbox mechanism is available.
     pub fn limitation(self) -> Option<&'static str> {
         let is_unconfined = !self.mounts && !self.landlock;
         is_unconfined.then_some("can read the platform's own files, its tokens included")
     }
 
-    /// Returns the enforcement text for the run's record.
+    /// Describes the run's file access restrictions, for the run's record.
     pub(crate) fn enforcement(self) -> &'static str {
         match self.limitation() {
             None => "files: the platform's and other runs' are closed",

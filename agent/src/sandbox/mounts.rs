@@ -18,12 +18,12 @@ use std::thread;
 /// A path to hide or expose, with precomputed system call arguments.
 pub(super) struct MountStep {
     path: CString,
-    /// `None` hides the path.
+    /// The bind mount that exposes the path, or `None` to hide the path.
     bind: Option<BindMount>,
 }
 
 struct BindMount {
-    /// Folders to create in the covering tmpfs for the mount point.
+    /// Folders to create for the mount point, inside the tmpfs that hides its parent.
     folders: Vec<CString>,
     /// Whether a file must be created as the mount point.
     is_file: bool,
@@ -121,7 +121,7 @@ pub(super) fn apply(steps: &mut [MountStep]) -> io::Result<()> {
             mount_remount(path.as_c_str(), MountFlags::BIND | remount_flags, c"")?;
         }
     }
-    // Make the tmpfs covers read-only, or writes to them would be silently lost.
+    // Make each tmpfs that hides a folder read-only, or writes to it would be silently lost.
     let hidden = steps.iter().filter(|step| step.bind.is_none());
     for MountStep { path, .. } in hidden {
         let read_only = MountFlags::BIND | MountFlags::RDONLY;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Never restricted with Landlock, which would prevent creating shared memory files directly in it.
+/// Landlock never restricts paths in this folder, because runs could then not create shared memory files in it.
 const SHARED_MEMORY: &str = "/dev/shm";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

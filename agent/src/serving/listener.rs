@@ -34,14 +34,14 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// A fixed port, so that firewalls can allow it.
 const DEFAULT_PORT: u16 = 7481;
-/// A gateway keeps a few dozen connections per replica.
+/// Maximum open gateway connections. Each gateway keeps a few dozen per replica.
 const MAX_CONNECTIONS: usize = 8_192;
-/// Short enough for a revocation to take effect within a minute.
+/// How long a gateway's authorization is cached. Revoking its token takes effect within a minute.
 const AUTH_CACHE_TTL: Duration = Duration::from_secs(30);
 /// Timeout of each of the two shutdown phases. Together they stay below systemd's 90 s.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a connection stays open during a shutdown. Gateways reuse an idle connection for 3 s. Closing it
-/// earlier could cross a request, and the gateway could not tell whether the replica had received it.
+/// How long an idle connection stays open during shutdown. Gateways reuse idle connections for 3 s, so closing earlier
+/// could race with a request, leaving the gateway unsure whether the replica received it.
 const CLOSE_IDLE_AFTER: Duration = Duration::from_secs(4);
 
 pub(crate) trait CredentialVerifier: Send + Sync + 'static {
@@ -287,8 +287,8 @@ struct ReplicaConnection {
 }
 
 impl ReplicaProxy {
-    /// Forwards a request. If the replica certainly has not started on it, responds with a retryable 503. Any other
-    /// failure aborts the gateway's connection, mirroring the replica's.
+    /// Forwards a request. Responds with a retryable 503 if the replica certainly has not begun to process it. On any
+    /// other failure, aborts the gateway's connection.
     async fn forward(&self, mut request: Request<Incoming>) -> io::Result<ProxyResponse> {
         let mut open = self.sender.lock().await;
         loop {

@@ -115,7 +115,7 @@ pub(crate) fn connect(config: &AgentConfig) -> Result<CoordinatorChannel, AgentE
             .map_err(|error| invalid(error.to_string()))?
             .http2_keep_alive_interval(Duration::from_secs(5))
             .keep_alive_timeout(Duration::from_secs(5))
-            // With the default of 16 KiB, downloads need one system call per 16 KiB.
+            // Use large HTTP/2 frames: the default size costs one system call per 16 KiB downloaded.
             .max_frame_size(256 << 10)
             .tcp_nodelay(true))
     };
@@ -344,8 +344,8 @@ async fn run_session<E: From<SessionEvent>>(
         hello_us,
     };
     let _ = events.send(opened.into());
-    // The lease counts from the Hello, which may have waited in a partition. An attempt that is assigned before the first
-    // renewal would then be fenced at once, so messages wait for that renewal.
+    // The lease counts from `Hello`, so it may have nearly expired if a partition delayed that message. Hold back
+    // messages until the first renewal in that case, or a newly assigned attempt would be stopped at once.
     let waited_ms = (clock::now().boottime_us - hello_us) / 1000;
     let mut has_fresh_lease = waited_ms < welcome.lease_ms / 4;
     let mut pending = Vec::new();

@@ -127,7 +127,7 @@ impl TransferClient {
         let mut appended = self
             .append(key, epoch, run, writer, line.into_bytes())
             .await?;
-        // These records have a result only if they are rejected.
+        // The store returns a result for the agent's own records only if it rejects them.
         appended
             .results
             .pop()
@@ -204,7 +204,8 @@ impl TransferClient {
                         other => TransferError::Unavailable(other.to_string()),
                     });
                 }
-                // If the file on disk matches the hash, it was corrupted in transit and can be retried.
+                // If the file on disk matches the hash, the data was corrupted in transit and the upload can be
+                // retried.
                 Err(if has_hash(file_to_verify, &expected_sha256).await? {
                     TransferError::Unavailable(error.to_string())
                 } else {
@@ -316,7 +317,7 @@ impl BlobSource for TransferClient {
             let failed = |status: tonic::Status| match status.code() {
                 Code::NotFound => FetchError::Missing(sha256.to_owned()),
                 _ => FetchError::Unavailable(format!(
-                    "cannot be fetched: {:?}: {}",
+                    "download failed: {:?}: {}",
                     status.code(),
                     status.message()
                 )),

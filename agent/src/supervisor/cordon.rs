@@ -1,4 +1,4 @@
-//! Cordons the node while its agent is stopped, and after a node-caused launch failure until a probe succeeds.
+//! Cordons the node (blocks new runs) while its agent is stopped, and after a node fault until a test launch works.
 
 use super::event::Event;
 use super::launch_backoff::{BACKOFF_FILE, LaunchBackoff};
@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 pub(super) const SHUTDOWN_REASON: &str =
-    "the agent was stopped: the node accepts no new runs until it is back";
+    "the agent was stopped: the node accepts no new runs until the agent restarts";
 /// Limits how long an unresponsive coordinator can delay agent shutdown.
 const SHUTDOWN_ACK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -70,7 +70,7 @@ impl Supervisor {
     /// Cordons the node for shutdown and waits for the coordinator to acknowledge. Otherwise a run placed here would
     /// wait, and be charged, until the node is declared lost.
     pub(super) async fn announce_shutdown(&mut self, events: &mut mpsc::UnboundedReceiver<Event>) {
-        // The only coordinator stops together with this agent.
+        // Skip this if there is no session, or if the only coordinator is stopping together with this agent.
         if self.outbound.is_none() || self.components.config.embedded_coordinator.is_some() {
             return;
         }

@@ -187,8 +187,8 @@ impl Supervisor {
         }
     }
 
-    /// Schedules early device metrics for a rank that just started, because it may be short-lived. The next sample is
-    /// skipped, since it still reflects the device's previous user.
+    /// Schedules early GPU metrics for a rank that just started, because the rank may be short-lived. The next sample
+    /// is skipped, since it still shows the load of the device's previous workload.
     pub(super) fn schedule_first_metrics(&mut self, key: Key) {
         let assignment = self.core.assignment(key);
         if assignment.is_none_or(|assignment| assignment.devices.is_empty()) {
@@ -203,7 +203,7 @@ impl Supervisor {
         let now = clock::now();
         let docker = self.runtime(true);
         let can_run = !self.components.config.containers_only || docker.is_some();
-        // A standalone machine has no other users to protect.
+        // Ignore Docker's warning on a standalone machine, which has no other users to protect.
         let docker_problem = docker.filter(|_| !self.devices.is_standalone);
         let docker_problem = docker_problem.and_then(|docker| docker.health_problem());
         let devices = &mut self.devices;
@@ -241,7 +241,7 @@ impl Supervisor {
     fn persist_faults(&self) {
         let folder = &self.components.config.data_folder;
         if let Err(error) = boot_state::write(folder, FAULTS_FILE, &self.devices.faults) {
-            // A full disk is itself a fault. The next agent detects remaining faults again and reports them as new.
+            // Only warn: a restarted agent detects the remaining faults again and reports them as new.
             tracing::warn!(%error, "failed to persist node faults");
         }
     }
@@ -488,8 +488,8 @@ impl Supervisor {
         (mechanism, enforcer)
     }
 
-    /// Detects an exit caused by an allocation that was denied at the cap. Polling never sees such a rank exceed its
-    /// cap, so the only evidence is an out-of-memory message in its log.
+    /// Detects a rank that exited because its GPU memory cap made an allocation fail. Polling never sees such a rank
+    /// exceed its cap, so the only evidence is an out-of-memory message in its log.
     fn detect_cap_oom(&self, key: Key) -> Option<Exit> {
         let cap = capped_device(self.core.assignment(key)?)?;
         let is_hard_limit = match self.cap_mechanism(cap, key) {
@@ -521,7 +521,7 @@ fn contains_oom_message(log_tail: &[u8]) -> bool {
         .any(|message| log_tail.contains(message))
 }
 
-/// The component that enforces a rank's caps in addition to the agent's polling.
+/// The component that enforces a rank's GPU memory caps in addition to the agent's polling.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CapEnforcer {
     AgentOnly,
@@ -537,7 +537,7 @@ fn describe_cap(cap_mib: u64, mechanism: Option<MemoryCap>, enforcer: CapEnforce
         (Some(_), CapEnforcer::Mps) => {
             "enforced by MPS for each process that keeps its CUDA_MPS_ variables, and by polling"
         }
-        // Also applies until the driver accepts the limit, or if it rejects it.
+        // Polling is also the fallback while the driver has not accepted the limit.
         (Some(_), CapEnforcer::AgentOnly) => {
             "enforced by polling: a run that exceeds it is killed within 0.2 s"
         }
@@ -588,7 +588,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_only_cgroups_exclusive_to_the_rank() {
+    fn gpu_memory_limit_is_set_only_on_cgroup_exclusive_to_rank() {
         let key: Key = "run-17-1-0".parse().unwrap();
         let id = "5e".repeat(32);
         let own = |line: &str| exclusive_cgroup(line, key);

@@ -23,7 +23,7 @@ pub(crate) enum Event {
     Relay(RelayEvent),
     /// A replica became ready or unready.
     EndpointChanged(EndpointUpdate),
-    /// Progress fingerprints of the running workloads.
+    /// A summary of each running workload's output, which changes whenever the workload makes progress.
     ActivityPolled(BTreeMap<Key, activity::Fingerprint>),
     Sampled(Box<Sample>),
     /// Result of the NVIDIA Container Toolkit check: the problem, if any.

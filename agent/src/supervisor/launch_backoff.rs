@@ -1,4 +1,4 @@
-//! Backoff after node-caused launch failures: how long the node accepts no new runs, and when it is probed.
+//! Backoff after a node causes launch failures: how long it accepts no new runs, and when to try a test launch.
 
 use agent_core::Now;
 use agent_host::boot_state;
@@ -50,7 +50,7 @@ impl LaunchBackoff {
 
     pub(super) fn record_failure(&mut self, reason: &str, in_container: bool, now: Now) {
         if now.boottime_us < self.until_boottime_us {
-            // Concurrent launches count as one failure.
+            // Launches that fail at the same time count as one failure.
             return;
         }
         let wait_us =
@@ -73,7 +73,7 @@ impl LaunchBackoff {
         (!is_over).then_some(&self.words)
     }
 
-    /// Starts a probe if one is due, and returns whether it must use a container.
+    /// Starts a test launch if one is due, and returns whether that launch must use a container.
     pub(super) fn begin_probe(&mut self, now: Now) -> Option<bool> {
         let is_due = self.failures > 0
             && self.trial == ProbeState::Due
@@ -90,7 +90,7 @@ impl LaunchBackoff {
             _ if self.trial != ProbeState::UnderWay => {}
             // The probe failed before and now passes, so the fault is fixed.
             Ok(()) if self.is_shown => *self = Self::default(),
-            // The probe may not detect the fault, so keep the failure count for the next backoff.
+            // The probe never reproduced the fault, which may still exist, so keep the failure count.
             Ok(()) => self.trial = ProbeState::WentWell,
             Err(reason) => {
                 self.trial = ProbeState::Due;

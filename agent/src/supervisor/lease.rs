@@ -20,7 +20,7 @@ pub(crate) struct LeaseRecord {
 impl LeaseRecord {
     pub(super) fn read(folder: &Path, boot_id: &str) -> Self {
         let path = folder.join(LEASE_FILE);
-        // An empty file results from a machine crash, which leaves no workload to fence.
+        // Ignore an empty file. It results from a machine crash, after which no workload is left to stop.
         let bytes = match std::fs::read(&path) {
             Ok(bytes) if !bytes.is_empty() => bytes,
             _ => return Self::default(),

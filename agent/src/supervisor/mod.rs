@@ -57,7 +57,7 @@ impl Supervisor {
         let folder = &parts.config.data_folder;
         let mut lease_record = LeaseRecord::read(folder, &parts.host.boot_id);
         if lease_record.boot_id != parts.host.boot_id {
-            // A reboot resets the lease's clock and leaves no workload to fence.
+            // Discard a lease from before a reboot: its clock was reset, and no workload is left to stop.
             lease_record.boot_id.clone_from(&parts.host.boot_id);
             lease_record.lease = None;
         }
@@ -233,7 +233,7 @@ impl Supervisor {
         });
         let beat = self.outbound.as_ref().map(|_| heartbeat);
         let first = [core, beat].into_iter().flatten().min();
-        // Sleep at least 1 ms: a report deadline stays in the past while there is no session.
+        // Sleep at least 1 ms to avoid a busy loop: without a session, a report stays overdue.
         first.map_or(now + IDLE_WAKE_INTERVAL, |at| {
             at.max(now + Duration::from_millis(1))
         })
@@ -584,7 +584,7 @@ impl Supervisor {
         let key = request
             .key
             .map(convert::key)
-            .ok_or("the request specifies no rank")?;
+            .ok_or("the request does not specify a rank")?;
         let attempt = self.attempts.get(&key).cloned();
         let own = self
             .processes()

@@ -70,7 +70,8 @@ impl Preparer {
         if is_trivial(&attempt) || !attempt.saves_work() {
             return Ok(());
         }
-        // Last, so that the previous attempt uploads while this one installs, and installers' files are not outputs.
+        // Restore last: the previous attempt can upload during the install, and installed files do not count as
+        // outputs.
         let restored = checkpoints::restore(&attempt, &self.transfer, &progress).await?;
         let folder = attempt.folder.clone();
         let recorded = blocking(move || {

@@ -18,8 +18,8 @@ impl Supervisor {
         self.hello_is_current = true;
         self.devices.reported_images = None;
         let held = self.core.hello();
-        // The new session reports these ends again, and the coordinator then waits for their uploads. The message that the
-        // uploads are complete may have been lost with the previous session, or have gone to another leader.
+        // A new session reports ended ranks again, and the coordinator then waits for their uploads. So also repeat
+        // which uploads are complete: that message may have been lost, or have gone to another leader.
         let ended = held
             .iter()
             .filter(|report| report.state == RankPhase::Ended);
@@ -49,7 +49,7 @@ impl Supervisor {
                 .components
                 .runtimes
                 .iter()
-                // Existing process workloads keep running, but the node accepts no new ones.
+                // A containers-only node omits the process runtime. Its existing process workloads keep running.
                 .filter(|runtime| !config.containers_only || runtime.name() != "process")
                 .map(|runtime| runtime.name().to_owned())
                 .collect(),
@@ -102,7 +102,7 @@ impl Supervisor {
         }
     }
 
-    /// Reports the ended ranks whose uploads are complete. Without a session, they stay queued.
+    /// Reports the ended ranks whose uploads are complete. Without a session, the reports stay queued.
     pub(super) fn report_drained(&mut self) {
         if let Some(outbound) = &self.outbound {
             for key in std::mem::take(&mut self.drained) {

@@ -156,7 +156,7 @@ impl DeviceState {
         Self {
             is_standalone: components.config.embedded_coordinator.is_some(),
             backoff: LaunchBackoff::load(&components.config.data_folder),
-            // Faults do not survive a reboot, which resets their clock and may have fixed them.
+            // Discard faults from before a reboot, which resets CLOCK_BOOTTIME and may have fixed them.
             faults: boot_state::read::<Faults>(&components.config.data_folder, FAULTS_FILE)
                 .unwrap_or_default()
                 .after_restart(clock::now()),

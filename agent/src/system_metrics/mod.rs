@@ -16,11 +16,11 @@ use std::thread::{self, JoinHandle};
 /// Spool file with the sampling interval that the script passed to the SDK, in the format of [`SYSTEM_METRICS`].
 const SDK_SETTING: &str = "system-metrics";
 const DEFAULT_INTERVAL_US: u64 = 10_000_000;
-/// The first sample comes early, so that a short run has one.
+/// Delay before a run's first sample. It is short so that even a brief run gets a sample.
 const FIRST_SAMPLE_US: u64 = 1_000_000;
-/// Without this tolerance, a tick that comes slightly early would delay a sample until the next tick.
+/// How early a sample may be taken. Otherwise a slightly early timer tick would delay it by a whole tick.
 const JITTER_US: u64 = 100_000;
-/// GPU metrics that runs with the SDK have in addition to those of [`points`].
+/// Extra GPU metrics, beyond those in [`points`], that are recorded for runs that use the SDK.
 const SDK_GPU_METRICS: [(Quantity, &str); 2] = [
     (Quantity::Utilization, "utilization_percent"),
     (Quantity::MemoryUsed, "memory_mib"),
@@ -33,7 +33,7 @@ pub(crate) struct SystemMetrics(Arc<Mutex<BTreeMap<Key, PreviousSample>>>);
 struct PreviousSample {
     boottime_us: u64,
     tree: Arc<ProcessTree>,
-    /// Reading the memory of a process that hangs in a driver can block for ever, so each run has its own thread.
+    /// Samples this run on its own thread: reading the memory of a process stuck in a driver can block for ever.
     writer: JoinHandle<()>,
 }
 
@@ -87,7 +87,7 @@ fn sample(
         let tree = Arc::new(tree);
         let processes = Arc::clone(&tree);
         let writer = thread::Builder::new().spawn(move || {
-            // No memory means that the run has exited since the scan.
+            // Zero memory use means that the run has exited since the process scan.
             if let memory_kib @ 1.. = processes.memory_kib() {
                 values.push(("memory_mib".to_owned(), memory_kib as f64 / 1024.0));
                 write(&attempt, values, now.wall_us);
@@ -109,7 +109,7 @@ fn sample(
 fn is_due(attempt: &Attempt, previous: Option<&PreviousSample>, now_us: u64) -> bool {
     let interval_us = match sdk_setting(attempt) {
         Some(setting) => interval_us(&setting),
-        // Replicas live for months, and would fill the tracking database.
+        // Replicas are not sampled by default: they live for months and would fill the tracking database.
         None if attempt.assignment.workload.serves => None,
         None => interval_us(&std::env::var(SYSTEM_METRICS).unwrap_or_default()),
     };

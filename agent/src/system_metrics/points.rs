@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 use std::sync::{Mutex, PoisonError};
 
-/// Segments are small because the relay deletes only complete ones, and each append rereads the newest.
+/// Journal segments are kept small: the relay deletes only full segments, and each append rereads the newest.
 const RECORDS_PER_SEGMENT: u64 = 512;
 /// Read limit, far above the size of any segment that the agent writes.
 const MAX_SEGMENT_BYTES: u64 = 16 << 20;
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn prefixes_gang_metrics_and_skips_empty_readings() {
+    fn gang_metric_names_include_rank_and_empty_readings_are_skipped() {
         let folder = tempfile::tempdir().unwrap();
         let attempt = attempt(folder.path().to_owned(), 2);
         let names: Vec<String> = points(&attempt, &busy(1.0)).into_keys().collect();

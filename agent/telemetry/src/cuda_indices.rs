@@ -1,7 +1,7 @@
 //! The indices under which CUDA finds this node's GPUs with `CUDA_DEVICE_ORDER=PCI_BUS_ID`.
 //!
-//! CUDA numbers only the GPUs that it can use. While one is missing, unresponsive or in MIG mode, an index could select
-//! the GPU of another run, so none is provided.
+//! CUDA numbers only the GPUs that it can use. While any GPU is missing, unresponsive or in MIG mode, an index could
+//! select another run's GPU, so no indices are provided.
 
 use super::{DeviceCondition, Sample};
 use std::collections::BTreeMap;

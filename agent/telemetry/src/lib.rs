@@ -82,8 +82,8 @@ pub trait Telemetry: Send + Sync + 'static {
 
     fn report_interval(&self) -> Duration;
 
-    /// Takes a sample. `rank_roots` are the root processes of running ranks. Any GPU process outside their process
-    /// trees and process groups is foreign.
+    /// Takes a sample. `rank_roots` are the root processes of running ranks. A GPU process outside their process trees
+    /// and process groups is reported as not belonging to the platform.
     fn sample(&self, rank_roots: &[(Key, u32)]) -> Sample;
 
     /// Returns how the device enforces memory caps, or `None` for a simulated device.
@@ -213,7 +213,7 @@ impl Telemetry for NodeTelemetry {
 
     fn sample_interval(&self) -> Duration {
         match &self.devices {
-            // Sample faster, so that edits to the file show up promptly.
+            // Sample faster, so that edits to the simulated readings file show up promptly.
             DeviceBackend::Simulated {
                 readings: Some(_), ..
             } => FILE_SAMPLE_INTERVAL,
@@ -311,7 +311,7 @@ impl Telemetry for NodeTelemetry {
     fn limit_memory(&self, device: &str, cgroup: &Path, limit_mib: u64) -> Result<(), String> {
         match &self.devices {
             DeviceBackend::Real(nvml) => {
-                // Docker enables this controller for its containers, but service managers do not yet.
+                // Docker enables the device memory controller for its containers, but service managers do not yet.
                 enable_controllers(Path::new(CGROUP_ROOT), cgroup, &[DEVICE_MEMORY]);
                 nvml.limit(device.to_owned(), cgroup.into(), limit_mib)
             }

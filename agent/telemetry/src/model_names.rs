@@ -21,7 +21,7 @@ const IGNORED_WORDS: [&str; 9] = [
     "graphics",
 ];
 
-/// Returns the short model name for an NVML product name and memory size.
+/// Returns the short GPU model name for an NVML product name and memory size.
 pub fn shorten(name: &str, memory_mib: u64) -> String {
     let mut words = Vec::new();
     let mut labelled_gib = None;
@@ -68,7 +68,7 @@ fn sanitize(word: &str) -> String {
 }
 
 fn memory_gib(labelled_gib: Option<u32>, memory_mib: u64) -> u64 {
-    // Ignore a label far from the reported size: a "GH200 480GB" has 480 GB of CPU memory and 96 GB on the GPU.
+    // Ignore a size in the name if the driver's is very different: a "GH200 480GB" has only 96 GB on the GPU.
     if let Some(gib) = labelled_gib.map(u64::from)
         && memory_mib.abs_diff(gib * 1024) * 100 <= gib * 1024 * 15
     {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 const HOUR_US: u64 = 3_600 * 1_000_000;
 /// Maximum time counted per sample. Usage during a longer gap, e.g. a driver hang, is unknown.
 const MAX_SAMPLE_GAP_SECONDS: f64 = 10.0;
-/// Maximum distinct (user, command) pairs per map, because a process can pick any name.
+/// Maximum number of (user, command) pairs tracked. Processes choose their names, so there could be any number.
 const MAX_USAGE_KEYS: usize = 200;
 const OTHERS: &str = "(others)";
 
@@ -18,7 +18,7 @@ pub(crate) type UsageKey = (String, String);
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct OffPlatformUsage {
-    /// Start of counting, or 0 before the first sample.
+    /// Time at which usage tracking began, or 0 before the first sample.
     since_us: u64,
     /// GPU-seconds since `since_us`.
     total: BTreeMap<UsageKey, f64>,
@@ -126,7 +126,7 @@ mod tests {
         assert_eq!(hours(&count), [before, (2 * HOUR_US, 10_000_000)]);
         count.add(&Sample::default(), 1.0, 3 * HOUR_US);
         assert_eq!(hours(&count), [(2 * HOUR_US, 10_000_000)]);
-        // A clock jump a year ahead and back leaves no stale entries.
+        // The clock jumps a year ahead and then back, which must leave no stale hourly entries.
         count.add(&sample, 1.0, 9_000 * HOUR_US);
         count.add(&sample, 1.0, 3 * HOUR_US);
         assert_eq!(hours(&count), [(3 * HOUR_US, 1_000_000)]);

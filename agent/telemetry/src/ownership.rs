@@ -26,7 +26,7 @@ pub trait ProcessSource {
     /// Looks up a running process by pid.
     fn process(&self, process: u32) -> Option<Process>;
 
-    /// Returns the environment marker that identifies the process's run.
+    /// Returns the process's run marker: the environment variables that identify its run.
     fn run_marker(&self, process: u32) -> Option<Vec<u8>>;
 }
 
@@ -66,8 +66,8 @@ impl ProcessSource for ProcessCache<'_> {
 const MAX_ANCESTORS: usize = 256;
 const MARKER_READ_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Returns the root that a process descends from or shares a process group with. A daemonized process is matched by its
-/// run marker and its user, since the marker by itself could be forged.
+/// Returns which of the runs' root processes is an ancestor or the group leader of `process`. A daemonized process must
+/// instead match a root's run marker and user, because the marker alone could be forged.
 pub fn owner(process: u32, roots: &BTreeSet<u32>, processes: &dyn ProcessSource) -> Option<u32> {
     if roots.is_empty() {
         return None;
@@ -90,7 +90,7 @@ fn ancestor(process: u32, roots: &BTreeSet<u32>, processes: &dyn ProcessSource) 
             return Some(current);
         }
         let found = processes.process(current)?;
-        // A root leads its process group, and orphaned children stay in that group.
+        // A run's root process leads a process group, and its orphaned descendants stay in that group.
         if roots.contains(&found.group) {
             return Some(found.group);
         }
@@ -102,7 +102,7 @@ fn ancestor(process: u32, roots: &BTreeSet<u32>, processes: &dyn ProcessSource) 
     None
 }
 
-/// Reads `/proc`.
+/// A [`ProcessSource`] backed by `/proc`.
 #[derive(Debug, Default)]
 pub struct ProcFs;
 
@@ -162,7 +162,7 @@ impl MarkerReader {
 
 fn read_run_marker(process: u32) -> Option<Vec<u8>> {
     let folder = format!("/proc/{process}");
-    // The spool path is the same in all containers, so include the run id.
+    // `PLATFORM_SPOOL` is the same in all containers, so the run id is needed to tell runs apart.
     let names = ["PLATFORM_SPOOL", "PLATFORM_RUN_ID"];
     let [spool, run] = variables_now(Path::new(&folder), names)?;
     Some([spool?, run?].concat())
@@ -176,7 +176,7 @@ fn parse(stat: &str, status: &str) -> Option<Process> {
     let mut fields = rest.split_ascii_whitespace();
     let _state = fields.next()?;
     let parent = fields.next()?.parse().ok()?;
-    // Negative or 0 in a foreign pid namespace.
+    // The process group id is negative or 0 if it belongs to another pid namespace.
     let group = fields.next()?.parse().unwrap_or(0);
     let user_id = status
         .lines()

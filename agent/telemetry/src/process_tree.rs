@@ -1,6 +1,6 @@
-//! CPU time and memory of all processes of a run, from `/proc`.
+//! Measures the CPU time and memory of each run's processes from `/proc`.
 //!
-//! Cgroups would be simpler, but a run without a container has one only where the agent may create it.
+//! Cgroup statistics would be simpler, but the agent cannot always create a cgroup for a run outside a container.
 
 use super::ownership::{ProcFs, Process, ProcessCache, ProcessSource, owner};
 use agent_core::Key;
@@ -52,7 +52,7 @@ impl ProcessTree {
         });
         let mut all = Self(all.collect());
         let root_ids: BTreeSet<u32> = roots.keys().copied().collect();
-        // Older processes belong to no run, which saves reading their environments.
+        // Skip processes that started before every run, to avoid reading their environments.
         let starts = root_ids.iter().filter_map(|id| all.0.get(id));
         let oldest_us = starts.map(|stat| stat.started_us).min().unwrap_or(u64::MAX);
         all.0.retain(|_, stat| stat.started_us >= oldest_us);
@@ -79,7 +79,7 @@ impl ProcessTree {
                 both.is_some_and(|(now, then)| now.started_us == then.started_us)
             })
         };
-        // The time of an exited process reappears in the ancestor that waited for it, and must not count twice.
+        // The kernel adds an exited process's CPU time to the ancestor that reaps it. Avoid counting that time twice.
         let mut counted = BTreeMap::<u32, u64>::new();
         for (id, stat) in &earlier.0 {
             if let Some(survivor) = survivor(*id) {
@@ -93,7 +93,7 @@ impl ProcessTree {
         self.0.iter().map(new_us).sum()
     }
 
-    /// Resident memory. Several processes count by proportional set size, because forked workers share most pages.
+    /// Returns resident memory. With several processes it sums their PSS, because forked workers share most pages.
     pub fn memory_kib(&self) -> u64 {
         let of_process = |id: &u32| {
             let read = |file: &str, name: &str| -> Option<u64> {

@@ -81,7 +81,7 @@ impl MetricsExporter {
     }
 }
 
-/// Serves metrics at `address`. Retries while the port is in use, because that must not stop the agent.
+/// Serves metrics at `address`. If the port is in use, keeps retrying instead of stopping the agent.
 pub async fn serve_at(address: SocketAddr, exporter: MetricsExporter, process: fn() -> String) {
     let mut has_logged = false;
     let listener = loop {
@@ -253,12 +253,12 @@ fn node_labels(node: &str) -> Labels {
     names.map(|name| (name.to_owned(), node.to_owned())).into()
 }
 
-/// Returns each device's label sets: one per run on it, or one without run labels if it is free.
+/// Returns each device's label sets: a set for each run on the device, or a set without run labels if it is free.
 fn labels(snapshot: &NodeSnapshot) -> BTreeMap<String, Vec<Labels>> {
     let own = |device: &Device| -> Labels {
         let mut samples = snapshot.sample.devices.iter();
         let sample = samples.find(|sample| sample.device == device.id);
-        // MIG instances repeat board-level values, which this label lets queries deduplicate.
+        // MIG instances repeat their physical GPU's values. Label that GPU so that queries can drop the duplicates.
         let board = sample.and_then(|sample| sample.board.clone());
         let board = board.unwrap_or_else(|| device.id.clone());
         // Use the NVML index, as DCGM does. The platform's index also counts MIG instances and cached devices.
@@ -281,7 +281,7 @@ fn labels(snapshot: &NodeSnapshot) -> BTreeMap<String, Vec<Labels>> {
         ];
         labels.extend(run.map(|(name, value)| (name.to_owned(), value.clone())));
         for (name, value) in &holder.tags {
-            // Keys that differ only in punctuation collide, and a duplicate label would fail the entire scrape.
+            // Tag keys that differ only in punctuation get the same label name, and duplicates fail the scrape.
             let mut label = tag_label(name);
             while labels.iter().any(|(known, _)| *known == label) {
                 label.push('_');

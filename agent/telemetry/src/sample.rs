@@ -54,7 +54,7 @@ impl DeviceSample {
     }
 }
 
-/// A GPU process that belongs to no attempt.
+/// A GPU process that does not belong to any run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForeignProcess {
     pub device: String,

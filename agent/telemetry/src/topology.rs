@@ -15,8 +15,8 @@ pub(super) enum PcieDistance {
     Machine,
 }
 
-/// Computes each device's topology. `addresses` are the devices' PCI addresses, and `links` those of their NVLink peers
-/// (GPUs or NVSwitches). A level stays unknown if the driver reports it for no pair.
+/// Computes each device's NVLink, PCIe and NUMA group, where the driver reports them. `addresses` holds the devices'
+/// PCI addresses, and `links` the PCI addresses of their NVLink peers (GPUs or NVSwitches).
 pub(super) fn compute_topology(
     addresses: &[String],
     links: &[Vec<String>],
@@ -111,7 +111,7 @@ mod tests {
             vec![own[1].clone()],
             vec![own[0].clone()],
             vec![own[3].clone()],
-            // The driver reported this link only from its other end.
+            // The driver reports this GPU's NVLink only on the peer GPU.
             vec![],
             vec![],
         ];

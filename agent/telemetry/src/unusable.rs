@@ -3,7 +3,7 @@
 use nvml_wrapper::error::NvmlError;
 use serde::{Deserialize, Serialize};
 
-/// Matches the remedy in `health` for a GPU that is lost while the agent runs.
+/// Advice for a GPU that has fallen off the bus. `health` gives the same advice if that happens after start-up.
 const RESTART: &str = "restart the node; if it happens again, the device or its slot is broken";
 
 /// An installed GPU that runs cannot use.
@@ -28,7 +28,7 @@ impl UnusableGpu {
             NvmlError::GpuLost => {
                 Self::new(format!("GPU {number} has fallen off the bus"), RESTART)
             }
-            // Omit the GPU number, so that the entries of all GPUs are deduplicated.
+            // Omit the GPU number, so that the message appears once rather than once per GPU.
             NvmlError::FailedToLoadSymbol(_) | NvmlError::FunctionNotFound => Self::new(
                 "the driver is too old to report GPU memory".to_owned(),
                 "install driver 510 or later",
@@ -43,7 +43,7 @@ impl UnusableGpu {
             ),
             NvmlError::ResetRequired => Self::new(
                 format!("GPU {number} has to be reset"),
-                format!("nvidia-smi --gpu-reset -i {number}, or restart the node"),
+                format!("run nvidia-smi --gpu-reset -i {number}, or restart the node"),
             ),
             NvmlError::Timeout => Self::new(
                 format!("GPU {number} is not responding"),

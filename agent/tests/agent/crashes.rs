@@ -1,4 +1,4 @@
-//! Agent crash points that the end-to-end crash tests do not reach.
+//! Tests recovery from agent crashes at points in the code that the end-to-end tests do not reach.
 
 use super::support::{CoordinatorState, FakeCoordinator, assignment, hash};
 use super::{AgentProcess, last_report, stop_launcher};
@@ -12,7 +12,7 @@ use std::time::Duration;
 const CRASH_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The event that drives the agent to a crash point.
+/// The event that makes the agent reach the code where the test crashes it.
 #[derive(Clone, Copy, PartialEq)]
 enum Trigger {
     /// The coordinator sends a notice for the run's log.

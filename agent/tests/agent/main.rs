@@ -47,7 +47,7 @@ impl Node {
         config.launcher = PathBuf::from(env!("CARGO_BIN_EXE_agent-harness"));
         config.devices = DeviceSource::None;
         config.containers = false;
-        // Tests and runs communicate through files in the data folder, which confinement would hide.
+        // Disable the sandbox: it would hide the data folder, where tests and runs exchange files.
         config.confined = false;
         config.containers_only = self.containers_only;
         self.shutdown = CancellationToken::new();
@@ -172,7 +172,7 @@ async fn run_exits_uploads_log_and_is_cleaned_up() {
     );
     assert!(log.ends_with("\n0\n"), "{log}");
     coordinator.retire(17).await;
-    // Once a second run has ended, the agent has processed the first run's retirement.
+    // Wait for a second run to end, which proves that the agent has processed the first run's removal.
     coordinator.assign(vec![assignment(18, "true")]).await;
     coordinator
         .wait_until("the second run to end", |seen| seen.ended(18))
@@ -209,7 +209,7 @@ async fn stop_sends_sigterm_and_reports_reason() {
     coordinator
         .wait_until("the log's end", |seen| seen.logs[&1].1)
         .await;
-    // The shell may add a line about the sleep that died with it.
+    // Check only the end of the log, because the shell may also report that `sleep` was killed.
     coordinator.with(|seen| assert!(seen.logs[&1].0.ends_with(b"bye\n")));
 }
 
@@ -413,7 +413,7 @@ async fn restarted_agent_adopts_runs_and_reports_missed_exits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn switching_to_containers_only_lets_processes_finish() {
+async fn running_process_finishes_after_node_becomes_container_only() {
     let coordinator = FakeCoordinator::start().await;
     let mut node = Node::start(&coordinator);
     let gate = node.folder.path().join("gate");
@@ -704,7 +704,7 @@ async fn log_that_grows_during_upload_is_stored_completely() {
     let node = Node::start(&coordinator);
     let log = node.attempt(1).join("log");
     coordinator.with(|seen| seen.growing_file = Some(log));
-    // The log exceeds the transport buffers, so its end is read after it has grown.
+    // The log is larger than the network buffers, so the upload is still reading it when it grows.
     let script = "head -c 8388608 /dev/zero";
     coordinator.assign(vec![assignment(1, script)]).await;
     coordinator

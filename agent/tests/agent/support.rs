@@ -36,7 +36,7 @@ pub struct CoordinatorState {
     pub requested_blobs: BTreeSet<String>,
     /// Secret values, or `None` to simulate deleted secrets.
     pub secrets: Option<HashMap<String, Vec<u8>>>,
-    /// Lines by tracked run and writer.
+    /// Uploaded journal lines, keyed by (run id, writer id).
     pub journals: BTreeMap<(String, String), Vec<serde_json::Value>>,
     /// Status code with which journal uploads are rejected, if any.
     pub journal_error: Option<tonic::Code>,

@@ -1,5 +1,5 @@
-//! Partitions nodes in one direction for longer than their lease, 100 times, and measures the minimum gap between the
-//! end of the old attempt and the start of the new one.
+//! Checks that a partitioned node stops its run before the run restarts elsewhere. Drops traffic in one direction until
+//! the node's lease expires, 100 times, and reports the shortest gap between the old and the new attempt.
 
 use anyhow::{Result, ensure};
 use platform_benches::print;

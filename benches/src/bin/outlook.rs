@@ -1,5 +1,5 @@
-//! Measures the CPU time of a start estimate on a full cluster, at three sizes: copying the state, which blocks the
-//! coordinator, and simulating plans on the copy, which runs in the background.
+//! Measures the CPU time to estimate when queued runs will start, on full clusters of three sizes. Times two phases:
+//! copying the state, which blocks the coordinator, and simulating the scheduler on the copy in the background.
 
 use anyhow::Context as _;
 use coordinator_admission::NodeDescription;
@@ -15,7 +15,7 @@ use std::time::Duration;
 const GPUS_PER_NODE: u32 = 8;
 const SIZES: [usize; 3] = [100, 1_000, 4_000];
 const WAITING_PER_NODE: usize = 10;
-/// Longer than the minimum runtime, during which runs cannot be preempted.
+/// One hour, which exceeds the period for which a newly started run is protected from preemption.
 const HOUR_US: u64 = 3_600_000_000;
 
 fn main() -> anyhow::Result<()> {
@@ -68,7 +68,7 @@ fn first_queued_gang(state: &State) -> Option<RunId> {
         .map(|run| run.id)
 }
 
-/// Builds a cluster with one idle GPU on every other node, and a queue of gangs that need entire nodes.
+/// Builds a cluster with one idle GPU on every second node, and queued multi-node runs that need entire nodes.
 fn full_cluster(nodes: usize) -> anyhow::Result<DryRun> {
     let mut simulation = DryRun::new(State::default(), 1);
     for node in 0..nodes {

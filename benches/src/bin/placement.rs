@@ -1,5 +1,5 @@
-//! Measures placement decisions per second of the inventory in isolation, by filling clusters of three sizes with
-//! fractional, single-GPU, full-node and gang requests. Also times the placement of one 4,096-GPU gang.
+//! Measures placement decisions per second of `Inventory` alone, by filling clusters of three sizes with fractional,
+//! single-GPU, full-node and multi-node requests. Also times the placement of one 4,096-GPU run.
 
 use coordinator_admission::{DeviceDescription, DeviceTopology, NodeDescription};
 use coordinator_core::nodes::Node;

@@ -22,7 +22,7 @@ async fn main() -> Result<()> {
         let started = Instant::now();
         let id = connection.submit(&format!("key-{number}"), &spec).await?;
         let (latency, ended) = watch(&connection, &id, started).await?;
-        // The first runs hit cold caches. Users see that too, so they count towards p99.
+        // Keep the first, cold-cache runs in the results, because users experience that latency too.
         observed.push(latency);
         let stamp = |name: &str| {
             ended[name]

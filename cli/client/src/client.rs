@@ -24,9 +24,9 @@ use tokio_stream::wrappers::ReceiverStream;
 
 type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 
-/// Long enough for a coordinator to restart, and short enough to fail quickly if `platform up` is not running.
+/// How long to retry a single server: enough for a restart, yet quick to fail if `platform up` is not running.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Long enough for a leader election, even if its first round fails.
+/// How long to retry a cluster: enough for a leader election, even if its first round fails.
 const CLUSTER_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(40), Duration::from_millis(500));
 /// Maximum wait for the response headers, so that a hung server cannot block a command forever.
@@ -44,7 +44,7 @@ pub fn last_endpoint() -> Option<Endpoint> {
 #[derive(Clone)]
 pub struct Client {
     http: HttpClient<Body>,
-    /// Base URL of requests. With several addresses it is a placeholder that the connector resolves.
+    /// Base URL of requests. With several coordinators, a placeholder that the connector maps to one of them.
     base: String,
     endpoint: Endpoint,
     timeout: Duration,
@@ -297,7 +297,7 @@ impl Client {
             if started.elapsed() + pause > self.timeout {
                 return Err(failure);
             }
-            // A coordinator that is partitioned from the others still responds, so try a different one.
+            // This coordinator may be reachable but cut off from its peers, so retry on another coordinator.
             client.http.fail_over();
             tokio::time::sleep(pause).await;
             retries += 1;
@@ -389,7 +389,7 @@ impl Client {
             let outcome_unknown = is_write && !error.is_connect();
             self.no_response_error(&describe_transport_error(&error), outcome_unknown)
         })?;
-        // Paths outside `/v1/` are model requests to a gateway.
+        // Only `/v1/` paths reach the coordinator. Other paths are prediction requests to a gateway.
         if path.starts_with("/v1/")
             && response.status() != StatusCode::UNAUTHORIZED
             && !response.status().is_server_error()
@@ -415,7 +415,7 @@ impl Client {
             )
         } else {
             failure.hint(
-                "is it running? start it with `platform up`, or choose another server with --url",
+                "is the platform running? start it with `platform up`, or choose another server with --url",
             )
         }
     }
@@ -437,7 +437,7 @@ impl Client {
                 failure
             };
         }
-        // Fall back to the status: HEAD responses have no body, and model servers and proxies use other formats.
+        // Derive the error from the HTTP status: HEAD has no body, and model servers and proxies use other formats.
         let code = match status {
             StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY => "invalid",
             StatusCode::UNAUTHORIZED => "unauthenticated",
@@ -542,7 +542,7 @@ pub fn describe_transport_error(error: &(dyn std::error::Error + 'static)) -> St
 fn check_url(url: &str, has_ca: bool) -> Result<http::Uri, Failure> {
     let invalid = |reason: &str| {
         Failure::usage(format!("cannot use the address `{url}`: {reason}"))
-            .allowed("http://127.0.0.1:PORT, or https://HOST:PORT of a cluster")
+            .allowed("http://127.0.0.1:PORT, or https://HOST:PORT for a cluster")
     };
     let uri: http::Uri = url.parse().map_err(|_| invalid("it is not a URL"))?;
     let is_encrypted = match uri.scheme_str() {
@@ -550,13 +550,13 @@ fn check_url(url: &str, has_ca: bool) -> Result<http::Uri, Failure> {
         Some("https") if has_ca => true,
         Some("https") => {
             return Err(invalid("the cluster's CA certificate is not saved on this machine").hint(format!(
-                "platform login --url {url} --ca-fingerprint FINGERPRINT, as `platform cluster status` prints it"
+                "platform login --url {url} --ca-fingerprint FINGERPRINT (`platform cluster status` prints the fingerprint)"
             )));
         }
         _ => return Err(invalid("it does not start with http:// or https://")),
     };
     if uri.path() != "/" && !uri.path().is_empty() || uri.query().is_some() {
-        return Err(invalid("it has a path"));
+        return Err(invalid("the URL must not include a path"));
     }
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
     let loopback = host == "localhost"

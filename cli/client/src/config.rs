@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 pub struct ClientFile {
     pub url: String,
     pub token: String,
-    /// The cluster's CA certificate in PEM format. `None` for a platform on loopback.
+    /// The cluster's CA certificate in PEM format. `None` for a local server, which does not use TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authority: Option<String>,
 }
@@ -107,7 +107,7 @@ pub fn endpoint(
                 .hint("start one with `platform up`, or `platform login --url URL`"));
         }
     };
-    // The CA certificate is safe to use with any URL: it is public, and only its own cluster passes verification.
+    // Unlike the token, the saved CA certificate is safe with any URL: it is public and verifies only its cluster.
     let ca_pem = file.as_ref().and_then(|file| file.authority.clone());
     let token = match (token, file) {
         (Some(token), _) => token.to_owned(),

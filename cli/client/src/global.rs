@@ -33,11 +33,11 @@ pub struct Global {
     pub color: Colour,
 }
 
-/// Token read from a prompt or standard input. Cached because it cannot be read again after a re-exec.
+/// Token read from a prompt or standard input. Kept for when the CLI re-executes itself, as it can be read only once.
 pub static TYPED_TOKEN: OnceLock<String> = OnceLock::new();
 
 impl Global {
-    /// Resolves `--token-file` into `token`.
+    /// Reads the file given by `--token-file` and stores its content in `token`.
     pub fn with_token(mut self, printer: &Printer) -> Result<Self, Failure> {
         if let Some(file) = self.token_file.take() {
             let token = terminal::read_secret_file(printer, &file, "token")?;

@@ -6,7 +6,7 @@ use cli_output::failure::{Failure, exit};
 use platform_proto::http::TimeZoneView;
 use platform_spec::Zone;
 
-/// Fetches the policy's time zone. The offsets come from the server, because the local tz database may be older.
+/// Fetches the platform's time zone with its UTC offsets, because the local tz database may be out of date.
 pub async fn platform_zone(client: &Client) -> Result<Zone, Failure> {
     match fetch(client, None).await {
         // Older servers support only UTC.

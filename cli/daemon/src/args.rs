@@ -96,7 +96,7 @@ pub struct NodeArgs {
 }
 
 impl NodeArgs {
-    /// Converts the flags that are set to settings file entries.
+    /// Converts the flags that the user passed into entries for a settings file.
     pub fn settings(&self) -> Table {
         let binds: Vec<String> = self.bind.iter().map(Bind::to_string).collect();
         let readings = self.simulated_readings.as_ref();
@@ -365,5 +365,5 @@ pub fn lease(text: &str) -> Result<Duration, Failure> {
     if coordinator::LEASE_RANGE.contains(&lease) {
         return Ok(lease);
     }
-    Err(Failure::usage(format!("a lease of `{text}` is out of range")).allowed("2s to 1h"))
+    Err(Failure::usage(format!("lease duration `{text}` is out of range")).allowed("2s to 1h"))
 }

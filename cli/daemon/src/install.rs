@@ -17,7 +17,7 @@ use std::sync::Arc;
 use toml::Table;
 
 const PROGRAM: &str = "usr/local/bin/platform";
-/// Paths owned by the Debian package. When it is installed, `install` writes neither the binary nor the units.
+/// Paths owned by the Debian package. If that package is installed, `install` skips the binary and systemd units.
 const PACKAGED_PROGRAM: &str = "usr/bin/platform";
 const PACKAGED_UNIT: &str = "usr/lib/systemd/system/platform-agent.service";
 const SETTINGS: &str = "etc/engineersofai-platform/agent.toml";
@@ -27,7 +27,7 @@ const AGENT_UNIT: &str = "platform-agent.service";
 const WATCHDOG_UNIT: &str = "platform-watchdog.service";
 /// Units that `install` enables and always overwrites.
 const MANAGED_UNITS: [&str; 2] = [WATCHDOG_UNIT, AGENT_UNIT];
-/// The units of coordinator and gateway are installed but not enabled.
+/// All systemd units to install. The coordinator and gateway units are not enabled.
 const UNITS: [(&str, &str); 4] = [
     (
         WATCHDOG_UNIT,
@@ -46,15 +46,15 @@ const UNITS: [(&str, &str); 4] = [
         include_str!("../../../deploy/systemd/platform-gateway.service"),
     ),
 ];
-/// Exempts the watchdog from needrestart, which Ubuntu runs after upgrades. A restart would kill its runs.
+/// Stops Ubuntu's needrestart from restarting `platform-watchdog` after upgrades, which would kill all runs.
 const NEEDRESTART_CONFIG: &str = "# Runs of the ML platform live in this service.\n$nrconf{override_rc}{qr(^platform-watchdog)} = 0;\n";
-/// Hint for nodes where runs without an image run as root. Points to the docs, since the steps must be done in order.
+/// Hint shown if non-container runs execute as root. It links to the docs because the fix has several ordered steps.
 pub const CONTAINERS_ONLY_HINT: &str =
     "to run only containers: docs/security.md, \"Nodes that run only containers\"";
-/// Hint for nodes with an outdated launcher. Restarting it kills its runs, so the node must be drained first.
+/// Hint shown if the launcher (`platform-watchdog`) is outdated. Restarting it kills runs, hence the drain.
 pub const RESTART_WATCHDOG_HINT: &str =
     "drain this node, then: systemctl restart platform-watchdog";
-/// Default data folder under the unit's `PLATFORM_HOME`. Not configurable: the unit cannot write anywhere else.
+/// The installed agent's data folder. Not configurable, because its systemd unit may not write anywhere else.
 const DATA_FOLDER: &str = "var/lib/engineersofai-platform/data/agent";
 
 /// Returns the data folder of the installed agent service, or `None` if there is none or `PLATFORM_HOME` is set.
@@ -97,7 +97,7 @@ pub async fn run(global: &Global, printer: &Printer, install: Install) -> Outcom
     if is_live_system && !install.dry_run {
         require_root_and_systemd()?;
     }
-    // Validate and join before installing any files.
+    // Validate the settings and join the cluster before installing any files.
     let (settings, configured) = agent_settings(&install, url)?;
     let joined = join(&install, url, token, &configured).await?;
     let mut steps = Vec::new();
@@ -126,7 +126,7 @@ pub async fn run(global: &Global, printer: &Printer, install: Install) -> Outcom
             |step: &&InstallStep| step.outcome == "kept" && step.what.ends_with(".service");
         for unit in steps.iter().filter(is_kept_unit) {
             text.push_str(&format!(
-                "{} differs from this version's unit; to compare, move it away and install again\n",
+                "{} differs from this version's systemd unit; to compare them, rename the file and reinstall\n",
                 unit.what
             ));
         }
@@ -152,7 +152,7 @@ fn require_root_and_systemd() -> Result<(), Failure> {
     if !rustix::process::geteuid().is_root() {
         return Err(
             Failure::forbidden("installing a system service requires root")
-                .hint("sudo platform agent install …; or --dry-run"),
+                .hint("sudo platform agent install …; or preview with --dry-run"),
         );
     }
     if !Path::new("/run/systemd/system").exists() {
@@ -171,7 +171,7 @@ fn files(install: &Install, settings: InstallFile) -> Result<Vec<InstallFile>, F
         path: install
             .root
             .join(format!("etc/engineersofai-platform/{service}.toml.example")),
-        // systemd lets these units write only to the default data folder.
+        // Omit the `data` setting, because systemd lets these services write only to the default data folder.
         content: settings::template(service, &Table::new(), &["data"]).into_bytes(),
         mode: 0o644,
         preserve_existing: false,
@@ -266,7 +266,7 @@ fn install_file(file: &InstallFile, install: &Install) -> Result<InstallStep, Fa
     Ok(step("written"))
 }
 
-/// Replaces a file by renaming: a running program cannot be overwritten, and readers see the old file or the new one.
+/// Replaces a file atomically by renaming a new file over it, which also works for a running executable.
 fn replace(file: &InstallFile) -> std::io::Result<()> {
     if let Some(folder) = file.path.parent() {
         fs::create_dir_all(folder)?;
@@ -279,14 +279,14 @@ fn replace(file: &InstallFile) -> std::io::Result<()> {
         .mode(file.mode)
         .open(&new)?;
     written.write_all(&file.content)?;
-    // The umask of the caller must not change the mode.
+    // Set the mode explicitly, so that the caller's umask does not affect it.
     written.set_permissions(fs::Permissions::from_mode(file.mode))?;
     written.sync_all()?;
     fs::rename(new, &file.path)
 }
 
-/// Joins the cluster if a token is given, unless the node is already a member under the name in its settings. The URL may
-/// come from an earlier membership.
+/// Joins the cluster if a token is given, unless the node has already joined under its configured name. Without `url`,
+/// uses the URL that was saved when the node last joined.
 async fn join(
     install: &Install,
     url: Option<&str>,
@@ -336,7 +336,7 @@ async fn join(
     }
     let done = match (services::agent::join(&url, &token, &data).await, kept) {
         (Ok(()), _) => step("joined", url),
-        // The token was already used, perhaps by an earlier install, and the existing membership is still valid.
+        // The token was rejected, perhaps because an earlier install used it. Keep the existing membership.
         (Err(failure), Some(kept)) if failure.exit == exit::REFUSED => kept,
         (Err(failure), _) => return Err(failure),
     };
@@ -353,7 +353,7 @@ fn check_credentials(is_member: bool, configured: &Table) -> Result<(), Failure>
         .hint("platform agent install --url URL --join-file -"))
 }
 
-/// Returns the name that the node joined with if it differs from the configured name, which coordinators reject.
+/// Returns the name that the node joined with, if its configured name differs. Coordinators reject such a node.
 pub fn mismatched_name(member: Option<Arc<Membership>>, configured: &Table) -> Option<String> {
     let configured = configured.get("node")?.as_str()?;
     member?.node().filter(|name| name != configured)
@@ -379,7 +379,7 @@ pub fn has_old_watchdog() -> bool {
 fn runs_installed_binary(service: &str) -> Option<bool> {
     let output = systemctl_show("--property=MainPID", service);
     let process = output.trim().strip_prefix("MainPID=")?;
-    // The link target of a replaced binary ends in "(deleted)", so it does not match.
+    // If the binary was replaced, this link ends in "(deleted)" and no longer equals the installed path.
     let program = fs::read_link(format!("/proc/{process}/exe")).ok()?;
     let root = Path::new("/");
     let installed = match is_packaged(root) {
@@ -397,7 +397,7 @@ fn systemctl_show(properties: &str, service: &str) -> String {
         .unwrap_or_default()
 }
 
-/// Returns whether this or an interrupted install wrote units that systemd has not loaded yet.
+/// Returns whether systemd has yet to load unit files written by this install or by an earlier, interrupted install.
 fn needs_daemon_reload() -> bool {
     let mut systemctl = Command::new("systemctl");
     systemctl.args(["show", "--property=NeedDaemonReload"]);
@@ -412,7 +412,7 @@ fn start(is_dry_run: bool) -> Result<InstallStep, Failure> {
         &["daemon-reload"],
         &["enable", "--now", WATCHDOG_UNIT],
         &["enable", AGENT_UNIT],
-        // Runs survive the restart. The command returns once the new agent has adopted them.
+        // Runs survive an agent restart. `systemctl restart` returns once the new agent has taken them over.
         &["restart", AGENT_UNIT],
     ];
     let is_enabled = |unit: &&str| {
@@ -420,7 +420,7 @@ fn start(is_dry_run: bool) -> Result<InstallStep, Failure> {
         let systemctl = systemctl.args(["is-enabled", "--quiet", unit]).status();
         systemctl.is_ok_and(|status| status.success())
     };
-    // Skip daemon-reload if nothing changed: it removes hook-injected devices from running containers.
+    // Avoid a needless `daemon-reload`: it makes running containers lose devices that a runtime hook added.
     let units_are_current =
         !is_dry_run && !needs_daemon_reload() && MANAGED_UNITS.iter().all(is_enabled);
     let calls = calls.iter().skip(if units_are_current { 3 } else { 0 });

@@ -64,7 +64,7 @@ pub fn acquire(folder: &Path) -> Result<DataFolderLock, Failure> {
 }
 
 impl DataFolderLock {
-    /// Records this process's PID and URL in the lock file, for other processes to report.
+    /// Writes this process's PID and URL to the lock file, so that a locked-out process can say who holds the lock.
     pub fn record_holder(&mut self, url: &str) -> std::io::Result<()> {
         let holder = LockHolder {
             pid: std::process::id(),

@@ -1,4 +1,4 @@
-//! TOML settings files of the services. Keys are the command's flags, so both share validation and help text.
+//! TOML settings files of the services. Each key is a command-line flag, and reuses its validation and help text.
 
 use crate::args::Service;
 use clap::{Arg, Args, Command, CommandFactory, Parser};

@@ -139,7 +139,7 @@ pub(crate) fn init_metrics() -> Result<PrometheusHandle, Failure> {
     let _ = RECORDER.set(handle.clone());
     let upkeep = handle.clone();
     tokio::spawn(async move {
-        // Keeps histograms from growing between two scrapes.
+        // Run the recorder's upkeep regularly, so that histogram samples do not pile up between scrapes.
         let mut interval = tokio::time::interval(Duration::from_secs(5));
         loop {
             interval.tick().await;

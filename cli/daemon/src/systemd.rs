@@ -14,7 +14,7 @@ use crate::settings;
 use cli_client::TYPED_TOKEN;
 use cli_output::failure::Failure;
 
-/// Interval of watchdog notifications; the units allow a minute without one.
+/// Interval between keep-alive notifications to systemd's watchdog, which times out after a minute.
 pub const WATCHDOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Sends `READY=1` on the first call and `WATCHDOG=1` on later calls.
@@ -40,7 +40,7 @@ pub async fn run_watchdog(health_check: impl Fn()) {
 
 /// Restarts this process by sending it SIGHUP.
 pub fn request_restart() {
-    // A process may always signal itself.
+    // Ignore the result: a process is always allowed to signal itself.
     let _ = kill_process(getpid(), Signal::HUP);
 }
 
@@ -105,8 +105,8 @@ impl Reload {
         Ok(reload)
     }
 
-    /// Re-executes the process under the same PID if a reload was requested. If the settings come from systemd
-    /// credentials, returns instead: only a restart by systemd refreshes them.
+    /// Re-executes the process under the same PID if SIGHUP requested a reload. Does not do so if the settings file is
+    /// a systemd credential, because systemd refreshes credentials only when it restarts the service itself.
     pub fn exec_if_requested(&self) -> Result<(), Failure> {
         if !self.requested.is_cancelled() || std::env::var_os("CREDENTIALS_DIRECTORY").is_some() {
             return Ok(());

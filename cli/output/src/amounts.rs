@@ -8,7 +8,7 @@ pub fn money(micro: u64, currency: &str) -> String {
 /// Formats an amount like [`money`], without the currency.
 pub fn money_figure(micro: u64) -> String {
     if micro == 0 || micro >= 1_000_000 {
-        // Round half up, so that the sum of rows differs from the total by less than a cent per row.
+        // Round to the nearest cent, so that a table's rows add up to its total within a cent per row.
         let cents = (micro + 5_000) / 10_000;
         return format!("{}.{:02}", cents / 100, cents % 100);
     }

@@ -8,7 +8,7 @@ pub struct EscapeFilter {
     pending: Vec<u8>,
 }
 
-/// A longer unterminated sequence is dropped as binary noise, so that it cannot stall the stream.
+/// Maximum length of an escape sequence. A longer, unterminated sequence is dropped so that output continues.
 const MAX_ESCAPE_BYTES: usize = 4096;
 
 enum EscapeScan {

@@ -3,9 +3,9 @@
 use unicode_width::UnicodeWidthStr;
 
 pub const GAP: u16 = 2;
-/// Rank of a column that is never hidden.
+/// Rank of a column that is always shown. On a narrow terminal, the columns with the highest rank are hidden first.
 pub const KEY_RANK: usize = 0;
-/// Cells up to this width stay on one line: `0.25 EUR` and `2026-11-23 08:00:00 UTC` are single values.
+/// Cells up to this width are never wrapped, which keeps values such as `2026-11-23 08:00:00 UTC` on one line.
 const MAX_UNWRAPPED_WIDTH: usize = 23;
 
 /// Width requirements and priority of a column.
@@ -31,9 +31,9 @@ impl Column {
     }
 }
 
-/// Returns the wrap width of each column, or `None` to hide it.
+/// Returns the width at which to wrap each column, or `None` for a column that must be hidden.
 ///
-/// Columns get space in order of rank. One that does not fit is skipped, so a long URL hides only its own column.
+/// Columns get space in order of rank. A column that is too wide is hidden, but later columns may still fit.
 pub fn widths(columns: &[Column], terminal: usize) -> Vec<Option<usize>> {
     let gap = usize::from(GAP);
     let mut order: Vec<usize> = (0..columns.len()).collect();
@@ -43,7 +43,7 @@ pub fn widths(columns: &[Column], terminal: usize) -> Vec<Option<usize>> {
     let mut free = terminal + gap;
     for index in order {
         let column = &columns[index];
-        // The first column identifies the row and may draw a tree, so it wraps only as a last resort.
+        // Wrap the first column only as a last resort: it names the row, and may be indented to show a hierarchy.
         let width = if index == 0 { column.max } else { column.min };
         if column.rank == KEY_RANK || width + gap <= free {
             widths[index] = Some(width.min(free.saturating_sub(gap)));

@@ -18,7 +18,7 @@ fn block(markdown: &str, width: usize, paint: Paint) -> String {
     if markdown.starts_with('|') {
         let mut lines = markdown.lines().map(cells);
         let heading = lines.next().unwrap_or_default();
-        // The second line of a table gives only the alignment.
+        // Skip the `|---|` line below the table's header.
         let rows = lines.skip(1);
         let rows = rows.map(|row| row.into_iter().map(unescape).collect());
         return table(&heading, rows.collect(), paint);

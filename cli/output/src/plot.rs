@@ -45,7 +45,7 @@ pub fn plot(curves: &[Curve], x_label: &str, paint: Paint) -> String {
         };
         (fraction * (dots - 1) as f64).round() as usize
     };
-    // The last curve to touch a character gives it its colour.
+    // Where curves overlap in a character cell, the cell takes the colour of the curve drawn last.
     let mut cells = vec![(BRAILLE_BLANK, 0); width * HEIGHT];
     for (index, curve) in curves.iter().enumerate() {
         let mut previous: Option<(usize, usize)> = None;

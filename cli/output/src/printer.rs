@@ -59,7 +59,7 @@ impl Printer {
     pub fn bytes(&self, bytes: &[u8]) {
         let mut stdout = std::io::stdout().lock();
         if let Err(error) = stdout.write_all(bytes).and_then(|()| stdout.flush()) {
-            // A broken pipe, as in `platform ps | head`, is not an error. A full disk is.
+            // Exit successfully on a broken pipe (`platform ps | head`), but fail on errors such as a full disk.
             let code = if error.kind() == std::io::ErrorKind::BrokenPipe {
                 exit::DONE
             } else {
@@ -100,7 +100,7 @@ impl Printer {
         text: impl FnOnce(Paint) -> String,
     ) -> Result<(), Failure> {
         self.result(response, text)?;
-        // JSON output already includes the `missing` field.
+        // JSON output needs no warning, because it includes the `missing` field.
         if !self.json {
             self.warn_missing(response.missing.as_ref());
         }
@@ -221,7 +221,7 @@ fn missing_records_warning(missing: &MissingRecords, paint: Paint) -> String {
         since_us => amounts::utc(since_us),
     };
     let hint = if missing.other_coordinators {
-        "the coordinators that were leader at the time have the records. Start all coordinators with the \
+        "the missing records are in the databases of previous leaders. Start all coordinators with the \
          same --database: see \"Three coordinators\" in docs/install.md"
     } else {
         "the records were written to another database or were lost: see \"Restore\" in docs/maintain.md"

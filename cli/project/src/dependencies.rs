@@ -16,12 +16,12 @@ const UNSUPPORTED_FILES: [(&str, &str); 8] = [
     ("pixi.toml", LIST_HINT),
     (
         "Pipfile",
-        "export them with: pipenv requirements > requirements.txt",
+        "export the packages with: pipenv requirements > requirements.txt",
     ),
     ("setup.py", INSTALL_HINT),
     ("setup.cfg", INSTALL_HINT),
 ];
-const LIST_HINT: &str = "list them in requirements.txt, or use an --image that has them";
+const LIST_HINT: &str = "list the packages in requirements.txt, or use an --image that has them";
 const INSTALL_HINT: &str = "install the project with: echo . > requirements.txt";
 
 /// Dependencies of a project that has no requirements.txt.
@@ -34,7 +34,7 @@ pub struct ProjectDependencies {
 }
 
 impl ProjectDependencies {
-    /// Detects a project's dependencies. Inline metadata in `script` replaces those of the project.
+    /// Detects a project's dependencies. If `script` declares its own inline (PEP 723), only those are used.
     pub fn detect(folder: &Path, script: Option<&Path>) -> Self {
         let mut found = Self::default();
         if script.is_some_and(|script| found.read_script(&folder.join(script))) {
@@ -42,7 +42,7 @@ impl ProjectDependencies {
         }
         let has_project = found.read_project(folder);
         for (name, hint) in UNSUPPORTED_FILES {
-            // If pyproject.toml has project metadata, setup.py and setup.cfg are only shims.
+            // Do not warn about setup.py or setup.cfg if pyproject.toml already describes the project.
             let is_shim = has_project && hint == INSTALL_HINT;
             if folder.join(name).is_file() && !is_shim && declares_dependencies(folder, name) {
                 let message = format!("packages listed in {name} are not installed: {hint}");
@@ -131,7 +131,8 @@ impl ProjectDependencies {
         true
     }
 
-    /// Converts a dependency to a requirement line. Applies `tool.uv.sources` to prevent dependency confusion.
+    /// Converts a dependency to a requirement line. Honours `tool.uv.sources`, so a same-named PyPI package is not
+    /// used.
     fn read_source(&mut self, table: &Table, dependency: String) -> Option<String> {
         let sources = table
             .get("tool")
@@ -207,7 +208,7 @@ fn inline_metadata(text: &str) -> Option<String> {
     None
 }
 
-/// Returns whether the project is buildable and has a standard src layout, which must be installed to be imported.
+/// Returns whether the project has a buildable package under `src/`, which is importable only once installed.
 fn has_package_in_src(folder: &Path, table: &Table, project: &Table) -> bool {
     let name = project.get("name").and_then(Value::as_str);
     let name = name
@@ -220,7 +221,7 @@ fn has_package_in_src(folder: &Path, table: &Table, project: &Table) -> bool {
 
 /// Returns whether the existing file `name` declares dependencies.
 fn declares_dependencies(folder: &Path, name: &str) -> bool {
-    // setup.cfg often only configures tools, and a warning about setup.py covers both files.
+    // Count setup.cfg only if it has `install_requires`, and there is no setup.py that gets the same warning.
     let has_list = || {
         let text = read_text(&folder.join(name)).unwrap_or_default();
         text.contains("install_requires") && !folder.join("setup.py").is_file()
@@ -294,7 +295,7 @@ pub fn generated_path(file: &str) -> String {
     format!(".requirements-of-{file}.txt")
 }
 
-/// Returns the source file name for the path of a generated requirements file.
+/// Inverse of [`generated_path`]: returns the name of the file from which the requirements were generated.
 pub fn source_file(path: &str) -> Option<&str> {
     path.strip_prefix(".requirements-of-")?.strip_suffix(".txt")
 }
@@ -467,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn warns_about_unread_dependencies_but_not_tool_config() {
+    fn warns_about_unsupported_files_only_if_they_declare_dependencies() {
         for (name, text) in [
             (PYPROJECT, "[project]\ndynamic = ['dependencies']"),
             (PYPROJECT, "[tool.poetry.dependencies]\nsix = '^1'"),

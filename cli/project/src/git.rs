@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 /// Runs git and returns its output, or the first line of its error message.
 pub fn git(folder: &Path, arguments: &[&str]) -> Result<Vec<u8>, String> {
     let mut git = Command::new("git");
-    // Inside a git hook, these variables point to the hook's repository.
+    // Unset these variables: if the CLI is called from a git hook, they point git at the hook's repository.
     for variable in ["GIT_DIR", "GIT_INDEX_FILE", "GIT_WORK_TREE", "GIT_PREFIX"] {
         git.env_remove(variable);
     }
@@ -46,7 +46,7 @@ pub fn revision(folder: &Path) -> Option<GitRevision> {
     Some(GitRevision {
         commit,
         branch: text(&["symbolic-ref", "--short", "HEAD"]),
-        // Prints the branch's remote, else origin, without contacting it.
+        // This prints the URL of the branch's remote, or else of origin, without using the network.
         remote: text(&["ls-remote", "--get-url"])
             .or_else(first_remote)
             .map(|url| without_credentials(&url)),

@@ -4,7 +4,7 @@ use cli_output::failure::Failure;
 use platform_proto::http::RunSpec;
 
 const NAMES: [&str; 3] = ["torchrun", "accelerate", "deepspeed"];
-/// The SDK's module that configures a launcher from the run's variables.
+/// The SDK module that configures a launcher such as torchrun from the run's environment variables.
 const MODULE: &str = "engineersofai_platform.launch";
 
 pub fn name(text: &str) -> Result<String, Failure> {
@@ -47,7 +47,7 @@ pub fn wrap(launcher: &str, command: &[String]) -> Result<Vec<String>, Failure> 
             words.join(" ")
         ))
         .allowed("a Python script, or -- python -m MODULE")
-        .hint("a command that calls a launcher itself needs no --launcher"));
+        .hint("omit --launcher if the command already calls a launcher"));
     }
     Ok([python, "-m", MODULE, launcher]
         .iter()

@@ -18,16 +18,16 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 const PENDING_FILE: &str = "friction.jsonl";
-/// Name of the pending file during an upload and after a failed one.
+/// The file of unsent events gets this name during an upload, and keeps it if the upload fails.
 const SENDING_FILE: &str = "friction-sending.jsonl";
-/// Holds about 400 events. New events are dropped while the file is full.
+/// Size limit of the file of unsent events, about 400 events. Further events are dropped.
 const MAX_FILE_BYTES: u64 = 32 * 1024;
 /// Maximum time by which an upload may delay the command's exit.
 const SEND_TIMEOUT: Duration = Duration::from_millis(500);
 /// Backoff after a failed upload.
 const RETRY_AFTER: Duration = Duration::from_secs(600);
 
-/// Returns the folder for event files, or `None` if the user opted out or the command runs inside a run.
+/// Returns the folder for event files, or `None` if the user opted out or a workload invoked the CLI.
 fn folder() -> Option<PathBuf> {
     let value = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     let is_falsy =
@@ -97,7 +97,7 @@ pub fn record(command: String, cause: FrictionCause) {
 }
 
 fn append(folder: &Path, event: &FrictionEvent) -> Option<()> {
-    // Under sudo, a root-owned file or folder in the user's home would break their next login.
+    // Check the folder's owner: under sudo, creating root-owned files there would break the user's next login.
     let nearest = fs::metadata(folder).or_else(|_| fs::metadata(folder.parent().unwrap_or(folder)));
     if nearest.ok()?.uid() != rustix::process::geteuid().as_raw() {
         return None;
@@ -116,7 +116,7 @@ fn append(folder: &Path, event: &FrictionEvent) -> Option<()> {
     file.write_all(line.as_bytes()).ok()
 }
 
-/// Takes the pending events. Renaming the file prevents two commands from sending the same ones.
+/// Claims the unsent events by renaming their file, so that concurrent commands cannot send them twice.
 fn take(folder: &Path, now: SystemTime) -> Option<Vec<FrictionEvent>> {
     let sending = folder.join(SENDING_FILE);
     match fs::metadata(&sending).and_then(|file| file.modified()) {

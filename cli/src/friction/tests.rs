@@ -66,7 +66,7 @@ fn server_accepts_every_command_name() {
 }
 
 #[test]
-fn every_cause_phrase_appears_in_an_error_message() {
+fn phrases_used_to_classify_errors_appear_in_real_messages() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut files = Vec::new();
     for folder in [

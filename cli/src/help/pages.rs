@@ -9,13 +9,13 @@ macro_rules! pages {
     };
 }
 
-/// Most questions come from people who train and serve models, so their pages rank higher.
+/// Search weight of pages for people who train and serve models. Higher, because they ask most questions.
 const USERS: f64 = 1.25;
 const OTHERS: f64 = 1.0;
-/// Benchmark results mention every feature, but do not explain how to use any.
+/// Search weight of benchmark results. Lower, because they mention every feature without explaining its use.
 const FIGURES: f64 = 0.5;
 
-/// Name, weight and content. A test checks that no page of docs/ is missing.
+/// Each page's name, search weight and content. A test checks that every page in docs/ is listed.
 pub const PAGES: &[(&str, f64, &str)] = pages! {
     "adoption.md" = OTHERS,
     "concepts.md" = OTHERS,
@@ -40,7 +40,7 @@ pub const PAGES: &[(&str, f64, &str)] = pages! {
     "troubleshooting.md" = USERS,
 };
 
-/// A heading and the lines up to the next one.
+/// A Markdown heading and the text up to the next heading.
 pub struct Section {
     page: &'static str,
     weight: f64,

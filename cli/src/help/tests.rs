@@ -4,8 +4,8 @@ use super::*;
 use crate::args::Cli;
 use clap::CommandFactory as _;
 
-/// Model-written questions, each with a section or command that answers it. The ranking was tuned on them, so they guard
-/// against regressions and do not measure its quality.
+/// LLM-written questions, each with a section or command that answers it. The search was tuned on these questions, so
+/// they catch regressions but do not measure search quality.
 const QUESTIONS: [(&str, &str); 20] = [
     ("how do I get started", "getting-started.md#start"),
     ("how do I use two GPUs", "run.md#ask-for-gpus"),

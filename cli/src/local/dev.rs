@@ -1,5 +1,5 @@
-//! `platform run --dev`: runs a spec in the local folder without a coordinator. Variables, environment cache and SDK
-//! work as on a node, but the SDK uploads tracking data itself.
+//! `platform run --dev`: executes a run in the local folder without a coordinator. Environment variables and cached
+//! Python environments work as on a node, but there is no agent, so the SDK uploads tracking data itself.
 
 use agent::process::Environments;
 use agent_core::{Assignment, GrantedDevice, Intent, Key, LaunchOptions, Observation, Workload};
@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Size of the `--dev` environment cache. It is separate from the agent's, so neither evicts the other's entries.
+/// Maximum cached Python environments for `--dev`. The agent has its own cache, so neither evicts the other's.
 const MAX_ENVIRONMENTS: usize = 20;
 
 /// Runs the spec locally and returns the workload's exit code.
@@ -73,7 +73,7 @@ struct RemoveOnDrop(PathBuf);
 
 impl Drop for RemoveOnDrop {
     fn drop(&mut self) {
-        // Best effort: the folder contains only the installer's log.
+        // Ignore a failed cleanup: the folder contains only the package installer's log.
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
@@ -254,7 +254,7 @@ async fn variables(
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let mut variables = context.environment(attempt, places, &inherited.collect());
     variables.remove("PLATFORM_SENDER");
-    // Pass the requested cap to the workload even if this machine has no GPU.
+    // Pass the requested GPU memory cap to the workload even if this machine has no GPU.
     if let Some(cap) = memory_mib {
         variables.insert("PLATFORM_GPU_MEMORY_MIB".to_owned(), cap.to_string());
     }

@@ -1,4 +1,4 @@
-//! `platform import`: imports MLflow data. Delegates to Python, where MLflow's client can read all its backends.
+//! `platform import`: imports MLflow data through MLflow's Python client, which can read every MLflow backend.
 
 use clap::{Args, Subcommand};
 use cli_client::{Client, config};

@@ -1,5 +1,5 @@
-//! `platform sync`: uploads spooled journal records in order (docs/reference/journal.md). The store skips duplicates,
-//! so the command is idempotent and can run concurrently with the SDK's sender.
+//! `platform sync`: uploads tracking records that the SDK saved on disk (docs/reference/journal.md). The server skips
+//! duplicates, so the command is safe to repeat, or to run while the SDK is uploading too.
 
 use agent_journal::{
     Appended, Destination, Dir, JournalChunk, Record, RecordBatch, SendError, Sender, Writer,
@@ -36,7 +36,7 @@ pub struct Sync {
     pub dry_run: bool,
 }
 
-/// Maximum retries after the server reports a different watermark for a writer.
+/// Maximum retries when the server disagrees about how many of a journal's records it has already received.
 const MAX_CONFLICTS: u32 = 5;
 
 #[derive(Debug, Default, Serialize)]
@@ -147,7 +147,7 @@ fn report(
             .iter()
             .map(|(run, sent)| {
                 if is_dry_run {
-                    // Only the server knows which files it lacks.
+                    // A dry run cannot count the files to upload, because only the server knows which it lacks.
                     return format!("{run}: {} records to send\n", sent.records);
                 }
                 format!(
@@ -192,7 +192,7 @@ impl HttpDestination<'_> {
                         ..ErrorBody::default()
                     }));
                 }
-                // Another sender has delivered the writer and removed its folder.
+                // Another process has already uploaded this journal and removed its folder.
                 Err(SendError::Disk(_)) if !path.exists() => return Ok(()),
                 Err(SendError::Disk(error)) => return Err(on_path("send", path)(error)),
                 Err(SendError::Destination(failure)) => return Err(failure),
@@ -279,12 +279,12 @@ impl Destination for HttpDestination<'_> {
 
     fn finish(&mut self, folder: &Dir, piece: &JournalChunk) -> std::io::Result<()> {
         let (batch, path) = (&piece.batch, self.writer.folder.join(&piece.name));
-        // Lines that were sent as `lost` are reported in the store's results.
+        // Report only skipped lines with no sequence number. The rest were sent as `lost`; the server reports those.
         for skipped in batch.skipped.iter().filter(|line| line.sequence.is_none()) {
             let (line, path) = (piece.line_number(folder, skipped)?, path.display());
             self.sent.refused += 1;
             self.note(&format!(
-                "not recorded: line {line} of {path}: {}",
+                "skipped line {line} of {path}: {}",
                 skipped.reason
             ));
         }

@@ -1,11 +1,11 @@
-//! The grouped command list and the aliases in `--help`. Clap can list subcommands only under a single heading.
+//! Adds grouped commands and aliases to `--help`, because clap can list subcommands only under a single heading.
 
 #[cfg(test)]
 mod tests;
 
 use clap::Command;
 
-/// Each heading with its commands, in the order of the help.
+/// Each group's heading and commands, in the order that `--help` shows them.
 #[rustfmt::skip]
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Start", &[
@@ -30,7 +30,7 @@ pub fn with_groups(root: Command) -> Command {
     let (header, literal) = (styles.get_header(), styles.get_literal());
     let names = GROUPS.iter().flat_map(|(_, names)| *names);
     let width = names.map(|name| name.len()).max().unwrap_or(0);
-    // Scripts read commands from "Commands:" up to the next line that ends in a colon, so group headings have none.
+    // Group headings must not end in a colon: scripts that parse the help treat that as the end of the command list.
     let mut list = format!("{header}Commands:{header:#}\n");
     for (heading, names) in GROUPS {
         list += &format!("\n{header}{heading}{header:#}\n");
@@ -53,7 +53,7 @@ pub fn with_groups(root: Command) -> Command {
     root.help_template(template)
 }
 
-/// Lists the aliases of flags at the end of each `--help`, for readers of old scripts and for the compatibility check.
+/// Appends flag aliases to each `--help`, so that users and the compatibility test can still find old flag names.
 pub fn with_flag_aliases(mut command: Command) -> Command {
     let mut list = String::new();
     for flag in command.get_arguments().filter(|flag| !flag.is_hide_set()) {

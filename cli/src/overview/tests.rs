@@ -35,7 +35,7 @@ fn every_help_fits_80_columns() {
     let mut too_long = Vec::new();
     for mut command in all_commands() {
         let help = format!("{}\n{}", command.render_help(), command.render_long_help());
-        // Clap wraps indented examples like prose, after which they cannot be pasted into a shell.
+        // Examples must fit without wrapping, because a wrapped command cannot be pasted into a shell.
         let after = command.get_after_help().cloned().unwrap_or_default();
         let after = after.to_string();
         let examples = after.lines().filter(|line| line.starts_with(' '));

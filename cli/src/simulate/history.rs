@@ -1,4 +1,4 @@
-//! `platform simulate --history`: replays past runs locally, so testing quotas costs the coordinator only reads.
+//! `platform simulate --history`: replays past runs on this machine to try out quotas. It only reads from the server.
 
 use super::proposal;
 use super::report::{self, Report};
@@ -47,7 +47,7 @@ pub async fn run(
         .transpose()?;
     if history.runs.is_empty() {
         return Err(
-            Failure::not_found(format!("no run since {}", amounts::utc(since_us)))
+            Failure::not_found(format!("no runs found since {}", amounts::utc(since_us)))
                 .hint("choose an earlier start, such as: platform simulate --history 90d"),
         );
     }
@@ -150,7 +150,7 @@ fn replay_with_progress(
     replayed
 }
 
-/// Counts rejected runs by reason. With a proposal, counts only the additional rejections.
+/// Counts rejected runs by reason. With proposed quotas, counts only the rejections that they add.
 fn count_rejections(
     current: &ReplayResult,
     proposed: Option<&ReplayResult>,

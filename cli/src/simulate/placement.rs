@@ -1,4 +1,4 @@
-//! `platform simulate placement`: file I/O and timing for the placement replay.
+//! `platform simulate placement`: reads a trace of pods, times their placement on nodes and writes the results.
 
 use clap::Args;
 use cli_output::Printer;
@@ -50,17 +50,17 @@ pub fn run(printer: &Printer, args: &Placement) -> Outcome {
     }
 }
 
-/// Reads arrivals from standard input and prints each placement before reading the next.
+/// Reads pod names from standard input, and prints each pod's placement before reading the next name.
 fn run_interactive(nodes: &Path, pods: &Path) -> Outcome {
     let (mut replay, _) = prepare(nodes, pods)?;
-    // Print only placements to standard output: anything else would break the protocol.
+    // Print only placements to standard output, because the calling program parses every line as a placement.
     replay
         .serve(std::io::stdin().lock(), std::io::stdout().lock())
         .map_err(|fault| failure(&fault, Path::new("standard input")))?;
     Ok(exit::DONE)
 }
 
-/// Places all arrivals in `order` and writes the placements to `out`.
+/// Places the pods listed in the file `order` and writes the placements to `out`.
 fn replay(printer: &Printer, nodes: &Path, pods: &Path, order: &Path, out: &Path) -> Outcome {
     let (mut replay, setup_time) = prepare(nodes, pods)?;
     let arrivals = BufReader::new(open(order)?);

@@ -65,7 +65,7 @@ pub fn read(path: &Path) -> Result<ProposedChanges, Failure> {
 fn parse(text: &str) -> Result<ProposedChanges, Failure> {
     let proposal: Proposal = toml::from_str(text).map_err(|error| {
         Failure::usage(error.to_string().trim_end().to_owned())
-            .hint("see the keys with: platform simulate --help")
+            .hint("list the valid keys with: platform simulate --help")
     })?;
     let milli = |value: &toml::Value| parse::gpus_milli(&value_text(value));
     let invalid_name = |error: InvalidName| Failure::usage(error.to_string());
@@ -127,7 +127,7 @@ fn value_text(value: &toml::Value) -> String {
 
 fn order(text: &str) -> Result<PoolOrder, Failure> {
     PoolOrder::parse(text).ok_or_else(|| {
-        Failure::usage(format!("unknown order {text:?}"))
+        Failure::usage(format!("unknown queue order {text:?}"))
             .allowed(PoolOrder::ALL.map(|(_, word)| word).join(", "))
     })
 }

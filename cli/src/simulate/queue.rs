@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 const SECOND_US: f64 = 1e6;
-/// Default age bound without time slicing, where a shorter one would let the longest runs monopolize the cluster.
+/// Default `--age-bound` without time slicing. A shorter bound would let the longest runs monopolize the cluster.
 const BASELINE_AGE_BOUND_MS: u64 = 12 * 86_400_000;
 
 const EXAMPLES: &str = "\
@@ -181,7 +181,7 @@ fn summary(report: &Report, paint: Paint) -> String {
         (
             "utilisation",
             format!(
-                "{} of {} GPUs while runs were submitted",
+                "{} of {} GPUs during the submission period",
                 percent(report.utilisation_of_submit_window),
                 report.gpus
             ),

@@ -1,4 +1,4 @@
-//! Renders a history replay: actual and simulated results per tenant.
+//! Renders `platform simulate --history`: each tenant's actual results next to the simulated results.
 
 use cli_output::{Paint, amounts, tables};
 use coordinator_simulation::history::{Calibration, Comparison, PeriodStats, TenantComparison};
@@ -13,13 +13,13 @@ pub struct Report {
     pub until_us: u64,
     pub currency: String,
     pub capacity_milli: u64,
-    /// Runs submitted before the period that had not ended when it began.
+    /// Number of runs that were already queued or running when the replayed period began.
     pub carried_over: usize,
     #[serde(flatten)]
     pub comparison: Comparison,
-    /// Rejected runs by reason. With a proposal, excludes runs that the current quotas also reject.
+    /// Rejected runs by reason. When simulating proposed quotas, omits runs that the current quotas also reject.
     pub refusals: BTreeMap<String, usize>,
-    /// Accuracy of the start estimates under the current quotas.
+    /// Accuracy of the estimated start times of queued runs, under the current quotas.
     pub calibration: Calibration,
     /// Replay speed as a multiple of real time, measured without start estimates.
     pub times_real_time: f64,
@@ -104,12 +104,12 @@ fn estimates(calibration: &Calibration) -> String {
     let (scored, within) = calibration.scored();
     if scored == 0 {
         return format!(
-            "none to score: {} queued runs had too little history for an estimate",
+            "no estimates to evaluate: {} queued runs had too little history for an estimate",
             calibration.unknown
         );
     }
     format!(
-        "{within} of {scored} starts within the estimated interval ({} %); {} without an estimate",
+        "{within} of {scored} runs started within the estimated interval ({} %); {} without an estimate",
         within * 100 / scored,
         calibration.unknown
     )

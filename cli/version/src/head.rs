@@ -7,24 +7,24 @@ use std::process::Command;
 pub struct Head {
     /// Abbreviated hash and commit date.
     pub commit: String,
-    /// Existing files, at least one of which changes or disappears when `HEAD` moves.
+    /// Git files to watch. At least one of them changes or disappears whenever `HEAD` moves.
     pub watched: Vec<String>,
 }
 
-/// Returns `None` without Git, outside a checkout, and if a new commit could go unnoticed.
+/// Reads `HEAD`. Returns `None` without Git, outside a checkout, or if no file can be watched for new commits.
 pub fn read(root: &Path) -> Option<Head> {
     let file = |name: &str| {
         let path = root.join(git(root, &["rev-parse", "--git-path", name])?);
         path.to_str().filter(|_| path.is_file()).map(str::to_owned)
     };
     let mut watched = vec![file("HEAD")?];
-    // With the reftable format, all refs are in tables: those of this worktree, and the shared ones.
+    // Git's reftable format has no file per ref, so watch this worktree's table list and the shared table list.
     if let Some(tables) = file("reftable/tables.list") {
         let shared = root.join(git(root, &["rev-parse", "--git-common-dir"])?);
         let shared = shared.join("reftable/tables.list");
         watched.extend([tables, shared.to_str()?.to_owned()]);
     } else if let Some(branch) = git(root, &["symbolic-ref", "--quiet", "HEAD"]) {
-        // A packed branch has no file until its next commit, but that commit also extends its reflog.
+        // A branch in `packed-refs` has no ref file, so watch its reflog, which the next commit appends to.
         watched.push(file(&branch).or_else(|| file(&format!("logs/{branch}")))?);
     }
     let log = [
@@ -42,7 +42,7 @@ pub fn read(root: &Path) -> Option<Head> {
 fn git(root: &Path, arguments: &[&str]) -> Option<String> {
     let output = Command::new("git")
         .current_dir(root)
-        // Otherwise a source archive that is unpacked inside another repository would get that repository's commit.
+        // Do not search parent folders: a source archive unpacked in another repository would get the wrong commit.
         .arg("--git-dir=.git")
         .args(arguments)
         .output()
@@ -80,7 +80,7 @@ mod tests {
     fn run(root: &Path, arguments: &str) {
         let output = Command::new("git")
             .current_dir(root)
-            // Neither the user's configuration nor the variables of a Git hook may apply.
+            // Isolate Git from the user's configuration and from environment variables set by a Git hook.
             .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap())
             .env("GIT_COMMITTER_DATE", "2026-12-26T12:00:00Z")
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn omits_commit_that_could_become_stale() {
+    fn omits_commit_when_new_commits_cannot_be_detected() {
         let repository = Repository::new("stale");
         run(&repository.0, "pack-refs --all");
         fs::remove_dir_all(repository.0.join(".git/logs")).unwrap();

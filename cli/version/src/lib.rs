@@ -13,11 +13,11 @@ use std::path::Path;
 pub fn version(_: TokenStream) -> TokenStream {
     let mut version = env!("CARGO_PKG_VERSION").to_owned();
     let mut includes = String::new();
-    // Read at expansion, so that it names the calling crate, which is one level below the workspace.
+    // During macro expansion, this variable is the calling crate's folder, one level below the workspace root.
     let caller = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default();
     if let Some(head) = Path::new(&caller).parent().and_then(head::read) {
         version += &format!(" ({})", head.commit);
-        // Cargo recompiles the caller when an included file changes. Unused constants do not reach the binary.
+        // Include each watched file as an unused constant, so that Cargo recompiles the caller when the file changes.
         for file in head.watched {
             includes += &format!("const _: &[u8] = include_bytes!({file:?});");
         }

@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 pub struct AdmissionContext<'a> {
     pub policy: &'a Policy,
     pub pools: &'a BTreeMap<PoolName, Pool>,
-    /// Node shapes of each non-empty pool.
+    /// For each pool that has nodes, the number of nodes with each hardware configuration.
     pub shapes: &'a BTreeMap<PoolName, NodeShapes>,
     pub tenants: &'a TenantTree,
     pub tenant: &'a Tenant,
-    /// Submitter's role. `None` when an admitted spec is rechecked, or when the log entry has no role.
+    /// Submitter's role. `None` when rechecking a run that was already admitted, or if the Raft log entry has no role.
     pub role: Option<Role>,
 }
 

@@ -15,7 +15,7 @@ pub enum Selector<'a> {
 }
 
 impl<'a> Selector<'a> {
-    /// Parses a key of [`FinancePolicy`].
+    /// Parses a selector such as `tenant:nlp`, as used in the map keys of [`FinancePolicy`].
     pub fn parse(text: &'a str) -> Option<Self> {
         match text.split_once(':')? {
             ("tenant", name) => Some(Self::Tenant(name)),

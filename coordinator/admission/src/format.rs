@@ -1,6 +1,6 @@
 //! Formats amounts and lists for messages.
 
-/// Formats thousandths as a decimal, such as `1.5`.
+/// Formats thousandths of a GPU as a number of GPUs: 1500 becomes `1.5`.
 pub fn gpus(milli: u64) -> String {
     if milli.is_multiple_of(1000) {
         (milli / 1000).to_string()

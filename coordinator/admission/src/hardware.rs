@@ -11,7 +11,7 @@ use std::sync::Arc;
 pub struct NodeDescription {
     pub name: NodeName,
     pub pool: PoolName,
-    /// Kernel boot ID. A change means that no earlier process is still running.
+    /// Kernel boot ID. If it changes, the node has rebooted and all its earlier processes are gone.
     pub boot_id: String,
     pub devices: Vec<DeviceDescription>,
     pub cpu_milli: u64,
@@ -22,7 +22,7 @@ pub struct NodeDescription {
     /// Rack (shared power and network switch), if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
-    /// Address for traffic between containerized gang ranks. `None` if the node does not create gang networks.
+    /// Address for traffic between the containers of a multi-node run. `None` if the node creates no per-run networks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gang_address: Option<IpAddr>,
     /// Address at which other machines reach the node, if known.
@@ -43,8 +43,8 @@ pub struct DeviceDescription {
     pub wiring: DeviceTopology,
 }
 
-/// A device's position in its node's interconnect. Devices with equal IDs share that level; `None` is unknown. The
-/// levels follow NVML's `nvmlDeviceGetTopologyCommonAncestor` and NVLink calls.
+/// A device's NVLink island, PCIe switch and NUMA node. Devices with the same ID share that component, and `None` means
+/// unknown. These levels match NVML's `nvmlDeviceGetTopologyCommonAncestor` and NVLink calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct DeviceTopology {
     /// ID of the group of NVLink-connected devices.
@@ -61,13 +61,13 @@ impl DeviceTopology {
         *self == Self::default()
     }
 
-    /// Returns the ID at each level, fastest interconnect first.
+    /// Returns the IDs of the NVLink island, PCIe switch and NUMA node, in that order (fastest first).
     pub fn levels(&self) -> [Option<u32>; 3] {
         [self.nvlink_island, self.pcie_switch, self.numa_node]
     }
 }
 
-/// Node count per [`NodeDescription::shape`].
+/// Number of nodes with each hardware configuration (see [`NodeDescription::shape`]).
 pub type NodeShapes = BTreeMap<Arc<NodeDescription>, u32>;
 
 impl NodeDescription {

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::LazyLock;
 
-/// The ranges of IANA's special-purpose registries that are not globally reachable, and multicast.
+/// Networks that webhooks may not reach by default: multicast, and IANA's special-purpose non-global ranges.
 static INTERNAL_NETWORKS: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
     let ranges = [
         "0.0.0.0/8",
@@ -63,7 +63,7 @@ pub fn parse_network(text: &str) -> Result<String, DeliveryError> {
         .map(|address| IpNet::from(effective_address(address)));
     let network = single.or_else(|_| text.parse::<IpNet>()).map_err(|_| {
         DeliveryError::new(format!("{text:?} is not an IP address or network"))
-            .hint("write it as 10.2.0.7, 10.2.0.0/16 or fd00::/8; host names cannot be allowed")
+            .hint("write it as 10.2.0.7, 10.2.0.0/16 or fd00::/8; host names are not supported")
     })?;
     if network != network.trunc() {
         let (address, whole) = (network.addr(), network.trunc());
@@ -102,8 +102,9 @@ impl AllowedNetworks {
         } else if is_tls {
             Ok(())
         } else {
-            let message =
-                format!("http:// would send in clear text to the public address {address}");
+            let message = format!(
+                "http:// would send notifications in clear text to the public address {address}"
+            );
             Err(DeliveryError::new(message).hint("use https://"))
         }
     }

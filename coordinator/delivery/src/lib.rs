@@ -35,7 +35,7 @@ impl Settings {
     fn mail_server(&self) -> Result<&MailServer, DeliveryError> {
         self.mail.as_ref().ok_or_else(|| {
             DeliveryError::new("the platform has no mail server")
-                .hint("an administrator sets one with: platform notifications mail-server")
+                .hint("an administrator can configure one with: platform notifications mail-server")
         })
     }
 }

@@ -1,7 +1,7 @@
 //! Sends a message by SMTP.
 //!
-//! Only an administrator can name the mail server, so the rule for internal addresses does not apply to it. Allowing its
-//! address instead would open all of its ports to users' webhooks.
+//! The mail server may have an internal address, because only an administrator can configure it. Requiring it to be in
+//! the allowed networks would open all of its ports to users' webhooks.
 
 use crate::error::DeliveryError;
 use crate::message::Message;
@@ -13,7 +13,7 @@ use lettre::{Address, AsyncSmtpTransport, AsyncTransport as _, Tokio1Executor};
 use std::net::IpAddr;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// The limit of RFC 5321 for an address. Host names are shorter.
+/// Maximum length of the host, sender and user settings. This is the RFC 5321 limit for an e-mail address.
 const MAX_SETTING_BYTES: usize = 254;
 
 /// An SMTP server. It holds a password, so it has no `Debug`.
@@ -45,7 +45,7 @@ impl MailServer {
         let (user, password) = self.login.clone().unwrap_or_default();
         let lengths = [self.host.len(), self.from.len(), user.len()];
         if lengths.iter().any(|bytes| *bytes > MAX_SETTING_BYTES) || password.len() > 4096 {
-            return Err(DeliveryError::new("a setting of the mail server is too long").hint(format!(
+            return Err(DeliveryError::new("a mail server setting is too long").hint(format!(
                 "the limit is {MAX_SETTING_BYTES} bytes for host, sender and user, and 4096 for the password"
             )));
         }
@@ -82,7 +82,7 @@ impl MailServer {
 
     fn email(&self, to: &str, message: &Message) -> Result<lettre::Message, DeliveryError> {
         let from = self.sender()?;
-        // RFC 3834: no out-of-office replies.
+        // This header suppresses out-of-office replies (RFC 3834).
         let automatic = HeaderName::new_from_ascii_str("Auto-Submitted");
         lettre::Message::builder()
             .message_id(Some(format!("<{}@{}>", message.key, from.email.domain())))

@@ -11,7 +11,7 @@ pub struct SigningKey(hmac::Key);
 impl SigningKey {
     /// Reads 24 to 64 bytes in base64, with or without the prefix `whsec_`.
     pub fn parse(secret: &str) -> Result<Self, DeliveryError> {
-        // Base64 tools wrap long lines.
+        // Remove whitespace, because base64 tools wrap long lines.
         let secret: String = secret.split_whitespace().collect();
         let bytes = STANDARD.decode(secret.strip_prefix("whsec_").unwrap_or(&secret));
         match bytes {

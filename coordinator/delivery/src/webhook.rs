@@ -63,7 +63,7 @@ async fn resolve(url: &Url, allowed: &AllowedNetworks) -> Result<Vec<SocketAddr>
     let port = url.port_or_known_default().unwrap_or_default();
     let resolved = lookup_host((host(url), port)).await;
     let resolved = resolved.map_err(|error| failed(url, "cannot resolve", &error))?;
-    let mut rejection = failed(url, "cannot resolve", &"it has no address");
+    let mut rejection = failed(url, "cannot resolve", &"no IP address found");
     let mut passed = Vec::new();
     for address in resolved {
         match allowed.check(address.ip(), url.scheme() == "https") {

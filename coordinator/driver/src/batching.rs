@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 /// Batch size at which a batch is proposed even though another is in flight.
 const FULL_BATCH_SIZE: usize = 256;
-/// Maximum wait for the batch in flight, which a stalled follower could delay.
+/// Maximum time to wait for the previous batch to commit, since a stalled follower could delay it.
 const MAX_BATCH_WAIT: Duration = Duration::from_millis(5);
 /// Maximum time that a deferrable command waits for other commands.
 const MAX_DEFERRAL: Duration = Duration::from_millis(50);

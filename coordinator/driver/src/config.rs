@@ -19,8 +19,8 @@ pub struct DriverConfig {
     pub max_proposals: usize,
     /// Maximum inputs processed per log write.
     pub batch_entries: usize,
-    /// Entry count that triggers a snapshot, provided that the new log is at least a quarter of the last snapshot's
-    /// size.
+    /// Number of new log entries that triggers a snapshot, provided that they take at least a quarter as many bytes as
+    /// the last snapshot.
     pub snapshot_after_entries: u64,
     /// Log size that triggers a snapshot, subject to the same minimum as `snapshot_after_entries`.
     pub snapshot_after_bytes: u64,
@@ -36,7 +36,7 @@ pub struct DriverConfig {
     pub clock: Clock,
     /// Monotonic clock with an arbitrary origin, replaceable in tests.
     pub monotonic_clock: Clock,
-    /// Sends messages to peers. Snapshot messages carry no data, which is in the snapshot file for their index.
+    /// Sends messages to peers. A snapshot message has no payload: read it from the snapshot file for that index.
     pub send: Box<dyn FnMut(Vec<Message>) + Send>,
     /// Called once, on the driver's thread, after a fatal storage or log error. The default logs the reason and exits
     /// the process, because the state on disk is unknown.

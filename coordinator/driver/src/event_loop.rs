@@ -100,7 +100,7 @@ pub fn start(config: DriverConfig) -> Result<(DriverHandle, DriverThread), Store
     driver.check_free_space();
     driver.pump().map_err(FatalError::into_store_error)?;
     if driver.replica.is_sole_voter() {
-        // A sole voter always wins, so skip the election timeout.
+        // A sole voter always wins its election, so start the election without waiting for the timeout.
         driver
             .replica
             .input(Input::Campaign)
@@ -404,7 +404,7 @@ impl Driver {
             let _ = reply.send(Err(self.disk_full()));
         }
         for (_, waiting) in std::mem::take(&mut self.waiting) {
-            let reason = "the disk of this member is full".to_owned();
+            let reason = "this coordinator's disk is full".to_owned();
             let _ = waiting.reply.send(Err(ProposeError::Unknown(reason)));
         }
         self.led_term.send_replace(None);
@@ -436,7 +436,7 @@ impl Driver {
             .name("past".to_owned())
             .spawn(move || {
                 let past = snapshotter.state_at(index);
-                // Drop before replying, so that the driver is always the one to close the log.
+                // Drop the snapshotter before replying, so that the driver thread, not this thread, closes the log.
                 drop(snapshotter);
                 let _ = reply.send(past);
             });
@@ -468,7 +468,7 @@ impl Driver {
         }
     }
 
-    /// Persist, then send, then apply and reply.
+    /// Handles Raft's pending output in order: persists entries, sends messages, applies commands and replies.
     fn pump(&mut self) -> Result<(), FatalError> {
         while let Some(mut effects) = self.unpersisted.take().or_else(|| self.replica.effects()) {
             // 0. A leader may send entries before persisting them, so peers write in parallel.
@@ -658,7 +658,7 @@ impl Driver {
             .name("snapshot".to_owned())
             .spawn(move || {
                 let result = snapshotter.create(&metadata, compact_to);
-                // Drop before replying, so that the driver is always the one to close the log.
+                // Drop the snapshotter before replying, so that the driver thread, not this thread, closes the log.
                 drop(snapshotter);
                 let _ = done.send(Wakeup::SnapshotSaved { metadata, result });
             });
@@ -689,7 +689,7 @@ impl Driver {
             }
         }
         match result {
-            // A snapshot received from the leader has superseded this one and the log that it was built from.
+            // Ignore the local snapshot: a newer snapshot from the leader has replaced the log that it was built from.
             _ if index < self.received_index => {}
             Ok(bytes) => {
                 tracing::info!(index, bytes, "snapshot saved, log compacted");

@@ -151,7 +151,7 @@ impl DriverHandle {
     }
 
     /// Proposes a background command. It is batched with the next foreground command, or written after a short delay,
-    /// so that it never delays one.
+    /// so that it never delays a foreground command.
     pub async fn propose_background(
         &self,
         actor: impl Into<String>,

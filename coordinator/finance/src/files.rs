@@ -1,4 +1,4 @@
-//! Writes the FOCUS rows of a statement as CSV or as Parquet.
+//! Writes a statement in the FOCUS billing data format, as CSV or Parquet.
 
 use crate::focus::{COLUMNS, Column, PLACES, Row, rows};
 use crate::statement::Statement;
@@ -14,10 +14,8 @@ const ROW_GROUP_SIZE: usize = 100_000;
 /// A file could not be encoded.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// CSV encoding failed.
     #[error("failed to write CSV: {0}")]
     Csv(#[from] csv::Error),
-    /// Parquet encoding failed.
     #[error("failed to write Parquet: {0}")]
     Parquet(#[from] ParquetError),
 }

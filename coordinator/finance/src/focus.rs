@@ -24,7 +24,7 @@ enum ChargeKind {
 pub(crate) struct Row<'a> {
     statement: &'a Statement,
     kind: ChargeKind,
-    /// `None` for idle devices.
+    /// The usage that is charged, or `None` in a row for idle devices.
     used: Option<&'a UsageKey>,
     day: (u64, u64),
     device_model: &'a str,
@@ -265,7 +265,7 @@ impl Row<'_> {
         })
     }
 
-    /// Falls back to the ID for non-ASCII names, which the FOCUS validator rejects. `x_RunName` has the original.
+    /// Returns the resource's name, or its ID if the name is not ASCII, which the FOCUS validator requires.
     fn resource_name(&self) -> Option<String> {
         let name = self.run().map(|(name, _)| name);
         let name = name.filter(|name| name.is_ascii() && !name.is_empty());

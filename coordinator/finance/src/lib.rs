@@ -1,4 +1,4 @@
-//! Cost reporting for finance: FOCUS exports, chargeback and shared cost.
+//! Cost reporting for finance: exports in the FOCUS billing data format, chargeback and shared cost.
 //!
 //! The caller feeds ledger rows to a [`Statement`]. The rest is integer arithmetic without I/O.
 

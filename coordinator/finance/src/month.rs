@@ -28,7 +28,7 @@ pub(crate) struct PricePeriod {
     pub end_us: u64,
     /// Start and end of the containing day.
     pub day: (u64, u64),
-    /// `None` before the first recorded price list.
+    /// Prices in effect, or `None` if the period precedes the first recorded price list.
     pub prices: Option<PriceList>,
 }
 

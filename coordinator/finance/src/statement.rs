@@ -19,7 +19,7 @@ pub(crate) enum Resource {
         name: String,
         user: UserName,
     },
-    /// All replicas of a version, and the run that validated it.
+    /// All replicas of a model version, and the run that validated that version.
     ModelVersion(u64),
 }
 
@@ -59,7 +59,6 @@ pub(crate) struct IdleKey<'a> {
 /// The charges of one month.
 #[derive(Debug, Clone)]
 pub struct Statement {
-    /// The billing month.
     pub month: Month,
     /// ISO 4217 currency code.
     pub currency: String,
@@ -72,7 +71,6 @@ pub struct Statement {
 }
 
 impl Statement {
-    /// Creates an empty statement.
     pub fn new(month: Month, currency: String, served: ServingRuns, has_all_tenants: bool) -> Self {
         Self {
             month,
@@ -89,7 +87,7 @@ impl Statement {
         let Some(device_model) = &row.device_model else {
             return;
         };
-        // Also compare names: the database may hold runs with the same IDs from an earlier data folder.
+        // Match runs by name as well as ID: the database may hold runs with the same IDs from an earlier data folder.
         let resource = match self.served.get(&row.run) {
             Some((name, version)) if *name == row.run_name => Resource::ModelVersion(*version),
             _ => Resource::Run {
@@ -151,7 +149,7 @@ impl Statement {
             for (node, history) in &self.month.devices {
                 for (device_model, capacity) in capacity(history, period) {
                     let held = self.held.get(&(node.clone(), device_model.to_owned()));
-                    // Saturate: a run that continues on a lost node holds devices that do not count as capacity.
+                    // Usage can exceed capacity, because a run may continue on a lost node, which has no capacity.
                     let unused = capacity.saturating_sub(held.map_or(0, |held| held[index]));
                     if unused > 0 {
                         let key = IdleKey {
@@ -168,7 +166,7 @@ impl Statement {
     }
 }
 
-/// Returns a row's cost centre, from its first mapped tag or else its tenant or nearest mapped ancestor.
+/// Returns a row's cost centre from the first match in the rules: its tags, its tenant, then the tenant's ancestors.
 fn cost_centre<'a>(rules: &'a ChargebackRules, row: &LedgerRow) -> Option<&'a str> {
     let tags = row
         .tags
@@ -182,8 +180,8 @@ fn cost_centre<'a>(rules: &'a ChargebackRules, row: &LedgerRow) -> Option<&'a st
     centre.map(String::as_str)
 }
 
-/// Recovers a row's list price and discount percentage. The ledger stores only the charged price, which is taken as the
-/// list price if no discount of that period explains it.
+/// Derives a row's list price and discount percentage from the charged price, which is all that the ledger stores. If
+/// no discount of that period yields the charged price, assumes that there was no discount.
 fn list_price(period: &PricePeriod, device_model: &str, row: &LedgerRow) -> (u64, u32) {
     let charged = row.price_per_gpu_hour_micro;
     let discounted = period.prices.as_ref().and_then(|prices| {

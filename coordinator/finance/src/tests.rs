@@ -20,7 +20,7 @@ fn at(day: u64, hour: u64) -> u64 {
     Date { day, ..OCTOBER }.start_us() + hour * HOUR_US
 }
 
-/// Daylight saving time ends on the 25th, so October has 745 hours in this zone.
+/// Returns the Berlin time zone, where October has 745 hours because daylight saving time ends on the 25th.
 fn berlin() -> Zone {
     Zone {
         name: "Europe/Berlin".to_owned(),
@@ -45,7 +45,7 @@ fn devices(from_us: u64, count: u32) -> NodeDevices {
     }
 }
 
-/// Two devices at 2.00 an hour. Tenant `nlp` is a child of `research`.
+/// Builds a history with two GPUs at 2.00 an hour, in which tenant `nlp` is a child of `research`.
 fn history(shared_cost: SharedCost) -> FinanceHistory {
     let centres = [
         ("tenant:research", "R"),
@@ -97,7 +97,7 @@ fn row(run: u64, tenant: &str, start_us: u64, end_us: u64, price_micro: u64) -> 
     }
 }
 
-/// Runs 8 and 9 serve version 3.
+/// Builds a statement from `rows`, treating runs 8 and 9 as replicas of model version 3.
 fn statement(month: Month, rows: &[LedgerRow], has_all_tenants: bool) -> Statement {
     let served = [8, 9].map(|run| (RunId(run), ("train".to_owned(), 3)));
     let mut statement = Statement::new(month, "EUR".to_owned(), served.into(), has_all_tenants);
@@ -227,9 +227,9 @@ fn allocates_shared_cost_by_monthly_rule() {
         atlas,
         row(3, "other", at(4, 0), at(4, 15), 2_000_000),
     ];
-    // 2 devices for 745 hours, of which 50 are held.
+    // Cost of the idle time: 2 GPUs for 745 hours, minus 50 allocated GPU-hours.
     let idle = 2_880_000_000;
-    // Order: no cost centre, A, P, R, unallocated.
+    // Each list has the amounts for: runs without a cost centre, centres A, P and R, and the unallocated rest.
     for (rule, idle_parts, platform_parts) in [
         (
             SharedCost::Keep,
@@ -291,7 +291,7 @@ fn idle_cost_tracks_device_and_price_changes_in_current_month() {
     history.devices = [(NodeName::new("node-1").unwrap(), node)].into();
     let month = Month::new(&Zone::default(), OCTOBER, at(2, 0), &history);
     let unallocated = statement(month, &[], true).chargeback().unallocated;
-    // Without usage there are no weights, so the shared cost stays unallocated.
+    // Shared cost is divided by usage, so it stays unallocated when there is no usage.
     let expected = SharedCharges {
         idle_micro: (8 * 2 + 4) * 2_000_000 + 12 * 4 * 3_000_000,
         platform_micro: 3_225_806,
@@ -300,7 +300,7 @@ fn idle_cost_tracks_device_and_price_changes_in_current_month() {
 }
 
 #[test]
-fn partial_statement_omits_idle_and_shared_cost() {
+fn statement_for_subset_of_tenants_omits_idle_and_shared_cost() {
     let month = Month::new(&berlin(), OCTOBER, u64::MAX, &history(SharedCost::Even));
     let statement = statement(
         month,

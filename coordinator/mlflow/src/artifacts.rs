@@ -75,7 +75,7 @@ pub async fn write(
     save_file(&call.app, &target, file).await
 }
 
-/// Returns the last path parameter. The first is the API version.
+/// Returns the last URL path parameter, skipping the API version that comes before it.
 fn last_param(params: Vec<(String, String)>) -> String {
     params
         .into_iter()

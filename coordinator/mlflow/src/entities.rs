@@ -6,11 +6,11 @@ use coordinator_tracking::search::{Filter, Grammar, Order};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Longer parameter values are truncated, as in MLflow.
+/// Maximum length of a parameter value. Longer values are truncated, as in MLflow.
 pub const MAX_PARAM_CHARS: usize = 6_000;
-/// Longer tag values are truncated, as in MLflow.
+/// Maximum length of a tag value. Longer values are truncated, as in MLflow.
 pub const MAX_TAG_CHARS: usize = 8_000;
-/// Databases limit the number of `ORDER BY` terms.
+/// Maximum sort fields in a search, because databases limit the number of `ORDER BY` terms.
 const MAX_ORDER_FIELDS: usize = 100;
 
 /// Converts a map to a JSON list of key-value objects.

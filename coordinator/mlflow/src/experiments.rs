@@ -36,7 +36,7 @@ const GRAMMAR: Grammar = Grammar {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct ExperimentData {
     name: String,
-    /// The user who created it. Earlier releases recorded none.
+    /// The user who created the experiment. `None` if it was created before owners were recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     owner: Option<String>,
     /// Custom artifact location outside the platform.
@@ -174,7 +174,7 @@ pub async fn find(app: &App, identity: &Identity, id: &str) -> Result<Experiment
     }
 }
 
-/// Returns the document scope of an experiment. It includes the tenant, because all tenants share the default id.
+/// Returns the scope under which an experiment's documents are stored. Includes the tenant, since id `0` is shared.
 pub fn scope(call: &Call, experiment: &str) -> String {
     format!("{experiment}/{}", call.identity.tenant)
 }
@@ -259,7 +259,7 @@ fn check_name_unused(found: &[Document], name: &str) -> Result<(), TrackingError
     if name == DEFAULT_NAME || existing.is_some() {
         let is_deleted = existing.is_some_and(|one| one.body.get("deleted_us").is_some());
         let hint = if is_deleted {
-            "; it is deleted and can be restored"
+            "; that experiment is deleted and can be restored"
         } else {
             ""
         };
@@ -312,11 +312,9 @@ pub struct Search {
 /// Selects whether a search returns active entities, deleted entities or both.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 pub enum ViewType {
-    /// Active entities only.
     #[default]
     #[serde(rename = "ACTIVE_ONLY")]
     Active,
-    /// Deleted entities only.
     #[serde(rename = "DELETED_ONLY")]
     Deleted,
     #[serde(rename = "ALL")]

@@ -8,7 +8,7 @@ use coordinator_tracking::{Document, Edits, Selector};
 use serde_json::{Map, Value, json};
 use std::collections::{HashMap, HashSet};
 
-/// Run search also reads this document kind.
+/// Kind of the stored documents that hold a run's inputs and outputs. Run search reads them too.
 const KIND: &str = "inputs";
 pub(crate) const DATASETS: &str = "datasets";
 pub(crate) const MODELS: &str = "models";

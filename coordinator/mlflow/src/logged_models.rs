@@ -147,7 +147,7 @@ impl LoggedModel {
     }
 }
 
-/// A model being searched, with the data sets that its metrics are restricted to.
+/// A logged model to match against a search, and the data sets whose metrics the search considers.
 struct Candidate<'a> {
     model: &'a LoggedModel,
     datasets: &'a [Dataset],
@@ -417,7 +417,7 @@ pub async fn list_files(Args(call, args): Args<ListFiles>) -> Result<Json<Value>
     ))
 }
 
-/// Records metrics on the models that they refer to, keeping the last value per key, run and data set.
+/// Stores each metric on the logged model that it names, keeping the last value per key, run and data set.
 pub async fn record_metrics(
     call: &Call,
     run: &str,

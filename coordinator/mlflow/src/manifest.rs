@@ -15,7 +15,7 @@ const MODEL: &str = "MLmodel";
 const REQUIREMENTS: &str = "requirements.txt";
 const ENVIRONMENT: &str = "python_env.yaml";
 const MANIFEST: &str = "manifest.json";
-/// Larger metadata files are ignored.
+/// Maximum size of an MLflow metadata file. Larger files are ignored.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Adds a manifest to `files` if they are an MLflow model. Returns the framework name and the manifest.
@@ -72,7 +72,7 @@ fn manifest(model: &str, requirements: &str, environment: &str) -> Value {
         let line = model.lines().find_map(|line| line.strip_prefix(name));
         line.map(|value| value.trim().trim_matches(['\'', '"']))
     };
-    // Keys that are indented by two spaces below `flavors:`.
+    // The model's flavors are the keys indented by two spaces below `flavors:`.
     let flavors = model.lines().skip_while(|line| *line != "flavors:").skip(1);
     let flavors = flavors.take_while(|line| line.starts_with(' '));
     let mut flavors = flavors.filter_map(|line| {

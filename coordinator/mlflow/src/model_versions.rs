@@ -211,7 +211,7 @@ pub async fn create(Args(call, args): Args<CreateVersion>) -> Result<Json<Value>
         };
     })
     .await?;
-    // Versions with a deployable name are audited when the replicated state numbers them.
+    // With a valid platform model name, assigning the version number already wrote an audit entry.
     if ModelName::new(&name).is_err() {
         call.audit("model.register", &subject(&name, number), &[])
             .await?;
@@ -300,7 +300,7 @@ pub async fn transition(Args(call, args): Args<Transition>) -> Result<Json<Value
     let (name, number) = (args.wanted.name.clone(), args.wanted.number());
     let stage = parse_stage(&args.stage)?;
     let (model, version) = find_version(&call, &name, number).await?;
-    // Like an alias, a stage decides which version the users of the model load.
+    // Only the model's owner may change a stage, because stages decide which version users load.
     call.require_owner(&model.resource(&call).await?)?;
     if args.archive_existing_versions {
         for other in &model.versions {
@@ -331,7 +331,7 @@ pub async fn delete(Args(call, args): Args<VersionRef>) -> Result<Json<Value>, M
     check_not_deployed(&call.app, &args.name, Some(number))?;
     let remove = async {
         registered_models::store(&call, &args.name, move |content| {
-            // Pin the owner, or ownership of the model would pass to the owner of the next version.
+            // Store the model's owner explicitly, or it would default to the owner of the oldest remaining version.
             content.owner = Some(model_resource.user);
             content.last_version = content.last_version.max(number);
             content.aliases.retain(|_, version| *version != number);

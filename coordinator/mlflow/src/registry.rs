@@ -106,7 +106,7 @@ impl Entity for Model {
             Field::Attribute("created") => Some(FieldValue::Number(ms(self.created_us()) as f64)),
             Field::Attribute("changed") => Some(FieldValue::Number(ms(self.changed_us()) as f64)),
             Field::Tag(name) => match self.content.tags.get(name) {
-                // Clients filter on this tag in every search.
+                // Default this tag to "false", because MLflow clients filter on it in every search.
                 None if name == IS_PROMPT_TAG => Some(FieldValue::text("false")),
                 tag => tag.map(FieldValue::text),
             },

@@ -9,11 +9,11 @@ use serde::de::{DeserializeOwned, Deserializer, Error as _};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, HashSet};
 
-/// Parts of a request are stored inside other JSON, which `serde_json` reads back to a depth of 128.
+/// Maximum JSON nesting in a request. Parts are stored inside other JSON, and `serde_json` reads only 128 levels.
 const MAX_DEPTH: usize = 64;
-/// The items of a list may become parameters of one SQL statement.
+/// Maximum length of a list in a request, because each item may become a parameter of one SQL statement.
 const MAX_LIST_ITEMS: usize = 10_000;
-/// Times are stored as signed 64-bit microseconds.
+/// Latest accepted timestamp, because times are stored as signed 64-bit microseconds.
 const MAX_TIME_MS: i64 = i64::MAX / 1000;
 
 /// Extracts the authenticated caller and the request's arguments.
@@ -153,7 +153,7 @@ impl<'de> Deserialize<'de> for StringList {
             Value::String(text) => vec![text],
             value => Vec::deserialize(value).map_err(D::Error::custom)?,
         };
-        // A repeated id would multiply the response.
+        // Remove duplicates, so that repeating an id cannot inflate the response.
         let mut seen = HashSet::new();
         texts.retain(|text| seen.insert(text.clone()));
         Ok(Self(texts))

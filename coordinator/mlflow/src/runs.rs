@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// The advertised server version. From 3.4 on, clients would send traces as protobuf instead of as artifacts.
+/// MLflow version reported to clients. With 3.4 or later, they would send traces as protobuf, not as artifacts.
 pub const VERSION: &str = "3.3.2";
 const PAGE_SIZE: usize = 1_000;
 const MAX_PAGE_SIZE: usize = 50_000;
@@ -129,7 +129,7 @@ pub fn artifact_uri(run: &RunSummary) -> String {
     })
 }
 
-/// A run in MLflow's format. It borrows strings, because copying a page into a [`Value`] is slower than the query.
+/// A run in MLflow's format. Borrows its strings: copying search results into a [`Value`] takes longer than the query.
 #[derive(Serialize)]
 struct RunJson<'a> {
     data: RunData<'a>,

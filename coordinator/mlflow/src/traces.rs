@@ -68,10 +68,10 @@ pub struct Trace {
     scope: String,
     #[serde(flatten)]
     info: TraceInfo,
-    /// The user who logged it. This and the next field follow `info`, so they replace a client's fields of the same name.
+    /// The user who logged the trace. `owner` and `assessors` must follow `info` to override client-supplied fields.
     #[serde(default, rename = "platform_owner")]
     owner: String,
-    /// The user who added each assessment, by its id. Others belong to the owner of the trace.
+    /// The user who added each assessment, by assessment id. Unlisted assessments belong to the trace's owner.
     #[serde(default, rename = "platform_assessors")]
     assessors: BTreeMap<String, String>,
 }
@@ -159,7 +159,7 @@ pub async fn find(call: &Call, id: &str) -> Result<Trace, MlflowError> {
         .ok_or_else(|| MlflowError::unknown("trace", id))
 }
 
-/// Files of traces and of logged models are stored by id. A trace with the id of a model would give access to its files.
+/// Validates a trace id. It must not look like a logged model's id, which would give access to that model's files.
 fn is_trace_id(id: &str) -> bool {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || letter == '-';
     (1..=100).contains(&id.len())
@@ -418,7 +418,7 @@ pub struct Assessment {
     assessment: Map<String, Value>,
 }
 
-/// Rejects a caller who may not change an assessment, and returns its name for the audit log.
+/// Checks that the caller may change an assessment, and returns the assessment's name for the audit log.
 async fn require_assessor(call: &Call, args: &Assessment) -> Result<String, MlflowError> {
     let found = find(call, &args.trace_id)
         .await?

@@ -12,16 +12,16 @@ pub const ENTRY_VERSION: u8 = 1;
 /// First byte of every snapshot written by this version.
 pub const SNAPSHOT_VERSION: u8 = 1;
 
-/// Large enough for the metadata of a group with thousands of members.
+/// Maximum size of a snapshot's Raft metadata. Enough for a group with thousands of members.
 const MAX_METADATA_BYTES: u32 = 64 * 1024;
 
 /// An error encoding or decoding a log entry or snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
-    #[error("empty record where a version byte was expected")]
+    #[error("record is empty: expected a version byte")]
     Empty,
     #[error(
-        "unknown {what} version {found}, this binary reads version {known}; run the version that wrote it"
+        "unknown {what} version {found}, this binary reads version {known}; use the release that wrote the data"
     )]
     UnknownVersion {
         /// `log entry` or `snapshot`.

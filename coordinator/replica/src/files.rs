@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The SHA-256 of a file.
 pub type FileId = [u8; 32];
 
-/// Copies that an upload needs before it is acknowledged.
+/// Returns how many coordinators must store an upload before it is acknowledged.
 pub fn write_quorum(coordinators: usize) -> usize {
     coordinators / 2 + 1
 }
@@ -25,10 +25,10 @@ pub struct FileLocations {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Health {
     pub total: usize,
-    /// Files with a copy, but not one on every coordinator.
+    /// Number of files that are stored on some coordinators but not on all.
     pub under_replicated: usize,
     pub single_copy: usize,
-    /// Files without a copy.
+    /// Number of files that no responding coordinator has.
     pub unavailable: usize,
     /// How many more coordinators can be lost without losing a file.
     pub may_fail: usize,
@@ -48,7 +48,7 @@ pub enum RemovalRisk {
 }
 
 impl FileLocations {
-    /// `stored` has the files of each member that responded. `expected` are files known to have been stored.
+    /// Builds the view from the files of each responding member (`stored`) and those that should exist (`expected`).
     pub fn new(
         members: BTreeSet<u64>,
         stored: BTreeMap<u64, BTreeSet<FileId>>,
@@ -87,7 +87,7 @@ impl FileLocations {
         for file in &self.files {
             let mut sources: Vec<u64> = self.holders(file).collect();
             if !sources.is_empty() && !sources.contains(&member) {
-                // Spreads the reads over the sources.
+                // Pick the first source by file hash, to spread the downloads over the coordinators.
                 let first = usize::from(file[0]) % sources.len();
                 sources.rotate_left(first);
                 repairs.push((*file, sources));
@@ -115,7 +115,7 @@ impl FileLocations {
             health.unavailable += usize::from(copies == 0);
             health.single_copy += usize::from(copies == 1);
             health.under_replicated += usize::from((1..self.members.len()).contains(&copies));
-            // No further failure can harm a file that is certainly lost.
+            // Files that are already known to be lost do not count toward `may_fail`.
             if copies > 0 || !all_responded {
                 health.may_fail = health.may_fail.min(copies.saturating_sub(1));
             }
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn rarest_file_is_repaired_first_and_limits_fault_tolerance() {
+    fn file_with_fewest_copies_is_repaired_first_and_limits_fault_tolerance() {
         let survey = survey(&[&[1, 2], &[1], &[]]);
         assert_eq!(
             survey.repairs(3),
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn rejects_removal_only_if_it_could_lose_a_file() {
+    fn rejects_coordinator_removal_only_if_it_could_lose_a_file() {
         let remove_third = |stored: &[&[u8]]| survey(stored).check_removal(3, &[1, 2]);
         assert_eq!(remove_third(&[&[1], &[2], &[1, 2]]), Ok(()));
         assert_eq!(remove_third(&[&[1], &[2]]), Ok(()));

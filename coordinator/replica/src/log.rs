@@ -78,7 +78,7 @@ impl MemoryLog {
         self.initial.conf_state = metadata.get_conf_state().clone();
     }
 
-    /// Offers a snapshot for members that need one.
+    /// Makes a snapshot available for Raft to send to lagging members.
     pub(crate) fn stage(&mut self, snapshot: Snapshot) {
         self.staged = Some(snapshot);
     }
@@ -93,7 +93,7 @@ impl MemoryLog {
     }
 }
 
-/// A peer rejects any snapshot whose membership does not include it.
+/// Whether `id` is in the membership. A peer rejects any snapshot that does not list it as a member.
 fn is_member(conf_state: &ConfState, id: u64) -> bool {
     conf_state.voters.contains(&id) || conf_state.learners.contains(&id)
 }

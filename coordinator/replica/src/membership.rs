@@ -78,7 +78,7 @@ impl GroupStatus {
 pub struct MemberStatus {
     pub id: u64,
     pub is_voter: bool,
-    /// Highest index known to be replicated on the member. A follower knows only its own.
+    /// Highest log index known to be stored on the member. A follower reports `None` for other members.
     pub matched_index: Option<u64>,
     /// Whether the member sent a message recently. A follower knows this for peers only while there is no leader.
     pub is_active: Option<bool>,

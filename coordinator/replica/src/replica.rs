@@ -65,7 +65,7 @@ pub struct RestoredState {
     pub entries: Vec<RaftEntry>,
 }
 
-/// Returns the metadata of a new group's initial snapshot, at index 1. All initial members must use the same.
+/// Returns the metadata of a new group's first snapshot, at index 1. It must be identical on all initial members.
 pub fn bootstrap_metadata(voters: &[u64]) -> SnapshotMetadata {
     let mut conf_state = ConfState::default();
     conf_state.set_voters(voters.to_vec());
@@ -108,9 +108,9 @@ pub enum Input {
     },
     /// A peer is unreachable, so Raft probes it before resuming replication.
     Unreachable(u64),
-    /// A peer's host refuses connections, so its process has exited. Starts an election immediately if that peer was
-    /// the leader, or if there is no leader and this member has not voted (the last candidate's log was behind). A
-    /// false report only costs one election.
+    /// A peer's host refuses connections, so its process has exited. Starts an election at once if that peer was the
+    /// leader. Also does so if there is no leader and this member has not voted, as happens when the last candidate's
+    /// log was out of date. A false report costs only one election.
     PeerDown(u64),
     /// Start an election without waiting for the timeout.
     Campaign,
@@ -248,7 +248,7 @@ impl Replica {
             state,
             entries,
         } = restored;
-        // Raft panics on an applied index above the commit index; a snapshot holds committed entries only.
+        // Raise the commit index to the snapshot's, whose entries are all committed. Raft would panic otherwise.
         hard_state.commit = hard_state.commit.max(snapshot.index);
         hard_state.term = hard_state.term.max(snapshot.term);
         let last = entries.last().map_or(snapshot.index, |entry| entry.index);
@@ -325,7 +325,7 @@ impl Replica {
                 if self.role() != Role::Leader {
                     return Err(self.not_leader());
                 }
-                // Raft would silently drop the read request.
+                // Raft silently drops read requests until the leader has committed an entry in its term.
                 if !self.raw.raft.commit_to_current_term() {
                     return Err(InputError::JustElected);
                 }
@@ -333,7 +333,7 @@ impl Replica {
                 Ok(())
             }
             Input::Message(message) => {
-                // A forwarded proposal would lose its token and timestamp.
+                // Reject proposals forwarded by peers, because forwarding loses the token and timestamp.
                 let reason = match message.get_msg_type() {
                     MessageType::MsgPropose => "proposals are not forwarded between members",
                     MessageType::MsgSnapshot => "snapshot message has no decoded state",
@@ -382,7 +382,7 @@ impl Replica {
         let raft = &self.raw.raft;
         let can_campaign =
             raft.leader_id == 0 && raft.vote == 0 && raft.state == StateRole::Follower;
-        // A joining member has an empty configuration and would win an election trivially.
+        // A joining member must not start an election: it knows no other voters, so it would win at once.
         if can_campaign && raft.promotable() {
             // Pre-vote avoids disrupting a new leader that this member does not know about yet.
             return self.campaign();
@@ -521,7 +521,7 @@ impl Replica {
             self.conf_state = self.raw.store().conf_state().clone();
             self.applied_index = metadata.index;
             self.applied_term = metadata.term;
-            // Otherwise Raft would try to read compacted entries when it starts an election.
+            // Mark the snapshot as applied, or Raft would read compacted entries when it starts an election.
             self.raw.advance_apply_to(metadata.index);
             outcome.restored = true;
         }
@@ -588,7 +588,7 @@ impl Replica {
                     outcome.overwritten.push(pending.token);
                 }
             }
-            // Raft-internal entries do not change the state, but a caller may be waiting for one.
+            // Raft-internal entries do not change the state, so report them only if a caller is waiting.
             if command.is_some() || token.is_some() {
                 let events = command.map_or_else(Vec::new, |entry| state.apply(index, &entry));
                 outcome.applied.push(AppliedEntry {
@@ -605,7 +605,7 @@ impl Replica {
     }
 
     fn change_membership(&mut self, change: &impl raft_change::Change) {
-        // Raft validated the change when it was proposed. If it rejects it now, the change is a no-op.
+        // Raft validated the membership change when it was proposed. If applying it fails now, nothing changes.
         if let Some(conf_state) = change.apply(&mut self.raw) {
             self.conf_state = conf_state;
         }
@@ -667,7 +667,7 @@ impl Replica {
         let is_active = |id| match role {
             _ if id == self.config.id => Some(true),
             Role::Leader => Some(self.seen_within(id, self.config.election_ticks)),
-            // Followers only receive messages from the leader.
+            // A follower hears only from the leader, so it cannot tell whether other members are active.
             Role::Follower { leader: Some(_) } => None,
             // Without a leader, this member requests votes within two election timeouts, and live peers respond.
             Role::Follower { leader: None } => {

@@ -213,7 +213,7 @@ fn member_can_campaign_right_after_installing_snapshot() {
 }
 
 #[test]
-fn partitioned_leader_reports_unknown_and_drops_uncommitted_proposal() {
+fn partitioned_leader_reports_unknown_outcome_and_drops_uncommitted_proposal() {
     let mut replicas: Vec<_> = (1..=3).map(|id| bootstrap(id, &[1, 2, 3])).collect();
     tick(&mut replicas, 15, |_| true);
     replicas[0]
@@ -329,7 +329,7 @@ fn responsive_peer_is_reported_active_at_every_tick() {
 }
 
 #[test]
-fn minority_reports_only_reachable_members_as_active() {
+fn member_in_minority_partition_reports_only_reachable_peers_as_active() {
     let mut replicas: Vec<_> = (1..=5).map(|id| bootstrap(id, &[1, 2, 3, 4, 5])).collect();
     tick(&mut replicas, 15, |_| true);
     tick(&mut replicas, 60, |id| id <= 2);

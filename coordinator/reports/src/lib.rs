@@ -1,4 +1,4 @@
-//! Adoption and friction metrics, computed from events without I/O.
+//! Metrics on platform adoption and on the problems that users run into, computed from events without I/O.
 
 pub mod adoption;
 pub mod friction;

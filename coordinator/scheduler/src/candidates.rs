@@ -37,7 +37,6 @@ pub fn nodes_with_room_soon<'a>(
         .chain(state.stopping_runs().flat_map(nodes_of))
 }
 
-/// Returns the nodes of a run's last attempt.
 pub fn nodes_of(run: &Run) -> impl Iterator<Item = &NodeName> {
     run.last_attempt()
         .into_iter()
@@ -45,8 +44,8 @@ pub fn nodes_of(run: &Run) -> impl Iterator<Item = &NodeName> {
         .map(|rank| &rank.node)
 }
 
-/// Appends `candidates` to `gone` in order until a rank fits the node, then drops the unnecessary ones. Returns `false`
-/// if removing all candidates is not enough.
+/// Adds runs from `candidates` to `gone` until one rank would fit the node without them, then removes those that need
+/// not leave. Returns `false` if the rank does not fit even with all candidates gone.
 pub fn make_room<'a>(
     node: &Node,
     demand: &RankDemand,

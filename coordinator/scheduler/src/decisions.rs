@@ -13,7 +13,7 @@ use coordinator_core::state::{Event, State};
 use platform_spec::{Decision, GrantedRank, RunId, TenantName, Verdict};
 use std::collections::BTreeMap;
 
-/// Maximum queue heads explained per poll. Each takes up to 1 ms at 10,000 nodes, under a lock that blocks the log.
+/// Maximum waiting runs explained per poll. Each takes up to 1 ms at 10,000 nodes, while blocking the Raft log.
 const MAX_QUEUE_HEADS: usize = 16;
 
 /// Returns a hash of the plan's placements and preemptions.
@@ -91,7 +91,7 @@ pub struct WaitTracker {
 }
 
 impl WaitTracker {
-    /// Returns a decision for each tenant's first waiting run in each pool whose wait reason has changed.
+    /// Checks each tenant's first waiting run in each pool, and returns a decision if its wait reason has changed.
     pub fn poll(&mut self, state: &State, now_us: u64, version: &str) -> Vec<Decision> {
         self.last_reasons.retain(|id, _| {
             state

@@ -16,7 +16,7 @@ pub struct DryRun {
 }
 
 impl Clone for DryRun {
-    /// Starts with an empty planner cache, because the two states will diverge.
+    /// The clone gets an empty planner cache, because its state will diverge from the original's.
     fn clone(&self) -> Self {
         Self::new(self.state.clone(), self.now_us)
     }
@@ -33,17 +33,14 @@ impl DryRun {
         }
     }
 
-    /// Returns the simulated state.
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// Returns the simulated time.
     pub fn now_us(&self) -> u64 {
         self.now_us
     }
 
-    /// Consumes the dry run and returns its state and time.
     pub fn into_parts(self) -> (State, u64) {
         (self.state, self.now_us)
     }
@@ -53,7 +50,6 @@ impl DryRun {
         self.now_us = self.now_us.max(now_us);
     }
 
-    /// Applies a command at the simulated time.
     pub fn apply(&mut self, command: Command) -> Vec<Event> {
         let entry = Entry {
             stamp_us: self.now_us,

@@ -42,7 +42,7 @@ pub fn fits_without(node: &Node, demand: &RankDemand, gone: &[&Run]) -> bool {
     fits(&node.description, demand, is_free, cpu_milli, memory_mib).is_ok()
 }
 
-/// Like [`fits_now`], but reports separately when only the driver's memory reserve prevents the fit.
+/// Like [`fits_now`], but with a distinct error if only the memory reserved for the GPU driver is in the way.
 pub fn explain_now(node: &Node, demand: &RankDemand) -> Result<(), Shortfall> {
     let verdict = fits_now(node, demand);
     let without_reserve = || RankDemand {

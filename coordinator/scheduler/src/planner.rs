@@ -24,9 +24,9 @@ pub struct Planner {
 
 struct PoolCache {
     inventory: Inventory,
-    /// Refreshed only when a reservation is made.
+    /// When each node becomes available. Refreshed only when a reservation is made.
     availability: AvailabilityCache,
-    /// Refreshed only when preemption is attempted.
+    /// Cache for choosing the runs to preempt. Refreshed only when preemption is attempted.
     occupancy: Occupancy,
 }
 
@@ -82,7 +82,7 @@ impl Planner {
         let mut searches = 0;
         for (pool, (mut pass, occupancy)) in passes {
             searches += pass.searches();
-            // Victim selection reads the applied state, so defer it in pools that this plan changes.
+            // Preemption does not see this plan's placements, so pools that they affect wait for the next plan.
             if !changed.contains(pool) {
                 let before = plan.preemptions.len();
                 let waiting = (pass.blocked_heads(), pass.nominated());

@@ -9,7 +9,7 @@ use coordinator_delivery::{
 };
 use platform_spec::TenantName;
 
-/// These labels contain `/`, which secret names cannot, so no run can request the values.
+/// Encryption labels of channel secrets contain `/`. Tenants' secret names cannot, so no run can request them.
 const PASSWORD_LABEL: &str = "notifications/mail-password";
 const CHANNEL_LABEL: &str = "notifications/channel";
 
@@ -74,8 +74,10 @@ impl Receiver {
     /// Tries once to deliver a message.
     pub async fn send(&self, message: &Message) -> Result<(), DeliveryError> {
         let destination = self.destination.as_ref().ok_or_else(|| {
-            DeliveryError::new("its address was encrypted with the key of another cluster")
-                .hint("give it again with: platform notifications add NAME --replace")
+            DeliveryError::new(
+                "the channel's address was encrypted with the key of another cluster",
+            )
+            .hint("set the address again with: platform notifications add NAME --replace")
         })?;
         coordinator_delivery::deliver(destination, &self.settings, message).await
     }

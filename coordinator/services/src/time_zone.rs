@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn offset_table_matches_tz_database_day_boundaries() {
-        // Santiago skips midnight, Havana has it twice, and Lord Howe moves by half an hour.
+        // On DST changes, Santiago skips midnight, Havana repeats midnight, and Lord Howe shifts by half an hour.
         for name in [
             "UTC",
             "Europe/Berlin",

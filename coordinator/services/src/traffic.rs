@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Gateways report every second.
+/// A gateway that is silent for this long no longer counts as live. Gateways report every second.
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Shared traffic statistics of all gateways.

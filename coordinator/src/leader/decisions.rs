@@ -6,7 +6,7 @@ use coordinator_scheduler::decisions::WaitTracker;
 use coordinator_services::decisions::{VERSION, record_decisions};
 use std::time::Duration;
 
-/// Shorter waits are not worth recording.
+/// How often wait reasons are checked. Waits shorter than this are not worth recording.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub async fn run(leader: &Leader) {

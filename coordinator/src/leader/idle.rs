@@ -7,7 +7,7 @@ use coordinator_core::commands::{self, Command};
 use coordinator_scheduler::monitors::idle::IdleMonitor;
 use std::time::Duration;
 
-/// Agents read their devices every ten seconds; simulated readings come twice a second.
+/// Keeps up with simulated GPUs, which report twice a second. Real GPUs are read every ten seconds.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub async fn run(leader: &Leader) {

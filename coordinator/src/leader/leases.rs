@@ -10,7 +10,7 @@ use coordinator_core::state::State;
 use platform_spec::{ACTUAL_END_TIME_LEVEL, NodeName, RESULTS_LEVEL};
 use std::time::{Duration, Instant};
 
-/// Extra wait after a lease expires. The agent fences its runs before expiry, so attempts never overlap.
+/// Extra wait after a lease expires. The agent stops its runs before expiry, so two attempts of a run never overlap.
 pub const MARGIN: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Most runs finish uploading their data within this time after they end.
@@ -19,7 +19,7 @@ const UPLOAD_WINDOW_US: u64 = 60 * 1_000_000;
 pub(super) async fn run(leader: &Leader) {
     let mut leading_since = Instant::now();
     let mut last_poll = leading_since;
-    // After an outage, this is the time of the last entry before it.
+    // After an outage, this is the time of the last log entry written before the outage.
     let mut silent_since_us = leader.read(State::time_us);
     let mut last_poll_us = coordinator_driver::now_us();
     let mut ticks = every(POLL_INTERVAL);
@@ -58,8 +58,8 @@ pub(super) async fn run(leader: &Leader) {
                 Command::LoseNode(commands::LoseNode { node, .. }) => Some(node.clone()),
                 _ => None,
             };
-            // Disconnect before proposing the loss. A lost node rejoins only through a hello, which an agent with an
-            // open session would never send.
+            // Disconnect the agent before declaring its node lost. A lost node rejoins only by sending a hello
+            // message, which an agent with an open session would never send.
             if let Some(node) = &lost
                 && !leader
                     .sessions
@@ -82,8 +82,8 @@ pub(super) async fn run(leader: &Leader) {
     }
 }
 
-/// Records which ranks of an unresponsive node may have unsent data, for later leaders: all live ranks, plus the ended
-/// ranks that it reported or, without a report, those that ended recently.
+/// Records for later leaders which ranks on an unresponsive node may have data left to upload: all live ranks, plus the
+/// ended ranks that the node reported. If the node never reported, recently ended ranks are assumed.
 async fn record_unsent(leader: &Leader, node: &NodeName, silent_since_us: u64) {
     let reported = leader.sessions.unsent_on(node);
     let unsent = leader.read(|state| {
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn pending_loss_rejects_hello_and_late_heartbeat_prevents_loss() {
+    fn node_being_declared_lost_cannot_reconnect_and_late_heartbeat_prevents_loss() {
         let sessions = AgentSessions::new(RunTokens::new("a key"));
         let node = NodeName::new("node-1").expect("valid name");
         let since = Instant::now();

@@ -6,7 +6,7 @@ use coordinator_replica::{GroupStatus, MembershipChange};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Learner progress causes no state change, so it has to be polled.
+/// How often to check whether Raft learners have caught up. Their progress causes no state change to wait for.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

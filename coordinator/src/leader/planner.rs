@@ -1,5 +1,5 @@
-//! Runs the planner on every state change and at its replan time, and proposes the result. Each pass first advances log
-//! time if a held run or a start deadline is due.
+//! Runs the planner after every state change and at the time the last plan asked for, and proposes the result. Each
+//! pass first advances the log's clock if a held run or a start deadline is due.
 
 use super::context::Leader;
 use coordinator_core::commands::{self, Command};
@@ -60,7 +60,7 @@ pub async fn run(leader: &Leader) {
             };
             changed_something |= applied.events.iter().any(Event::is_change);
             for event in applied.events.iter().filter(|event| !event.is_change()) {
-                tracing::warn!(?event, "plan was partly rejected");
+                tracing::warn!(?event, "scheduling plan was partly rejected");
             }
         }
         leader.read(|state| decisions.retain(|decision| decisions::was_applied(state, decision)));

@@ -28,7 +28,7 @@ pub async fn run(leader: &Leader) {
     }
 }
 
-/// Returns the level to adopt, if it is above the current one.
+/// Returns the highest feature level that all coordinators support, if it is above the level in use.
 fn pending_level(state: &State) -> Option<u32> {
     let cluster = state.cluster();
     let supported = match cluster.coordinators.is_empty() {

@@ -12,9 +12,9 @@ use platform_spec::{PEOPLE_LEVEL, RunId};
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Time after a data check ends at which a missing result counts as lost.
+/// How long to wait for the result of a finished data check before treating the result as lost.
 const CHECK_RESULT_TIMEOUT_US: u64 = 600 * 1_000_000;
-/// Fingerprints come from user code and are stored in the log, so their size is limited.
+/// Size limit for the data fingerprint that a check returns. It comes from user code and is stored in the log.
 const MAX_FINGERPRINT_BYTES: usize = 128;
 
 pub async fn run(leader: &Leader) {

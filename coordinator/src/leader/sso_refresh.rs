@@ -13,7 +13,7 @@ use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_CONCURRENT_REFRESHES: usize = 8;
-/// Sets the retry interval. Refreshing starts at half the lifetime, so ten attempts fit before expiry.
+/// The retry interval is the token lifetime divided by this. Refreshing starts halfway, which leaves ten attempts.
 const RETRIES_PER_LIFETIME: u64 = 20;
 
 pub async fn run(leader: &Leader) {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Agents report every second.
+/// Activity reports older than this are ignored. Agents report every second.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(5);
 
 pub async fn run(leader: &Leader) {
@@ -64,7 +64,7 @@ pub async fn run(leader: &Leader) {
     }
 }
 
-/// MLflow's clients report to the coordinator directly, so their nodes see no activity.
+/// Returns the time since the run's last metric. MLflow clients bypass the agent, so it cannot see that activity.
 async fn since_last_metric_us(tracking: &Tracking, run: RunId) -> Option<u64> {
     let (metrics, _) = tracking.latest(&run.to_string()).await.ok()?;
     let user_metrics = metrics

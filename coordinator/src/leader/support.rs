@@ -28,7 +28,7 @@ pub async fn assign_buddies(leader: &Leader) {
     let mut sent = BTreeSet::new();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        // One at a time, because each pairing changes who is least busy.
+        // Assign buddies one at a time, because each assignment changes which volunteer is least busy.
         while let Some(change) =
             leader.read(|state| assignment(state, coordinator_driver::now_us()))
         {
@@ -76,7 +76,7 @@ fn has_served(steps: &[ReleaseStep]) -> bool {
     })
 }
 
-/// Returns buddy notifications: new pairings, and failed deployments of users with no successful one.
+/// Returns notifications for onboarding buddies: a newcomer was assigned, or a newcomer's first deployment failed.
 fn notifications(state: &State, now_us: u64) -> Vec<Notify> {
     let pairs = &state.support().buddies;
     if pairs.is_empty() {
@@ -117,10 +117,10 @@ fn notifications(state: &State, now_us: u64) -> Vec<Notify> {
         }
         if let Some((served_by, release)) = failed.get(user).filter(|_| !served.contains(user)) {
             let request = &release.spec.request;
-            // A buddy of another tenant may not see the model.
+            // Omit the model's details for a buddy from another tenant, who is not allowed to see them.
             let text = match tenant == *served_by || *role == Role::PlatformAdmin {
                 true => format!(
-                    "{} v{} is not served: {}\nSee it with: platform deployments show {}",
+                    "{} v{} is not served: {}\nFor details: platform deployments show {}",
                     request.model,
                     request.version,
                     release.failure.as_deref().unwrap_or("it failed"),
@@ -245,8 +245,8 @@ fn failure_cause(end: Option<&RankEnd>) -> FrictionCause {
     }
 }
 
-/// Returns an event for each model whose latest release never served. It is dated a week after the release's last step,
-/// which may be in the future.
+/// Returns an abandonment event for each model whose latest release never served traffic. The event is dated a week
+/// after the release's last step, so its date may be in the future.
 fn abandoned(state: &State) -> impl Iterator<Item = (UserName, FrictionEvent)> {
     state.deployments().values().filter_map(|deployment| {
         let start_us = |release: &&Release| release.steps.first().map(|step| step.at_us);

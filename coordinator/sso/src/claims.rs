@@ -23,7 +23,6 @@ pub struct SsoIdentity {
     pub suggested_name: String,
     /// Email address, unless the provider marks it as unverified.
     pub email: Option<String>,
-    /// Full name.
     pub name: Option<String>,
     pub groups: BTreeSet<String>,
 }

@@ -19,13 +19,11 @@ pub struct ClientRegistration {
     pub client_id: String,
     /// Client secret. Absent for a public client.
     pub client_secret: Option<String>,
-    /// Redirect URI for browser logins.
     pub redirect_url: String,
     /// Scopes besides `openid`.
     pub scopes: Vec<String>,
     /// The `prompt` parameter for browser logins. Omitted if empty.
     pub prompt: String,
-    /// The claim that suggests a user name.
     pub user_claim: String,
     pub groups_claim: String,
 }
@@ -33,7 +31,6 @@ pub struct ClientRegistration {
 /// A failure to authenticate a user with the provider.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SsoError {
-    /// The provider returned an OAuth error.
     #[error("the provider rejected the request: {code}{}", if description.is_empty() { String::new() } else { format!(" ({description})") })]
     Rejected {
         /// The error code, such as `invalid_grant`.

@@ -42,9 +42,7 @@ pub struct DeviceLogin {
     pub device_code: String,
     /// Code that the user enters or confirms.
     pub user_code: String,
-    /// Verification URL for the user to open.
     pub url: String,
-    /// Polling interval in seconds.
     pub interval_s: u64,
     /// Seconds until the codes expire.
     pub expires_in_s: u64,
@@ -52,9 +50,7 @@ pub struct DeviceLogin {
 
 /// A completed login.
 pub struct Grant {
-    /// The authenticated user.
     pub identity: SsoIdentity,
-    /// Token for revalidating the user later.
     pub refresh_token: Option<String>,
 }
 
@@ -64,13 +60,11 @@ pub enum DevicePoll {
     Pending,
     /// The login is still pending, and the client must poll less often.
     SlowDown,
-    /// The user has logged in.
     Done(Grant),
 }
 
 /// The result of a refresh.
 pub struct RefreshOutcome {
-    /// The user's current identity.
     pub identity: Result<SsoIdentity, SsoError>,
     /// Rotated refresh token. Store it even if `identity` is an error, since the old token may be spent.
     pub refresh_token: Option<String>,
@@ -88,8 +82,11 @@ fn text(response: &Value, name: &str) -> Option<String> {
 }
 
 fn required(response: &Value, name: &str) -> Result<String, SsoError> {
-    text(response, name)
-        .ok_or_else(|| Invalid(format!("the provider's response is missing {name}")))
+    text(response, name).ok_or_else(|| {
+        Invalid(format!(
+            "the identity provider's response is missing {name}"
+        ))
+    })
 }
 
 fn scope(registration: &ClientRegistration) -> String {
@@ -147,7 +144,6 @@ impl Provider {
         }
     }
 
-    /// Posts a form with client authentication.
     async fn post(
         &self,
         registration: &ClientRegistration,
@@ -164,7 +160,7 @@ impl Provider {
         let mut authorization = None;
         match &registration.client_secret {
             Some(secret) if supports_basic => {
-                // RFC 6749, section 2.3.1: both are form-encoded first.
+                // RFC 6749, section 2.3.1: form-encode the client id and secret before using them for Basic auth.
                 let encoded = |text: &str| {
                     String::from_iter(form_urlencoded::byte_serialize(text.as_bytes()))
                 };
@@ -210,11 +206,11 @@ impl Provider {
             }
         };
         let subject_mismatch =
-            || Invalid("the provider's response is for a different user".to_owned());
+            || Invalid("the identity provider's response is for a different user".to_owned());
         if subject.is_some_and(|subject| claims["sub"] != subject) {
             return Err(subject_mismatch());
         }
-        // Many providers put only the subject into the ID token.
+        // Many providers put only the subject into the ID token, so fetch missing claims from the userinfo endpoint.
         let wanted = [&registration.groups_claim, &registration.user_claim];
         let is_complete = wanted
             .iter()
@@ -323,7 +319,6 @@ impl Provider {
         }))
     }
 
-    /// Polls once for the result of a device login.
     pub async fn poll_device(
         &self,
         registration: &ClientRegistration,

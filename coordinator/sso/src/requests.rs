@@ -39,7 +39,6 @@ fn secure_url(label: &str, text: &str) -> Result<Url, SsoError> {
     }
 }
 
-/// Checks the form of an issuer URL.
 pub fn check_issuer(text: &str) -> Result<(), SsoError> {
     let url = secure_url("the issuer", text)?;
     match url.query().or(url.fragment()) {

@@ -159,7 +159,7 @@ async fn local_run_is_visible_to_tenant_unless_private() {
     open(ada, 1, 1, json!({}), None).await;
     open(ada, 2, 1, json!({"platform.visibility": "private"}), None).await;
     open(ada, 3, 1, json!({}), Some(2)).await;
-    // Resuming a run does not share it.
+    // Resuming a private run does not make it visible to the tenant.
     assert_eq!(open(ada, 2, 2, json!({}), None).await, 200);
     assert_eq!((visible_runs(ada).await, visible_runs(bob).await), (3, 1));
     assert_eq!(open(bob, 1, 3, json!({}), None).await, 403);

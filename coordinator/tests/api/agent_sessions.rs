@@ -391,7 +391,7 @@ async fn duplicate_agent_is_denied_runs_and_secrets() {
 }
 
 #[tokio::test]
-async fn watch_reports_run_end_then_journal_drained() {
+async fn watch_reports_run_end_then_completed_journal_upload() {
     let platform = platform().await;
     let mut agent = platform.agent(Vec::new()).await;
     let run = platform.submit().await;
@@ -664,7 +664,7 @@ async fn parent_tenant_admin_sees_child_runs_and_final_status() {
         .unwrap();
     agent.report(1, vec![exited(&assignment, 3)]).await;
     agent.retired().await;
-    // The status is final only after `Drained`, since the node may still hold the script's own end record.
+    // The status is final only after the agent sends `Drained`: it may still have to upload the script's end record.
     let drained = Drained {
         key: assignment.key,
     };

@@ -6,7 +6,7 @@ use platform_proto::http::CoordinatorView;
 use serde_json::json;
 
 #[tokio::test]
-async fn both_paths_give_the_same_response() {
+async fn deprecated_and_current_paths_give_the_same_response() {
     let platform = Platform::start().await;
     let admin = platform.coordinator.admin_token.as_deref().unwrap();
     for (operation, _) in table::all() {
@@ -30,10 +30,10 @@ async fn both_paths_give_the_same_response() {
 }
 
 #[tokio::test]
-async fn requests_take_either_field_name_and_responses_have_both() {
+async fn requests_accept_old_or_new_field_name_and_responses_contain_both() {
     let platform = Platform::start().await;
     let admin = platform.coordinator.admin_token.as_deref().unwrap();
-    // A user's own key that looks like a renamed field.
+    // A user-defined parameter that has the same name as a renamed API field.
     let parameters = json!([{"most_alive": 1}, {"most_alive": 2}, {"most_alive": 3}]);
     for (limit, estimate) in [
         ("most_alive", "outlook"),

@@ -1,5 +1,5 @@
-//! Calls every operation with every role, from the resource's tenant and from another one. Fails if an operation has no
-//! row in the table, or if a response leaks another tenant's data.
+//! Calls every API operation with every role, from the resource's tenant and from another tenant. Fails if an operation
+//! has no row in `table.rs`, or if a response leaks another tenant's data.
 
 use super::table::table;
 use crate::harness::{ENV_VALUE, PRIVATE, Platform};
@@ -82,7 +82,7 @@ async fn enforces_roles_and_tenant_isolation() {
             .caller("stranger who views", "zoe", "vision", Viewer)
             .await,
         platform.caller("stranger", "max", "vision", Member).await,
-        // Has the same user name as the owner.
+        // This caller has the same user name as the owner of the resources.
         platform
             .caller("namesake", "ada", "vision", TenantAdmin)
             .await,

@@ -332,7 +332,7 @@ async fn client_skips_unresponsive_coordinator() {
         founder.coordinator.address,
     ]
     .map(|address| format!("https://{address}").parse().unwrap());
-    // With this connect timeout, a client that waited for the first one would never reach the second.
+    // With this connect timeout, a client that waited for the unresponsive coordinator would never try the next.
     let connector = founder
         .anonymous_connector()
         .with_timeout(Duration::from_secs(3_600));

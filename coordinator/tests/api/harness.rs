@@ -164,7 +164,6 @@ impl Platform {
         }
     }
 
-    /// Returns the API token issued to the processes of a run.
     pub fn run_token(&self, run: RunId, epoch: Epoch) -> String {
         let folder = self.folder.path().join("coordinator");
         let material =
@@ -172,7 +171,7 @@ impl Platform {
         RunTokens::new(&material).token(run.0, epoch.0)
     }
 
-    /// Creates a resource for every API path parameter, as `owner` wherever a member is allowed to.
+    /// Creates a resource for every API path parameter. `owner` creates those that the member role may create.
     pub async fn create_resources(&self, owner: &Caller) -> BTreeMap<&'static str, String> {
         let admin = self.coordinator.admin_token.clone().unwrap();
         let secret = &owner.secret;

@@ -16,7 +16,6 @@ const PAGE: &str = "../docs/reference/http.md";
 const RELEASED: &str = "../tests/released/surface.json";
 const TYPES: &str = "../proto/src/http";
 
-/// Returns the documented methods by path.
 fn documented() -> BTreeMap<String, BTreeSet<String>> {
     let document = document(table::all());
     let paths = document["paths"].as_object().unwrap().iter();

@@ -28,7 +28,7 @@ async fn knowing_hash_does_not_grant_blob_access() {
             .await
             .0
     };
-    // Each record refers to the blob. The second has an escaped letter in its key.
+    // Each record refers to the blob. The second record hides the reference with a JSON escape in its key.
     let refer = async |writer: &str| {
         let file = json!({"path": "f", "sha256": sha256, "size_bytes": 1});
         let model = json!({"s": 1, "k": "model", "name": "mine", "framework": "x", "manifest": {}, "files": [file]});

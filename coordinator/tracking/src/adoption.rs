@@ -68,7 +68,7 @@ impl Tracking {
         Ok(result)
     }
 
-    /// Returns the runs started since `since_us`, plus each user's last earlier off-platform run with an empty id.
+    /// Returns the runs started since `since_us`, plus each user's last earlier off-platform run (id left empty).
     pub async fn logged_runs(&self, since_us: u64) -> Result<Vec<LoggedRun>, TrackingError> {
         let statement = format!(
             "SELECT run, user_name, started_us {LOGGED} AND started_us >= $1 UNION ALL \
@@ -108,7 +108,7 @@ impl Tracking {
         let mut hours = OffPlatformHours::new();
         while let Some((user, command, node, hour_us, gpu_us)) = rows.try_next().await? {
             let series = hours.entry((user, command, node)).or_default();
-            // An agent that restarts within an hour begins a second count.
+            // Add the rows up, because an agent that restarts mid-hour starts a second counter for that hour.
             *series.entry(hour_us as u64).or_default() += gpu_us as u64;
         }
         Ok(hours)

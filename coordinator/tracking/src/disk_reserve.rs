@@ -1,5 +1,5 @@
-//! Keeps uploads out of the disk space that the Raft log needs. Without that space no command is accepted, not even the
-//! one that revokes the uploader's token.
+//! Keeps uploads out of the disk space that the Raft log needs. Without that space the coordinator accepts no command,
+//! not even a command to revoke the uploader's token.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Bounds on the headroom for the log and its snapshots, which is otherwise 2 % of the disk.
+/// The headroom left for the Raft log and its snapshots is 2 % of the disk, clamped to these bounds.
 const MIN_HEADROOM_BYTES: u64 = 16 << 20;
 const MAX_HEADROOM_BYTES: u64 = 1 << 30;
 
@@ -47,7 +47,7 @@ impl DiskSpace {
     }
 }
 
-/// Admits writes to one folder. Clones share the count of writes in flight.
+/// Decides whether a write to a folder leaves enough space for the Raft log. Clones share the bytes in flight.
 #[derive(Debug, Clone)]
 pub struct DiskReserve {
     folder: PathBuf,
@@ -57,7 +57,7 @@ pub struct DiskReserve {
     in_flight_bytes: Arc<AtomicU64>,
 }
 
-/// Space for a write in flight, until this is dropped.
+/// Disk space held for a write in progress, and released on drop.
 pub(crate) struct Reservation(Arc<AtomicU64>, u64);
 
 impl Drop for Reservation {
@@ -67,7 +67,7 @@ impl Drop for Reservation {
 }
 
 impl DiskReserve {
-    /// Protects a log that stops below `log_floor_bytes` of free space. A folder on another file system has no reserve.
+    /// Reserves space for a Raft log that needs `log_floor_bytes` free, if `folder` is on the log's file system.
     pub fn new(folder: &Path, log_folder: &Path, log_floor_bytes: u64) -> io::Result<Self> {
         let shares_disk = folder.metadata()?.dev() == log_folder.metadata()?.dev();
         let headroom = (DiskSpace::measure(folder, 0)?.total_bytes / 50)
@@ -91,7 +91,7 @@ impl DiskReserve {
         self
     }
 
-    /// The disk of the folder or that of the log, whichever has less usable space.
+    /// Returns the space on the folder's disk or on the Raft log's disk, whichever has less usable space.
     pub fn space(&self) -> io::Result<DiskSpace> {
         Ok(std::cmp::min_by_key(
             DiskSpace::measure(&self.folder, self.reserve_bytes)?,
@@ -110,7 +110,7 @@ impl DiskReserve {
         Ok(reservation)
     }
 
-    /// Returns whether `bytes` fit above the reserve. Returns true if the file system reports no size.
+    /// Returns whether `bytes` can be written without using the reserve. True if the file system reports no size.
     pub fn fits(&self, bytes: u64) -> bool {
         let space = DiskSpace::measure(&self.folder, self.reserve_bytes).unwrap_or_default();
         space.total_bytes == 0 || space.usable_bytes() > bytes

@@ -203,7 +203,7 @@ impl Tracking {
     }
 
     /// Updates documents atomically. `change` receives the selected documents and, when selecting by scope, the total
-    /// number of this kind. Nothing is written if it fails.
+    /// number of documents of this kind. Nothing is written if `change` fails.
     pub async fn update_documents<T: Send + 'static>(
         &self,
         kind: &'static str,
@@ -218,7 +218,7 @@ impl Tracking {
                 return Err(TrackingError::Invalid(message));
             }
         };
-        // Lock the entire kind, or two new documents could be assigned the same number.
+        // Lock all documents of this kind, or two new documents could be assigned the same number.
         self.change(format!("documents {kind}"), move |transaction| {
             Box::pin(async move {
                 let selector = match by_id {

@@ -1,8 +1,8 @@
-//! A logical dump of the database for backups. It needs no tools or credentials of the database, and a dump of either
-//! database can be restored into the other.
+//! Dumps the database for backups, without database tools or separate credentials. A SQLite dump can be restored into
+//! PostgreSQL, and vice versa.
 //!
-//! The format is JSON Lines: the schema version; for each table its name and columns, then one array per row; and last
-//! the number of rows, without which the dump is truncated. Binary values are hexadecimal.
+//! The format is JSON Lines: the schema version; for each table its name and columns, then one array per row; and
+//! finally the row count, whose absence reveals a truncated dump. Binary values are hexadecimal.
 
 use crate::database::{Database, SCHEMA_VERSION, Transaction, Value, column, tables};
 use crate::error::TrackingError;
@@ -107,7 +107,7 @@ fn spawn_dump(snapshot: Transaction<'static>) -> BoxStream<'static, Result<Bytes
     futures::stream::poll_fn(move |context| chunks.poll_recv(context)).boxed()
 }
 
-/// Sends all chunks but the last, which it returns.
+/// Sends the dump in chunks, except for the last chunk, which is returned.
 async fn write_dump(
     mut snapshot: Transaction<'static>,
     sender: &mpsc::Sender<Result<Bytes, TrackingError>>,
@@ -186,7 +186,7 @@ impl<'a> DumpReader<'a> {
         let text = self
             .lines
             .next()
-            .ok_or_else(|| invalid("it is truncated"))?;
+            .ok_or_else(|| invalid("the file is truncated"))?;
         let line = serde_json::from_str(&text.map_err(invalid)?).map_err(invalid)?;
         match &line {
             DumpLine::Table { table, columns } if tables().any(|known| known == table) => {
@@ -196,7 +196,7 @@ impl<'a> DumpReader<'a> {
                 return Err(invalid(format!("unknown table {table:?}")));
             }
             DumpLine::Row(values) if values.len() == self.columns => self.rows += 1,
-            DumpLine::Row(_) => return Err(invalid("a row does not match its table")),
+            DumpLine::Row(_) => return Err(invalid("a row has the wrong number of columns")),
             DumpLine::End { rows } if *rows != self.rows => {
                 return Err(invalid(format!("it has {} of {rows} rows", self.rows)));
             }
@@ -214,8 +214,8 @@ pub fn check_dump(dump: &mut dyn BufRead) -> Result<u64, TrackingError> {
 }
 
 impl Database {
-    /// Loads a dump into an empty database, in one transaction. Outbox records after `outbox_sequence` are left out:
-    /// the dump is newer than the snapshot of the state, which will use those numbers again.
+    /// Loads a dump into an empty database, in one transaction. Skips outbox records after `outbox_sequence`, because
+    /// the cluster state is restored from an earlier snapshot and will reuse those sequence numbers.
     pub fn restore<'a>(
         &'a self,
         dump: &'a mut dyn BufRead,

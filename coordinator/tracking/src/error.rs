@@ -24,7 +24,6 @@ pub enum TrackingError {
     NotFound(String),
     #[error("{0}")]
     Exists(String),
-    /// The request exceeds the size limit.
     #[error("request of {given} bytes exceeds the limit of {limit}; send fewer lines at a time")]
     TooLarge { given: usize, limit: usize },
     /// The disk is full. Nothing was stored, and the request can be retried.

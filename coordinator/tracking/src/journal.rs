@@ -59,7 +59,7 @@ impl Record {
         let mut files = self.files().iter();
         if let Some(file) = files.find(|file| foreign.contains(&file.sha256)) {
             self.body = Err(format!(
-                "the bytes of {:?} ({}) were not uploaded; upload them first: PUT /v1/blobs/{}",
+                "the contents of {:?} ({}) were not uploaded; upload them first: PUT /v1/blobs/{}",
                 file.path, file.sha256, file.sha256
             ));
         }
@@ -83,7 +83,7 @@ pub(crate) enum Body {
         done: u64,
         total: u64,
     },
-    /// A checkpoint that cannot be restored, as from a laptop. Nothing is stored.
+    /// A checkpoint that the platform cannot restore, such as one logged on a laptop. Nothing is stored.
     Checkpoint,
     Shard {
         shard: Box<Shard>,

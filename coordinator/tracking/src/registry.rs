@@ -33,13 +33,13 @@ pub(crate) struct VersionInsert<'a> {
     pub framework: &'a str,
     pub manifest: &'a str,
     pub files: &'a [Artifact],
-    /// Number assigned by the replicated state. It is already audited, so it is used unless taken, even out of order.
+    /// Version number assigned by the replicated state. The audit log already names it, so it is used unless taken.
     pub number: Option<u64>,
-    /// Exclusive lower bound for a fallback number, which also exceeds all stored versions.
+    /// If `number` is missing or taken, the version gets a number above this value and above all stored versions.
     pub above: u64,
 }
 
-/// Stores a version under its assigned number or the next free one. The caller must hold the models lock.
+/// Stores a model version under its assigned number or the next free number. The caller must hold `MODELS_LOCK`.
 pub(crate) async fn store_version(
     transaction: &mut Transaction<'_>,
     new: VersionInsert<'_>,
@@ -98,7 +98,7 @@ impl Tracking {
         let number = self.assign_number(&new).await?;
         self.change(MODELS_LOCK, move |transaction| {
             Box::pin(async move {
-                // Every version references a run, so use a placeholder run with an empty id.
+                // Every version must reference a run. If the run is unknown, use a placeholder run with an empty id.
                 let (run_id,): (i64,) = if new.run.is_empty() {
                     let statement = transaction.query(
                         "INSERT INTO tracked_run (run, user_name, tenant) VALUES ('', '', '') \

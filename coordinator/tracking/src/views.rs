@@ -29,7 +29,7 @@ pub struct Registration {
 pub struct AttemptFence {
     /// When the attempt lost its devices, by its node's clock. Later records are rejected.
     pub until_us: Option<u64>,
-    /// Whether a newer attempt has started. If so, this attempt cannot overwrite its values.
+    /// Whether a newer attempt has started. If so, this attempt cannot overwrite the newer attempt's values.
     pub is_superseded: bool,
 }
 
@@ -101,7 +101,7 @@ pub struct Series {
     pub points: Vec<Point>,
 }
 
-/// A run that refers to a blob, or registered a model that does.
+/// A run that references a blob, either as an artifact or through a model that the run registered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BlobReferrer {
     /// Run id: `run-17`, or an SDK-generated id for a run outside the platform.

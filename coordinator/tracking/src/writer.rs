@@ -21,9 +21,9 @@ use std::time::Duration;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// Large enough to amortize the sync under load, and small enough to bound the latency of the first write.
+/// Maximum writes per transaction: enough to share the cost of the disk sync without delaying the first write long.
 const MAX_GROUP_SIZE: usize = 64;
-/// In practice, the limit on pending bytes is reached first.
+/// Maximum queued writes. In practice, `MAX_PENDING_BYTES` is reached first.
 const WRITE_QUEUE_CAPACITY: usize = 256;
 /// Number of run ids that a [`Tracking::changed`] subscriber can fall behind before it gets a lag error.
 const CHANGED_BACKLOG: usize = 1024;
@@ -134,7 +134,7 @@ impl Writer {
         }
         let outcome = match &mut self.connection {
             Some(connection) => {
-                // This is the only writer: a panic on one request's input must not end it.
+                // Catch panics, so that one request's input cannot kill the only writer task.
                 let committed = AssertUnwindSafe(commit(connection, ops, &mut replies, &mut runs));
                 match committed.catch_unwind().await {
                     Ok(committed) => committed.map_err(TrackingError::from),

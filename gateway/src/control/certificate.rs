@@ -20,8 +20,8 @@ enum CertificateError {
     Key(#[from] TransportError),
 }
 
-/// Obtains a certificate, retrying on transient errors. A standalone coordinator has no remote nodes, so none is
-/// needed.
+/// Obtains a client certificate, retrying on transient errors. With a standalone coordinator all replicas are local, so
+/// no certificate is needed.
 pub async fn obtain(shared: &Shared) {
     let Some(ca_pem) = shared.coordinator.ca_pem.as_deref() else {
         return;
@@ -34,7 +34,7 @@ pub async fn obtain(shared: &Shared) {
                 // Do not block start-up: local replicas are reachable without a certificate.
                 return;
             }
-            // The current certificate would expire before the next scheduled renewal.
+            // Keep retrying, because the current certificate would expire before the next scheduled renewal.
             sleep(REJECTED_RENEWAL_DELAY).await;
         } else {
             sleep(RETRY_DELAY).await;
@@ -63,7 +63,7 @@ async fn request_certificate(shared: &Shared, ca_pem: &str) -> Result<(), Certif
         Some(identity) => identity.renew(&certificate, &key_pem)?,
         None => {
             let identity = Identity::new(ca_pem, &certificate, &key_pem)?;
-            // Certificate requests do not overlap, so the cell is still empty.
+            // `set` cannot fail: certificate requests never overlap, so `identity` is still unset.
             let _ = shared.identity.set(identity);
         }
     }

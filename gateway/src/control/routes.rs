@@ -15,7 +15,7 @@ const REJECTED_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Keeps the routing table current until shutdown. The last table stays in use during a coordinator outage.
 pub async fn watch(shared: Arc<Shared>, shutdown: CancellationToken) {
-    // Remote replicas are unreachable without a client certificate.
+    // Obtain the client certificate first, because remote replicas are unreachable without it.
     let certified = certificate::obtain(&shared);
     if shutdown.run_until_cancelled(certified).await.is_none() {
         return;

@@ -1,4 +1,4 @@
-//! Tracks activity on a client connection to decide when to close it. With HTTP/2, many requests share one.
+//! Tracks activity on a client connection, which many HTTP/2 requests may share, to decide when to close it.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ pub struct Activity {
     latest: Mark,
     /// Number of requests with no response data ready. These have their own timeouts.
     waiting: usize,
-    /// Queue times of the chunks that are not written yet.
+    /// When each response chunk that is still unwritten was queued.
     unsent: BTreeSet<Mark>,
 }
 

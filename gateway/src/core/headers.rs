@@ -108,7 +108,7 @@ pub fn upstream_headers(incoming: &HeaderMap, origin: &Origin, id: HeaderValue) 
 }
 
 pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
-    // Most responses have none, and one pass over the names is cheaper than a lookup per header.
+    // Most responses have no hop-by-hop headers, and one pass over the names is cheaper than a lookup for each.
     if !headers.keys().any(is_hop_by_hop) {
         return;
     }

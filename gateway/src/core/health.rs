@@ -2,7 +2,7 @@
 
 use super::SECOND_US;
 
-/// Doubles with each further failure. Long enough for a restart, and short enough that one glitch costs little.
+/// How long a replica is ejected after its first failure: enough for a restart. Doubles with each further failure.
 const BASE_EJECTION_US: u64 = SECOND_US / 4;
 const MAX_EJECTION_US: u64 = 30 * SECOND_US;
 /// Time without failures after which the ejection time resets.
@@ -32,7 +32,7 @@ pub struct ReplicaHealth {
     ejected_until_us: Option<u64>,
     /// Whether a request is in flight to test for recovery.
     is_probing: bool,
-    /// End of the back-off after a rejection. Rejecting is fast, so the replica would otherwise seem the least loaded.
+    /// Avoid the replica until this time, after it rejected a request. Fast rejections make it look the least loaded.
     backoff_until_us: u64,
 }
 
@@ -134,8 +134,8 @@ impl ReplicaHealth {
     }
 }
 
-/// Picks a replica. Prefers one whose ejection has expired, to test it, then the one with the fewest in-flight
-/// requests. Ejected replicas are a last resort. Ties go to the first, so callers should rotate the order.
+/// Picks a replica: first any whose ejection has expired, to test its recovery, otherwise the least loaded. Ejected
+/// replicas are a last resort. The first replica wins a tie, so callers should rotate the order.
 pub fn pick<'a>(
     replicas: impl Iterator<Item = (usize, &'a ReplicaHealth)>,
     now_us: u64,
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn recovery_probe_is_exclusive_and_retried_if_cancelled() {
+    fn ejected_replica_gets_one_probe_at_a_time_and_another_if_cancelled() {
         let mut health = ReplicaHealth::default();
         record_request(&mut health, Outcome::Unreachable, 0, ONE_HEALTHY_PEER);
         let now_us = BASE_EJECTION_US;

@@ -9,8 +9,8 @@ pub struct RequestTarget<'a> {
     pub rest: &'a str,
 }
 
-/// Routes of inference protocols whose clients append a protocol version to the base URL `/NAME`. Replicas only serve
-/// them with that prefix, so it cannot be a model version.
+/// Inference protocol routes whose `/vN` prefix is a protocol version, as in `/NAME/v2/models/...`. Replicas serve
+/// these routes only with the prefix, so it must not be parsed as a model version.
 const PROTOCOLS: [(&str, &[&str]); 2] = [
     (
         "v1",
@@ -26,8 +26,8 @@ const PROTOCOLS: [(&str, &[&str]); 2] = [
 ];
 
 impl<'a> RequestTarget<'a> {
-    /// Parses a path. `vN` after the name is a model version, except in the routes of [`PROTOCOLS`]. To pin a version
-    /// for those, put it first: `/NAME/v7/v2/models/NAME/infer`.
+    /// Parses a request path. `vN` after the name is a model version, except in the routes of [`PROTOCOLS`]. There, a
+    /// model version goes before the protocol version: `/NAME/v7/v2/models/NAME/infer`.
     pub fn parse(path: &'a str) -> Self {
         let path = path.strip_prefix('/').unwrap_or(path);
         let (model, rest) = path.split_at(path.find('/').unwrap_or(path.len()));

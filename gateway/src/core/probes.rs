@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 /// Request rate at which a version can be evaluated within a minute. No probes are sent at or above it.
 const TARGET_REQUESTS_PER_SECOND: usize = 20;
-/// Delay after a version reports no example input. Retrying only covers transient cases, such as a replaced replica.
+/// Pause in probing after a version reports no example input. Long, because that rarely changes.
 const NO_EXAMPLE_BACKOFF_US: u64 = 60 * SECOND_US;
 
 /// The recent traffic and probe state of one version.
@@ -38,7 +38,7 @@ impl ProbeSchedule {
         self.is_probing = true;
     }
 
-    /// Ends a probe and delays the next by its duration, so that probes use at most half of a slow model's time.
+    /// Ends a probe, then pauses for as long as it took, so that probes use at most half of a slow model's time.
     pub fn end_probe(&mut self, started_us: u64, now_us: u64, has_example: bool) {
         self.is_probing = false;
         let delay_us = match has_example {

@@ -30,7 +30,7 @@ impl Failure {
 
 /// Returns whether a request can be retried on another replica. This requires a buffered body.
 ///
-/// Models may have side effects, so only unprocessed and read-only requests are retried. Timeouts never are.
+/// Models may have side effects, so only unprocessed or read-only requests are retried, and never after a timeout.
 pub fn is_retryable(method: &Method, is_buffered: bool, failure: Failure) -> bool {
     let is_read_only = *method == Method::GET || *method == Method::HEAD;
     is_buffered && (failure.is_unprocessed() || (is_read_only && failure == Failure::NoAnswer))

@@ -1,4 +1,4 @@
-//! Smooth weighted round-robin over versions: evenly interleaved, and exact over every 100 requests.
+//! Smooth weighted round-robin over model versions. Picks are interleaved, and every 100 match the weights exactly.
 
 pub struct Share<'a> {
     /// Relative weight. A candidate with weight 0 is never picked.

@@ -4,7 +4,7 @@ use super::SECOND_US;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Bounds how long a revoked token keeps working.
+/// How long a successful validation is cached, and therefore how long a revoked token may keep working.
 const TTL_US: u64 = 30 * SECOND_US;
 /// Age at which an entry is refreshed in the background, so that no request waits for the coordinator.
 const REFRESH_AFTER_US: u64 = 20 * SECOND_US;
@@ -14,7 +14,7 @@ const OUTAGE_TTL_US: u64 = 600 * SECOND_US;
 const REFRESH_INTERVAL_US: u64 = SECOND_US;
 /// Rejections are cached so that repeating an invalid token does not flood the coordinator.
 const NEGATIVE_TTL_US: u64 = 5 * SECOND_US;
-/// Capacity for valid tokens and for rejected tokens, each. The oldest entries are evicted.
+/// Maximum entries in each of the two caches (valid and rejected tokens). The oldest entries are evicted.
 const MAX_ENTRIES: usize = 10_000;
 
 /// BLAKE3 hash of a token. The token itself is never cached.

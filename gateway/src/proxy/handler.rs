@@ -25,12 +25,12 @@ use tokio::time::{Instant, timeout};
 
 /// Time allowed to receive the buffered part of a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a request waits for a first replica. Covers a replacement, but not a model load, which can take minutes.
+/// How long a request waits for a ready replica. Enough to replace a replica, but not for a slow model load.
 const REPLICA_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a request waits for a version that is scaled to zero. Its environment is probably still cached.
+/// How long a request waits for a version to scale up from zero. Assumes that its environment is still cached.
 const COLD_START_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a request waits for a restarting agent: 30 s for the old one's last requests, and a default lease for
-/// the new one to start.
+/// How long a request waits for a restarting agent: 30 s for the old agent to finish its requests, plus 30 s (the
+/// default lease) for the new agent to start.
 const AGENT_RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 /// Delay between attempts to connect to a restarting agent.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
@@ -57,10 +57,10 @@ pub async fn handle(
     };
     let mut response =
         result.unwrap_or_else(|rejection| rejection.into_response().map(ResponseBody::Buffered));
-    // Keep this unique value out of the HPACK table.
+    // Request ids never repeat, so keep them out of HTTP/2's header compression table (HPACK).
     id.set_sensitive(true);
     response.headers_mut().entry(REQUEST_ID).or_insert(id);
-    // hyper only omits the body of a HEAD response in HTTP/1.1.
+    // Drop the body of a HEAD response here, because hyper does so only for HTTP/1.1.
     if is_http2 && parts.method == Method::HEAD {
         *response.body_mut() = ResponseBody::Buffered(Bytes::new());
     }
@@ -108,7 +108,7 @@ impl<'a> Exchange<'a> {
         auth_guard.mark_authenticated();
         let permit = shared.admit()?;
         shared.check_rate_limit(&caller.tenant)?;
-        // Read the body before choosing a replica, so that a slow client does not tie one up.
+        // Read the body before choosing a replica, so that a slow client does not occupy the replica.
         let read = timeout(
             BODY_TIMEOUT,
             RequestBody::read(body, shared.config.max_body_bytes),
@@ -157,7 +157,7 @@ impl<'a> Exchange<'a> {
         let mut fallback = None;
         // A request that may have killed a replica is retried at most once.
         let mut has_disconnected = false;
-        // Set when the request first meets an agent that is down.
+        // Deadline for waiting on a restarting agent. Set when the request first finds an agent down.
         let mut wait_until: Option<Instant> = None;
         loop {
             let selection = match self.choose(&mut tried).await {

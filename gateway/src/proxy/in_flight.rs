@@ -5,7 +5,7 @@ use crate::state::Shared;
 use http::StatusCode;
 use std::sync::Arc;
 
-/// Status recorded when the client disconnects. It is never sent.
+/// Status recorded in the statistics when the client disconnects. It never appears in a response.
 const CLIENT_CLOSED_REQUEST: u16 = 499;
 
 /// An in-flight request, which ends when this guard is dropped.
@@ -60,7 +60,7 @@ impl InFlightRequest {
         self.completion.status = None;
     }
 
-    /// Ends a probe that the replica has no example input for, without counting it.
+    /// Ends a probe without counting it, because the replica has no example input to run.
     pub fn finish_uncounted(mut self) {
         self.completion.status = None;
     }

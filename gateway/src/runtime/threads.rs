@@ -11,7 +11,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// All threads share the routing lock, so more would mostly contend for it.
+/// All worker threads share the routing lock, so additional threads would mostly wait for that lock.
 const MAX_THREADS: usize = 16;
 
 thread_local! {
@@ -72,7 +72,7 @@ impl WorkerPool {
 
 impl Worker {
     fn start(index: usize, shutdown: CancellationToken) -> io::Result<Self> {
-        // Build the runtime on the new thread. If spawning failed, dropping a runtime here would panic.
+        // Build the runtime on the new thread: if spawning the thread failed, dropping a runtime here would panic.
         let (sender, started) = std::sync::mpsc::channel();
         let run = move || match Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => {

@@ -32,7 +32,7 @@ const MAX_STREAMS: u32 = 100;
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 20;
 /// A fraction of the connection window, so that one stalled upload does not block the others.
 const STREAM_WINDOW_BYTES: u32 = CONNECTION_WINDOW_BYTES / 4;
-/// Time for an idle HTTP/2 client to acknowledge GOAWAY. Blocking clients never do, as they only read during a request.
+/// Time for an idle HTTP/2 client to acknowledge GOAWAY. Blocking clients never reply: they do not read while idle.
 const GOAWAY_TIMEOUT: Duration = Duration::from_secs(1);
 const ALPN_HTTP2: &[u8] = b"h2";
 
@@ -74,11 +74,13 @@ impl Connection {
         let served = async {
             match tls {
                 None => self.serve_http1(stream).await,
-                // Boxed, or every plain connection would be as large as one with TLS and HTTP/2.
+                // Boxed, or the future of every plain connection would be as large as that of a TLS and HTTP/2
+                // connection.
                 Some(tls) => Box::pin(self.serve_tls(stream, tls)).await,
             }
         };
-        // Eviction can happen at any point: during the handshake, while reading headers, or between requests.
+        // An unauthenticated connection can be evicted at any point: in the handshake, mid-headers or between
+        // requests.
         let evicted = when_woken(Arc::clone(&self.auth_guard).evicted());
         tokio::select! {
             biased;
@@ -130,7 +132,7 @@ impl Connection {
         let interrupted = when_woken(async {
             tokio::select! {
                 () = &mut inactive => true,
-                // An unread response occupies a replica, and new requests must not keep it alive forever.
+                // An unread response occupies a replica, so close the connection even if new requests keep arriving.
                 () = self.until(idle_timeout, Activity::is_stalled) => false,
                 () = self.drain.cancelled() => false,
             }

@@ -43,7 +43,7 @@ pub async fn serve(
     // From here on, health checks fail and connections close after their next response.
     shared.start_draining();
     let _ = timeout(shared.config.linger, server.accept(&listener)).await;
-    // Accept the backlog, which the kernel would otherwise reset.
+    // Accept the connections still in the listen backlog, which the kernel would otherwise reset.
     let _ = timeout(Duration::ZERO, server.accept(&listener)).await;
     drop(listener);
     let _ = timeout(READ_GRACE_PERIOD, server.join_connections()).await;

@@ -27,8 +27,8 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_util::either::Either;
 
-/// Shorter than the server's keep-alive timeout (5 s in uvicorn), so that the gateway never writes to a connection that
-/// is being closed. Agent shutdown also relies on this value.
+/// How long an idle connection is kept. Shorter than the replica's keep-alive timeout (5 s in uvicorn), so that the
+/// gateway never writes to a connection that is being closed. Agent shutdown also relies on this value.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum idle connections per replica and thread.
 const MAX_IDLE_CONNECTIONS: usize = 64;
@@ -228,7 +228,7 @@ impl ConnectionPool {
                 idle.partition_point(|connection| connection.idle_since.elapsed() >= IDLE_TIMEOUT);
             expired.extend(idle.drain(..fresh));
         }
-        // Close them after releasing the locks.
+        // Close the expired connections after releasing the locks.
         drop(expired);
     }
 }
@@ -294,7 +294,7 @@ impl PooledConnection {
                 if now == before {
                     return Poll::Ready(Err(SendError::Failed(Failure::Silent)));
                 }
-                // The upload is still progressing, and a large one may take longer than the response timeout.
+                // Keep waiting while the upload progresses: a large body may take longer than the response timeout.
                 before = now;
                 self.timer.as_mut().reset(Instant::now() + read_timeout);
             }
@@ -354,7 +354,6 @@ fn classify_send_error(
     })
 }
 
-/// The replica disconnected or timed out mid-response.
 #[derive(Debug, thiserror::Error)]
 #[error("the replica disconnected or timed out mid-response")]
 pub struct ResponseAborted;

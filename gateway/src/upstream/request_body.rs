@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 
-/// Bodies up to this size are buffered. Most are far smaller, and 10,000 concurrent ones use at most 640 MiB.
+/// Bodies up to this size are buffered. Even 10,000 concurrent requests then use at most 640 MiB.
 pub const MAX_BUFFERED_BYTES: u64 = 64 * 1024;
 
 /// An error reading a request body. It never counts against the replica.
@@ -112,8 +112,8 @@ fn next_frame(
     body: &mut Incoming,
     context: &mut Context<'_>,
 ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-    // hyper treats an HTTP/2 stream reset with NO_ERROR as a complete body. Forwarding it with its declared length
-    // would make the replica read the next request as the remainder.
+    // hyper treats an HTTP/2 stream reset with NO_ERROR as a complete body. If the truncated body were forwarded with
+    // its declared length, the replica would read the next request as the rest of this body.
     let is_incomplete = body.size_hint().lower() > 0;
     if !is_incomplete && body.is_end_stream() {
         return Poll::Ready(None);

@@ -75,7 +75,7 @@ impl Fixture {
 
     async fn connect(&self) -> Client {
         let stream = self.dial(&["h2", "http/1.1"]).await;
-        // Use a large window, so that one unread response does not block the others.
+        // Use a large flow control window, so that one unread response does not block other responses.
         let mut builder = h2::client::Builder::new();
         builder.initial_connection_window_size(1 << 24);
         let (sender, connection) = builder.handshake(stream).await.unwrap();
@@ -256,7 +256,7 @@ async fn enforces_size_limits_without_closing_connection() {
 async fn rejects_requests_over_concurrency_limit() {
     let fixture = Fixture::start(|config| config.max_requests = 2).await;
     let mut client = fixture.connect().await;
-    // One request is streaming its response, and another is waiting for one.
+    // One request is streaming its response, and another request is still waiting for its response.
     let (echo, mut upload) = client.begin(post("/churn/echo")).unwrap();
     upload.send_data(vec![7; 100_000].into(), false).unwrap();
     let _echo = echo.await.unwrap();

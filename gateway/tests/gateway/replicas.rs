@@ -125,7 +125,7 @@ async fn killed_replica_fails_only_its_in_flight_requests() {
     }
     victim.wait_for_requests(3).await;
     let index = coordinator.serve(&[(1, 100, &[&victim, &others[0], &others[1]])]);
-    // Under the previous table, all load would go to the replica that is about to be killed.
+    // Wait for the new routing table. The previous table sends all load to the replica that is about to be killed.
     coordinator.wait_until_applied(index).await;
     let load = Load::start(&running.caller, 4);
     load.wait_for_responses(100).await;
@@ -335,7 +335,7 @@ async fn stops_after_four_attempts_even_if_last_is_retryable() {
     let good = MockReplica::start(folder.path(), "good");
     let was_killed = ("killed".to_owned(), ReplicaEnd { crash: None });
     coordinator.state.ends.lock().unwrap().extend([was_killed]);
-    // The rotation starts at the second replica.
+    // Round-robin selection starts at the second replica in the list.
     let mut replicas = vec![good.route()];
     replicas.extend(busy.iter().map(MockReplica::route));
     replicas.push(disconnecting_replica(folder.path(), "killed", true));
@@ -430,7 +430,7 @@ async fn request_waits_for_first_replica() {
 }
 
 #[tokio::test]
-async fn idle_canary_is_probed_with_its_example() {
+async fn idle_canary_is_probed_with_its_example_input() {
     let folder = tempfile::tempdir().unwrap();
     let coordinator = MockCoordinator::start().await;
     let replicas = ["1", "2", "3"].map(|name| MockReplica::start(folder.path(), name));

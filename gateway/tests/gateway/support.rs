@@ -61,11 +61,11 @@ impl Drop for ServerRuntime {
 /// The state of the mock coordinator.
 pub struct CoordinatorState {
     table: watch::Sender<RouteTable>,
-    /// Index of the table that the gateway has applied, taken from its `after` parameter.
+    /// Index of the routing table that the gateway has applied, taken from the `after` parameter of its last poll.
     applied: watch::Sender<u64>,
     reports: watch::Sender<Vec<TrafficReport>>,
     pub whoami_calls: AtomicU64,
-    /// Exit information by replica id. Other replicas return 404.
+    /// Why each replica ended, by replica id. A query about any other replica returns 404.
     pub ends: Mutex<HashMap<String, ReplicaEnd>>,
 }
 
@@ -122,7 +122,7 @@ impl MockCoordinator {
         format!("http://{}", self.address)
     }
 
-    /// Publishes a table with these versions of `churn`, and returns its index.
+    /// Publishes a routing table with these versions of the model `churn`, and returns the table's index.
     pub fn serve(&self, versions: &[(u64, u32, &[&MockReplica])]) -> u64 {
         let versions = versions
             .iter()
@@ -150,7 +150,7 @@ impl MockCoordinator {
         self.state.table.borrow().index
     }
 
-    /// Waits until new requests use this table. Requests routed by older tables may still be in flight.
+    /// Waits until new requests use routing table `index`. Requests routed by older tables may still be in flight.
     pub async fn wait_until_applied(&self, index: u64) {
         let mut applied = self.state.applied.subscribe();
         let applied = applied.wait_for(|applied| *applied >= index);
@@ -187,7 +187,7 @@ impl MockCoordinator {
         sums
     }
 
-    /// Waits until the gateway has applied this table and completed all requests routed by older ones.
+    /// Waits until the gateway has applied routing table `index` and completed all requests routed by older tables.
     pub async fn wait_until_drained(&self, index: u64) -> HashMap<u64, VersionTraffic> {
         let settled =
             |reports: &[TrafficReport]| reports.last().is_some_and(|last| last.routes >= index);

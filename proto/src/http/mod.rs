@@ -44,7 +44,7 @@ pub use platform_spec::{estimates::*, tracking::*};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Header on a forwarded request that names the agent whose certificate the forwarding coordinator verified.
+/// Header that names the agent that sent a forwarded request. The forwarding coordinator has verified its certificate.
 pub const ON_BEHALF_OF: &str = "platform-on-behalf-of";
 
 /// Header that marks a request as forwarded, so that it is not forwarded again.
@@ -70,7 +70,7 @@ pub struct ErrorBody {
     /// Suggested next step, as a command or flag where possible.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// With `conflict` on a journal: the highest stored sequence number. Resend from the next one.
+    /// After a `conflict` on a journal append: the highest stored sequence number. Resend the records after it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watermark: Option<u64>,
 }

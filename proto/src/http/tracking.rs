@@ -26,7 +26,7 @@ pub struct MetricLatest {
 pub struct JournalAnswer {
     /// Highest stored sequence number for this writer.
     pub watermark: u64,
-    /// Per-record results, only for records that have one.
+    /// Results of individual records, such as an assigned model version or an error. Other records are left out.
     pub results: Vec<RecordResult>,
 }
 
@@ -162,7 +162,7 @@ pub struct ModelView {
     pub contents_hidden: bool,
 }
 
-/// Outputs that are still on their nodes.
+/// Output files of runs that are still on the nodes and not yet uploaded.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HeldOutputs {
     /// Outputs being uploaded.

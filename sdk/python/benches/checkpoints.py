@@ -2,7 +2,7 @@
 
     PLATFORM_BINARY=target/release/platform python3 checkpoints.py
 
-The time includes the end of one attempt and the start of the next. Each round has a new platform, for its peak memory.
+The time includes ending one attempt and starting the next. Each round starts a new platform to measure peak memory.
 With --download, the next attempt finds no cached snapshot, as on another node.
 """
 

@@ -22,7 +22,7 @@ ROUNDS = 5
 
 
 def first_line_seconds(project: Path, *command: str) -> float:
-    """Seconds until the script's line reaches the caller."""
+    """Runs `command` and returns the seconds until the line that the script prints arrives."""
     start = time.perf_counter()
     with subprocess.Popen([*command, "train.py"], cwd=project, stdout=subprocess.PIPE, text=True) as process:
         lines = {line: time.perf_counter() - start for line in process.stdout or ()}

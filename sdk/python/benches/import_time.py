@@ -1,4 +1,4 @@
-"""How long `import engineersofai_platform` takes in a fresh interpreter: the median of 21."""
+"""How long `import engineersofai_platform` takes in a fresh interpreter: the median of 21 measurements."""
 
 from __future__ import annotations
 

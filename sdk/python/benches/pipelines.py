@@ -172,7 +172,7 @@ def compare(tool: str, source: str, seconds_for: dict[int, list[float]]) -> None
 
 
 def compare_with_peers(bench: Bench) -> None:
-    """Times each tool after a run that warms its caches: two steps three times, a hundred more once."""
+    """Warms each tool's caches, then times a two-step pipeline three times and one with 100 more steps once."""
 
     def measure(tool: str, source: str, run: Callable[[int], tuple[float, str]]) -> None:
         run(1)

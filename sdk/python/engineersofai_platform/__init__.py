@@ -91,7 +91,7 @@ else:
         return sorted({*globals(), *__all__})
 
 
-# Restore at import time, because a script may look for its checkpoint before it opens a run.
+# Restore the checkpoint at import time, because a script may look for the files before it opens a run.
 _staging = _os.path.join(_os.environ.get("PLATFORM_SPOOL", ""), "restored")
 if _os.environ.get("PLATFORM_SENDER") == "agent" and _os.path.isdir(_staging):
     from ._checkpoints import restore_external as _restore_external

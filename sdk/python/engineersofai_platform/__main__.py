@@ -20,7 +20,7 @@ def main(arguments: Optional[list[str]] = None) -> int:
     commands = parser.add_subparsers(dest="command", required=True)
     sync_parser = commands.add_parser("sync", help="upload the runs that were recorded offline")
     sync_parser.add_argument(
-        "--spool", help="spool folder to upload (default: $PLATFORM_SPOOL, or spool in $PLATFORM_HOME)"
+        "--spool", help="spool folder to upload (default: $PLATFORM_SPOOL, or $PLATFORM_HOME/spool)"
     )
     import_parser = commands.add_parser(
         "import-mlflow",

@@ -1,7 +1,7 @@
 """Takes local snapshots of logged checkpoints, and locates the checkpoint that this attempt resumed from.
 
-The node uploads a snapshot and records it only then, so a partial one is never restored. docs/reference/journal.md has
-the record.
+The node records a snapshot only after uploading it, so a partial snapshot is never restored.
+docs/reference/journal.md describes the record's format.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ RETRY_DELAYS = (0.1, 0.4, 1.5, 3.0)
 
 
 class Checkpoint(NamedTuple):
-    """Where a checkpoint is, and its step. `path` is None if it was logged without one."""
+    """The path and step of a checkpoint. `path` is None if the checkpoint was logged without a path."""
 
     path: Optional[str]
     step: Optional[int]
@@ -78,11 +78,11 @@ def snapshot(paths: list[str], files_folder: str) -> list[SnapshotFile]:
                     os.replace(os.path.join(staging, sha256), os.path.join(files_folder, sha256))
                 return copied
         except FileNotFoundError:
-            # A temporary file was renamed meanwhile.
+            # A temporary file was renamed during the copy.
             pass
         finally:
             shutil.rmtree(staging, ignore_errors=True)
-    raise OSError("its files keep changing; log it after they are written")
+    raise OSError("its files keep changing; log the checkpoint after it is fully written")
 
 
 def _number(variable: str, default: int) -> int:
@@ -108,7 +108,7 @@ def _min_shards(paths: list[str]) -> int:
 
 
 def _portable(path: str) -> str:
-    """A path that means the same in another attempt, whose working directory and home are elsewhere."""
+    """Rewrites a path so that it stays valid in an attempt with another working directory and home."""
     path = os.path.abspath(path)
     work = os.environ.get("PLATFORM_WORK_DIR", "")
     for root, prefix in ((work, ""), (os.path.dirname(work).rstrip("/"), "../"), (os.environ.get("HOME"), "~/")):
@@ -123,7 +123,7 @@ def _local(path: str) -> str:
 
 
 class Sequence:
-    """Groups a process's calls into checkpoints: a new step, or a path that is logged again, begins the next."""
+    """Groups a process's `log_checkpoint` calls into checkpoints. A new step or a repeated path starts a new group."""
 
     def __init__(self) -> None:
         self._step: Optional[int] = None
@@ -142,7 +142,7 @@ class Sequence:
     ) -> dict[str, Any]:
         """The `shard` field of a checkpoint record."""
         paths = [_portable(path) for path in paths]
-        # Without a step, a new number in a name means a new checkpoint.
+        # If no step is given, a different number in a file name starts a new checkpoint.
         series = {re.sub(r"\d" if step is None else rf"0*{step}(?!\d)", "", path) for path in paths}
         if paths:
             if step != self._step or series & self._series:
@@ -200,7 +200,7 @@ def _restored_paths() -> set[str]:
 
 
 def _came_with_code(path: str) -> bool:
-    """Whether no attempt wrote the file. A run that resumes from this one keeps its own version of such a file."""
+    """Whether the file came with the submitted code. A run that resumes from this run keeps its own copy of it."""
     name = _portable(path)
     if name.startswith(("/", "~/", "../")) or name in _restored_paths():
         return False
@@ -212,7 +212,7 @@ def _came_with_code(path: str) -> bool:
 
 
 def next_steps() -> dict[str, int]:
-    """The default step with which each metric continues."""
+    """Returns the default step of each metric's next value after a resume."""
     return dict(_plan().get("next_steps", {}))
 
 
@@ -254,7 +254,7 @@ def restore_external(staging: str) -> None:
                     with contextlib.suppress(FileNotFoundError):
                         if not _is_in_place(target, file):
                             shutil.copy2(target, target + ".before-restore")
-                            notify(f"{target} differs from the checkpoint; it is kept as {target}.before-restore")
+                            notify(f"{target} differs from the checkpoint; backed up as {target}.before-restore")
                     os.replace(temporary, target)
                 os.unlink(staged)
             except OSError as error:

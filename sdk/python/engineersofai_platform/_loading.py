@@ -52,7 +52,7 @@ class LoadedModel:
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)
         if "_answering" in state:
-            # Pickled by release 0.1.0, which passed inputs to the model unchanged.
+            # This object was pickled by SDK 0.1.0, which passed inputs to the model unchanged.
             from .server.answering import Predictor
             from .server.local import LocalModel
             from .server.model import Model
@@ -64,7 +64,7 @@ class LoadedModel:
     def predict(self, inputs: Any) -> Any:
         """Predictions for a DataFrame, an array or a list of rows.
 
-        The signature applies as it does at the URL: columns are matched by name and converted to their training types.
+        As in the deployed model, columns are matched by name and converted to their training types.
         Input that does not fit raises a `PlatformError` that is also a `ValueError`.
         """
         return self._local.predict(inputs)
@@ -88,7 +88,7 @@ def load_model(model: Union[str, ModelVersion], version: Optional[int] = None, *
     if not isinstance(model, str) and version is None:
         version = model.wait()
         if version is None:
-            raise PlatformError(f"model {name!r} has no version yet: its run has not reached the platform")
+            raise PlatformError(f"model {name!r} has no version yet: the run that saved it has not been synced")
     from .server import loading
 
     with ApiClient() as api_client:
@@ -145,7 +145,7 @@ def _cached(api_client: ApiClient, name: str, view: dict[str, Any]) -> str:
     try:
         os.makedirs(models, mode=0o700, exist_ok=True)
         with _file_lock(folder + ".lock"):
-            # Another process may have downloaded it while we waited for the lock.
+            # Another process may have downloaded the model while we waited for the lock.
             if not os.path.isdir(folder):
                 _remove_old(models)
                 os.mkdir(incoming, mode=0o700)

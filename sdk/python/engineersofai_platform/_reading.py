@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 # Page size. The server allows 1,000, but each run may have hundreds of parameters.
 PAGE_RUNS = 200
-# The server downsamples longer series.
+# Maximum points fetched per metric. The server downsamples longer series.
 MAX_POINTS = 100_000
 # Maximum number of runs in a `repr`.
 SHOWN_RUNS = 20
@@ -204,7 +204,7 @@ def _time(since_us: Optional[int]) -> Optional[datetime]:
         # Integer arithmetic, because a float would round the microseconds.
         return datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(microseconds=since_us) if since_us else None
     except OverflowError:
-        # After the year 9999: an MLflow client sent microseconds as milliseconds.
+        # The date is past the year 9999, as when an MLflow client sends microseconds instead of milliseconds.
         return None
 
 

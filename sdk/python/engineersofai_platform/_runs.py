@@ -76,7 +76,7 @@ class Run:
     # Metrics. This is the hot path.
 
     def log_metrics(self, metrics: Mapping[str, Any], step: Optional[int] = None) -> None:
-        """Logs numbers at a step; without one, each key counts its own steps from 0.
+        """Logs metric values at `step`. If `step` is omitted, each metric counts its own steps from 0.
 
         Never blocks or raises. Non-numeric values are skipped with one warning per key.
         """
@@ -117,7 +117,7 @@ class Run:
                 if stopping.save_requested:
                     self._save_before_stop()
         except Exception as error:
-            notify(f"log_progress skipped {done!r} of {total!r}: {error}", once="log_progress")
+            notify(f"log_progress skipped done={done!r}, total={total!r}: {error}", once="log_progress")
 
     def log_checkpoint(
         self,
@@ -142,7 +142,7 @@ class Run:
             self._warn_closed()
             return
         if shards is not None and (not isinstance(shards, int) or shards < 1):
-            raise PlatformError(f"shards={shards!r} is not a number of ranks; pass 1 or more")
+            raise PlatformError(f"shards={shards!r} is invalid; pass the number of ranks, at least 1")
         if step is not None:
             step = _clean_step(step)
         paths = [os.fspath(item) for item in ([path] if isinstance(path, (str, os.PathLike)) else path or ())]
@@ -168,7 +168,7 @@ class Run:
             stopping.saved()
 
     def latest_checkpoint(self) -> Optional[Checkpoint]:
-        """The `path` and `step` of the checkpoint that was logged last, or else restored; None without one."""
+        """Returns `path` and `step` of the last logged checkpoint, or else of the restored checkpoint, or None."""
         from . import _checkpoints
 
         return self._checkpoint or _checkpoints.restored()
@@ -199,7 +199,7 @@ class Run:
         save = self._save
         if save is None:
             return
-        # Logging inside `save` must neither call it recursively nor release the stop.
+        # Logging inside `save` must neither call `save` again nor deliver the deferred stop signal.
         stopping.save_requested = False
         begun_us = _now_ns() // 1000
         try:
@@ -380,7 +380,7 @@ class Run:
 
         registered = ModelVersion(name, self.id, get_result)
         if registered.wait(wait_seconds) is None:
-            notify(f"model {name!r} is saved; it gets its version when the records of run {self.id} arrive")
+            notify(f"model {name!r} is saved; it gets its version when run {self.id} is synced")
         return registered
 
     def _record_now(self, kind: str, **fields: object) -> Optional[int]:
@@ -439,7 +439,7 @@ class Run:
     def close(self, status: str = "finished", error: Optional[str] = None) -> None:
         """Ends the run as `finished` or `failed`, and waits a bounded time for delivery."""
         if status not in ("finished", "failed"):
-            raise PlatformError(f"{status!r} is not a status; expected finished and failed")
+            raise PlatformError(f"{status!r} is not a status; expected finished or failed")
         with lock:
             if self._closed or self._is_step_run:
                 return
@@ -484,7 +484,7 @@ class Run:
 
 
 def current_run() -> Optional[Run]:
-    """The run that was opened last and is still open; None without one."""
+    """Returns the most recently opened run that is still open, or None if no run is open."""
     with lock:
         return open_runs[-1] if open_runs else None
 
@@ -505,7 +505,7 @@ def run_of_current_block() -> Optional[str]:
 
 
 def get_engine() -> Engine:
-    """Returns the engine of this process, and creates it on first use."""
+    """Returns this process's `Engine`, which writes and uploads journals. Creates it on first use."""
     global _engine
     if _engine is None:
         from ._tracking.engine import Engine

@@ -105,7 +105,7 @@ def server() -> Optional[Server]:
 
 
 def agent_sends() -> bool:
-    """Inside a platform run the agent relays the journal and the SDK uses no network."""
+    """Whether the node's agent uploads the journal instead of the SDK, as it does inside a platform run."""
     return os.environ.get("PLATFORM_SENDER") == "agent"
 
 

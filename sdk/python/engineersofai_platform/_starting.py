@@ -19,9 +19,9 @@ if TYPE_CHECKING:
 
 # The tag that controls who can read a run.
 _VISIBILITY = "platform.visibility"
-# Ids of private runs. Their children carry the tag too, because a child may reach the server first.
+# Ids of private runs. Their children carry the visibility tag too, because a child may reach the server first.
 _private: set[str] = set()
-# The first run of a process inside a platform run is that run; later ones are its children.
+# Whether `training_run` has already returned the enclosing platform run. Later calls start child runs.
 _attached = False
 # The run of each thread's current pipeline step, until the step calls `training_run`.
 _step_runs: dict[int, Run] = {}
@@ -64,7 +64,7 @@ def training_run(
         if given is not None and not hasattr(given, "items"):
             raise PlatformError(f"{what}={given!r} is not a mapping; pass one such as {{'team': 'nlp'}}")
     if private and (_settings.platform_run() or "").startswith("run-"):
-        notify("private=True has no effect: a tenant sees every run that is submitted to the platform", once="private")
+        notify("private=True has no effect: submitted runs are always visible to the whole tenant", once="private")
     elif private:
         tags = {**(tags or {}), _VISIBILITY: "private"}
     existing = None if nested or resume else _step_runs.pop(threading.get_ident(), None)

@@ -74,7 +74,7 @@ def sweep(
         arguments += ["--pool", pool if isinstance(pool, str) else ",".join(pool)]
     max_concurrent = at_most if max_concurrent is None else max_concurrent
     if max_concurrent is not None:
-        # Every version of the command line knows this name of the flag.
+        # Spell the flag `--at-most`, because every CLI version accepts that name.
         arguments += ["--at-most", str(max_concurrent)]
     for key, value in (tags or {}).items():
         arguments += ["--tag", f"{key}={value}"]

@@ -86,7 +86,7 @@ SEED = integer(0, 2**32 - 1)
 
 
 def read(path: Path, settings: Mapping[str, Setting]) -> dict[str, Any]:
-    """The value of every setting. Raises one `PlatformError` with all unknown, repeated, missing and invalid ones."""
+    """Returns each setting's value. One `PlatformError` lists all unknown, repeated, missing and invalid settings."""
     import yaml  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     try:

@@ -52,7 +52,7 @@ def _number(variable: str, default: int) -> int:
 
 def _parse(parser: Any, options: list[str], program: Program) -> Any:
     parsed = parser.parse_args([*options, *program.target])
-    # Added afterwards: argparse rejects a script's `--log` as an ambiguous abbreviation of the launcher's options.
+    # Add the script's arguments after parsing: argparse would reject `--log` as an ambiguous launcher option.
     parsed.training_script_args = program.arguments
     return parsed
 
@@ -65,7 +65,7 @@ def _torchrun(program: Program, _topology: Topology) -> None:
 def _deepspeed(program: Program, topology: Topology) -> None:
     """Gives workers the variables and the argument of DeepSpeed's launcher.
 
-    That launcher itself stops one rank at a time, along with its data loaders, so the ranks could not save together.
+    That launcher is not used: it stops ranks and their data loaders one by one, so they could not save together.
     """
     os.environ.update(
         CROSS_RANK=str(topology.node_rank), CROSS_SIZE=str(topology.nodes), LOCAL_SIZE=str(topology.workers_per_node)
@@ -77,12 +77,12 @@ def _deepspeed(program: Program, topology: Topology) -> None:
 def _accelerate_config() -> Optional[str]:
     named = os.environ.get("ACCELERATE_CONFIG_FILE")
     if named and not os.path.isfile(named):
-        raise PlatformError(f"ACCELERATE_CONFIG_FILE names {named!r}, which is not a file in the run's folder")
+        raise PlatformError(f"ACCELERATE_CONFIG_FILE is set to {named!r}, which is not a file in the run's folder")
     return named or next(filter(os.path.isfile, ACCELERATE_CONFIGS), None)
 
 
 def _accelerate(program: Program, topology: Topology) -> None:
-    # These override the config file, which was written for another machine.
+    # These options override Accelerate's config file, which was written for another machine.
     options = [
         f"--num_processes={topology.workers}",
         f"--num_machines={topology.nodes}",
@@ -96,7 +96,7 @@ def _accelerate(program: Program, topology: Topology) -> None:
     accelerate: Any = import_module("accelerate.commands.launch")
     config = _accelerate_config()
     if config:
-        notify(f"Accelerate uses {config}")
+        notify(f"using the Accelerate config file {config}")
         options.append(f"--config_file={config}")
     elif not os.path.isfile(accelerate.default_config_file):
         # Accelerate warns about each default that it has to assume.
@@ -139,7 +139,7 @@ def _launch(name: str, program: Program) -> int:
                 f"--launcher {name} needs the package {package}; add it to requirements.txt, or use an image that has it"
             )
     if topology.workers > 1 and import_module("torch").cuda.device_count() == 0:
-        # Otherwise Accelerate and the Trainer train a separate model in each worker.
+        # Without this variable, Accelerate and the Trainer train a separate model in each worker.
         os.environ.setdefault("ACCELERATE_USE_CPU", "true")
     elastic = import_module("torch.distributed.elastic.multiprocessing.api")
     errors = import_module("torch.distributed.elastic.multiprocessing.errors")

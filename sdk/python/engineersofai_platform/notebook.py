@@ -30,7 +30,7 @@ def main(arguments: Optional[list[str]] = None) -> int:
 
     parser = argparse.ArgumentParser(prog="python -m engineersofai_platform.notebook")
     parser.add_argument("notebook", help="path of the .ipynb file")
-    parser.add_argument("--kernel", help="kernel to use (default: the one the notebook names, else python3)")
+    parser.add_argument("--kernel", help="kernel to use (default: the notebook's own kernel, or python3)")
     args = parser.parse_args(arguments)
     path: str = args.notebook
     if not os.path.isfile(path):

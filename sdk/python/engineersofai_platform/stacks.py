@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, Optional
 
 TIMEOUT_S = 5.0
-# faulthandler does not mark the end of a dump.
+# A stack dump counts as complete after this long without new output, because faulthandler writes no end marker.
 QUIET_S = 0.25
 MAX_PARALLEL_DUMPS = 128
 NO_RESPONSE = "no response: the process is suspended, is blocked in the kernel, or has its own handler for SIGURG\n"
@@ -53,7 +53,7 @@ def _dump(pid: int, file: BinaryIO) -> str:
 
 
 def _inspect(path: Path) -> Optional[dict[str, Any]]:
-    """Returns None for a process that has ended or is still starting."""
+    """Returns the stacks of the process that owns this file, or None if it has ended or is still starting."""
     with contextlib.suppress(OSError, ValueError), open(path, "r+b", buffering=0) as file:
         if _is_locked(file):
             pid, rank = file.readline().decode().split()
@@ -68,12 +68,12 @@ def _inspect(path: Path) -> Optional[dict[str, Any]]:
 
 
 def main() -> None:
-    """Prints the ranks in their order, then the other processes."""
+    """Prints the stacks of the workers in rank order, then those of the other processes."""
     spool = os.environ.get("PLATFORM_SPOOL")
     if not spool:
-        sys.exit("error: this works only inside a run; use `platform runs stacks RUN`")
+        sys.exit("error: this command works only inside a run; use `platform runs stacks RUN`")
     with open(Path(spool, "stacks.lock"), "wb") as lock, ThreadPoolExecutor(MAX_PARALLEL_DUMPS) as pool:
-        # Two callers would truncate each other's dumps.
+        # Without this lock, concurrent callers would truncate each other's stack dumps.
         fcntl.flock(lock, fcntl.LOCK_EX)
         processes = [process for process in pool.map(_inspect, Path(spool).glob("stack-*")) if process]
     processes.sort(key=lambda process: (process["rank"] is None, process["rank"], process["pid"]))

@@ -1,6 +1,6 @@
 """Prepares every Python process of a run for `platform runs stacks` and for reporting the first failure.
 
-Nodes put this file on PYTHONPATH next to the SDK; pip does not install it. Every process pays for it, so it imports only
+Nodes put this file on PYTHONPATH next to the SDK; pip does not install it. To keep start-up fast, it imports only
 built-in modules until something fails. It must never print or raise, and any Python 3 must be able to parse it.
 """
 
@@ -51,7 +51,7 @@ def _watch_failures() -> None:
     import atexit
 
     def record(error: "BaseException | None") -> None:
-        # An interactive shell survives its exceptions.
+        # Ignore exceptions in interactive shells, where they do not end the process.
         if error is None or hasattr(sys, "ps1") or "ipykernel" in sys.modules:
             return
         try:
@@ -66,13 +66,13 @@ def _watch_failures() -> None:
         previous(kind, error, trace)
 
     previous, sys.excepthook = sys.excepthook, excepthook
-    # Rich, Typer and others replace the hook without calling it.
+    # Also check at exit, because Rich, Typer and others replace `sys.excepthook` without calling ours.
     atexit.register(lambda: record(getattr(sys, "last_value", None)))
 
 
 def _install() -> None:
     spool = os.environ.get("PLATFORM_SPOOL")
-    # Programs of `platform exec` have the run's environment, but are no part of it.
+    # Skip programs started by `platform exec`: they inherit the run's environment but are not part of the run.
     if not spool or os.environ.get("PLATFORM_SENDER") != "agent" or "PLATFORM_VISIT" in os.environ:
         return
     _register_stack_file(spool, _rank())

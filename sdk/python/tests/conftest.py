@@ -14,7 +14,7 @@ import engineersofai_platform
 
 PACKAGE = os.path.dirname(os.path.dirname(os.path.abspath(engineersofai_platform.__file__)))
 
-# Only the environment of `scripts/test-sdk --system` has these.
+# Heavy frameworks that are installed only for `scripts/test-sdk --system`.
 SYSTEM_MODULES = {"catboost", "keras", "torch", "transformers"}
 
 
@@ -25,7 +25,7 @@ def needing(value: str, *modules: str) -> object:
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Prints each skipped test or module in the format that scripts/test counts."""
-    # Every xdist worker reports a skipped module.
+    # Deduplicate by id, because every xdist worker reports the same skipped module.
     reasons = {report.nodeid: report.longrepr[2] for report in terminalreporter.stats.get("skipped", [])}
     for test, reason in sorted(reasons.items()):
         terminalreporter.write_line(f"skipped: test {test} ({' '.join(reason.removeprefix('Skipped: ').split())})")

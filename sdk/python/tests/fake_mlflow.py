@@ -130,7 +130,7 @@ class FakePlatform:
             model = self.models.get(point.pop("model_id", None))
             if model and point not in model["metrics"]:
                 model["metrics"].append(point)
-            # The platform deduplicates within the same window.
+            # Like the real platform, drop a point that repeats one of the last 4096.
             if point not in run["points"][-4096:]:
                 run["points"].append(point)
         return {}

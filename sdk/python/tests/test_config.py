@@ -4,7 +4,7 @@ import pytest
 
 from engineersofai_platform import PlatformError, config
 
-# Only the system environment has PyYAML.
+# These tests need PyYAML, which is installed only for `scripts/test-sdk --system`.
 pytestmark = pytest.mark.system
 SETTINGS = {"target": config.TEXT, "ignored": config.TEXT_LIST, "rate": config.number(0, 1), "again": config.BOOLEAN}
 
@@ -14,7 +14,7 @@ def read(folder, text):
     return config.read(folder / "config.yaml", SETTINGS)
 
 
-def test_values_have_the_type_of_their_setting(tmp_path):
+def test_config_values_get_their_declared_type(tmp_path):
     values = read(tmp_path, 'target: no\nignored: [010, null]\nrate: 2e-5\nagain: "false"\n')
     assert values == {"target": "no", "ignored": ["010", "null"], "rate": 0.00002, "again": False}
 
@@ -32,6 +32,6 @@ def test_all_problems_are_reported_together(tmp_path):
 
 
 @pytest.mark.parametrize(("text", "message"), [("", "has no settings"), ("a: [1\nb: 2", "not valid YAML.*line 2")])
-def test_unreadable_files(tmp_path, text, message):
+def test_unreadable_config_files_are_rejected(tmp_path, text, message):
     with pytest.raises(PlatformError, match=message):
         read(tmp_path, text)

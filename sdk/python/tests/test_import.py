@@ -177,7 +177,7 @@ def test_missing_source_is_rejected_and_not_created(tmp_path, monkeypatch):
 
 
 @pytest.mark.system
-def test_the_platforms_token_does_not_reach_the_source(tmp_path, monkeypatch):
+def test_platform_token_is_not_sent_to_the_source_mlflow_server(tmp_path, monkeypatch):
     import mlflow
 
     monkeypatch.setenv("MLFLOW_ALLOW_FILE_STORE", "true")

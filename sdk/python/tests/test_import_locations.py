@@ -29,7 +29,7 @@ def write(path: Path, text: str = "") -> None:
         ("mlflow.db", "/gone/files", "files"),
     ],
 )
-def test_artifacts_move_with_their_store(tmp_path: Path, store: str, recorded: str, now: str) -> None:
+def test_artifacts_of_a_moved_store_are_found(tmp_path: Path, store: str, recorded: str, now: str) -> None:
     write(tmp_path / now / "7/meta.yaml", f"artifact_location: {recorded}/7")
     locations = Locations(str(tmp_path / store))
     for folder in (f"7/{RUN}/artifacts", f"7/models/m-{RUN}/artifacts"):

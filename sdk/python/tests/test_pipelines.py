@@ -1,4 +1,4 @@
-"""Pipelines without a platform: in one process, how values are stored, and what counts as a change of code or data."""
+"""Pipelines without a server: in-process execution, value serialization, and detection of code and data changes."""
 
 import collections
 import datetime
@@ -102,7 +102,7 @@ def test_values_round_trip(value, formats, tmp_path):
     assert (arrived, type(arrived), taken) == (value, type(value), formats)
 
 
-def test_tables_are_parquet_unless_that_would_change_them(tmp_path):
+def test_tables_are_stored_as_parquet_only_if_lossless(tmp_path):
     plain = pandas.DataFrame({"n": [1, 2], "city": pandas.Categorical(["a", "b"]), "text": ["x", "y"]}, index=[5, 7])
     for table, kind in [(plain, "pandas"), (plain.assign(n=[[1], [2, 3]]), "pickle"), (plain.T, "pickle")]:
         arrived, taken = round_trip(table, tmp_path)
@@ -237,7 +237,7 @@ def test_a_literal_parameter_takes_only_its_choices():
         parameters.parse("7", parameter(annotation=typing.Literal["1", "2"]))
 
 
-def test_the_state_of_a_link_includes_its_target(tmp_path):
+def test_change_detection_covers_symlink_targets(tmp_path):
     link, found = tmp_path / "latest", set()
     for version in ("v1", "v2"):
         (tmp_path / version).mkdir()

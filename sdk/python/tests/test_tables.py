@@ -101,7 +101,7 @@ def test_damaged_files_are_rejected(tmp_path, content, message):
         read_csv(tmp_path / "t")
 
 
-def test_every_decision_is_printed(tmp_path, capsys):
+def test_reader_prints_how_each_column_was_interpreted(tmp_path, capsys):
     read_csv(write(tmp_path, {"n": ["1,234.50", "#DIV/0!"], "y": ["None", ""]}), required=["y"])
     printed = capsys.readouterr().out
     for message in ("'1,234.50' is read as 1234.5", "1 '#DIV/0!'", "kept 'None'", "without y: 1, first in line 3"):
@@ -155,7 +155,7 @@ def test_requests_to_models_without_column_names():
         csv_rows.read(b"user,item\n007,1\n", ids)
 
 
-def test_a_blank_cell_means_what_it_meant_in_training():
+def test_blank_cell_in_a_request_is_parsed_as_in_training():
     import pandas
 
     trained = pandas.DataFrame({"filled": ["", "EU"] * 50, "gaps": [None, "EU"] * 50, "n": range(100)})

@@ -17,7 +17,6 @@ pub enum Exception {
 }
 
 impl Exception {
-    /// All variants.
     pub const ALL: [Self; 4] = [
         Self::WritableRoot,
         Self::HostNetwork,

@@ -48,7 +48,6 @@ impl FaultResponse {
         Self::Cordon,
     ];
 
-    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Ignore => "ignore",
@@ -142,7 +141,7 @@ pub fn matches_known_fault(pattern: &str) -> bool {
 /// Fault name: a launch failed because of the node, and its agent requests a pause in launches.
 pub const FAILED_LAUNCHES: &str = "launches";
 
-/// Fault name: the driver reports no data for this device, but does for others.
+/// Fault name: the GPU driver reports data for other devices, but none for this device.
 pub const SILENT: &str = "silent";
 
 impl HealthPolicy {
@@ -188,7 +187,7 @@ impl HealthPolicy {
         current: &Self,
     ) -> Result<Self, InvalidValue> {
         let mut unknown = responses.keys().filter(|fault| !matches_known_fault(fault));
-        // Tolerate unknown names that an earlier version already accepted.
+        // Allow unknown fault names that are already in the policy, because an earlier version accepted them.
         if let Some(fault) = unknown.find(|fault| !current.responses.contains_key(*fault)) {
             return Err(InvalidValue::new(format!("unknown fault {fault:?}"))
                 .allowed(format!("{}, xid-N, or prefix*", FAULT_NAMES.join(", "))));

@@ -1,4 +1,4 @@
-//! Idle GPUs: tracking, the warn-then-stop policy, and user justifications.
+//! Tracking of idle GPUs, the policy that warns about and then stops idle runs, and exemptions that users request.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -12,13 +12,13 @@ pub struct IdlePolicy {
     pub warn_after_ms: Option<u64>,
     /// Idle time after which the run is stopped, or `None` for never. Must exceed `warn_after_ms`.
     pub stop_after_ms: Option<u64>,
-    /// Maximum duration of one justification.
+    /// Longest time for which a user can exempt a run from this policy by giving a reason for its idle GPUs.
     pub longest_justification_ms: u64,
 }
 
 impl Default for IdlePolicy {
-    /// Thirty minutes tolerates a lunch break, and a run idle for two hours is probably abandoned. At 5 %, one fully
-    /// busy sample in twenty still counts as use. A justification covers a one-day experiment.
+    /// Warning after 30 minutes tolerates a lunch break; a run idle for two hours is probably abandoned. At 5 %, one
+    /// fully busy sample in twenty still counts as use. An exemption lasts long enough for a one-day experiment.
     fn default() -> Self {
         Self {
             below_percent: 5,
@@ -36,7 +36,6 @@ pub struct Idleness {
     pub since_us: u64,
     /// Time of the latest idle sample. Unsampled time does not count as idle.
     pub seen_until_us: u64,
-    /// Time at which the run's owner was warned.
     pub warned_us: Option<u64>,
 }
 
@@ -57,9 +56,7 @@ pub struct Justification {
 /// Action to take on an idle run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IdleAction {
-    /// Warn the run's owner.
     Warn,
-    /// Stop the run.
     Stop,
 }
 

@@ -7,24 +7,21 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PoolOrder {
-    /// Submission order.
     #[default]
     Fifo,
     /// Shortest first, predicted from the user's previous runs. Runs without a prediction go last.
     ShortestPredicted,
-    /// Least GPU time received first, in discrete levels. FIFO within a level.
+    /// Runs that have used the least GPU time go first. Usage is grouped into levels, with FIFO within a level.
     LeastAttained,
 }
 
 impl PoolOrder {
-    /// All orders with their API names.
     pub const ALL: [(Self, &'static str); 3] = [
         (Self::Fifo, "fifo"),
         (Self::ShortestPredicted, "shortest-predicted"),
         (Self::LeastAttained, "least-attained"),
     ];
 
-    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         Self::ALL
             .into_iter()
@@ -45,7 +42,6 @@ impl PoolOrder {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Pool {
     pub name: PoolName,
-    /// Human-readable description.
     pub description: String,
     /// Queue order among runs with the same tenant and priority.
     #[serde(default)]

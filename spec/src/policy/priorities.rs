@@ -28,7 +28,7 @@ dual_struct! {
         /// Tenants that may use it, with all tenants below them. Empty: all tenants.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub tenants: Vec<String> = stored.tenants.iter().map(ToString::to_string).collect(),
-        /// Whether its runs may stop runs of lower priority of the same tenant.
+        /// Whether runs of this class may preempt lower-priority runs of the same tenant.
         #[serde(default = "yes")]
         pub preempts: bool = !stored.never_preempts,
     }

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 pub struct RetryPolicy {
     /// Delay after the first failure. 0 disables back-off.
     pub first_wait_ms: u64,
-    /// Maximum delay.
     pub longest_wait_ms: u64,
 }
 
@@ -23,7 +22,6 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// Returns the retry delay after the given number of failures.
     pub fn wait_ms(&self, failures: u32) -> u64 {
         let doublings = failures.saturating_sub(1);
         2_u64

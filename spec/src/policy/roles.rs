@@ -24,7 +24,6 @@ pub enum Role {
 }
 
 impl Role {
-    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
@@ -59,7 +58,6 @@ impl Role {
         self >= required
     }
 
-    /// Returns whether this is a role for human users.
     pub fn is_user_role(self) -> bool {
         !matches!(self, Self::Agent | Self::Gateway | Self::Invitation)
     }

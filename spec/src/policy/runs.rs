@@ -21,7 +21,6 @@ pub struct RunPolicy {
 }
 
 impl RunPolicy {
-    /// Returns whether no setting is configured.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
@@ -61,7 +60,7 @@ impl RunPolicy {
     }
 }
 
-/// Git locations need a full commit hash, because only that pins the content.
+/// Accepts an absolute path, or a git URL with a full commit hash, which pins the content.
 fn is_template_location(location: &str) -> bool {
     let Some((url, commit)) = location.rsplit_once('#') else {
         return location.starts_with('/');

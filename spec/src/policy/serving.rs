@@ -25,7 +25,7 @@ pub struct ServingPolicy {
     pub least_accuracy: f64,
     /// Time after which a request for approval expires.
     pub approval_within_ms: u64,
-    /// Target load of the replicas, in percent. Their number is adjusted to it. 0: the number is fixed.
+    /// Replica load that autoscaling aims for, in percent. 0: the number of replicas is fixed.
     pub busy_percent: u32,
     /// Time without requests after which the replicas of a staged release are stopped until the next request. 0: never.
     pub staging_sleeps_after_ms: u64,

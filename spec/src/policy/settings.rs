@@ -1,6 +1,6 @@
-//! The policy, as clients send it and as the log stores it.
+//! The policy, as clients send it and as the Raft log stores it.
 //!
-//! Audit entries of earlier releases hash the `Debug` text of [`Policy`], so the names of its types are stored data too.
+//! Do not rename the types within [`Policy`]: audit entries of earlier releases hash its `Debug` output.
 
 use crate::dual::dual_struct;
 use crate::images::check_image;
@@ -45,9 +45,9 @@ dual_struct! {
         pub tag_mode: TagMode = TagMode::from_wire(&wire.tag_mode)?,
     }
     shared {
-        /// Maximum GPU memory per device for runs of a model, in MiB, by model name or `prefix*`.
+        /// Maximum GPU memory per device for the runs of an ML model, in MiB, by model name or `prefix*`.
         pub gpu_memory_caps_mib: BTreeMap<String, u64>,
-        /// Maximum total GPU memory for all runs of a model, in MiB, by model name or `prefix*`.
+        /// Maximum total GPU memory for all runs of an ML model, in MiB, by model name or `prefix*`.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         pub gpu_memory_cap_sums_mib: BTreeMap<String, u64>,
     }
@@ -107,7 +107,7 @@ dual_struct! {
         /// Idle time after which a run is stopped. Absent: never.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub idle_stop_after_ms: Option<u64> = stored.idle.stop_after_ms,
-        /// Maximum duration of one justification for idle GPUs.
+        /// Longest time for which a user can exempt a run from idle stops by giving a reason for its idle GPUs.
         pub longest_justification_ms: u64 = stored.idle.longest_justification_ms,
         /// Priority classes, by name. Unchanged if omitted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -123,7 +123,8 @@ dual_struct! {
         /// Default container image. If empty, runs without an image are host processes. Unchanged if omitted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub default_image: Option<String> = stored.default_image.clone(),
-        /// Required index URL by Python package name or `prefix*`. Unchanged if omitted.
+        /// URL of the package index from which a Python package must be installed, by package name or `prefix*`.
+        /// Unchanged if omitted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub package_indexes: Option<BTreeMap<String, String>> = unless_default(&stored.package_indexes),
         /// SSO provider and group mapping, if configured. Only `PUT /v1/policy/sso` changes it; other requests must
@@ -185,7 +186,7 @@ dual_struct! {
             Some(image) => check_image(&image).and(Ok(Some(image)))?,
             None => before.default_image.clone(),
         },
-        /// Required index URL by Python package name or `prefix*`.
+        /// URL of the package index from which a Python package must be installed, by package name or `prefix*`.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         pub package_indexes: BTreeMap<String, String> =
             wire.package_indexes.unwrap_or_else(|| before.package_indexes.clone()),
@@ -204,7 +205,7 @@ dual_struct! {
     }
 }
 
-/// Omits an unused setting, because clients of earlier releases reject fields that they do not know.
+/// Returns `None` for a default value, so that it is omitted: older clients reject fields that they do not know.
 fn unless_default<T: Clone + Default + PartialEq>(setting: &T) -> Option<T> {
     (*setting != T::default()).then(|| setting.clone())
 }
@@ -295,12 +296,13 @@ impl Default for Policy {
 }
 
 impl Policy {
-    /// Long enough to load a model and save progress, yet lets an owner reclaim its quota within a minute.
+    /// Gives a run time to load a model and save progress before preemption, yet lets a tenant reclaim quota in a
+    /// minute.
     fn default_minimum_run_ms() -> u64 {
         30_000
     }
 
-    /// Five minutes lets short runs backfill, while bounding the extra wait of large runs.
+    /// Waiting five minutes to reserve GPUs for a large run lets short runs use them, and bounds the large run's delay.
     fn default_reservation_after_ms() -> u64 {
         300_000
     }
@@ -317,8 +319,8 @@ impl Policy {
             .unwrap_or(self.default_gpu_hour_price_micro)
     }
 
-    /// Returns the per-rank demand of a resolved spec under the current memory caps and reserve. The caps thus hold
-    /// even if a device joined or a cap was lowered after admission (invariant I13).
+    /// Returns the resources that each rank of an admitted run needs. Applies the current GPU memory caps and driver
+    /// reserve, so that the caps hold even if a device joined or a cap was lowered after admission (invariant I13).
     pub fn demand(&self, spec: &WorkloadSpec) -> RankDemand {
         let demand = spec.demand();
         let is_shared = demand.share_milli < WHOLE_DEVICE_MILLI;
@@ -336,7 +338,7 @@ impl Policy {
         }
     }
 
-    /// Returns a model's per-device memory cap: the exact entry, else the longest `prefix*` match.
+    /// Returns an ML model's per-device GPU memory cap: the entry with its name, else the longest `prefix*` match.
     pub fn gpu_memory_cap_mib(&self, model: &str) -> Option<u64> {
         self.gpu_memory_caps_mib.get(model).copied().or_else(|| {
             self.gpu_memory_caps_mib

@@ -19,10 +19,10 @@ dual_struct! {
         pub client_id: String,
         /// Address at which browsers reach the platform. The redirect URL is this with `/v1/sign-on/callback`.
         pub public_url: String,
-        /// Scopes besides `openid`. Empty in a request: those of `profile`, `email`, `groups` and `offline_access` that the
-        /// provider offers.
+        /// OAuth scopes to request besides `openid`. If sent empty, defaults to whichever of `profile`, `email`,
+        /// `groups` and `offline_access` the provider supports.
         pub scopes: Vec<String>,
-        /// The `prompt` parameter of logins in a browser. Empty: none.
+        /// The OpenID Connect `prompt` parameter for browser logins. Not sent if empty.
         pub prompt: String,
         /// Claim from which a new account gets its user name.
         pub user_claim: String,
@@ -44,7 +44,7 @@ dual_struct! {
 impl SignOnSettings {
     /// Returns the matching rule with the highest role. The first one wins ties.
     pub fn rule_for(&self, groups: &BTreeSet<String>) -> Option<&GroupRule> {
-        // `max_by_key` returns the last among equals.
+        // Iterate in reverse so that the first rule wins ties: `max_by_key` returns the last maximum.
         let matching = self.groups.iter().rev();
         let matching = matching.filter(|rule| groups.contains(&rule.group));
         matching.max_by_key(|rule| rule.role)
@@ -66,15 +66,15 @@ dual_struct! {
         pub group: String,
     }
     wire {
-        /// Tenant of its members.
+        /// Tenant to which the group's members belong.
         pub tenant: String = stored.tenant.to_string(),
         /// `viewer`, `member`, `tenant-admin` or `platform-admin`.
         pub role: String = stored.role.as_str().to_owned(),
     }
     stored {
-        /// Tenant of its members.
+        /// Tenant to which the group's members belong.
         pub tenant: TenantName = wire.tenant.parse()?,
-        /// Role of its members.
+        /// Role that the group's members get.
         pub role: Role = Role::from_wire(&wire.role, GROUP_ROLES)?,
     }
 }

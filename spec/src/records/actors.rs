@@ -6,7 +6,6 @@ use crate::{TenantName, UserName};
 /// Actor for actions that the leader initiates.
 pub const LEADER: &str = "leader";
 
-/// Formats the actor string of a user.
 pub fn user_actor(user: &UserName, tenant: &TenantName) -> String {
     format!("user:{user}@{tenant}")
 }
@@ -22,7 +21,6 @@ pub fn tenant_of(actor: &str) -> Option<TenantName> {
     TenantName::new(tenant).ok()
 }
 
-/// Returns whether an actor string includes a tenant.
 pub fn has_tenant(actor: &str) -> bool {
     actor.contains('@')
 }

@@ -1,5 +1,5 @@
-//! Records of scheduling and admission decisions. A log index and a time suffice to replay one: the state at an index
-//! is deterministic (invariant I11), and planning and admission depend only on state and time.
+//! Records of scheduling and admission decisions. A decision can be replayed from its log index and time: the state at
+//! an index is deterministic (invariant I11), and planning and admission depend only on state and time.
 
 use crate::{DeviceId, NodeName, RunId, TenantName};
 use serde::{Deserialize, Serialize};
@@ -14,9 +14,7 @@ pub struct Decision {
     pub version: String,
     /// Affected run, or `None` if the submission was rejected.
     pub run: Option<RunId>,
-    /// Tenant that owns the run.
     pub tenant: TenantName,
-    /// Outcome of the decision.
     pub verdict: Verdict,
 }
 
@@ -24,7 +22,6 @@ pub struct Decision {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// The run was allocated devices.
     Granted {
         attempt: u32,
         /// Placement of each rank, in rank order.
@@ -32,7 +29,6 @@ pub enum Verdict {
         /// Digest of the full scheduling plan.
         plan: String,
     },
-    /// The run was preempted.
     Preempted {
         attempt: u32,
         claimant: RunId,
@@ -45,16 +41,12 @@ pub enum Verdict {
     Waits {
         /// Category of the blocking reason.
         tier: String,
-        /// One-sentence explanation.
         summary: String,
         /// Detailed reasons, with counts.
         reasons: Vec<String>,
     },
-    /// The submission was rejected.
     Refused {
-        /// Actor that submitted the run.
         actor: String,
-        /// Rejection message.
         message: String,
     },
 }
@@ -62,8 +54,6 @@ pub enum Verdict {
 /// Placement of one rank.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantedRank {
-    /// Assigned node.
     pub node: NodeName,
-    /// Allocated devices.
     pub devices: Vec<DeviceId>,
 }

@@ -14,7 +14,6 @@ pub struct OutboxRecord {
     pub sequence: u64,
     /// Timestamp of the log entry that produced the record.
     pub at_us: u64,
-    /// Record payload.
     pub body: OutboxBody,
 }
 
@@ -24,11 +23,8 @@ pub struct OutboxRecord {
 pub enum OutboxBody {
     /// Usage of a device share that has been released.
     Ledger(LedgerRow),
-    /// An audit log entry.
     Audit(AuditEntry),
-    /// A scheduling or admission decision.
     Decision(Box<Decision>),
-    /// Inference request statistics.
     Traffic(TrafficRow),
     /// GPU usage by processes outside the platform.
     OffPlatform(OffPlatformRow),
@@ -38,37 +34,30 @@ pub enum OutboxBody {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrafficRow {
     pub model: ModelName,
-    /// Model version.
     pub version: u64,
     /// Start of the window, inclusive.
     pub from_us: u64,
     /// End of the window, exclusive.
     pub until_us: u64,
-    /// Number of completed requests.
     pub requests: u64,
     /// Number of requests that failed because of the model.
     pub errors: u64,
-    /// Median latency.
     pub p50_us: u64,
     /// 99th percentile latency.
     pub p99_us: u64,
 }
 
-/// GPU time used so far in one hour on a node by a user's processes outside the platform. A later row from the same
-/// counter replaces this one.
+/// GPU time that a user's off-platform processes have used on a node within one hour. It is a running total: a later
+/// row for that hour replaces this row if `counted_since_us` is the same.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffPlatformRow {
-    /// Reporting node.
     pub node: NodeName,
     /// Time at which the agent started counting. Rows with different start times are summed.
     pub counted_since_us: u64,
-    /// Start of the hour.
     pub hour_us: u64,
-    /// Operating-system user.
     pub user: String,
     /// Command name, as truncated by the kernel.
     pub command: String,
-    /// Usage in GPU-microseconds.
     pub gpu_us: u64,
 }
 
@@ -82,25 +71,19 @@ pub struct LedgerRow {
     pub member: u32,
     /// Tenant that is charged.
     pub tenant: TenantName,
-    /// User who submitted the run.
     pub user: UserName,
-    /// Pool of the node.
     pub pool: PoolName,
-    /// Node that hosted the rank.
     pub node: NodeName,
     /// Allocated device, or `None` for a CPU-only rank.
     pub device: Option<DeviceId>,
-    /// GPU model of the device.
     pub device_model: Option<String>,
-    /// Whether the device is simulated.
     pub simulated: bool,
     /// Share of the device, in thousandths.
     pub share_milli: u32,
     /// Memory granted, MiB.
     pub memory_mib: u64,
-    /// Cost tags.
     pub tags: BTreeMap<String, String>,
-    /// Model the run is for.
+    /// Name of the ML model to which the run's cost is attributed.
     pub model: Option<String>,
     /// Allocation time.
     pub start_us: u64,
@@ -111,7 +94,6 @@ pub struct LedgerRow {
 }
 
 impl LedgerRow {
-    /// Returns the usage in milli-GPU-microseconds.
     pub fn gpu_milli_us(&self) -> u128 {
         gpu_milli_us(self.share_milli, self.start_us, self.end_us)
     }

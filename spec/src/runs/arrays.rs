@@ -12,7 +12,6 @@ use std::str::FromStr;
 /// A run's position and parameters in an array.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArrayElement {
-    /// Array that the run belongs to.
     pub array: ArrayId,
     /// Array index, as given at submission.
     pub index: u32,
@@ -24,11 +23,9 @@ pub struct ArrayElement {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SweepParameter {
-    /// A string.
     Text(String),
     /// A number in JSON syntax.
     Number(String),
-    /// A boolean.
     Flag(bool),
 }
 
@@ -61,7 +58,6 @@ pub struct IndexRange {
     pub first: u32,
     /// Inclusive upper bound.
     pub last: u32,
-    /// Stride between indexes.
     pub step: u32,
 }
 
@@ -74,12 +70,10 @@ impl IndexRange {
         }
     }
 
-    /// Returns whether the range has no indexes.
     pub fn is_empty(self) -> bool {
         self.len() == 0
     }
 
-    /// Iterates over the indexes.
     pub fn indexes(self) -> impl Iterator<Item = u32> {
         (self.first..=self.last).step_by(self.step.max(1) as usize)
     }

@@ -11,7 +11,6 @@ pub enum RankPhase {
     Assigned,
     /// The node is fetching code and installing dependencies.
     Preparing,
-    /// The workload is running.
     Running,
     /// The rank has ended and its resources are released.
     Ended,

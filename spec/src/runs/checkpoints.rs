@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 
 /// Default number of complete checkpoints retained per run.
 pub const DEFAULT_RETAINED: u32 = 2;
-/// Maximum number of checkpoints retained per run.
 pub const MAX_RETAINED: u32 = 100;
 /// Maximum files in one shard, so that its journal record stays below the size limit.
 pub const MAX_FILES: usize = 10_000;
@@ -15,12 +14,12 @@ pub const MAX_FILES: usize = 10_000;
 pub struct CheckpointFile {
     /// Relative to the working directory. A path outside it begins with `/`, `~/` or `../`.
     pub path: String,
-    /// Content address.
+    /// SHA-256 of the file's content, under which it is stored.
     pub sha256: String,
     pub size_bytes: u64,
     /// Modification time. It is restored because scripts often use it to find the newest checkpoint.
     pub modified_us: u64,
-    /// Target, if it is a symbolic link to a folder, such as `latest`. Its content is empty then.
+    /// The link target, if the file is a symbolic link to a folder, such as `latest`. A link has no content.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<String>,
 }
@@ -33,7 +32,6 @@ pub struct Shard {
     pub attempt: u32,
     /// Index of the node within the run.
     pub member: u32,
-    /// Rank of the process.
     pub rank: u32,
     /// Training step, if known.
     pub step: Option<i64>,
@@ -41,37 +39,36 @@ pub struct Shard {
     pub sequence: u32,
     /// Number of ranks that save a shard. A lower bound unless `is_count_exact`.
     pub count: u32,
-    /// Whether the script gave `count`.
+    /// Whether the script specified `count` explicitly.
     pub is_count_exact: bool,
     /// When it was saved, by the node's clock.
     pub saved_us: u64,
-    /// When the attempt started. Files that are older were restored and not written by it.
+    /// When the attempt started. Older files were restored from a checkpoint, not written by this attempt.
     pub started_us: u64,
     /// Set for a snapshot of `--checkpoint-dir`: other nodes' snapshots within this time belong to the same checkpoint.
     pub tolerance_us: Option<u64>,
-    /// Number of checkpoints to retain.
     pub retain: Option<u32>,
     /// Files and folders as they were logged. Empty: the script saves to its own storage.
     pub paths: Vec<String>,
     /// Files under `paths`.
     pub files: Vec<CheckpointFile>,
-    /// The next default step of each metric.
+    /// For each metric, the step to use for the next value that is logged without a step.
     pub next_steps: BTreeMap<String, i64>,
 }
 
 /// A complete checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct CheckpointView {
-    /// Attempt that saved it; 0 if another run did.
+    /// Attempt that saved the checkpoint, or 0 if it was inherited from another run.
     pub attempt: u32,
-    /// Run that saved it, if that is another one.
+    /// Run that saved the checkpoint, if it was inherited from another run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from_run: Option<String>,
     /// Training step, if known.
     pub step: Option<i64>,
     /// When it was saved.
     pub saved_us: u64,
-    /// Files and folders as they were logged. Empty: it is in the script's own storage.
+    /// Files and folders as they were logged. Empty if the script saved the checkpoint to its own storage.
     pub paths: Vec<String>,
     /// Total size in bytes.
     pub size_bytes: u64,
@@ -128,7 +125,7 @@ pub struct RestorePlan {
     pub files: Vec<CheckpointFile>,
     /// The first path that each rank logged.
     pub path_by_rank: BTreeMap<u32, String>,
-    /// The next default step of each metric.
+    /// For each metric, the step to use for the next value that is logged without a step.
     pub next_steps: BTreeMap<String, i64>,
 }
 

@@ -19,17 +19,15 @@ pub struct RankDemand {
     pub share_milli: u32,
     /// Memory per device. If `None`, it is proportional to the share.
     pub gpu_memory_mib: Option<u64>,
-    /// The policy's per-device memory cap for the run's model.
+    /// The policy's per-device GPU memory cap for the run's ML model.
     pub gpu_memory_ceiling_mib: Option<u64>,
     /// Memory reserved for the driver on each shared device. 0 for exclusive devices.
     pub gpu_memory_reserve_mib: u64,
     /// Required GPU model or family. `None` accepts any.
     pub gpu_model: Option<String>,
-    /// Exact GPU model to which a placement attempt is restricted when quota is set per model.
+    /// Restricts placement to exactly this GPU model. Used when quota is set per GPU model.
     pub only_model: Option<String>,
-    /// Reserved CPU.
     pub cpu_milli: u64,
-    /// Reserved memory.
     pub memory_mib: u64,
     /// Runtime the node must offer.
     pub runtime: &'static str,
@@ -59,7 +57,7 @@ impl RankDemand {
         let proportion = (allocatable_mib / whole)
             .saturating_mul(share)
             .saturating_add(allocatable_mib % whole * share / whole);
-        // Require at least 1 MiB, so that nothing fits on a device that the driver reserve fills.
+        // Require at least 1 MiB, so that no run fits on a device whose memory is all reserved for the driver.
         let min_mib = u64::from(self.gpu_memory_reserve_mib > 0);
         self.gpu_memory_mib
             .unwrap_or(proportion.max(min_mib))
@@ -78,7 +76,6 @@ impl RankDemand {
         }
     }
 
-    /// Returns whether this device model satisfies the demand.
     pub fn accepts(&self, device_model: &str) -> bool {
         self.gpu_model
             .as_deref()
@@ -89,7 +86,6 @@ impl RankDemand {
                 .is_none_or(|only| only == device_model)
     }
 
-    /// Returns a copy restricted to one device model.
     pub fn restricted_to_model(&self, model: &str) -> Self {
         Self {
             only_model: Some(model.to_owned()),

@@ -19,7 +19,6 @@ pub enum Submission {
 pub struct Dependency {
     /// The run or array to wait for.
     pub before: Submission,
-    /// Required outcome.
     pub condition: DependencyCondition,
 }
 
@@ -28,7 +27,6 @@ pub struct Dependency {
 pub enum DependencyCondition {
     /// Every element must succeed. The dependent run ends as soon as that becomes impossible.
     Ok,
-    /// Any outcome satisfies the dependency.
     Any,
 }
 

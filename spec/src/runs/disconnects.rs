@@ -39,7 +39,6 @@ impl OnDisconnect {
     /// Default wait for the node. One hour covers a reboot with a disk check, or an on-call response.
     pub const DEFAULT_WAIT_MS: u64 = 3_600_000;
 
-    /// Returns whether this is the default mode.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }

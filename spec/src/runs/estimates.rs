@@ -65,7 +65,7 @@ pub struct BlockingRun {
     /// Time at which the run reaches its time limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_us: Option<u64>,
-    /// Time limit, if the run has not started yet. The run is unlimited if `until_us` is absent too.
+    /// Time limit of a run that has not started yet. If this and `until_us` are absent, the run has no time limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit_us: Option<u64>,
 }

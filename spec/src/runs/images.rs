@@ -113,7 +113,6 @@ fn is_digest(text: &str) -> bool {
             .all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-/// Validates an image name sent by a client.
 pub fn check_image(image: &str) -> Result<(), InvalidValue> {
     match ImageName::parse(image) {
         Some(_) => Ok(()),

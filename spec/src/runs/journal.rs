@@ -8,7 +8,6 @@ use std::fmt;
 /// Maximum record size, including the newline. Both senders and the store enforce it.
 pub const MAX_RECORD_BYTES: usize = 4 << 20;
 
-/// Returns the error message for an oversized record.
 pub fn too_long_message(bytes: u64) -> String {
     format!("the record has {bytes} bytes, at most {MAX_RECORD_BYTES}; log it in parts")
 }

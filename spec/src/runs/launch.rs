@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 const SHM_SIZES_MIB: std::ops::RangeInclusive<u64> = 1..=16 * 1024 * 1024;
 
-/// Bounded because the name is also used as a cost tag value.
+/// Maximum length of a pipeline or step name, which is also used as a cost tag value.
 const MAX_FUNCTION_NAME_BYTES: usize = 128;
 
 /// Bounds that keep a run's entry in the Raft log small.
@@ -33,19 +33,19 @@ pub struct LaunchOptions {
     /// container's memory limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shm_size_mib: Option<u64>,
-    /// Name of the pipeline that the run drives. Such a run can reach the API from within a container, too.
+    /// Name of the pipeline that the run executes. Pipeline runs can reach the API even from inside a container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pipeline: Option<String>,
     /// Folder within the working directory that is saved as a checkpoint, and restored before a later attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint_dir: Option<String>,
-    /// Minimum time between uploads of that folder, in milliseconds. Absent: 5 minutes.
+    /// Minimum time between uploads of `checkpoint_dir`, in milliseconds. Absent: 5 minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint_every_ms: Option<u64>,
     /// Number of complete checkpoints to retain. Absent: 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep_checkpoints: Option<u32>,
-    /// Run of the same tenant from whose newest checkpoint this one starts.
+    /// Id of an earlier run whose newest checkpoint this run starts from. Both must belong to the same tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resume_from: Option<String>,
     /// Whether the run may be time-sliced or moved before it has saved a checkpoint.
@@ -57,13 +57,13 @@ pub struct LaunchOptions {
     /// Files and folders stored as artifacts regardless of the size limit and exclusions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keep: Vec<String>,
-    /// Whether all other outputs are discarded.
+    /// Whether outputs that are not listed in `keep` are discarded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_keep: bool,
     /// Versions that the requirements must resolve to, as `name==version`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub constraints: Vec<String>,
-    /// For a rerun of one run of an array: the values that it had for `PLATFORM_ARRAY_*` and `PLATFORM_SWEEP`.
+    /// When an array element is rerun: its original values of `PLATFORM_ARRAY_*` and `PLATFORM_SWEEP`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub array_variables: BTreeMap<String, String>,
     /// The git checkout from which the run was submitted.
@@ -72,7 +72,6 @@ pub struct LaunchOptions {
 }
 
 impl LaunchOptions {
-    /// Returns whether no option is set.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }

@@ -45,6 +45,6 @@ pub struct RankFailure {
     pub at_us: u64,
     /// End of the traceback, or how the process ended.
     pub message: String,
-    /// Whether it only reports that another rank died or timed out.
+    /// Whether this error is only a consequence of another rank dying or timing out.
     pub secondary: bool,
 }

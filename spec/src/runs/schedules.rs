@@ -16,7 +16,7 @@ pub struct Triggers {
     /// Start when one of these models drifts in production, or its live accuracy falls.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alerts: Vec<String>,
-    /// Start when a run of the tenant's pipeline of this name has succeeded.
+    /// Name of a pipeline of the same tenant. The schedule starts a run whenever that pipeline succeeds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after_pipeline: Option<String>,
     /// Time zone of `cron`, and of `{date}` and `{time}` in the command, for example `Europe/Berlin`.
@@ -45,7 +45,7 @@ pub struct CronTrigger {
 pub struct DataTrigger {
     /// Absolute path or URL of a file or folder, or `FILE.py:FUNCTION` for a function whose value changes with the data.
     pub address: String,
-    /// Time between two checks. Each check is a small run.
+    /// Interval between checks for changed data. Each check executes as a small run.
     pub every_ms: u64,
 }
 
@@ -60,7 +60,7 @@ pub enum Missed {
     All,
 }
 
-/// What to do while the previous run has not ended: `refuse` the new one, `queue` it, or `replace` the previous one.
+/// What to do if the previous run is still active: `refuse` the new run, `queue` it, or `replace` the previous run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 // Doc comments on the variants would split the OpenAPI enum.

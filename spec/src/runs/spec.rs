@@ -85,13 +85,13 @@ dual_struct! {
         /// Cost tags, by key.
         #[wire(default)]
         pub tags: BTreeMap<String, String>,
-        /// Name of the model that the run is for. Memory caps and cost reports use it.
+        /// Name of the ML model that the run works on. Used for GPU memory caps and cost reports.
         #[wire(default, skip_serializing_if = "Option::is_none")]
         pub model: Option<String>,
         /// Priority from -100 to 100 among the runs of its tenant. Higher ones start first.
         #[wire(default)]
         pub priority: i32,
-        /// Name of a priority class of the policy, in place of `priority`. In responses: the class of its priority.
+        /// Name of a priority class, as an alternative to `priority`. In responses: the class that covers `priority`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub priority_class: Option<String>,
         /// Whether the run never preempts other runs of its tenant. A priority class can impose this.
@@ -156,9 +156,9 @@ dual_struct! {
         /// The run's role in a deployment, if any. Set only by deployments, never by users.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub serving: Option<Serving> = None,
-        /// Whether the run may be queued before any node has joined, or on a resolved spec, whether it was. Set by the
-        /// server. Entries from before [`FIRST_NODE_LEVEL`](crate::FIRST_NODE_LEVEL) lack it, so replay still rejects
-        /// them.
+        /// Set by the server. Before admission: the run may be queued although no node has joined yet. After admission:
+        /// it was queued that way. Log entries from before [`FIRST_NODE_LEVEL`](crate::FIRST_NODE_LEVEL) lack the
+        /// field, so replay still rejects such runs.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub precedes_nodes: bool = false,
     }
@@ -260,8 +260,8 @@ impl WorkloadSpec {
         level.max(self.launch.feature_level())
     }
 
-    /// Returns the per-rank demand of a resolved spec, ignoring the policy. Use [`crate::Policy::demand`] for
-    /// placement.
+    /// Returns the resources that each rank of an admitted run needs, ignoring the policy. Use
+    /// [`crate::Policy::demand`] for placement.
     pub fn demand(&self) -> RankDemand {
         let (devices, share_milli) = match self.gpu_share_milli {
             Some(share) => (1, share),

@@ -37,7 +37,7 @@ pub struct StepOptions {
     pub tags: BTreeMap<String, String>,
 }
 
-/// A file, a folder or an object in a store that a step reads.
+/// An input of a step: a file, a folder, or an object in an object store.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DataSource {

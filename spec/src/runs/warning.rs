@@ -26,16 +26,13 @@ pub enum WarningSignal {
     /// SIGUSR2.
     #[serde(rename = "SIGUSR2")]
     User2,
-    /// SIGHUP.
     #[serde(rename = "SIGHUP")]
     Hangup,
-    /// SIGINT.
     #[serde(rename = "SIGINT")]
     Interrupt,
 }
 
 impl WarningSignal {
-    /// All allowed signals.
     pub const ALL: [Self; 4] = [Self::User1, Self::User2, Self::Hangup, Self::Interrupt];
 
     /// Returns the signal name, such as `SIGUSR1`.

@@ -1,4 +1,4 @@
-//! Formats durations. Use [`duration`]: the other two formats are stored, and replaying a log must reproduce them.
+//! Formats durations. New code should use [`duration`]. The other formats appear in stored data and must not change.
 
 /// Formats microseconds with at most two units, rounded down: `12 ms`, `1.2s`, `2h 03m`.
 pub fn duration(us: u64) -> String {
@@ -26,7 +26,7 @@ pub fn idle_duration(span_us: u64) -> String {
     }
 }
 
-/// The format of stored scheduling decisions: the largest unit that is off by at most a tenth.
+/// Formats a duration for stored scheduling decisions, in the largest unit whose rounding error is at most 10 %.
 pub fn decision_duration_ms(milliseconds: u64) -> String {
     for (unit, length_ms) in [("d", 86_400_000), ("h", 3_600_000), ("min", 60_000)] {
         let (count, rest) = (milliseconds / length_ms, milliseconds % length_ms);

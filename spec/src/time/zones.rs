@@ -22,7 +22,6 @@ impl Zone {
         self.name.is_empty()
     }
 
-    /// Returns the display name.
     pub fn label(&self) -> &str {
         if self.is_utc() { "UTC" } else { &self.name }
     }

@@ -55,7 +55,6 @@ pub fn read(path: &str) -> String {
     try_read(path).unwrap_or_else(|| panic!("cannot read {path}"))
 }
 
-/// Returns the parent folder of a file.
 pub fn folder_of(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(folder, _)| folder)
 }

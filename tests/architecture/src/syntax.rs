@@ -21,7 +21,7 @@ const PATH_KEYS: &[&str] = &[
 pub struct Syntax {
     /// The items that the module defines, and whether each has a `pub` of any kind.
     pub items: BTreeMap<String, bool>,
-    /// Capitalised arguments of top-level macro calls. The macro may define them.
+    /// Capitalised arguments of top-level macro calls, which may be the names of items that the macro defines.
     pub macro_arguments: BTreeSet<String>,
     /// Flattened `use` declarations. Those inside functions come last.
     pub imports: Vec<Import>,

@@ -26,7 +26,7 @@ pub fn crates() -> &'static [Crate] {
     &CRATES
 }
 
-/// The crate in a folder. Panics if there is none, so that a move cannot disable a rule.
+/// Returns the crate in a folder. Panics if there is none, so that moving a crate cannot silently disable a rule.
 pub fn crate_in(folder: &str) -> &'static Crate {
     let found = crates().iter().find(|member| member.folder == folder);
     found.unwrap_or_else(|| panic!("{folder} is not a workspace member"))

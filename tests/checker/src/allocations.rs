@@ -160,7 +160,7 @@ impl<'a> Allocations<'a> {
         self.by_run.get(&run).map_or(0, |held| held.milli)
     }
 
-    /// Whether the run uses any GPU of this model.
+    /// Whether the run holds any device of this GPU model.
     pub fn holds_model(&self, run: RunId, model: &str) -> bool {
         self.by_run
             .get(&run)

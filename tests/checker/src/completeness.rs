@@ -1,6 +1,6 @@
-//! Checks the runs that a plan leaves queued: no eligible run fits in any of its pools, no borrower is placed ahead of
-//! a run within quota, and no capacity nominated for a preemptor is taken. A run placed in a fallback pool is checked
-//! as if it were still queued in its preferred pools.
+//! Checks that a plan leaves no run queued that it should place: no eligible run fits in any of its pools, no borrowing
+//! run overtakes a run within quota, and no run takes capacity that a preemption frees for another. A run placed in a
+//! fallback pool is checked as if it were still queued in its preferred pools.
 
 use crate::allocations::{Allocations, AppliedPlacements};
 use crate::eligibility::check_quota;
@@ -23,7 +23,7 @@ pub fn check(
     violations: &mut Vec<Violation>,
 ) {
     check_nominated_capacity(state, placed, pending, violations);
-    // The plan was truncated at the placement limit. The next plan continues it.
+    // A plan that hit the placement limit may leave runs queued. The next plan places them.
     if plan.placements.len() >= MAX_PLACEMENTS {
         return;
     }
@@ -47,8 +47,8 @@ pub fn check(
     }
 }
 
-/// Returns how many of the run's pools to check, starting from the first: those before the pool it was placed in, or
-/// only the first if it is waiting for victims to stop.
+/// Returns how many of the run's pools to check, in order of preference: all that it prefers to the pool it was placed
+/// in, or only the first pool if it is waiting for the runs that it preempted to stop.
 fn pools_to_check(
     run: &Run,
     placed: &AppliedPlacements<'_>,
@@ -91,7 +91,7 @@ fn has_same_shape(one: &Run, other: &Run) -> bool {
         && a.image.is_some() == b.image.is_some()
 }
 
-/// Counts the tenant's distinct queued request shapes. A scheduling pass tries only a limited number of them.
+/// Counts the distinct resource requests among the tenant's queued runs. A scheduling pass tries a limited number.
 fn queued_shape_count(state: &State, run: &Run, (choice, pool): (usize, &PoolName)) -> usize {
     let mut distinct: Vec<&Run> = Vec::new();
     for other in state.runs().values() {
@@ -139,7 +139,7 @@ fn check_queued_run(
         .collect();
     let granted =
         |model: Option<&str>, name: &TenantName| placed.allocations.used_milli(name, pool, model);
-    // A pending preemptor counts against every GPU model that it accepts.
+    // A run that is waiting for its victims to stop counts against the quota of every GPU model that it accepts.
     let used = |model: Option<&str>, name: &TenantName| {
         let more = preemptors
             .iter()
@@ -150,7 +150,7 @@ fn check_queued_run(
         granted(model, name) + more.sum::<u64>()
     };
     let reserved = nodes_reserved_for_others(run, plan);
-    // Each rank of a pending preemptor may occupy one node, and the checker does not know which.
+    // Assume that each rank of a pending preemptor takes a whole node, because its exact placement is unknown.
     let nominated_nodes: usize = preemptors
         .iter()
         .map(|preemptor| preemptor.spec.nodes as usize)

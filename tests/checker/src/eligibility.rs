@@ -8,8 +8,8 @@ use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use platform_spec::TenantName;
 
-/// Checks a request against the quotas and returns whether it borrows. Guarantees and limits are checked against
-/// `used`, lending limits against `granted`.
+/// Checks a request against the quotas and returns whether it borrows. Lending limits are checked against `granted`
+/// (allocated GPUs), guarantees and limits against `used`, which may also count pending preemptors.
 pub fn check_quota(
     state: &State,
     run: &Run,

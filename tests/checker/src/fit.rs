@@ -14,7 +14,7 @@ pub struct RankRequest<'a> {
     spec: &'a WorkloadSpec,
     /// The target pool. Defaults to the run's first pool.
     pool: Option<&'a PoolName>,
-    /// The policy's per-device memory cap for the run's model.
+    /// The policy's per-device GPU memory cap for the run's ML model.
     cap_mib: Option<u64>,
     /// Memory that must stay unallocated on a shared device, for the driver.
     driver_reserve_mib: u64,
@@ -51,12 +51,12 @@ impl<'a> RankRequest<'a> {
         self.pool
     }
 
-    /// Returns the variants of a run's request in its first pool.
+    /// Returns the run's request for its first pool, split by GPU model as in [`Self::split_by_model`].
     pub fn variants(state: &'a State, run: &'a Run) -> Vec<Self> {
         Self::new(run, state.policy()).split_by_model(state)
     }
 
-    /// Returns one variant per acceptable GPU model if the pool has per-model quotas, otherwise only `self`.
+    /// Returns a copy of the request for each acceptable GPU model if the pool has per-model quotas, else only `self`.
     pub fn split_by_model(self, state: &'a State) -> Vec<Self> {
         let request = self;
         let is_by_model = request.pool.is_some_and(|pool| {
@@ -83,7 +83,7 @@ impl<'a> RankRequest<'a> {
         models.into_iter().map(for_model).collect()
     }
 
-    /// Returns the applicable quota dimensions: the pool total (`None`), and the GPU model if it has quotas.
+    /// Returns which quotas apply: the pool total (`None`), and the request's GPU model if that has its own quotas.
     pub fn dimensions(&self, state: &State) -> Vec<Option<&'a str>> {
         let mut dimensions = vec![None];
         if let (Some(pool), Some(model)) = (self.pool, self.only_model)
@@ -247,7 +247,7 @@ impl<'a> RankRequest<'a> {
     }
 }
 
-/// Returns a model's memory cap: its exact entry, or else the longest matching `prefix*` pattern.
+/// Returns an ML model's GPU memory cap: the entry with its name, or else the longest matching `prefix*` pattern.
 fn cap_mib(policy: &Policy, model: &str) -> Option<u64> {
     if let Some(cap) = policy.gpu_memory_caps_mib.get(model) {
         return Some(*cap);

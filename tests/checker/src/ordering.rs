@@ -48,7 +48,7 @@ fn requests_no_more(run: &Run, other: &Run) -> bool {
         Some(_) => 1,
         None => spec.gpus.unwrap_or(0),
     };
-    // Backfilling around reservations depends on the time limit.
+    // Compare time limits too: a shorter run may fit in before a reservation starts, where a longer run does not.
     let ends_no_later = match (a.time_limit_ms, b.time_limit_ms) {
         (_, None) => true,
         (None, Some(_)) => false,

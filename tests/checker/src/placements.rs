@@ -13,7 +13,7 @@ use coordinator_scheduler::Plan;
 use platform_spec::TenantName;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns the index of the first node's pool in the run's pool list, or 0 if it is not listed.
+/// Returns the position of the placement's pool in the run's list of pools, or 0 if it is not listed.
 fn choice(state: &State, run: &Run, placement: &Placement) -> usize {
     let first = placement.members.first();
     let node = first.and_then(|rank| state.nodes().get(&rank.node));
@@ -113,7 +113,7 @@ fn check_well_formed(run: &Run, placement: &Placement, violations: &mut Vec<Viol
     }
 }
 
-/// Returns the request variant that matches the placement, or `None` if the placement mixes GPU models.
+/// Returns the request for the GPU model that the placement uses, or `None` if the placement mixes GPU models.
 fn matching_variant<'w, 'a>(
     state: &State,
     variants: &'w [RankRequest<'a>],
@@ -129,7 +129,7 @@ fn matching_variant<'w, 'a>(
         })
         .collect();
     match variants {
-        // With a single variant, `check_ranks` reports a model mismatch.
+        // No need to compare GPU models here: `check_ranks` reports a mismatch.
         [only] => Some(only),
         _ => variants
             .iter()

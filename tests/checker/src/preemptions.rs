@@ -16,7 +16,7 @@ use platform_spec::{NodeName, RunId, TenantName};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A preemptor and its victims in this plan.
+/// A queued run (the preemptor) and the runs that this plan stops to make room for it (its victims).
 struct VictimSet<'a> {
     preemptor: &'a Run,
     victims: BTreeSet<RunId>,
@@ -82,7 +82,7 @@ pub fn check(
     }
     for position in 0..groups.len() {
         let preemptor = groups[position].preemptor;
-        // The victims only need to be valid for one of the acceptable GPU models.
+        // It is enough if the victims are a valid choice for one of the GPU models that the preemptor accepts.
         let mut found = RankRequest::variants(state, preemptor)
             .into_iter()
             .map(|request| {
@@ -197,10 +197,10 @@ fn migration_error(
     Some(reason.to_owned())
 }
 
-/// Returns why the preemption is not permitted. Within a tenant, it takes a preempting class and a higher priority or
-/// earlier time-sharing level. Across tenants, an owner may reclaim its quota, and a borrower may preempt to reach its
-/// fair share. With time sharing, an earlier level may take any borrowed capacity and a later level none. Stopping runs
-/// count as ended, and their preemptors as started.
+/// Returns why the preemption is not permitted. Within a tenant, the preemptor's class must allow preemption, and it
+/// needs a higher priority or an earlier time-sharing level than the victim. Across tenants, it must be reclaiming its
+/// quota or reaching its fair share. With time sharing, it may preempt any borrower at a later level, and none at an
+/// earlier level. Stopping runs count as ended, and their preemptors as started.
 fn permission_error<'a>(
     state: &State,
     allocations: &Allocations<'_>,
@@ -402,20 +402,20 @@ fn check_victim_set(
     violations
 }
 
-/// Whether a pending run is certain to use this GPU model. Only certain usage can invalidate a later preemption.
+/// Whether a pending preemptor is certain to use this GPU model. Only then can it make a later preemption invalid.
 fn will_hold(state: &State, run: &Run, model: &str) -> bool {
     let mut variants = RankRequest::variants(state, run).into_iter();
     let first = variants.next();
     variants.next().is_none() && first.is_some_and(|request| request.accepts_model(model))
 }
 
-/// Whether a pending run might use this GPU model. Possible usage is enough to justify another victim.
+/// Whether a pending preemptor might use this GPU model. If so, a later preemptor is allowed an additional victim.
 fn may_hold(state: &State, run: &Run, model: &str) -> bool {
     RankRequest::new(run, state.policy()).accepts_model(model)
 }
 
-/// Returns the quota violation that would block the preemptor after `gone` have ended and earlier preemptors have
-/// started. `holds` decides whether an earlier preemptor counts against a GPU model.
+/// Returns the quota violation that would block the preemptor once the runs in `gone` have ended and earlier preemptors
+/// have started. `holds` decides whether an earlier preemptor counts against a GPU model's quota.
 fn quota_error_after(
     state: &State,
     allocations: &Allocations<'_>,

@@ -1,7 +1,7 @@
-//! Tracks preemptions from earlier plans, and checks that no other run takes the capacity that they free.
+//! Tracks preemptions from earlier plans, and checks that the freed capacity goes to the preempting run (preemptor).
 //!
-//! Both estimates are conservative. Any preemptor that might have a nomination excuses leaving other runs queued. Lost
-//! capacity is reported only for a preemptor that nothing but an invalid plan could block.
+//! To avoid false alarms, a plan may leave runs queued whenever capacity might be held for a preemptor. Taken capacity
+//! is reported only if nothing but an invalid plan could have blocked the preemptor.
 
 use crate::Violation;
 use crate::allocations::{Allocations, AppliedPlacements};
@@ -63,8 +63,8 @@ impl<'a> PendingPreemptions<'a> {
         if pending.stopping().is_empty() {
             return pending;
         }
-        // A preemptor whose victims have ended still waits for other stopping runs, if it fits once the `leaving` runs
-        // have ended and its quota allows it once all stopping runs have ended.
+        // A preemptor whose own victims have ended may still be waiting for other stopping runs. Count it as pending
+        // if it fits without the `leaving` runs, and its quota allows it once all stopping runs have ended.
         let rest = allocations.without(&pending.leaving);
         let staying = allocations.without(&pending.stopping());
         let used = |run: &Run, model: Option<&str>, name: &TenantName| {
@@ -95,14 +95,14 @@ impl<'a> PendingPreemptions<'a> {
 /// A preemptor that is entitled to capacity once other runs have ended.
 struct PendingPreemptor<'a> {
     run: &'a Run,
-    /// Request variants that the quotas allow even if all other preemptors start.
+    /// The run's requests, by GPU model, that the quotas allow even if all other preemptors start.
     variants: Vec<RankRequest<'a>>,
-    /// Runs that end before this one starts.
+    /// Runs that will have ended before this preemptor starts.
     gone: BTreeSet<RunId>,
 }
 
-/// Checks that pending preemptors still fit together after the plan's placements. Only other preemptors may take their
-/// capacity. Nodes are not exclusive: two preemptors may share one, and other runs may use the rest.
+/// Checks that all pending preemptors still fit after the plan's placements. Only another preemptor may take capacity
+/// held for a preemptor. Two preemptors may share a node, and other runs may use the rest of that node.
 pub fn check_nominated_capacity(
     state: &State,
     placed: &AppliedPlacements<'_>,

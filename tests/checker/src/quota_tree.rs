@@ -170,8 +170,9 @@ impl<'a> QuotaTree<'a> {
         unlendable.max(below)
     }
 
-    /// Whether an owner that reclaims in another quota dimension stays within its guarantees in this one, up to the
-    /// common ancestor. If only the borrower's branch has quotas, the ancestor's unassigned quota applies.
+    /// Whether `owner` stays within its guarantees in this tree while it reclaims under another quota (pool total or
+    /// GPU model). Checks `owner` and its ancestors below the ancestor shared with `borrower`. If only the borrower's
+    /// side has quotas, checks the shared ancestor's unassigned quota.
     pub fn stays_within_guarantee(
         &self,
         owner: &TenantName,
@@ -204,9 +205,9 @@ impl<'a> QuotaTree<'a> {
         })
     }
 
-    /// Whether one borrower may preempt another for weighted fair sharing. All of the victim's allocation must be
-    /// borrowed. Unless `goes_first` is set, the taker's branch below the common ancestor must also end up borrowing no
-    /// more per unit of weight than the victim's branch.
+    /// Whether tenant `taker` may preempt a run of `borrower` for weighted fair sharing. All GPUs of that run must be
+    /// borrowed. Unless `goes_first` is set, the two subtrees below the tenants' common ancestor are also compared: the
+    /// taker's must not end up borrowing more per unit of weight.
     pub fn is_fair_share(
         &self,
         (taker, requested_milli): (&TenantName, u64),

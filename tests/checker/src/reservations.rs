@@ -1,8 +1,8 @@
-//! Checks that each reserved run can start on time, and that no backfilled run delays it.
+//! Checks that each run with a reservation can start on time, and that no backfilled run delays it.
 //!
-//! End times are recomputed from time limits, allowing one minute to start or to stop. For a run within its guarantee,
-//! any preemptible run may end sooner: after its minimum run time plus a 30-second grace period. Whether that
-//! preemption is permitted is checked when it happens.
+//! End times are recomputed from time limits, allowing one minute to start or to stop. If the reserving run is within
+//! its guaranteed quota, preemptible runs are assumed to end after their minimum run time plus a 30-second grace
+//! period. Whether such a preemption is permitted is checked when it happens.
 
 use crate::Violation;
 use crate::allocations::Allocations;

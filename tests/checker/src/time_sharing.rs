@@ -1,11 +1,11 @@
-//! Time sharing in least-attained-service pools: a queued run may preempt a run at a later service level.
+//! Time sharing: runs move to later levels as they use GPU time, and a queued run may preempt a run at a later level.
 
 use coordinator_core::runs::{Attempt, Run};
 use coordinator_core::state::State;
 use platform_spec::PoolOrder;
 use std::cmp::Ordering;
 
-/// GPU-microseconds at which the second of seven levels begins. Each further threshold is four times higher.
+/// GPU time after which a run reaches the second of seven time-sharing levels. Each later threshold is 4 times higher.
 const SECOND_LEVEL_GPU_US: u128 = 3_200 * 1_000_000;
 
 /// The feature level that enables time sharing across tenants, migration, and time slices for overdue runs.
@@ -25,10 +25,10 @@ pub fn may_restart(state: &State, run: &Run) -> bool {
         || checkpoints.next().is_some()
 }
 
-/// Compares the service levels of a queued and an active run. Returns `None` if the pool has no time sharing.
+/// Compares the time-sharing levels of a queued and an active run. Returns `None` if the pool has no time sharing.
 pub fn compare(state: &State, waiting: &Run, live: &Run, now_us: u64) -> Option<Ordering> {
     let pool = state.pools().get(waiting.spec.pool.as_ref()?)?;
-    // Overdue runs precede every level. A queued run only becomes overdue when the next log entry is applied.
+    // Overdue runs sort first. A queued run is judged by the state's clock, which only advances with log entries.
     let bound_us = pool.age_bound_ms.saturating_mul(1000);
     let sort_key = |run: &Run, at_us: u64| {
         (!is_overdue(state, run, bound_us, at_us)).then(|| level(run, at_us))
@@ -42,7 +42,8 @@ pub fn compare_across(state: &State, waiting: &Run, live: &Run, now_us: u64) -> 
     compare(state, waiting, live, now_us).filter(|_| state.rules() >= ACROSS_TENANTS)
 }
 
-/// Each age bound spent waiting earns a time slice of 1/24 of the bound. After 12 bounds, the slice is unlimited.
+/// Whether the run has waited long enough to go first. Each `bound_us` of waiting earns it a time slice of `bound_us /
+/// 24`. After waiting 12 times `bound_us`, it stays overdue.
 fn is_overdue(state: &State, run: &Run, bound_us: u64, now_us: u64) -> bool {
     let bounds = |at_us: u64| {
         waited_us(run, at_us)

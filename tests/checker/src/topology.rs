@@ -1,5 +1,5 @@
-//! Checks topology: a rank's devices are in one interconnect island if possible, and a gang spans as few racks as
-//! possible, or as many as possible if it requests spreading.
+//! Checks topology: if possible, a rank's GPUs are in one island (a group with a fast interconnect). A multi-node run
+//! spans as few racks as possible, or as many as possible if it requests spreading.
 
 use crate::Violation;
 use crate::allocations::Allocations;
@@ -48,7 +48,7 @@ pub fn check(
     if !is_unconstrained {
         return;
     }
-    // For serving replicas, node anti-affinity takes precedence over topology.
+    // Spreading a model's replicas over different nodes takes precedence over topology.
     if placement.members.len() == 1
         && run.spec.serving.is_none()
         && let Some(split_on) = is_split

@@ -115,7 +115,7 @@ pub enum Violation {
         fitting: usize,
         ranks: u32,
     },
-    /// A placement takes the capacity nominated for a pending preemptor.
+    /// A placement takes capacity that is being freed for a run that preempted others.
     TakesNominatedCapacity {
         preemptor: RunId,
     },
@@ -126,7 +126,7 @@ pub enum Violation {
         /// A node on which the rank fits in one island.
         fits_on: NodeName,
     },
-    /// A gang spans more racks than necessary, or a spread gang spans fewer than possible.
+    /// A multi-node run spans more racks than necessary, or fewer than possible if it requested spreading.
     WrongRacks {
         run: RunId,
         racks: usize,

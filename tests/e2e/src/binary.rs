@@ -27,7 +27,7 @@ pub fn binary() -> PathBuf {
 
 fn find_built_binary() -> Result<PathBuf, String> {
     let this = std::env::current_exe().map_err(|error| error.to_string())?;
-    // This is target/debug/deps/TEST, or target/release/BENCH.
+    // The current executable is target/debug/deps/TEST or target/release/BENCH, so look one and two folders up.
     let folders = this.ancestors().skip(1).take(2);
     let program = folders
         .map(|folder| folder.join("platform"))
@@ -37,7 +37,7 @@ fn find_built_binary() -> Result<PathBuf, String> {
     Ok(program)
 }
 
-/// Compares the program with the sources that Cargo lists next to it, in `platform.d`.
+/// Fails if the program is older than any source file in `platform.d`, Cargo's list of its dependencies.
 fn check_fresh(program: &Path) -> Result<(), String> {
     let modified = |path: &Path| fs::metadata(path).and_then(|metadata| metadata.modified());
     let list = program.with_extension("d");
@@ -46,7 +46,7 @@ fn check_fresh(program: &Path) -> Result<(), String> {
     let built_at = modified(program).map_err(unreadable)?;
     // Makefile syntax: `PROGRAM: SOURCE...`, with a backslash before each space of a path.
     let rule = rule.replace("\\ ", "\0");
-    // A commit changes only what `--version` prints, and must not fail tests that are running.
+    // Ignore files in `.git`: a new commit changes only the `--version` output and must not fail running tests.
     let sources = rule.split_whitespace().skip(1);
     for source in sources.filter(|source| !source.contains("/.git/")) {
         let source = PathBuf::from(source.replace('\0', " "));

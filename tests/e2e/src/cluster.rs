@@ -85,7 +85,7 @@ struct Coordinator {
 
 /// The simulated host on which CLI commands run.
 const ADMIN_HOST: &str = "admin";
-/// Disk size of an isolated coordinator: more than twice the free space that it requires.
+/// Disk size of a coordinator in [`Cluster::start_isolated`]: more than twice the free space that it requires.
 const DISK_MIB: u64 = 192;
 
 impl Cluster {

@@ -39,7 +39,7 @@ pub fn require_docker() -> bool {
         skip("no Docker daemon");
         return false;
     }
-    // Forced, so that each test reports the error if the build fails.
+    // `call_once_force` retries a failed build, so that each test reports the build error itself.
     BUILD.call_once_force(|_| {
         finish(&mut Command::new(BUILD_IMAGES)).expect(0);
     });
@@ -135,7 +135,7 @@ impl DockerDaemon {
     pub fn launch(&mut self) {
         let path = |name: &str| self.folder.path().join(name);
         let mut command = match &self.namespace {
-            // `ip netns exec` would hide the cgroup mounts from the daemon.
+            // Avoid `ip netns exec`, which would hide the cgroup mounts from the daemon.
             Some(namespace) => {
                 let mut command = Command::new("nsenter");
                 command.arg(nsenter_net_option(namespace)).arg("dockerd");
@@ -203,7 +203,7 @@ impl DockerDaemon {
 impl Drop for DockerDaemon {
     fn drop(&mut self) {
         if self.cdi_specs.is_some() {
-            // With live restore, containers would outlive the daemon.
+            // Remove all containers, because Docker's live restore would keep them running after the daemon exits.
             let all = "docker ps --quiet --all | xargs --no-run-if-empty docker rm --force";
             let removed = Command::new("bash")
                 .args(["-o", "pipefail", "-c", all])

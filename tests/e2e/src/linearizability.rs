@@ -65,7 +65,8 @@ impl History {
     }
 }
 
-/// The interval in which a value must have been current: throughout if `first_end < last_begin`, else briefly.
+/// The interval in which the register must have held a value: throughout if `first_end < last_begin` (a forward zone),
+/// else at some instant (a backward zone).
 #[derive(Debug, Clone, Copy)]
 struct Zone {
     value: u64,
@@ -105,7 +106,7 @@ pub fn check(calls: &[Call]) -> Result<(), String> {
             return Err(format!("{} was read before it was written", zone.value));
         }
     }
-    // In a forward zone, the value must be current from the first end to the last start.
+    // In a forward zone, the register must hold the value from `first_end` to `last_begin`.
     let (mut forward, backward): (Vec<Zone>, Vec<Zone>) = zones
         .into_values()
         .partition(|zone| zone.first_end < zone.last_begin);

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 const WRITE_INTERVAL: Duration = Duration::from_millis(1);
 /// Maximum time to wait for the writers to make progress.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Responses required per writer to show that a condition persists.
+/// Number of further responses per writer that the `wait_for_*` methods wait for.
 const MIN_RESPONSES: u64 = 6;
 
 /// A store's response to a write.

@@ -12,7 +12,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-/// The server refuses to run as root.
+/// The user that runs PostgreSQL when the tests run as root, because PostgreSQL refuses to run as root.
 const UNPRIVILEGED_USER: &str = "nobody";
 /// Runs `initdb`, executes `start` and `stop` commands from stdin, and cleans up when the pipe closes, which also
 /// happens if the test is killed. `QUIT` stops the server without a checkpoint, like a power loss. `fsync` is off
@@ -36,7 +36,7 @@ done
 wait
 rm -rf "$folder"
 "#;
-/// As in docs/install.md: a user that owns one schema of the database and has no other rights.
+/// Creates the database user. As in docs/install.md, it will own one schema and have no other rights.
 const PREPARE: &str = "CREATE ROLE platform LOGIN PASSWORD 'p/4ss'";
 const PREPARE_TEMPLATE: &str = "CREATE SCHEMA platform AUTHORIZATION platform";
 const TEMPLATE: &str = "prepared";
@@ -236,6 +236,6 @@ fn run_as(command: &mut Command, user: Option<(u32, u32)>) -> &mut Command {
     if let Some((user, group)) = user {
         command.uid(user).gid(group);
     }
-    // Readable by any user, whatever folder the test runs in.
+    // Run in `/`, because the unprivileged user may be unable to read the test's working folder.
     command.current_dir("/")
 }

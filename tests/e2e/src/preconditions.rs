@@ -32,7 +32,7 @@ pub fn has_docker() -> bool {
 
 /// Whether the kernel has Landlock with ABI version 2 (Linux 5.19) or later.
 pub fn has_landlock() -> bool {
-    // landlock_create_ruleset(NULL, 0, LANDLOCK_CREATE_RULESET_VERSION). Python saves us unsafe code.
+    // Calls landlock_create_ruleset(NULL, 0, LANDLOCK_CREATE_RULESET_VERSION) through Python, to avoid unsafe Rust.
     let script = "import ctypes; print(ctypes.CDLL(None).syscall(444, None, None, 1) >= 2)";
     let probed = crate::finish(Command::new("python3").args(["-c", script]));
     probed.expect(0).trim() == "True"

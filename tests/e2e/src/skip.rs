@@ -12,7 +12,7 @@ pub fn skip(reason: &str) {
     thread_local! {
         static REPORTED: Cell<bool> = const { Cell::new(false) };
     }
-    // A property test gets here once per case.
+    // Report only once, although a property test calls this for every case.
     if !REPORTED.replace(true) {
         report(&format!("test {}", test_name()), reason);
     }
@@ -23,7 +23,7 @@ pub fn skip_part(part: &str, reason: &str) {
     report(&format!("{part} of {}", test_name()), reason);
 }
 
-/// The full name of the current test. The harness gives it to the test's thread.
+/// Returns the full name of the current test, which the test harness uses as the thread name.
 pub fn test_name() -> String {
     let thread = std::thread::current();
     thread
@@ -33,8 +33,8 @@ pub fn test_name() -> String {
 }
 
 fn report(what: &str, reason: &str) {
-    // The harness would capture `eprintln!`, and may be in the middle of a line. A single write keeps
-    // the lines of parallel tests apart.
+    // Avoid `eprintln!`, which the test harness captures. Start a new line in case the harness is mid-line, and use a
+    // single write so that parallel tests do not interleave.
     let line = format!("\nskipped: {what} ({reason})\n");
     let written = std::io::stderr().write_all(line.as_bytes());
     written.expect("failed to write to stderr");

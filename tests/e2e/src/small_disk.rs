@@ -36,14 +36,14 @@ pub fn small_disk(size_mib: u32) -> Option<PathBuf> {
 ///
 /// # Panics
 ///
-/// The test failed there, or it skipped: check all preconditions before calling this.
+/// Panics if the test fails or is skipped in the child, so check all preconditions before calling this.
 #[track_caller]
 pub fn rerun(wrapper: &mut Command) {
     let program = std::env::current_exe()
         .unwrap_or_else(|error| panic!("failed to locate the test binary: {error}"));
     let test = test_name();
     let output = finish(wrapper.arg(program).args(["--exact", &test, "--nocapture"]));
-    // With a name that no test has, nothing would run and the process would succeed.
+    // Also require "1 passed", because the process exits with 0 if the name matches no test.
     let passed = output.code == 0 && output.stdout.contains(" 1 passed");
     let skipped = output.stderr.contains("\nskipped: ");
     assert!(passed && !skipped, "{}\n{}", output.stdout, output.stderr);
@@ -58,7 +58,7 @@ impl ReadOnly {
         let mount = |options: &[&str], from: &Path, to: &Path| {
             finish(Command::new("mount").args(options).arg(from).arg(to)).expect(0);
         };
-        // Prepared elsewhere: a mount cannot become read-only while a file on it is open for writing.
+        // Prepare the mount in a staging folder: it cannot become read-only while a file on it is open for writing.
         let staging = tempfile::tempdir()
             .unwrap_or_else(|error| panic!("failed to create a temporary folder: {error}"));
         mount(&["--bind"], folder, staging.path());
@@ -79,7 +79,7 @@ impl Drop for ReadOnly {
 fn with_disk(folder: &Path, size_mib: u32) -> Command {
     let mut command = Command::new("unshare");
     if !crate::preconditions::is_root() {
-        // Root needs no user namespace to mount, and one would hide the other users.
+        // Only non-root users need a user namespace to mount. For root, it would hide the other users.
         command.arg("--map-root-user");
     }
     command

@@ -488,7 +488,7 @@ pub unsafe extern "C" fn nvmlDeviceGetNvLinkRemotePciInfo_v2(
     })
 }
 
-/// Available since driver 550, for boards only. Struct version 2, the first that it accepted, is deprecated.
+/// Available since driver 550, and not for MIG instances. The oldest accepted struct version, 2, is deprecated.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn nvmlDeviceGetGpuFabricInfoV(
     target: nvmlDevice_t,
@@ -756,7 +756,7 @@ pub struct MemoryLimits {
     hard_bytes: c_ulonglong,
 }
 
-/// Available since driver 615, to root, for boards with dedicated memory. The cgroup needs the `dmem` controller if the
+/// Limits a cgroup's GPU memory. Needs driver 615, root, a GPU with dedicated memory, and the `dmem` controller if the
 /// kernel has it. A soft limit is also reserved in ancestor cgroups until it is reset to zero. See
 /// [`crate::Driver::leaked_bytes`] and <https://docs.nvidia.com/deploy/mps/latest/mpsv3-memory-partitioning.html>.
 #[unsafe(no_mangle)]

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Script {
-    /// `nvmlSystemGetDriverVersion`.
+    /// The value that `nvmlSystemGetDriverVersion` returns.
     pub driver_version: String,
-    /// `nvmlSystemGetCudaDriverVersion_v2`: 13000 is 13.0.
+    /// The value that `nvmlSystemGetCudaDriverVersion_v2` returns, such as 13000 for CUDA 13.0.
     pub cuda_version: i32,
-    /// Boards by index.
+    /// Physical GPUs, by index.
     pub devices: Vec<Board>,
-    /// Functions that block for as long as they are listed.
+    /// NVML functions that hang until the test removes them from this list.
     pub hangs: BTreeSet<String>,
     /// Calls that fail for every device, with their `nvmlReturn_t`.
     pub fails: BTreeMap<String, u32>,
@@ -77,7 +77,7 @@ pub struct Board {
     pub fields: BTreeMap<u32, u64>,
     /// Whether the GPU has fallen off the bus, so that every call fails with `NVML_ERROR_GPU_IS_LOST`.
     pub is_lost: bool,
-    /// Functions that block on this board for as long as they are listed.
+    /// NVML functions that hang on this GPU until the test removes them from this list.
     pub hangs: BTreeSet<String>,
     /// Calls that fail, with their `nvmlReturn_t`.
     pub fails: BTreeMap<String, u32>,
@@ -93,9 +93,9 @@ pub struct Board {
     pub fabric_state: u8,
     /// Result of fabric registration, as an `nvmlReturn_t`.
     pub fabric_status: u32,
-    /// Boards with equal numbers share a PCIe switch.
+    /// Id of the GPU's PCIe switch. GPUs with the same id share a switch.
     pub pcie_switch: Option<u32>,
-    /// Boards with equal numbers share a NUMA node.
+    /// Id of the GPU's NUMA node.
     pub numa_node: Option<u32>,
 }
 

@@ -1,5 +1,5 @@
-//! This crate has no code. Cargo enables the features that the selected packages need, so `cargo test -p X` compiles
-//! dozens of dependencies again with fewer features. With `-p workspace-features` added, it selects the features of the
-//! whole workspace and reuses what is built. `scripts/test` and `scripts/quickstart` do that.
+//! An empty crate that avoids recompiling dependencies. `cargo test -p X` enables only the features that X needs, and
+//! so rebuilds dozens of crates. Adding `-p workspace-features` enables the features of the whole workspace, which
+//! reuses the existing build. `scripts/test` and `scripts/quickstart` do that.
 //!
-//! Cargo's `resolver.feature-unification = "workspace"` replaces this crate once it is stable.
+//! Cargo's `resolver.feature-unification = "workspace"` will replace this crate once that setting is stable.

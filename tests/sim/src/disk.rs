@@ -117,7 +117,6 @@ impl Disk {
             .get(usize::try_from(index.checked_sub(first)?).ok()?)
     }
 
-    /// Returns the log index of the latest snapshot.
     pub fn snapshot_index(&self) -> u64 {
         self.metadata().index
     }

@@ -1,6 +1,6 @@
-//! Tracks quotas (I9) and hard budgets (I13) independently of the state machine that must enforce them.
+//! Tracks quotas and hard budgets (invariants I9 and I13) independently of the state machine that must enforce them.
 //!
-//! Only user commands, which carry an idempotency key, change a guardrail. A coordinator's own commands cannot.
+//! Only changes made by users count, recognized by their idempotency key. A coordinator's own commands are ignored.
 
 use coordinator_core::budgets::BudgetScope;
 use coordinator_core::commands;
@@ -20,7 +20,7 @@ pub struct Guardrails {
 }
 
 impl Guardrails {
-    /// Checks a command's placements against the guardrails, then records any guardrail that it changes.
+    /// Checks a command's placements against the quotas and budgets, then records any change that it makes to those.
     pub fn check(
         &mut self,
         state: &State,
@@ -60,7 +60,7 @@ impl Guardrails {
 
     fn check_placements(&self, state: &State, events: &[Event]) -> Option<(&'static str, String)> {
         let mut checked_tenants = BTreeSet::new();
-        // Check only each tenant's last placement, the only one for which current usage equals usage at the time.
+        // Check only each tenant's last placement, because the state shows usage only after the whole command.
         for event in events.iter().rev() {
             let Event::RunPlaced { run } = event else {
                 continue;

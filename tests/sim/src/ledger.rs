@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 /// Summary of the records exported from the outbox.
 #[derive(Debug, Default)]
 pub struct Ledger {
-    /// Sequence number of the last stored record.
     pub last_sequence: u64,
     /// Charged usage per tenant, in milli-GPU microseconds.
     pub charged: BTreeMap<TenantName, u128>,

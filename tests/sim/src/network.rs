@@ -18,7 +18,6 @@ pub enum Endpoint {
 #[derive(Debug, Default)]
 pub struct Network {
     cut: BTreeSet<(Endpoint, Endpoint)>,
-    /// Percentage of datagrams dropped.
     pub loss_percent: u8,
     /// Percentage of datagrams delivered twice.
     pub duplication_percent: u8,
@@ -51,7 +50,6 @@ impl Network {
         self.max_delay_us = 2_000;
     }
 
-    /// Returns a random one-way delay.
     pub fn delay_us(&self, random: &mut Rng) -> u64 {
         random.u64(100..=self.max_delay_us.max(101))
     }

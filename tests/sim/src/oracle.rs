@@ -16,7 +16,7 @@ use raft::eraftpb::{Entry, EntryType};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Log entries between full checks. Members apply small batches, so they regularly land on such an index.
+/// Log entries between full-state checks. Members apply small batches, so they often stop at a multiple of this.
 const FULL_CHECK_INTERVAL: u64 = 16;
 
 /// An invariant that did not hold.
@@ -26,7 +26,6 @@ pub struct Violation {
     pub at_us: u64,
     /// Invariant ID, such as `I1`.
     pub invariant: &'static str,
-    /// Description of the violation.
     pub message: String,
 }
 
@@ -61,7 +60,6 @@ pub struct Oracle {
     counted_us: u64,
     /// Node index and granted devices of each live process.
     live: BTreeMap<Key, (usize, Vec<GrantedDevice>)>,
-    /// Run created by each user call.
     run_by_call: BTreeMap<String, RunId>,
     /// Runs acknowledged to users, by idempotency key.
     acknowledged: BTreeMap<String, RunId>,
@@ -193,8 +191,8 @@ impl Oracle {
         }
     }
 
-    /// Checks I2: resources of a live process are never freed. If a report freed them, I4 is violated instead: agents
-    /// never report a live process as ended, so the report was from another epoch.
+    /// Checks invariant I2: a live process's resources are never freed. If an agent's report freed them, records I4
+    /// instead: agents never report a live process as ended, so a report about another attempt must have been accepted.
     fn check_freed(&mut self, at_us: u64, command: &Command) {
         let freed = self.live.keys().find(|key| self.is_free(**key)).copied();
         let Some(key) = freed else { return };
@@ -217,7 +215,7 @@ impl Oracle {
             .is_some_and(|member| member.phase == RankPhase::Ended)
     }
 
-    /// Records a process start and checks I1, I2 and I3.
+    /// Records a process start and checks invariants I1, I2 and I3 of ARCHITECTURE.md.
     pub fn process_started(
         &mut self,
         at_us: u64,
@@ -255,12 +253,11 @@ impl Oracle {
         }
     }
 
-    /// Records a process exit.
     pub fn process_exited(&mut self, key: Key) {
         self.live.remove(&key);
     }
 
-    /// Records an acknowledged submission and checks I5: keys and runs map one to one.
+    /// Records an acknowledged submission and checks invariant I5: idempotency keys and runs map one to one.
     pub fn record_acknowledgement(&mut self, at_us: u64, submit: &str, run: RunId) {
         let before = self.acknowledged.insert(submit.to_owned(), run);
         if let Some(before) = before.filter(|before| *before != run) {

@@ -11,7 +11,6 @@ pub const DEADLINE_US: u64 = FAULT_PHASE_US + 400_000_000;
 /// The wall clock when a simulation begins.
 pub const EPOCH_US: u64 = 1_800_000_000_000_000;
 
-/// Lease granted to agents.
 pub const LEASE: Duration = Duration::from_secs(10);
 
 /// Maximum write latency of a healthy disk.

@@ -19,20 +19,17 @@ use fastrand::Rng;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-/// Number of coordinators.
 pub const MEMBERS: usize = 3;
-/// Number of GPU nodes.
 pub const MACHINES: usize = 4;
 const MAX_LOG_LINES: usize = 400;
 
 /// An entry in the simulation's event queue.
 #[derive(Debug)]
 pub enum SimEvent {
-    /// An event for a coordinator, addressed by index and incarnation.
+    /// An event for a coordinator: its index, its start count (which identifies the process), and the event.
     Member(usize, u64, MemberEvent),
-    /// A coordinator starts.
     MemberStart(usize),
-    /// An event for an agent, addressed by index and incarnation.
+    /// An event for an agent: its index, its start count (which identifies the process), and the event.
     Machine(usize, u64, MachineEvent),
     AgentStart(usize),
     /// A workload process exits. Ignored if its node has rebooted since the event was scheduled.
@@ -42,19 +39,15 @@ pub enum SimEvent {
         key: agent_core::Key,
         exit: agent_core::Exit,
     },
-    /// A message reaches the coordinator of the given session.
     ToCoordinator(u64, AgentMessage),
-    /// A message reaches the agent of the given session.
     ToAgent(u64, CoordinatorMessage),
     /// A user issues a new request.
     Users,
-    /// A request reaches a coordinator.
     Call {
         member: usize,
         call: usize,
         request: Request,
     },
-    /// A response reaches the user.
     Response {
         call: usize,
         attempt: u32,
@@ -73,14 +66,11 @@ pub enum SimEvent {
         session: u64,
         seen: u64,
     },
-    /// An update reaches the watcher.
     WatchUpdate {
         session: u64,
         update: WatchUpdate,
     },
-    /// A random fault begins.
     InjectFault,
-    /// A fault ends.
     RepairFault(Fault),
     /// The fault injection phase ends.
     Heal,
@@ -92,11 +82,8 @@ pub struct Outcome {
     pub seed: u64,
     /// The first invariant that did not hold.
     pub violation: Option<Violation>,
-    /// Number of injected faults by kind.
     pub faults: BTreeMap<&'static str, u64>,
-    /// Number of events processed.
     pub events: u64,
-    /// Number of committed commands.
     pub commands: u64,
     pub simulated_us: u64,
     /// Hash of the event sequence.
@@ -230,7 +217,6 @@ impl World {
         }
     }
 
-    /// Consumes the simulation and returns its result.
     pub fn outcome(self, seed: u64) -> Outcome {
         Outcome {
             seed,

@@ -69,8 +69,8 @@ impl CertificateAuthority {
         })
     }
 
-    /// Issues a certificate for `subject`. A coordinator's also covers `hosts`, and an agent's covers replica names.
-    /// Fails if the CSR is malformed or its signature is invalid.
+    /// Issues a certificate for `subject`. Coordinator certificates are also valid for `hosts`, and agent certificates
+    /// for the DNS names of model replicas. Fails if the CSR is malformed or its signature is invalid.
     pub fn issue(
         &self,
         request_pem: &str,

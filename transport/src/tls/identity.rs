@@ -86,7 +86,7 @@ struct CertResolver {
 
 impl ResolvesServerCert for CertResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        // Platform clients always request this name, and trust only the cluster's CA.
+        // Platform clients always request `SERVER_NAME` and trust only the cluster's CA, so they never get `public`.
         match &self.public {
             Some(public) if hello.server_name() != Some(SERVER_NAME) => Some(Arc::clone(public)),
             _ => Some(self.identity.certified_key()),
@@ -153,7 +153,7 @@ pub(crate) fn parse_certificate(pem: &str) -> Result<CertificateDer<'static>, Tr
         .map_err(|error| TransportError::Malformed(format!("invalid PEM certificate: {error}")))
 }
 
-/// Includes the CA in the chain, so that a joining machine can verify it by fingerprint.
+/// Pairs a key with its certificate chain, which includes the CA so that a joining machine can check its fingerprint.
 fn certified_key(
     ca: &CertificateDer<'static>,
     certificate_pem: &str,

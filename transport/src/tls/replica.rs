@@ -1,4 +1,4 @@
-//! TLS to remote replicas. The node terminates the connection, and SNI selects the replica.
+//! TLS to model replicas on other machines. The node terminates the connection, and SNI selects the replica.
 
 use super::crypto::provider;
 use super::verifier::{PolicyVerifier, TrustPolicy};
@@ -46,7 +46,7 @@ pub fn replica_config(
     Ok(config)
 }
 
-/// Performs standard chain verification, and also requires a specific node.
+/// Verifies the certificate chain as usual, and also requires the certificate to belong to a specific node.
 #[derive(Debug)]
 struct PinnedNode {
     chain: Arc<WebPkiServerVerifier>,

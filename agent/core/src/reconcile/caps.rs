@@ -36,7 +36,7 @@ impl Core {
             .collect()
     }
 
-    /// Kills ranks that exceed their cap. There is no grace period, because they starve others on the device.
+    /// Kills ranks that exceed their GPU memory cap, with no grace period: they starve other ranks on the device.
     pub fn enforce_memory_caps(&mut self, usages: &[DeviceMemoryUsage], now: Now) -> Vec<Action> {
         let mut actions = Vec::new();
         for usage in usages {

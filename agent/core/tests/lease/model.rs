@@ -15,16 +15,16 @@ const MARGIN_TICKS: u8 = 2;
 const DEPOSED_LEADER_TICKS: u8 = 2;
 const MAX_ATTEMPTS: u8 = 3;
 
-/// A safety rule of the protocol. Each one can be disabled.
+/// A safety rule of the protocol. Tests disable each rule in turn to show that it is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
-    /// The leader waits for longer than the lease.
+    /// The leader waits for longer than the lease before it declares a node lost.
     Margin,
     /// A new leader waits for a full timeout before it declares a node lost.
     NewLeaderWaits,
     DeposedLeaderStops,
     LeaseCountsFromRequest,
-    /// The watchdog fences when the agent cannot.
+    /// The watchdog stops attempts at lease expiry if the agent cannot.
     Watchdog,
     /// Restarting the agent does not extend the lease.
     RestartKeepsLease,
@@ -51,7 +51,7 @@ pub const RULES: [Rule; 9] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Run {
     Queued,
-    /// The latest attempt is on the partitionable node.
+    /// The latest attempt is on the node that can be cut off from the leader.
     Here,
     Elsewhere,
     Ended,
@@ -381,7 +381,7 @@ fn add_fault_steps(world: &World, without: Option<Rule>, add: AddStep) {
             Some(Rule::NewLeaderWaits) => LEASE_TICKS + MARGIN_TICKS,
             _ => 0,
         };
-        // The old leader keeps responding on the node's session, unless it had closed it.
+        // The old leader keeps responding to the node, unless it has already closed the node's session.
         world.deposed_leader_ticks = match world.node_status {
             NodeStatus::Connected => DEPOSED_LEADER_TICKS,
             NodeStatus::BeingLost | NodeStatus::Lost => 0,

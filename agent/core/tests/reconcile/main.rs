@@ -204,7 +204,7 @@ fn duplicate_assignment_never_restarts_rank() {
 }
 
 #[test]
-fn end_is_resent_until_acknowledged_and_on_new_session() {
+fn end_report_is_resent_until_acknowledged_and_on_new_session() {
     let mut core = running(assignment(1), 10);
     core.observe(key(1), exited(0), at(12));
     let (first, _) = core.next_report(at(13)).unwrap();
@@ -257,7 +257,7 @@ fn before_stop(stopping: &Assignment) -> Assignment {
     }
 }
 
-/// Returns a preempted assignment with 60 s to save and a 10 s grace period.
+/// Returns a preempted assignment with 60 s to save a checkpoint and a 10 s grace period.
 fn preempted() -> Assignment {
     let mut requested = assignment(1);
     requested.workload.warning = Some(Warning {
@@ -315,7 +315,7 @@ fn checkpoint_or_cancellation_sends_sigterm_immediately() {
     let [Action::Signal { cause, .. }] = actions.as_slice() else {
         panic!("{actions:?}");
     };
-    // A restarted agent does not grant the time to save again.
+    // A restarted agent does not wait for a checkpoint a second time.
     let mut next = Core::new(1, None);
     let requested = before_stop(&preempted());
     let (observation, cause) = (Some(started(0)), Some(cause.clone()));
@@ -364,7 +364,7 @@ fn agent_restart_preserves_stop_and_save_deadline() {
 }
 
 #[test]
-fn time_limit_caps_time_to_save() {
+fn time_limit_shortens_wait_for_checkpoint() {
     let mut limited = preempted();
     limited.workload.time_limit_ms = 30_000;
     let mut core = running(before_stop(&limited), 0);
@@ -375,7 +375,7 @@ fn time_limit_caps_time_to_save() {
 }
 
 #[test]
-fn states_between_batches_coalesce() {
+fn batch_reports_only_latest_state_of_rank() {
     let mut core = running(assignment(1), 10);
     core.observe(key(1), exited(0), at(12));
     let (_, reports) = core.next_report(at(13)).unwrap();
@@ -408,7 +408,7 @@ fn notice_is_written_once_and_before_stop() {
     let actions = core.apply_desired(stop, at(SECOND)).unwrap();
     assert_eq!(actions[0], Action::WriteNotice(key(1)));
     assert_eq!(signals(&actions), vec![Signal::Terminate]);
-    // The log of an ended rank is already uploaded.
+    // An ended rank gets no notice, because its log is already uploaded.
     core.observe(key(1), exited(0), at(2 * SECOND));
     let late = desired_state(vec![with_notice("too late", Intent::Stop)]);
     assert_eq!(core.apply_desired(late, at(2 * SECOND)).unwrap(), vec![]);
@@ -596,7 +596,7 @@ fn new_session_can_shorten_lease() {
 }
 
 #[test]
-fn lease_expired_during_downtime_fences_immediately() {
+fn rank_is_killed_at_once_if_lease_expired_while_agent_was_down() {
     let mut core = Core::new(1, Some(Lease::from((20 * SECOND, 30 * SECOND))));
     let fenced = Assignment {
         fence: true,
@@ -742,7 +742,7 @@ fn adopted_unstarted_rank_waits_for_assignment() {
 }
 
 #[test]
-fn held_time_excludes_reporting_delay() {
+fn charged_time_stops_at_rank_exit_not_at_report() {
     let mut core = running(assignment(1), 0);
     core.observe(key(1), exited(0), at(9_000));
     assert_eq!(report(&mut core, 9_000).unwrap().held_us, Some(9));

@@ -65,7 +65,7 @@ pub(crate) async fn substitute_command(
     Err(missing(program, "required to start this run"))
 }
 
-/// Lists substitutes for a missing program. A script with a bash shebang has none: it could fail midway in sh.
+/// Lists substitutes for a missing program. sh never replaces bash in a shebang: the script could fail midway.
 fn substitutes(program: &str, shebang: Option<&str>) -> &'static [&'static str] {
     let shebang = shebang.and_then(|shebang| shebang.rsplit('/').next());
     match (program, shebang) {

@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::io::AsyncWrite;
 use tokio::net::UnixStream;
 
-/// The daemon reports the exit code shortly after the output ends.
+/// How long to wait for the exit code, which the daemon reports shortly after the output ends.
 const EXIT_CODE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 

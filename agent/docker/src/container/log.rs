@@ -84,7 +84,7 @@ pub(crate) async fn copy(
         let new_bytes = copier.new_bytes(&chunks)?;
         if !new_bytes.is_empty() {
             file.write_all(&new_bytes).await?;
-            // Flush, because followers read the file.
+            // Flush, so that clients following the log see the new lines.
             file.flush().await?;
             // A crash before this write may duplicate the batch, but never loses it.
             position_file.write_all_at(copier.last.to_string().as_bytes(), 0)?;
@@ -157,7 +157,7 @@ struct LogCopier<'a> {
 }
 
 impl LogCopier<'_> {
-    /// Concatenates the uncopied bytes of the chunks. One write per line could not keep up with a verbose program.
+    /// Joins the bytes not yet copied into one buffer, because one write per line is too slow for verbose programs.
     fn new_bytes(&mut self, chunks: &[LogOutput]) -> io::Result<Vec<u8>> {
         let mut new_bytes = Vec::new();
         for chunk in chunks {
@@ -278,7 +278,7 @@ impl ResumePoint {
                     bytes
                 }
                 Ok(at) if at < *last && !*is_found => return &[],
-                // Everything after that chunk is new, even with an earlier timestamp.
+                // Everything after the last copied chunk is new, even with an earlier timestamp.
                 _ => {
                     *self = Self::Bytes(0);
                     return chunk;

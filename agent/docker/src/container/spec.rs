@@ -21,7 +21,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
-/// Makes init forward signals to the process group, for stops that come from the daemon, as on its shutdown.
+/// Makes the container's init forward signals to the whole process group when Docker itself stops the container.
 const SIGNAL_ALL: &str = "TINI_KILL_PROCESS_GROUP";
 /// Variables that make NVIDIA's runtime expose more than GPUs: adapters, switches and remote memory devices.
 const BLOCKED_NVIDIA_VARIABLES: [&str; 7] = [
@@ -61,7 +61,7 @@ asked.connect(os.environ['PLATFORM_SERVE_SOCKET'])
 asked.sendall(b'GET /v2/health/ready HTTP/1.0\\r\\n\\r\\n')
 raise SystemExit(b' 200 ' not in asked.recv(64))";
 
-/// Far above the needs of training with data loaders and threads, but low enough to contain a fork bomb.
+/// Process limit of a container: far above what training needs, but low enough to contain a fork bomb.
 pub(crate) const MAX_PROCESSES: i64 = 16_384;
 pub(crate) const BRIDGE: &str = "bridge";
 /// Sandbox exceptions that can be granted to a tenant.
@@ -81,7 +81,7 @@ pub(crate) fn working_folder(attempt: &Attempt) -> Result<PathBuf, LaunchFailure
         .all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
     if !is_inside {
         return Err(LaunchFailure::user(format!(
-            "working folder {requested:?} leaves the package; name a folder within it"
+            "working folder {requested:?} is outside the package; specify a folder inside it"
         )));
     }
     if !attempt.work().join(requested).is_dir() {
@@ -92,7 +92,7 @@ pub(crate) fn working_folder(attempt: &Attempt) -> Result<PathBuf, LaunchFailure
     Ok(Path::new(WORK).join(requested))
 }
 
-/// Gives the container of a pipeline its token. Other containers get none.
+/// Writes the API token for a pipeline's container. Other containers get no token.
 pub(crate) fn write_pipeline_credentials(
     attempt: &Attempt,
     context: &NodeContext,
@@ -194,7 +194,7 @@ pub(crate) fn container(
         host_config.network_mode = Some(name.clone());
     }
     let user = rustix::process::geteuid();
-    // Libraries cache under HOME, and the image's is read-only. Some also need a name for the unknown UID.
+    // Libraries need a writable HOME for caches, and some need USER because the image does not know the UID.
     for (name, value) in [("HOME", TEMPORARY), ("USER", "platform")] {
         environment
             .entry(name.to_owned())
@@ -242,7 +242,7 @@ pub(crate) fn make_user_packages(home: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Returns overrides for NVIDIA's variables. GPU images request all devices, and NVIDIA's runtime would comply.
+/// Overrides NVIDIA's variables. GPU images set them to request all devices, which NVIDIA's runtime would grant.
 pub(crate) fn nvidia_variables(
     devices: &[(String, u32)],
 ) -> impl Iterator<Item = (String, String)> {
@@ -256,8 +256,8 @@ pub(crate) fn nvidia_variables(
     blocked.into_iter().chain([visible])
 }
 
-/// Returns a health check for Docker's own tools; the platform probes the socket itself. It replaces the image's check,
-/// whose command does not run here. `python` is the interpreter of a serving workload.
+/// Returns a health check that replaces the image's, which is meant for a command that is not run. Only Docker's tools
+/// use the result. `python` is the interpreter of a serving workload.
 pub(crate) fn health_check(python: Option<&str>) -> HealthConfig {
     let Some(python) = python else {
         return HealthConfig {
@@ -296,7 +296,7 @@ pub(crate) fn sandbox_config(limits: Limits, capabilities: &Capabilities) -> Hos
             name: Some(RestartPolicyNameEnum::NO),
             maximum_retry_count: None,
         }),
-        // Logs are copied continuously, so this only has to cover agent downtime.
+        // The agent copies logs continuously, so Docker only needs to keep enough to cover agent downtime.
         log_config: Some(HostConfigLogConfig {
             typ: Some("json-file".to_owned()),
             config: Some(
@@ -339,7 +339,7 @@ fn host_config(
         false => Vec::new(),
     };
     let request = device_request(&real_devices(assignment), &capabilities.cdi_devices);
-    // A systemd reload revokes device access granted by the hook, unless the daemon also lists the devices.
+    // List the device files too: a systemd reload revokes access that only NVIDIA's runtime hook granted.
     let nodes = match &request {
         Some(request) if request.driver.is_none() => gpus::device_files(&real_devices(assignment)),
         _ => Vec::new(),
@@ -445,7 +445,7 @@ fn network(assignment: &Assignment, capabilities: &Capabilities) -> &'static str
     }
 }
 
-/// Selects the mode for a single-node run. Host networking requires an exception, even if there is no bridge.
+/// Selects a single-node run's network mode. Host networking needs a sandbox exception, even without a bridge.
 pub(crate) fn single_node_network(
     assignment: &Assignment,
     capabilities: &Capabilities,
@@ -692,7 +692,7 @@ mod tests {
         assert_eq!(nano_cpus(500, 2_000, false), Some(500_000_000));
         assert_eq!(nano_cpus(8_000, 2_000, false), Some(2_000_000_000));
         assert_eq!(nano_cpus(8_000, 0, false), Some(8_000_000_000));
-        // The daemon would reject the container.
+        // No limit is set if the kernel does not support it, because the daemon would reject the container.
         assert_eq!(nano_cpus(500, 2_000, true), None);
     }
 

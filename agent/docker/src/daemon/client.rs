@@ -35,7 +35,7 @@ use tokio::runtime::Handle;
 
 const PROGRAM: &str = "dockerd";
 const SOCKET: &str = "unix:///var/run/docker.sock";
-/// Allows for slow disks. Image pulls have their own idle timeout.
+/// Timeout of a daemon request, long enough for slow disks. Image pulls have their own idle timeout.
 const REQUEST_TIMEOUT_S: u64 = 120;
 
 /// A connection to the local Docker daemon.
@@ -81,7 +81,7 @@ pub(crate) struct ContainerInfo {
 impl ContainerInfo {
     pub(crate) fn exit(&self, memory_mib: u64) -> Exit {
         let code = i32::try_from(self.exit_code).unwrap_or(-1);
-        // The flag is set if any process was OOM-killed, so ignore it if the container still succeeded.
+        // Docker sets the OOM flag if any process was killed, so ignore the flag if the container succeeded.
         if self.out_of_memory && code != 0 {
             let limit = match memory_mib {
                 0 => "the node's memory".to_owned(),
@@ -211,12 +211,12 @@ impl Daemon {
         listener_started_us(&self.socket, PROGRAM).is_some_and(|started| started > boottime_us)
     }
 
-    /// Returns whether the daemon sent the container a stop signal. Its event history is lost when it restarts.
+    /// Returns whether the daemon sent the container a stop signal. The daemon forgets this when it restarts.
     pub(crate) async fn has_stopped(&self, id: &str) -> Result<bool, LaunchFailure> {
         let _crash_point = around(DAEMON_REQUEST, "tell whom it stopped");
         let filters = HashMap::from([("container", vec![id]), ("event", vec!["kill"])]);
         let now = clock::now().wall_us;
-        // Rounding to seconds would miss the newest events.
+        // Use sub-second precision, because rounding to seconds would miss the newest events.
         let until = format!("{}.{:06}000", now / 1_000_000, now % 1_000_000);
         let options = EventsOptionsBuilder::default().filters(&filters);
         let options = options.since("1").until(&until).build();
@@ -410,7 +410,7 @@ pub(crate) async fn remove(client: &Docker, name: &str) -> Result<(), LaunchFail
     }
 }
 
-/// Removes a container on drop, even on cancellation. If that fails, the next agent finds it by its labels.
+/// Removes a container on drop. If removal fails, the agent finds the container by its labels after a restart.
 #[derive(Debug)]
 pub(crate) struct ContainerGuard {
     client: Docker,

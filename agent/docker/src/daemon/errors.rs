@@ -4,7 +4,7 @@ use agent_runtime::attempt::LaunchFailure;
 use bollard::errors::Error;
 use std::time::Duration;
 
-/// Crash point prefix for daemon requests.
+/// Name prefix of the points around daemon requests at which tests can crash the agent.
 pub(crate) const DAEMON_REQUEST: &str = "ask the engine to";
 /// Delay between requests to an unresponsive daemon, which may be restarting.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(1);

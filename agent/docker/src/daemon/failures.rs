@@ -21,7 +21,7 @@ const UNREACHABLE: [&str; 12] = [
     "server misbehaving",
     "unexpected eof",
 ];
-/// The registry is reachable but temporarily unavailable.
+/// Error texts which mean that the registry is reachable but temporarily unavailable.
 const BUSY: [&str; 7] = [
     "too many requests",
     "toomanyrequests",
@@ -138,7 +138,7 @@ pub(crate) fn installer(image: &str, message: &str) -> LaunchFailure {
 /// The installer's exit code if pip was killed by SIGKILL.
 const PIP_KILLED: i32 = 247;
 
-/// Classifies a failed installation. Packages control the output, so a node fault also requires `is_full`.
+/// Classifies a failed installation. Packages can print anything, so the node is blamed only if its disk is full.
 pub(crate) fn install(image: &str, exit: &Exit, output: &str, is_full: bool) -> LaunchFailure {
     let is_killed = matches!(
         exit,
@@ -154,7 +154,7 @@ pub(crate) fn install(image: &str, exit: &Exit, output: &str, is_full: bool) -> 
     } else if contains_any(output, &INDEX_UNREACHABLE) {
         LaunchFailure::user(format!(
             "installing requirements on image {image} failed: the package index cannot be reached from a container; \
-             the agent passes on the PIP_ and proxy variables of its own environment: {output}"
+             check the agent's PIP_* and proxy environment variables, which pip inherits: {output}"
         ))
     } else {
         LaunchFailure::user(format!(
@@ -204,7 +204,7 @@ const USER_START_ERRORS: [(&[&str], &str, &str); 9] = [
     ),
     (
         &["exec: \"", "permission denied"],
-        "the run's user may not execute the command",
+        "the run's user has no permission to execute the command",
         "make the program and its parent folders executable for all users",
     ),
     (

@@ -31,7 +31,7 @@ pub(crate) struct Image {
     pub(crate) id: String,
     /// Repository digests. Some daemons also assign them to locally built images.
     pub(crate) digests: Vec<String>,
-    /// Whether the image came from the registry in its name.
+    /// Whether the image was pulled from the registry that its name refers to.
     pub(crate) is_from_registry: bool,
     /// Environment variables as `NAME=value`.
     pub(crate) environment: Vec<String>,
@@ -122,7 +122,7 @@ impl Daemon {
             .labels(&build.labels.into_iter().collect::<HashMap<_, _>>())
             .networkmode("none")
             .forcerm(true)
-            // Cached layers from another build could be pruned together with that build.
+            // Disable the cache: layers shared with another build could be pruned together with that build.
             .nocache(true)
             .build();
         let context = body_full(build.context.into());

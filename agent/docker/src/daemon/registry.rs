@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 const PULL_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 const PULL_RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
 const DOCKER_HUB_LOOKUP_INTERVAL: Duration = Duration::from_secs(600);
-/// Backoff after a failed lookup, which would otherwise delay every run by seconds.
+/// How long to skip registry lookups after one fails, so that they do not delay every run by seconds.
 const FAILED_LOOKUP_BACKOFF: Duration = Duration::from_secs(60);
 /// The default tag, and the only one that is checked for updates.
 const LATEST_TAG: &str = "latest";
@@ -32,7 +32,7 @@ impl Daemon {
             return false;
         };
         let is_latest = parsed.digest.is_none() && parsed.tag.unwrap_or(LATEST_TAG) == LATEST_TAG;
-        // A registry image with the same name as a locally built one may belong to someone else.
+        // Never update a locally built image: the registry's image of that name may belong to someone else.
         if !is_latest || !(local.is_from_registry || is_pulled) {
             return false;
         }

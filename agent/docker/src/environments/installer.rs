@@ -26,7 +26,7 @@ use std::time::Duration;
 const WORKING_FOLDER: &str = "/opt/platform";
 /// Amount of installer output included in an error message.
 const TAIL_BYTES: usize = 2048;
-/// Long, because GPU frameworks take up gigabytes.
+/// Timeout for saving the installer's container as an image. GPU frameworks take up gigabytes.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(1800);
 
 #[derive(Debug)]
@@ -70,7 +70,7 @@ impl Installation<'_> {
             healthcheck: Some(spec::health_check(None)),
             host_config: Some(HostConfig {
                 network_mode: Some(network.to_owned()),
-                // Without init, the daemon itself reports a missing Python.
+                // Run without an init process, so that the daemon itself reports an image that lacks Python.
                 init: Some(false),
                 ..spec::sandbox_config(self.limits, &daemon.capabilities())
             }),
@@ -130,7 +130,7 @@ impl Daemon {
         };
         let exit = ended.exit(limits.memory_mib);
         if exit != (Exit::Exited { code: 0 }) {
-            // Check before the container is removed and frees its space.
+            // Check for a full disk now, because removing the container frees space.
             let is_full = self.capabilities().store.full_folder().is_some();
             let failure = failures::install(image, &exit, tail.trim(), is_full);
             return Err(match network {

@@ -107,7 +107,7 @@ impl Environments {
                 if base.has_onbuild {
                     return Err(LaunchFailure::user(format!(
                         "cannot install requirements on image {base_name}: its ONBUILD instructions could run as \
-                         any user; build your own image from it, or pass --no-requirements"
+                         any user; build an image that includes the requirements, or pass --no-requirements"
                     )));
                 }
                 progress.report(format!("installing requirements on image {base_name}"));

@@ -11,12 +11,12 @@ use std::io;
 use tokio::sync::Mutex;
 
 const FILE: &str = "/opt/platform/environment/packages.json";
-/// Enough for ten thousand packages. Installed code could have written anything there.
+/// Size limit of the package list, which untrusted code could have written. Enough for ten thousand packages.
 const MAX_ARCHIVE_BYTES: usize = 1 << 20;
-/// Several times the number of images that a node stores.
+/// Maximum number of cached package lists: several times the number of images that a node stores.
 const MAX_CACHED: usize = 128;
 
-/// Package versions by image id, cached because reading them takes a container.
+/// Package versions by image id, cached because reading them requires creating a container.
 #[derive(Debug, Default)]
 pub(super) struct ImagePackages(Mutex<BTreeMap<String, InstalledPackages>>);
 

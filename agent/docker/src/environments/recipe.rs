@@ -17,7 +17,7 @@ const LABEL_INSTALLS: &str = "platform.installs";
 const SBOM_PATH: &str = "/opt/platform/environment/bill-of-materials.cdx.json";
 const CA_BUNDLE_FILE: &str = "certificates.pem";
 
-/// pip's index and network settings. Its other variables name host paths or change how requirements resolve.
+/// pip variables passed to the installer. The others name host paths or change how requirements resolve.
 const PIP_VARIABLES: [&str; 10] = [
     "PIP_DEFAULT_TIMEOUT",
     "PIP_EXTRA_INDEX_URL",
@@ -52,7 +52,7 @@ pub(super) fn variables(
             if name != "PIP_FIND_LINKS" {
                 return (name, value);
             }
-            // Host paths do not exist in the container.
+            // Keep only URLs, because host paths do not exist in the container.
             let links = value.split_whitespace().filter(|link| link.contains("://"));
             (name, links.collect::<Vec<_>>().join(" "))
         })
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn bound_package_is_installed_only_from_its_index() {
+    fn package_restricted_to_an_index_is_installed_only_from_there() {
         let folder = tempfile::tempdir().unwrap();
         let [inside, outside] = platform_e2e::two_indexes(folder.path());
         let text = format!("--index-url {outside}\napp\n");

@@ -21,7 +21,7 @@ const COMPILED_EXTENSIONS: [&str; 9] = ["c", "cc", "cpp", "cu", "f90", "go", "py
 pub(crate) struct Sources {
     /// Container path of the top-level requirements file.
     pub(super) list: String,
-    /// The base for relative paths, then the projects installed in place, whose code can change without a rebuild.
+    /// Installer arguments: the base folder for relative paths, then the projects to install in place.
     pub(crate) arguments: Vec<String>,
     /// Tar archive, relative to the container's root.
     pub(crate) archive: Vec<u8>,

@@ -36,7 +36,7 @@ const METADATA_IPV6: [&str; 5] = [
     "fd00:42::42/128",
 ];
 
-/// Returns each rule with its program, in the format of `--list-rules`.
+/// Returns each firewall rule, in `--list-rules` format, with the program (iptables or ip6tables) that adds it.
 fn rules(bridge: Option<&str>) -> Vec<(&'static str, String)> {
     let gang_bridges = format!("{BRIDGE_PREFIX}+");
     let mut rules = Vec::new();
@@ -149,7 +149,7 @@ mod tests {
         if !has_raw_table(IPTABLES) || !has_raw_table(IP6TABLES) {
             return skip("no ip or iptables");
         }
-        // Use a separate thread, because it never leaves the namespace.
+        // Run on a separate thread, because a thread that enters the namespace stays in it.
         let test = std::thread::spawn(|| {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()

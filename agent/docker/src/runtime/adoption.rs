@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Short, because the agent must go on to renew its lease.
+/// Timeout for removing an orphaned container. It is short so that the agent can renew its lease in time.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Shared {

@@ -27,7 +27,7 @@ pub(super) fn ended_now(exit: Exit) -> Observation {
 /// Returns whether the daemon stopped the container, as it does on shutdown and after a crash. A workload that
 /// checkpoints on SIGTERM may then exit with 0 although it is unfinished.
 ///
-/// A restart clears the daemon's events, so the launcher records them. Without either, the run counts as stopped.
+/// A restarted daemon has lost its events, so the launcher's record decides. With no record, returns true.
 fn is_stopped(has_stop_event: bool, recorded: Option<ContainerEnd>, has_restarted: bool) -> bool {
     match recorded {
         Some(ContainerEnd::Stopped) => true,

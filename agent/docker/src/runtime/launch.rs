@@ -124,7 +124,7 @@ impl Shared {
             && container::is_enabled(attempt)
             && !self.daemon.has_file(&info.id, SHELL).await?
         {
-            // Remove the record first: a record without a container means that it ran and was lost.
+            // Remove the record first: a leftover record would mean that the container ran and was lost.
             ContainerRecord::remove(&attempt.folder);
             self.daemon.remove(&name).await?;
             let removed = container::remove(attempt);
@@ -134,7 +134,7 @@ impl Shared {
         if info.lifecycle != ContainerStatus::Created {
             return Ok(StartOutcome::from_container(attempt, info, earlier));
         }
-        // Write the record first, so that no container ever runs without one.
+        // Write the record before starting, so that every running container has a record.
         let record = ContainerRecord::requested(&info.id);
         record.write(&attempt.folder)?;
         let response = self.daemon.start(&info.id).await;
@@ -188,7 +188,7 @@ impl Shared {
         let log = attempt.log();
         let log_base = logs::output_bytes(&log).map_err(|error| storage_failure(&log, &error))?;
         let prepared = self.prepared().get(&attempt.key()).cloned();
-        let unprepared = || LaunchFailure::node(format!("{name} was not prepared"));
+        let unprepared = || LaunchFailure::node(format!("container {name} was not prepared"));
         let body = spec::container(
             attempt,
             prepared.ok_or_else(unprepared)?,

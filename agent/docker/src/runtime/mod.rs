@@ -362,7 +362,7 @@ impl Shared {
         });
     }
 
-    /// Signals the workload directly, because the daemon would also signal data loaders. Returns whether it did.
+    /// Signals the workload without the daemon, which would also signal data loaders. Returns true on success.
     fn signal_directly(&self, key: Key, signal: Signal) -> bool {
         let (process, marker) = match self.ranks().get(&key) {
             Some(RankState::Running {
@@ -382,7 +382,8 @@ impl Shared {
                 let _crash_point = around("tell", "a container to end");
                 let is_sent =
                     signal == Signal::Terminate && children.next().is_some_and(signals::terminate);
-                // Write the marker before any daemon request too, because its events do not identify the sender.
+                // Write the marker even if the daemon sends the signal: Docker's events do not say who asked for a
+                // stop.
                 if let Err(error) = fs::write(&marker, "") {
                     tracing::warn!(member = %key, %error, "failed to write the stop marker");
                 }

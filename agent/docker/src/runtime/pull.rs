@@ -46,7 +46,7 @@ impl Shared {
         }
     }
 
-    /// Looks up a local image and pins it for the rank.
+    /// Looks up a local image and protects it from removal while the rank exists.
     async fn find_image(&self, key: Key, name: &str) -> Result<Option<Image>, LaunchFailure> {
         let found = self.daemon.image(name).await?;
         if let Some(image) = &found {

@@ -119,7 +119,7 @@ mod tests {
         let started = requested.clone().started(Some(at(90)));
         assert_eq!(started.started_boottime_us, 90);
         assert_eq!(started.started_at_us, 1_090);
-        // The daemon's time is applied only once, because the clock may be stepped later.
+        // A second start time from the daemon is ignored, because the wall clock may have jumped since.
         assert_eq!(started.clone().started(Some(at(95))), started);
         assert_eq!(requested.started(Some(at(10))).started_boottime_us, 50);
     }

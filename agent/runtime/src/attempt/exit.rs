@@ -13,7 +13,7 @@ pub const STARTED: &str = "started.json";
 const EXIT: &str = "exit.json";
 /// [`write_exit`] writes here before it renames.
 const NEW_EXIT: &str = "exit.json.new";
-/// Larger than any serialized [`ExitRecord`].
+/// Disk space reserved for the exit record, more than any serialized [`ExitRecord`] needs.
 const EXIT_RESERVED_BYTES: usize = 4096;
 /// File in which the launcher records how a container ended.
 pub const CONTAINER_END_FILE: &str = "container-end";

@@ -1,4 +1,4 @@
-//! Journal records that the agent writes for an attempt. Each has its own writer, which makes it idempotent.
+//! Journal records that the agent writes for an attempt. Each has a fixed writer id, so a repeat is stored once.
 
 use super::Attempt;
 use agent_core::Key;

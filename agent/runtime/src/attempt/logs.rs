@@ -18,15 +18,15 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 const CHUNK_BYTES: usize = 64 << 10;
-/// Fallback for when inotify has run out of watches.
+/// How often a followed log is polled when inotify has run out of watches.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const DROPPED_RANGES_FILE: &str = "log.cuts";
 /// Stores the number of log bytes that are platform notices.
 const NOTICE_BYTES_FILE: &str = "log.noted";
 pub const LIMIT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum growth per check interval, about 25 MiB/s.
+/// Maximum growth of a log between two checks, about 25 MiB/s.
 const MAX_BURST_BYTES: u64 = 128 << 20;
-/// Previous length of a log that this agent has not checked yet.
+/// Placeholder for the previous length of a log that this agent has not checked yet.
 const UNKNOWN_LENGTH: u64 = u64::MAX;
 
 #[derive(Debug, Clone, Copy)]
@@ -108,8 +108,8 @@ pub fn dropped_ranges(folder: &Path) -> Vec<DroppedRange> {
     ranges.unwrap_or_default()
 }
 
-/// Returns the range to drop from a burst or an oversized log, keeping half of the limit at each end. 25 % of slack
-/// avoids trimming a steady writer at every check.
+/// Returns the middle range to drop from a log that grew too fast or too large, keeping half of the limit at each end.
+/// A log may exceed its limit by 25 %, so that it is not trimmed at every check.
 fn range_to_drop(
     ranges: &[DroppedRange],
     last_length: u64,
@@ -232,7 +232,7 @@ pub fn append_notice(log: &Path, text: &str) -> io::Result<()> {
     file.set_modified(metadata.modified()?)
 }
 
-/// Converts a reader's offset to a file offset and the number of marker bytes already read there.
+/// Converts a reader's offset, which counts "bytes dropped" markers, to a file offset and an offset in the marker.
 fn to_file_offset(ranges: &[DroppedRange], seen: u64) -> (u64, usize) {
     let mut offset = seen;
     for range in ranges {
@@ -248,7 +248,7 @@ fn to_file_offset(ranges: &[DroppedRange], seen: u64) -> (u64, usize) {
     (offset, 0)
 }
 
-/// Reads one chunk or drop marker, and returns it with the next offset.
+/// Reads a chunk of the log, or the marker line for a dropped range, and returns it with the next offset.
 pub fn read_at(folder: &Path, file: &File, offset: u64) -> io::Result<(Vec<u8>, u64)> {
     let mut max_bytes = CHUNK_BYTES;
     // Find the first dropped range that ends after the offset.
@@ -269,7 +269,7 @@ pub fn read_at(folder: &Path, file: &File, offset: u64) -> io::Result<(Vec<u8>, 
     Ok((content, offset + read as u64))
 }
 
-/// Streams a log from `offset`, which counts marker bytes. `ended` signals that the workload has exited.
+/// Streams a log from `offset`, which includes "bytes dropped" markers. `ended` fires when the workload exits.
 pub async fn serve(
     request: u64,
     folder: PathBuf,
@@ -320,7 +320,7 @@ pub async fn serve(
             // A run that wrote nothing yet has an empty log.
             Err(error) if error.kind() == io::ErrorKind::NotFound && folder.exists() => {}
             Err(error) => {
-                let text = format!("the log is gone from this node: {error}");
+                let text = format!("the log is no longer on this node: {error}");
                 let _ = chunk(offset, Vec::new(), true, text).await;
                 return;
             }
@@ -434,7 +434,7 @@ mod tests {
         let markers = |text: &str| text.matches("[platform: ").count();
         let letters = |text: &str, letter| text.matches(letter).count();
 
-        // Growth within the slack is not a burst.
+        // Growth of less than 25 % over the burst limit is tolerated.
         write(b'a', 120_000);
         let last_length = enforce(folder, 0, limits).unwrap();
         assert_eq!(read_all(folder), "a".repeat(120_000));
@@ -446,7 +446,7 @@ mod tests {
         assert!(text.contains("800000 bytes of this log were dropped here, it was written faster"));
         assert_eq!(letters(&text[..170_000], 'a'), 120_000);
         assert!(text.ends_with(&"b".repeat(50_000)) && !text.contains('\0'));
-        // A steady writer hits the size limit, which does not count the burst's hole.
+        // Steady output reaches the size limit. The bytes dropped from the burst do not count towards it.
         let mut last_length = last_length;
         for _ in 0..10 {
             write(b'c', 100_000);
@@ -469,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn punches_holes_recorded_by_previous_agent() {
+    fn finishes_log_trimming_interrupted_by_agent_crash() {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
         let limits = Limits {

@@ -37,7 +37,7 @@ struct VersionHeader {
     version: u32,
 }
 
-/// The attempts that the previous agent left.
+/// The attempts found on disk when the agent starts.
 #[derive(Debug, Default)]
 pub struct RecoveredAttempts {
     /// Attempts from this boot or with a recorded exit. Their runtime knows their state.
@@ -78,7 +78,7 @@ pub fn record_warning(attempt: &Attempt) -> io::Result<bool> {
     }
 }
 
-/// Appends a notice to the log unless it equals the last one, which a restarted agent repeats.
+/// Appends a notice to the log, unless it repeats the previous notice, as happens after an agent restart.
 pub fn record_notice(attempt: &Attempt, notice: &str) -> io::Result<()> {
     let last = fs::read(attempt.folder.join(NOTICE)).unwrap_or_default();
     if last == notice.as_bytes() {
@@ -137,7 +137,7 @@ pub fn find(attempts: &Path, boot_id: &str) -> io::Result<RecoveredAttempts> {
             continue;
         };
         let Some((assignment, boot)) = read(&folder, key)? else {
-            // Left by a machine crash. The data cannot be uploaded without the epoch, so keep it for manual recovery.
+            // A machine crash lost the assignment, which uploads need. Keep the data for manual recovery.
             if has_orphaned_data(&folder) {
                 tracing::warn!(folder = %folder.display(), "attempt record is lost; keeping its journal and log");
                 continue;

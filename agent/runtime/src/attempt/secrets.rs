@@ -118,7 +118,7 @@ fn create_folder(folder: &Path) -> io::Result<()> {
     private.create(folder)
 }
 
-/// The values of an attempt's secrets, held in memory until its outputs are checked for them.
+/// The values of an attempt's secrets, held in memory until its outputs have been scanned for leaked secrets.
 #[derive(Clone, Default)]
 pub struct SecretValues(pub Vec<Vec<u8>>);
 
@@ -130,7 +130,7 @@ impl std::fmt::Debug for SecretValues {
 
 /// Reads the attempt's secrets. Returns `None` if any is missing, e.g. after a reboot.
 pub fn values(attempt: &Attempt) -> Option<SecretValues> {
-    /// The workload may have replaced the file.
+    /// Limits the read, because the workload may have replaced a secret with a large file.
     const MAX_BYTES: u64 = 1 << 20;
     let read = |name: &String| {
         let folder = beneath::root(&path(&attempt.folder)).ok()??;

@@ -1,4 +1,4 @@
-//! An attempt's checkpoint and output state, stored outside the attempt folder, which the workload can write to.
+//! An attempt's checkpoint and output state. It is kept out of the attempt folder, where the workload can write.
 
 use super::Attempt;
 use agent_host::disk::replace;
@@ -27,7 +27,7 @@ pub fn save(attempt: &Attempt, name: &str, value: &impl Serialize) -> io::Result
     replace(&folder, name, &serde_json::to_vec(value)?)
 }
 
-/// Saves state needed only after a restart. Errors are logged: a full disk must not block uploads that free it.
+/// Saves state needed only after a restart. Errors are only logged, so that a full disk does not block uploads.
 pub fn save_or_warn(attempt: &Attempt, name: &str, value: &impl Serialize) {
     if let Err(error) = save(attempt, name, value) {
         tracing::warn!(run = %attempt.key(), %error, "failed to write {name}");

@@ -200,7 +200,7 @@ impl BlobCache {
             }
             Ok(Err(error)) => storage(error),
             Err(FetchError::Missing(hash)) => LaunchFailure::user(format!(
-                "{hash} is not in the store; submit it again to upload it"
+                "{hash} is not in the store; resubmit the run to upload the file"
             )),
             Err(error) => LaunchFailure::node(format!("failed to fetch {sha256}: {error}")),
         };

@@ -17,9 +17,9 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// A sharded model has a few hundred files.
+/// Maximum entries in a file list. Even a sharded model has only a few hundred files.
 const MAX_FILES: usize = 100_000;
-/// Enough for 100,000 files with long names.
+/// Maximum size of a file list, enough for 100,000 files with long names.
 const MAX_LIST_BYTES: u64 = 32 << 20;
 /// Matches the model registry's limit.
 const MAX_PATH_BYTES: usize = 1024;

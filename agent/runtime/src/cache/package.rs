@@ -24,10 +24,10 @@ pub enum PackageError {
     #[error("package entry {0:?} is an absolute path; entries must be relative")]
     Absolute(PathBuf),
     /// An entry's path contains `..`.
-    #[error("package entry {0:?} has a \"..\"; entries must stay in the folder")]
+    #[error("package entry {0:?} contains \"..\"; entries must stay in the folder")]
     Escapes(PathBuf),
     /// A symlink points outside the root.
-    #[error("package entry {path:?} links to {target:?}, which leaves the folder")]
+    #[error("package entry {path:?} links to {target:?}, which is outside the folder")]
     LinkEscapes { path: PathBuf, target: PathBuf },
     /// An entry has an unsupported type, such as a device or FIFO.
     #[error(

@@ -59,7 +59,7 @@ impl Mps {
             .map_err(|error| format!("failed to write the MPS marker: {error}"))
     }
 
-    /// Returns the attempt's shared device, unless it has a stronger memory cap than monitoring.
+    /// Returns the attempt's shared device, unless MIG or a cgroup already enforces the memory cap there.
     pub(super) fn device_for<'a>(&self, attempt: &'a Attempt) -> Option<&'a GrantedDevice> {
         let watched =
             |device: &&GrantedDevice| self.caps.get(&device.id) == Some(&MemoryCap::Watch);
@@ -83,7 +83,7 @@ impl Mps {
                 .env("CUDA_VISIBLE_DEVICES", device)
                 .env("CUDA_MPS_PIPE_DIRECTORY", &pipes)
                 .env("CUDA_MPS_LOG_DIRECTORY", &logs)
-                // The daemon would inherit pipes and keep us waiting for EOF.
+                // Use no pipes: the daemon would inherit them and keep the agent waiting for EOF.
                 .stdout(Stdio::null())
                 .stderr(Stdio::null());
             command
@@ -109,7 +109,7 @@ async fn succeeds(mut command: Command, input: &str) -> Result<bool, String> {
     }
 }
 
-/// Returns the assignment's device if it has exactly one, with a memory cap. A process can use only one daemon.
+/// Returns the assignment's device if it is the only one and has a memory cap. A process can use one MPS daemon.
 pub(crate) fn shared_device(assignment: &Assignment) -> Option<&GrantedDevice> {
     match assignment.devices.as_slice() {
         [device] if !device.simulated && device.memory_mib > 0 => Some(device),

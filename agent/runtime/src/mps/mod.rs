@@ -1,9 +1,9 @@
 //! NVIDIA Multi-Process Service, which makes the driver enforce memory and compute limits on a shared device
 //! (<https://docs.nvidia.com/deploy/mps/>).
 //!
-//! MPS is opt-in, because clients share memory and a user, and one client's fault can kill the others. Only runs
-//! without a container, which share both anyway, share a daemon; a container has its [own](container). A device's
-//! daemon outlives the agent. If it dies while it has runs, it is restarted for their later processes.
+//! MPS is opt-in, because a daemon's clients share memory and a user, and one client's fault can kill the others. Only
+//! runs without a container share a daemon; each container has its [own](container). A device's daemon outlives the
+//! agent. A daemon that dies while in use is restarted for processes that its runs start later.
 
 use crate::attempt::Attempt;
 use daemon::is_attached;

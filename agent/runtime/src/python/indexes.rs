@@ -7,13 +7,13 @@ use std::path::Path;
 use std::{fs, io};
 
 const HOOK: &str = include_str!("platform_indexes.py");
-/// Makes Python import the hook at start-up.
+/// Makes Python import the hook that restricts pip's indexes at start-up.
 const STARTUP_IMPORT: &str = "import platform_indexes\n";
 
 /// Maps a package name or `prefix*` to its only allowed index.
 pub type Indexes = BTreeMap<String, String>;
 
-/// Returns the hook's files for `site-packages` as (name, content); empty if no package is bound.
+/// Returns the name and content of each hook file for `site-packages`; empty if `indexes` is empty.
 pub fn files(indexes: &Indexes) -> Vec<(&'static str, String)> {
     if indexes.is_empty() {
         return Vec::new();

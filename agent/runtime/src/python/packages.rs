@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::path::PathBuf;
 
-/// Name and version are among the first headers; the rest of the file is the package's README.
+/// Bytes read from a package's `METADATA` file. Name and version come first; most of the rest is the README.
 const METADATA_HEAD_BYTES: u64 = 4096;
 
 /// The packages installed in an environment.
@@ -33,7 +33,7 @@ impl InstalledPackages {
                 if installed.packages.contains_key(&name) {
                     continue;
                 }
-                // pip comes with the node's Python. Installers write direct_url.json for a URL, file or folder.
+                // Do not pin pip itself, or packages from a URL, file or folder, which have a `direct_url.json`.
                 if name != "pip" && !site.exists(format!("{entry}/direct_url.json")) {
                     installed.pins.push(format!("{name}=={version}"));
                 }

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 
-/// A larger file is probably a model or archive passed by mistake.
+/// Maximum size of a requirements file. A larger file is probably a model or archive passed by mistake.
 pub(crate) const MAX_REQUIREMENTS_BYTES: u64 = 1 << 20;
 /// Options that include another requirements file. The short forms need no space before the value.
 const INCLUDE_OPTIONS: [&str; 4] = ["--requirement", "--constraint", "-r", "-c"];

@@ -15,7 +15,7 @@ const NOTEBOOK_PACKAGES: &[&str] = &["nbclient", "ipykernel"];
 /// The packages to install for a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Requirements {
-    /// Path of the requirements file, if any. Paths in it are relative to it.
+    /// Path of the requirements file, if any. The paths that it lists are relative to its folder.
     pub file: Option<PathBuf>,
     pub text: String,
     /// Files of the package that the requirements refer to.

@@ -26,7 +26,7 @@ const PROJECTS: &str = "projects";
 const REMOVE_PROJECTS_SCRIPT: &str = include_str!("projects.py");
 /// Makes pip record the source location of legacy projects too.
 const PIP_USE_PEP517: &str = "PIP_USE_PEP517";
-/// File in the attempt folder with the options of the requirements.
+/// File in the attempt folder that holds the pip options from the requirements, such as `--index-url`.
 const OPTIONS: &str = "options.txt";
 /// Folder in the attempt folder for requirements files rewritten as UTF-8.
 const LISTS: &str = "lists";
@@ -68,7 +68,7 @@ impl EnvironmentBuilder {
         self.uv.get_or_init(installers::uv).await.as_deref()
     }
 
-    /// Returns uv, unless the policy binds packages to indexes, which uv cannot enforce.
+    /// Returns the path of uv, unless the policy restricts packages to certain indexes, which uv cannot enforce.
     pub(crate) async fn uv_for(&self, attempt: &Attempt) -> Option<&Path> {
         match attempt.assignment.workload.package_indexes.is_empty() {
             true => self.uv().await,
@@ -188,7 +188,7 @@ impl EnvironmentBuilder {
             install.arg(work.join(project));
         }
         let installed = installers::run(install, &attempt.log()).await?;
-        installed.map_err(|tail| install_failure("installing the projects of the folder", &tail))
+        installed.map_err(|tail| install_failure("installing the folder's Python projects", &tail))
     }
 
     /// Returns the install command for an environment. The caller appends the packages.
@@ -243,7 +243,7 @@ impl EnvironmentBuilder {
     }
 }
 
-/// Returns a requirements file that refers to the constraints, because uv splits the path after `--constraint` at spaces.
+/// Writes a requirements file that includes the constraints. uv would split a `--constraint` path at spaces.
 fn write_constraints(folder: &Path, constraints: &[String]) -> io::Result<PathBuf> {
     let list = "constrained.txt";
     write(folder, CONSTRAINTS, constraints.join("\n").as_bytes())?;
@@ -350,7 +350,7 @@ async fn create(
     let Err(tail) = installers::run(create, log).await? else {
         return Ok(());
     };
-    // Report a user fault: all nodes with this OS lack ensurepip, and each would be cordoned in turn.
+    // Report a user fault, because a node fault would cordon every node with this OS in turn.
     let patterns = ["ensurepip is not", "No module named ensurepip"];
     if patterns.iter().any(|pattern| tail.contains(pattern)) {
         return Err(LaunchFailure::user(
@@ -404,7 +404,7 @@ async fn mark_complete(environment: &Path) -> Result<(), LaunchFailure> {
     let folder = environment.to_owned();
     let completed = blocking(move || {
         overlay::wrap_scripts(&folder)?;
-        // Sync first, so that the marker cannot outlive the files after a power loss.
+        // Sync the files before writing the marker, so that a power loss cannot leave a marker without its files.
         syncfs(File::open(&folder)?)?;
         write(&folder, COMPLETE_MARKER, b"")
     });

@@ -13,10 +13,10 @@ use std::{fs, io};
 
 /// Cache root within the environments folder, laid out as `bytecode/USER/ENVIRONMENT/`.
 pub(crate) const FOLDER: &str = "bytecode";
-/// Marks the cache of an environment whose symlinks are all in place.
+/// Marker file in an environment's cache, written once all of its `__pycache__` symlinks exist.
 const LINKED: &str = "linked";
 
-/// Returns the workload's writable cache. Workloads with unconfined installers share environments and one cache.
+/// Returns the workload's writable bytecode cache. Workloads whose installers are not sandboxed share one cache.
 pub(crate) fn cache(environments: &Path, workload: &Workload, is_confined: bool) -> PathBuf {
     let name = match is_confined {
         true => short_hash(format!("{}/{}", workload.tenant, workload.user).as_bytes()),
@@ -25,7 +25,7 @@ pub(crate) fn cache(environments: &Path, workload: &Workload, is_confined: bool)
     environments.join(FOLDER).join(name)
 }
 
-/// Links the folders below `packages`, a path within `environment`, to `cache`. Safe to repeat, also concurrently.
+/// Symlinks each `__pycache__` below `environment/packages` into `cache`. Safe to repeat, even concurrently.
 pub(crate) fn link(environment: &Path, packages: &Path, cache: &Path) -> io::Result<()> {
     let name = Path::new(environment.file_name().unwrap_or_default());
     let cache_path = std::path::absolute(cache)?;
@@ -51,7 +51,7 @@ pub(crate) fn link(environment: &Path, packages: &Path, cache: &Path) -> io::Res
                 pending.push(path.join(file_name));
             }
         }
-        // Top-level modules share one `__pycache__`, which any start of Python creates for the imports of `.pth` files.
+        // The top-level `__pycache__` may already exist: Python creates it at start-up for `.pth` file imports.
         if is_compiled && path == packages {
             let _ = folder.remove_dir_all("__pycache__");
         } else if is_compiled || !has_source {

@@ -54,7 +54,7 @@ impl InterpreterCache {
             program: file_fingerprint(&python.program),
             python,
         };
-        // A torn write is just a cache miss later.
+        // The write need not be atomic: a partly written file is only a cache miss later.
         let written = serde_json::to_vec(&entry)
             .map_err(io::Error::other)
             .and_then(|entry| {
@@ -75,7 +75,7 @@ fn read_cached(file: &Path, depends_on: &str) -> Option<Python> {
     is_fresh.then_some(entry.python)
 }
 
-/// Hashes all inputs that affect the query. Returns `None` if they are unknown, as for a custom wrapper script.
+/// Hashes everything that determines an interpreter's properties. `None` if unknown, as for a wrapper script.
 fn cache_key(program: &Path) -> Option<String> {
     let folder = program.parent()?;
     // `pyvenv.cfg` exists only in a virtual environment.

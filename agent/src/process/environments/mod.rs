@@ -41,7 +41,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use tokio::sync::OnceCell;
 
-/// File in the attempt folder that pins its shared environment until the attempt ends, across agent restarts.
+/// File in the attempt folder that protects (pins) its shared environment from eviction until the attempt ends.
 const PIN_FILE: &str = "environment";
 /// Folder of per-environment locks: exclusive to build or evict, shared to pin.
 const LOCKS: &str = "locks";
@@ -66,7 +66,7 @@ pub struct Environments {
     install_locks: InstallLocks,
 }
 
-/// Cross-process lock on an environment: several `platform run --dev` share a cache. Installers do not inherit it.
+/// A file lock on an environment, as `platform run --dev` processes share a cache. Installers do not inherit it.
 #[derive(Debug)]
 struct EnvironmentLock {
     _lock: FileLock,
@@ -168,7 +168,7 @@ impl Environments {
         let own = create_overlay(own, python, shared, indexes).await?;
         let projects = build::projects(&environment);
         if !projects.is_empty() {
-            progress.report("installing the projects of the folder");
+            progress.report("installing the folder's Python projects");
             self.builder
                 .install_projects(own.folder(), &projects, request)
                 .await?;
@@ -257,7 +257,7 @@ impl Environments {
         let built = self.builder.build(python, &environment, request).await;
         drop(guard);
         built?;
-        // Pin before evicting, so that the new environment is not chosen.
+        // Pin the new environment first, so that it is not evicted.
         let pinned = lock.pin_if_complete(&environment, attempt)?;
         drop(lock);
         self.evict(&attempt.folder);
@@ -366,7 +366,7 @@ impl Environments {
         Some(trash)
     }
 
-    /// Removes an environment's bytecode caches and origin entries. The caller holds its lock.
+    /// Removes an environment's bytecode caches and its entries under `origins/`. The caller holds its lock.
     fn remove_derived(&self, environment: &Path) {
         let name = environment.file_name().unwrap_or_default();
         for folder in [bytecode::FOLDER, reuse::FOLDER] {
@@ -436,11 +436,11 @@ fn key(python: &Python, request: InstallRequest<'_>) -> Result<String, LaunchFai
     ];
     let workload = &attempt.assignment.workload;
     if !references.projects.is_empty() {
-        // Project builds run code that is not fully hashed, so never share them across tenants.
+        // Building a project runs code that the key does not cover, so never share the result across tenants.
         parts.push(workload.tenant.clone().into_bytes());
     }
     if held.is_some() {
-        // The installer's cache and settings are in the user's writable home, so never share across users.
+        // Users can modify their installer's cache and settings, so never share an environment across users.
         parts.push(format!("{}/{}", workload.tenant, workload.user).into_bytes());
     }
     parts.extend(

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 
 /// Name of the overlay within the attempt folder.
 const FOLDER: &str = "python";
-/// `.pth` files load in name order, so this one comes after any that the run installs.
+/// The `.pth` file that adds the shared packages. Its name makes it load after any that the run installs.
 const SHARED_PACKAGES: &str = "zzz-shared.pth";
 /// Folder of script wrappers in a shared environment.
 const PROGRAMS: &str = "programs";
@@ -161,7 +161,7 @@ impl BaseLayer {
             hasher.update(name.as_encoded_bytes());
             hasher.update(Sha256::digest(script));
         }
-        // Named by content, because a previous agent's runs may still use an older set.
+        // Name the folder by content hash, because runs started by an earlier agent may still use older wrappers.
         let programs = folder.join(&hex::encode(hasher.finalize())[..32]);
         if !programs.exists() {
             let partial = format!("partial-{}", std::process::id());

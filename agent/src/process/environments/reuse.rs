@@ -13,8 +13,8 @@ use std::{fs, io};
 pub(crate) const FOLDER: &str = "origins";
 const SCRIPT: &str = include_str!("reuse.py");
 
-/// Returns the folder listing environments with the same Python, user and indexes, among which name and version
-/// identify a package. Returns `None` if they do not, as with `--find-links`.
+/// Returns the folder that lists the environments with the same Python, user and indexes, which can share packages.
+/// Returns `None` if name and version do not identify a package, as with `--find-links`.
 fn origin(python: &Python, environment: &Path, request: InstallRequest<'_>) -> Option<PathBuf> {
     let workload = &request.attempt.assignment.workload;
     let options = request.requirements.references.options(Path::new(""));
@@ -33,7 +33,7 @@ fn origin(python: &Python, environment: &Path, request: InstallRequest<'_>) -> O
     Some(environment.with_file_name(FOLDER).join(name))
 }
 
-/// Makes an environment's packages available for seeding.
+/// Registers an environment so that later environments can reuse its packages.
 pub(crate) fn register(
     python: &Python,
     environment: &Path,
@@ -46,7 +46,7 @@ pub(crate) fn register(
     fs::write(origin.join(environment.file_name().unwrap_or_default()), "")
 }
 
-/// Links the pinned packages and their dependencies into an empty environment. After an error it has to be created again.
+/// Links pinned packages and their dependencies into an empty environment. On error, recreate the environment.
 pub(crate) async fn seed(
     python: &Python,
     environment: &Path,
@@ -57,9 +57,9 @@ pub(crate) async fn seed(
         requirements,
         ..
     } = request;
-    // Seed only models, which come with a file list. Other runs expect the latest unpinned dependencies.
+    // Reuse packages only for models, which have a file list. Other runs expect the latest unpinned dependencies.
     let has_files = !attempt.assignment.workload.files_sha256.is_empty();
-    // pip does not check the hashes of packages that are already installed.
+    // Skip requirements with hashes, because pip does not verify packages that are already installed.
     let file = requirements
         .file
         .as_ref()

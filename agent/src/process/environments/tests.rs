@@ -131,7 +131,7 @@ END
 }
 
 #[tokio::test]
-async fn bound_package_always_comes_from_its_index() {
+async fn package_restricted_to_an_index_always_comes_from_there() {
     let fixture = Fixture::new();
     let folder = fixture.folder.path();
     let [inside, outside] = platform_e2e::two_indexes(folder);
@@ -145,7 +145,7 @@ async fn bound_package_always_comes_from_its_index() {
     let requires = format!("--index-url {outside}\napp\n");
     let overlay = fixture.overlay(&bound(1, &requires)).await;
     assert!(script_succeeds(&overlay, folder, is_inside));
-    // The binding also applies to the run's own installs, even without requirements.
+    // The index restriction also applies to packages that the run installs itself, even without requirements.
     let mut attempt = bound(2, "");
     attempt.assignment.workload.requirements_path.clear();
     let overlay = fixture.overlay(&attempt).await;
@@ -418,7 +418,7 @@ async fn model_environment_reuses_training_packages_with_pip() {
     let attempt = |run, requirement: &str| {
         let mut attempt = fixture.attempt(run, &format!("--index-url {outside}\n{requirement}\n"));
         let workload = &mut attempt.assignment.workload;
-        // A bound package makes the node use pip.
+        // Restricting a package to an index makes the node use pip instead of uv.
         workload.package_indexes = [("acme-*".to_owned(), inside.clone())].into();
         workload.files_sha256 = "model".to_owned();
         attempt

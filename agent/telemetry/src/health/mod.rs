@@ -14,11 +14,11 @@ use std::collections::BTreeMap;
 /// `nvmlClocksThrottleReasonHwThermalSlowdown` and `…SwThermalSlowdown` of nvml.h.
 const THERMAL_SLOWDOWN: u64 = 0x40 | 0x20;
 
-/// How long a device fault stays reported after it was last seen, so that a flapping fault does not bounce runs.
+/// How long a device fault stays reported after it was last seen, so that a flapping GPU does not keep getting runs.
 const DEVICE_FAULT_HOLD_US: u64 = 60_000_000;
-/// How long a node fault stays reported. It is short because an operator has fixed the fault and is waiting.
+/// How long a node fault stays reported after it was last seen. Short, as the operator who fixed it is waiting.
 const NODE_FAULT_HOLD_US: u64 = 5_000_000;
-/// Minimum duration of off-platform use before it is reported. An exiting run holds its GPU for a moment.
+/// How long a non-platform process must use a GPU to be reported. An exiting run briefly looks like such a process.
 const OFF_PLATFORM_GRACE_US: u64 = 5_000_000;
 const XID_PREFIX: &str = "xid-";
 const OFF_PLATFORM: &str = "off-platform";
@@ -128,7 +128,7 @@ fn detect_faults(
     if sample.missing_devices > 0 {
         let describe = |gpu: &UnusableGpu| format!("{}: {}", gpu.what, gpu.remedy);
         let reason = match sample.unusable.is_empty() {
-            true => "the driver does not list them: see dmesg and nvidia-smi".to_owned(),
+            true => "the driver does not list these GPUs: see dmesg and nvidia-smi".to_owned(),
             false => sample
                 .unusable
                 .iter()
@@ -137,7 +137,7 @@ fn detect_faults(
                 .join("; "),
         };
         let message = format!(
-            "{} GPUs of this node are unusable: {reason}. Then: systemctl reload platform-agent",
+            "{} GPUs of this node are unusable: {reason}. After fixing the cause, run: systemctl reload platform-agent",
             sample.missing_devices
         );
         faults.push(Fault::new(None, "missing-devices", message));
@@ -281,7 +281,7 @@ struct TrackedFault {
     #[serde(default)]
     happened_boottime_us: u64,
     seen_boottime_us: u64,
-    /// False while off-platform use is still within its grace period.
+    /// Whether the fault is reported. False during the grace period for GPU use outside the platform.
     is_told: bool,
 }
 
@@ -303,8 +303,8 @@ impl TrackedFault {
         self.fault.times == fault.times || (self.fault.times > 0 && age_us < DEVICE_FAULT_HOLD_US)
     }
 
-    /// Returns how long the fault stays reported after it was last seen. The driver reports an XID only once, so it
-    /// stays until the node reboots or an operator clears it.
+    /// Returns how long the fault stays reported after it was last seen. The driver reports an XID (GPU error code)
+    /// only once, so an XID fault stays until the node reboots or an operator clears it.
     fn hold_us(&self) -> u64 {
         match (self.is_told, &self.fault.device) {
             (false, _) => 0,
@@ -519,7 +519,7 @@ mod tests {
             (0.0, None),
             (1.0, Some("--gpu-reset")),
             (2.0, Some("restart the node")),
-            // A drain action needs no operator.
+            // The driver's "drain" recovery action needs no operator, so it is not reported.
             (3.0, None),
             (4.0, Some("--gpu-reset")),
         ] {
@@ -773,7 +773,7 @@ mod tests {
     }
 
     #[test]
-    fn fatal_fault_explains_exits_for_one_minute() {
+    fn exits_within_one_minute_of_fatal_gpu_fault_are_attributed_to_it() {
         let mut faults = Faults::default();
         let sample = |errors: &[(u64, u64)]| {
             node_sample(DeviceSample {
@@ -810,7 +810,7 @@ mod tests {
         );
         assert_eq!(faults.explain(&["GPU-2"], at(3)), None);
         assert_eq!(faults.explain(&["GPU-1"], at(62)), None);
-        // Another error in the same burst extends the window.
+        // Another error in the same burst extends the time during which exits are attributed to the fault.
         contained.update(
             &sample(&[(94, 2)]),
             NodeProblems::default(),

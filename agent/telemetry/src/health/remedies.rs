@@ -31,11 +31,11 @@ impl Remedy {
     }
 }
 
-/// Returns reset instructions. The agent must stop because no process may have the GPU open. With a 30 s lease, runs on
-/// other GPUs are fenced after 20 s at the earliest, and the agent may need 10 s to start.
+/// Returns GPU reset instructions. The agent must be stopped, as no process may have the GPU open, but for at most 10
+/// s: it may need 10 s more to start, and a 30 s lease can stop runs on other GPUs after 20 s.
 pub(super) fn reset_instructions(board: &str) -> String {
     format!(
-        "reset it (nvidia-smi --gpu-reset -i {board}, with platform-agent stopped: drain the node before, or start it again \
+        "reset it (nvidia-smi --gpu-reset -i {board}, with platform-agent stopped: drain the node first, or restart the agent \
          within 10 s) or restart the node"
     )
 }

@@ -287,7 +287,7 @@ impl NvmlDevice<'_> {
         let mut found = self.process_usage();
         let known_bytes = found.values().filter_map(|(memory, _)| *memory).sum();
         let mut unknown = found.values_mut().filter(|(memory, _)| memory.is_none());
-        // If exactly one process has unknown usage, assign it the remainder, unless the process list changed.
+        // If only one process has unknown usage and the process list is unchanged, it gets the unaccounted memory.
         if let (Some((memory, _)), None) = (unknown.next(), unknown.next()) {
             let used = self.handle.memory_info().ok().map(|memory| memory.used);
             let rest = used.map(|used| used.saturating_sub(known_bytes));
@@ -307,8 +307,8 @@ impl NvmlDevice<'_> {
             .collect()
     }
 
-    /// Returns memory use in bytes and a compute flag by pid. A process can appear in the compute, MPS and graphics
-    /// lists, and its memory is counted once.
+    /// Returns, by PID, the memory use in bytes and whether the process is a compute process. Memory is counted once
+    /// even if a process appears in several of the compute, MPS and graphics lists.
     fn process_usage(&self) -> BTreeMap<u32, (Option<u64>, bool)> {
         let lists = [
             (raw::COMPUTE, true),
@@ -334,7 +334,7 @@ fn readings(handle: &nvml_wrapper::Device<'_>) -> BTreeMap<Quantity, f64> {
     let rates = handle.utilization_rates().ok();
     let to_f64 = |value: Result<u32, NvmlError>| value.ok().map(f64::from);
     let links = raw::nvlink_bytes(handle);
-    // Use the driver's 20 ms measurement: the 32-bit byte counter can wrap ten times between two samples.
+    // Use the driver's 20 ms PCIe throughput: its 32-bit byte counter can wrap ten times between two samples.
     let pcie =
         |direction| to_f64(handle.pcie_throughput(direction)).map(|kilobytes| kilobytes * 1_000.0);
     let mut values: BTreeMap<Q, f64> = [

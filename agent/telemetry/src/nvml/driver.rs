@@ -1,4 +1,4 @@
-//! Driver-level NVML queries: board enumeration, sampling and XID events.
+//! Queries NVML to list boards (physical GPUs), sample their metrics and receive XID events (driver error reports).
 
 use super::super::quantities::Quantity;
 use super::super::{DeviceCondition, DeviceSample};
@@ -24,7 +24,7 @@ const MAX_NVLINKS: u32 = 36;
 const MAX_EVENTS_PER_SAMPLE: usize = 256;
 /// Retry delay after a board fails to register for XID events.
 const RESUBSCRIBE_DELAY: Duration = Duration::from_secs(600);
-/// The XID for an uncontained memory error. It affects every MIG instance, whichever one the event names.
+/// The XID of an uncontained memory error, which affects all MIG instances even if the event names only one.
 const XID_UNCONTAINED: u64 = 95;
 
 pub(super) struct Driver<'nvml> {
@@ -35,7 +35,7 @@ pub(super) struct Driver<'nvml> {
     events: Option<EventSet<'nvml>>,
     /// UUIDs of boards that do not support XID events.
     events_unsupported: BTreeSet<String>,
-    /// Next registration attempt for each board that was busy or failed, by UUID.
+    /// When to retry XID registration for each board that was busy or failed to register, by UUID.
     resubscribe_at: BTreeMap<String, Instant>,
     event_poll_failed: bool,
     /// XID errors by device id.
@@ -46,14 +46,14 @@ pub(super) struct Driver<'nvml> {
     /// Number of boards that the driver lists, including unusable ones.
     pub(super) board_count: usize,
     pub(super) unusable: Vec<UnusableGpu>,
-    /// NVML indices of boards in MIG mode without instances, by UUID.
+    /// Maps UUID to NVML index for boards that are in MIG mode but have no instances.
     pub(super) empty_mig: BTreeMap<String, u32>,
 }
 
 #[derive(Debug, Default)]
 struct XidErrors {
     last: u64,
-    /// Occurrences by XID.
+    /// Number of times that each XID error has occurred.
     counts: BTreeMap<u64, u64>,
 }
 
@@ -157,7 +157,7 @@ impl<'nvml> Driver<'nvml> {
             .collect()
     }
 
-    /// Samples all boards. XID events are collected first and retained, because a failing board may never respond.
+    /// Samples all boards. Stores pending XID events first, so that they are kept even if a board then hangs.
     pub(super) fn read(&mut self) -> Reading {
         self.poll_xid_events();
         let responses = self.query_boards(|_| true, |board| (board.read(), Instant::now()));
@@ -327,7 +327,7 @@ impl<'nvml> Driver<'nvml> {
                     return;
                 }
                 Err(error) => {
-                    // This happens when a board is lost, for example. The next event set excludes it.
+                    // Polling can fail when a board is lost. The new subscription leaves that board out.
                     if !std::mem::replace(&mut self.event_poll_failed, true) {
                         tracing::warn!(%error, "failed to poll XID events: resubscribing");
                     }
@@ -353,7 +353,7 @@ impl<'nvml> Driver<'nvml> {
     }
 }
 
-/// Finds an event's board. Compares handles first, because a UUID query can fail or hang on a failing board.
+/// Finds the board that raised an event. Compares handles first, because a broken board's UUID query can hang or fail.
 fn board_of<'a, 'nvml>(
     boards: &'a [BoardWorker<'nvml>],
     handle: &nvml_wrapper::Device<'_>,
@@ -385,7 +385,7 @@ fn devices(nvml: &Nvml, boards: &[BoardWorker<'_>]) -> Vec<Device> {
     .collect()
 }
 
-/// Queries the interconnect topology. It stays unknown for MIG instances and old drivers.
+/// Queries how the GPUs are connected. The topology stays unknown for MIG instances and with old drivers.
 fn read_topology(nvml: &Nvml, devices: &[&nvml_wrapper::Device<'_>]) -> Vec<DeviceTopology> {
     let addresses: Vec<String> = devices
         .iter()
@@ -419,6 +419,6 @@ fn read_topology(nvml: &Nvml, devices: &[&nvml_wrapper::Device<'_>]) -> Vec<Devi
 pub(crate) struct NvmlTimeouts {
     pub(super) open: Duration,
     pub(super) board: Duration,
-    /// Timeout for a query. Each board gets half, so that healthy boards are still reported in time.
+    /// Timeout for a query of all boards. A hung board times out after half of it, so the others are still reported.
     pub(super) query: Duration,
 }

@@ -28,9 +28,9 @@ use std::sync::{Mutex, PoisonError, mpsc};
 use std::time::Duration;
 use std::{fs, thread};
 
-/// Loading the library may wake a sleeping driver, which takes seconds for each device.
+/// Timeout for loading NVML, which may have to wake the driver and then takes seconds per device.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Shorter open timeout when an inventory is cached: runs may be active, so the lease must be renewed in time.
+/// Shorter timeout for loading NVML after an agent restart, when active runs need the node's lease renewed soon.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(12);
 /// Query timeout. A healthy driver completes a sample in less than 100 ms.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(8);
@@ -46,7 +46,7 @@ const BOUND_GPUS_PATH: &str = "/proc/driver/nvidia/gpus";
 const PCI_VENDOR_NVIDIA: &str = "0x10de";
 const PCI_GPU_CLASSES: [&str; 2] = ["0x0300", "0x0302"];
 
-/// Cached device inventory. Runs may still hold these devices while the driver is unresponsive.
+/// File that caches the device list, so that devices in use by runs stay known while the driver is unresponsive.
 const INVENTORY_FILE: &str = "devices.json";
 
 /// Library names: drivers install the first, development packages the second.
@@ -101,7 +101,7 @@ impl Inventory {
         self.missing + self.uncut.len()
     }
 
-    /// Adds unresponsive boards seen earlier in this boot, because runs may hold them. Devices keep their indices.
+    /// Adds cached boards that no longer respond, because runs may still use them. Device indices are preserved.
     fn merge_cached(mut self, cached: Inventory) -> Self {
         if self.missing == 0 {
             return self;
@@ -199,7 +199,7 @@ impl NvmlThread {
         };
         let timeouts = NvmlTimeouts {
             open,
-            // Shorter than `open`, so that one hung board does not hide the others.
+            // A hung board must time out before `open` does, so that the other boards are still found.
             board: open * 5 / 6,
             query: QUERY_TIMEOUT,
         };
@@ -306,7 +306,7 @@ impl NvmlThread {
         &self.inventory.unusable
     }
 
-    /// Returns whether an earlier NVML thread is still blocked, in which case a new one would block too.
+    /// Returns whether an earlier NVML thread is still blocked in the driver. If so, a new thread would block too.
     pub(super) fn is_stuck() -> bool {
         NVML_THREADS.load(Ordering::Relaxed) > 0
     }
@@ -397,7 +397,7 @@ impl NvmlThread {
         let (reply, response) = mpsc::channel();
         let (done, done_receiver) = mpsc::channel();
         let query: DriverQuery = Box::new(move |driver| {
-            // The caller may have timed out.
+            // Ignore send errors: the caller may have stopped waiting.
             let _ = reply.send(query(driver));
             let _ = done.send(());
         });
@@ -451,11 +451,11 @@ fn serve(
         match load(libraries) {
             Ok(nvml) => break nvml,
             Err(error) => {
-                // The caller may have timed out.
+                // Ignore send errors: the caller may have stopped waiting.
                 let _ = found.send(Err(error));
             }
         }
-        // No queries arrive before the driver is open, so this only detects that the handle was dropped.
+        // No queries arrive before NVML is loaded, so the channel can only signal that `NvmlThread` was dropped.
         if !matches!(
             query_receiver.recv_timeout(LOAD_RETRY_DELAY),
             Err(mpsc::RecvTimeoutError::Timeout)
@@ -538,7 +538,7 @@ fn versions_differ(kernel: &str, library: &Path) -> bool {
     version.is_some_and(|version| version.contains('.') && version != kernel)
 }
 
-/// Initializes the first library that loads. Other errors are final, because all names refer to the same driver.
+/// Initializes NVML from the first of `libraries` that loads. Only a failure to load moves on to the next name.
 fn load(libraries: &[OsString]) -> Result<Nvml, NvmlError> {
     let mut last = NvmlError::NotFound;
     for library in libraries {

@@ -65,7 +65,7 @@ pub(super) struct XidEvent<'nvml> {
     pub(super) instance: Option<MigInstance>,
 }
 
-/// Returns the next pending event of a set that subscribes only to XIDs, or `Timeout` if there is none.
+/// Returns the next pending XID event, or `Timeout` if there is none. The event set must subscribe only to XIDs.
 pub(super) fn next_xid_event<'nvml>(
     events: &EventSet<'nvml>,
 ) -> Result<XidEvent<'nvml>, NvmlError> {
@@ -127,12 +127,12 @@ type GetProcesses =
 /// Spare capacity for processes that start between the count call and the list call.
 const SPARE_PROCESS_SLOTS: c_uint = 5;
 
-/// The processes in one of a device's lists.
+/// Returns the processes in one of a device's process lists.
 ///
-/// The wrapper always calls version 3. Drivers 535.43 to 535.86 fill a longer structure there, which overruns the buffer
-/// and gives wrong process ids from the second on, and 535.98 lacks that version. Version 2 fills `nvmlProcessInfo_t` in
-/// every driver, so it is called until 535.104, the first with `nvmlDeviceGetRunningProcessDetailList` (nvml.h of each
-/// driver: <https://github.com/NVIDIA/nvidia-settings>).
+/// `nvml-wrapper` always calls the `_v3` function. In drivers 535.43 to 535.86 that function writes larger entries,
+/// which overruns the buffer and corrupts every pid but the first, and 535.98 lacks it. So `_v2` is called on drivers
+/// before 535.104, the first to export `nvmlDeviceGetRunningProcessDetailList` (see each driver's nvml.h at
+/// <https://github.com/NVIDIA/nvidia-settings>).
 pub(super) fn processes(
     device: &Device<'_>,
     list: ProcessList,
@@ -169,7 +169,7 @@ pub(super) fn nvlink_bytes(device: &Device<'_>) -> Option<(u64, u64)> {
         values[0].fieldId = NVML_FI_DEV_NVLINK_THROUGHPUT_DATA_TX;
         values[1].fieldId = NVML_FI_DEV_NVLINK_THROUGHPUT_DATA_RX;
         for value in &mut values {
-            // This scope sums over all links.
+            // The maximum scope id requests the sum over all links.
             value.scopeId = c_uint::MAX;
         }
         nvml_try(call(device.handle(), 2, values.as_mut_ptr())).ok()?;

@@ -290,7 +290,7 @@ fn hung_driver_times_out_once_and_recovers() {
         ["GPU-1", "GPU-2"].map(condition),
         [DeviceCondition::Unknown; 2]
     );
-    // From here on, a query that waited at all would wait until the hang ends.
+    // With this timeout, any query that waits for the hung driver blocks the test.
     nvml.timeout = Duration::from_secs(3_600);
     returns_during_hang(&library, &script, || {
         assert_eq!(
@@ -319,7 +319,7 @@ fn hung_board_reports_xids_without_blocking_others() {
     assert_eq!(hung.condition, DeviceCondition::Unresponsive);
     assert_eq!(hung.errors, BTreeMap::from([(119, 1)]));
     returns_during_hang(&library, &script, || {
-        // Enough queries that waiting for the hung board in each would exceed the test timeout.
+        // If each of these queries waited for the hung board, the test would time out.
         for _ in 0..50 {
             let healthy = sample_of(&nvml, "GPU-2");
             assert_eq!(healthy.value(Q::Power), Some(350.5));
@@ -398,7 +398,7 @@ fn uses_cached_inventory_while_driver_is_unavailable() {
 }
 
 #[test]
-fn cached_board_that_fails_to_open_is_unresponsive() {
+fn known_gpu_that_fails_to_open_is_reported_unresponsive() {
     let script = machine(&[board(1), board(2)]);
     let library = Library::new(&script).unwrap();
     let cached = open(&library).unwrap().inventory;
@@ -428,7 +428,7 @@ fn cached_board_that_fails_to_open_is_unresponsive() {
 }
 
 #[test]
-fn mig_board_without_instances_is_missing_even_if_cached() {
+fn known_gpu_in_mig_mode_without_instances_counts_as_missing() {
     let whole = Library::new(&machine(&[board(1), board(2)])).unwrap();
     let cached = open(&whole).unwrap().inventory;
     let mut empty_mig = board(1);
@@ -444,7 +444,7 @@ fn mig_board_without_instances_is_missing_even_if_cached() {
 }
 
 #[test]
-fn detects_gpus_bound_after_startup() {
+fn detects_gpus_attached_to_driver_after_startup() {
     let folder = tempfile::tempdir().unwrap();
     let board = |number: u32| folder.path().join(format!("0000:0{number}:00.0"));
     assert!(!BoundGpus::now(&folder.path().join("no-driver")).has_grown());
@@ -502,7 +502,7 @@ fn attributes_xids_to_mig_instance_or_entire_board() {
     script["events"] = json!([
         {"device": 0, "xid": 119},
         {"device": 0, "xid": 109, "slice": 0},
-        // XID 95 is uncontained, whichever instance the event names.
+        // XID 95 affects all MIG instances, even though the event names only one.
         {"device": 0, "xid": 95, "slice": 1},
         {"device": 0, "xid": 94, "slice": 1},
     ]);
@@ -632,7 +632,7 @@ fn deduplicates_processes_across_lists() {
     ];
     assert_eq!(seen, expected);
     assert!(!sample_of(&nvml, "GPU-1").lacks_process_memory);
-    // With two processes of unknown usage, the remainder cannot be attributed.
+    // If two processes report no memory use, neither one's use can be inferred from the GPU's total.
     busy["processes"] = json!([{"process": 9}, {"process": 10}]);
     library.set_script(&machine(&[busy, board(2)])).unwrap();
     assert!(sample_of(&nvml, "GPU-1").lacks_process_memory);
@@ -760,7 +760,7 @@ fn sets_cgroup_memory_limit_on_supporting_driver() {
 }
 
 #[test]
-fn integrated_gpu_uses_host_memory_and_polled_caps() {
+fn integrated_gpu_reports_host_memory_and_enforces_memory_caps_by_polling() {
     let integrated = json!({
         "uuid": "GPU-1", "name": "NVIDIA GB10", "is_integrated": true, "utilization_percent": 12,
         "processes": [{"process": 41, "memory_mib": 1_000}],

@@ -59,9 +59,9 @@ pub enum SimulatedDevicesError {
         island: String,
         count: u32,
     },
-    /// The memory size is omitted and the model has no default.
+    /// No memory size was given, and the GPU model has no default size.
     #[error(
-        "devices {value:?}: the memory of model {model:?} is not known; add it, such as {value}-24G"
+        "devices {value:?}: the memory of model {model:?} is not known; append the memory size, as in {value}-24G"
     )]
     UnknownModel { value: String, model: String },
 }
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn mixed_models_get_consecutive_indices_and_stable_ids() {
+    fn mixed_gpu_models_get_consecutive_indices_and_stable_ids() {
         let groups = [parse("2xA100-80G").unwrap(), parse("1xT4").unwrap()];
         let devices = devices("rig", &groups);
         let seen: Vec<(&str, u32, &str, bool)> = devices

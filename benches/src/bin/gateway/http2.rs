@@ -35,7 +35,7 @@ pub async fn call(
 ) -> Result<Vec<Duration>> {
     let mut output = PREFACE.to_vec();
     write_frame(&mut output, SETTINGS, 0, 0, &[]);
-    // Open the receive window for a full round. The requests are too few and small to fill the server's window.
+    // Avoid flow control: a 1 GiB receive window holds all responses, and the requests never fill the server's.
     write_frame(
         &mut output,
         WINDOW_UPDATE,

@@ -1,5 +1,5 @@
-//! A simulated cluster of 200 teams with quotas, limits and per-model caps. The teams submit in round-robin order a mix
-//! of fractional, single-GPU, two-GPU, full-node and four-node runs.
+//! A simulated cluster of 200 teams with quotas, limits and caps per GPU model. The teams take turns to submit a mix of
+//! fractional, single-GPU, two-GPU, full-node and four-node runs.
 
 use anyhow::Context as _;
 use coordinator_core::commands::{self, Command, Entry, QuotaChange, RankReport};
@@ -16,9 +16,9 @@ pub const TEAMS: usize = 200;
 pub struct Cluster {
     pub state: State,
     pub planner: Planner,
-    /// Spec without resource requests, from which the others are derived.
+    /// Template for all run specs. It requests no resources.
     pub base_spec: WorkloadSpec,
-    /// Time limits, assigned round-robin so that a team's identical runs share one. Empty means no limits.
+    /// Time limits to assign to runs in turn, or empty for none. A team's identical runs get the same limit.
     pub limits_ms: &'static [u64],
     now_us: u64,
 }
@@ -139,8 +139,8 @@ impl Cluster {
         }
     }
 
-    /// Plans and applies until nothing more fits. Returns the number of placements, the CPU time of the non-empty
-    /// plans, and the CPU time of applying them.
+    /// Schedules queued runs until no more fit. Returns the number of placements, the CPU time spent computing
+    /// non-empty plans, and the CPU time spent applying those plans.
     pub fn fill(&mut self) -> anyhow::Result<(usize, Duration, Duration)> {
         let (mut decisions, mut planned, mut applied) = (0, Duration::ZERO, Duration::ZERO);
         loop {

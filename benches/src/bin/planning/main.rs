@@ -52,7 +52,7 @@ fn main() -> anyhow::Result<()> {
     } else {
         arguments
     };
-    // Use one process per size, because memory freed by one size would hide the allocations of the next.
+    // Use a process per cluster size, because reusing freed memory would distort the next size's memory figure.
     let executable = std::env::current_exe().context("failed to locate the current executable")?;
     for nodes in sizes {
         let status = Command::new(&executable).arg(&nodes).status();

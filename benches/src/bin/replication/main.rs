@@ -22,9 +22,9 @@ const CLIENTS: [usize; 3] = [1, 16, 64];
 const MEASURE_DURATION: Duration = Duration::from_secs(5);
 /// Number of clients that keep writing while leaders are killed.
 const BACKGROUND_CLIENTS: usize = 8;
-/// Limited because an etcd member takes seconds to rejoin, and longer each time.
+/// Maximum leader kills for etcd, whose members take seconds to rejoin, and longer after each kill.
 const MAX_ETCD_KILLS: usize = 20;
-/// Kills before a new cluster is started, because a restarted coordinator replays an ever longer log.
+/// Leader kills after which the cluster is replaced, because restarts slow down as the Raft log grows.
 const KILLS_PER_CLUSTER: usize = 25;
 /// Delay between a member's restart and the next kill.
 const SETTLE_DELAY: Duration = Duration::from_millis(500);

@@ -10,7 +10,7 @@ use platform_spec::Zone;
 use platform_spec::runs::images::ImageName;
 use std::time::Duration;
 
-/// Size units. `G`, `GB` and `GiB` are all binary, to match `nvidia-smi` and because users treat them as synonyms.
+/// Size units. `G`, `GB` and `GiB` all mean 2^30 bytes, to match `nvidia-smi` and because users mix them freely.
 const SIZE_UNITS: &[(&str, u64)] = &[
     ("k", 1 << 10),
     ("kb", 1 << 10),
@@ -60,7 +60,8 @@ pub fn size_bytes(text: &str) -> Result<u64, Failure> {
     let Some((_, factor)) = SIZE_UNITS.iter().find(|(name, _)| *name == unit) else {
         return Err(invalid("units are K, M, G and T".to_owned()));
     };
-    let milli = decimal_milli(number).ok_or_else(|| invalid("write it like 20G".to_owned()))?;
+    let milli =
+        decimal_milli(number).ok_or_else(|| invalid("use a size such as 20G".to_owned()))?;
     let bytes = u128::from(milli) * u128::from(*factor) / 1000;
     match u64::try_from(bytes) {
         Ok(0) => Err(invalid("the size must be greater than zero".to_owned())),
@@ -87,7 +88,7 @@ pub fn size_or_zero_mib(text: &str) -> Result<u64, Failure> {
     }
 }
 
-/// Parses a time-limit warning as a lead time and an optional signal: `5m`, `5m:SIGUSR2`.
+/// Parses how long before its time limit a run is warned, and optionally with which signal: `5m`, `5m:SIGUSR2`.
 pub fn warning(text: &str) -> Result<Warning, Failure> {
     let (time, signal) = text.split_once(':').unwrap_or((text, "SIGUSR1"));
     let signal = signal.to_ascii_uppercase();
@@ -106,7 +107,7 @@ pub fn warning(text: &str) -> Result<Warning, Failure> {
     })
 }
 
-/// Parses a disconnect policy: `fence`, `keep`, `wait`, `wait:2h`. The server validates the mode.
+/// Parses what a run does when its node disconnects: `fence`, `keep`, `wait`, `wait:2h`. The server validates it.
 pub fn on_disconnect(text: &str) -> Result<DisconnectSpec, Failure> {
     let (mode, wait) = match text.split_once(':') {
         Some((mode, time)) => (mode, Some(duration_ms(time)?)),
@@ -156,14 +157,15 @@ pub fn duration_ms(text: &str) -> Result<u64, Failure> {
     };
     let mut rest = text.trim();
     if rest.is_empty() {
-        return Err(invalid("write it like 2h"));
+        return Err(invalid("use a duration such as 2h"));
     }
     let mut total: u128 = 0;
     while !rest.is_empty() {
         let unit_at = rest
             .find(|c: char| !c.is_ascii_digit() && c != '.')
             .ok_or_else(|| invalid("add a unit: s, m, h or d"))?;
-        let number = decimal_milli(&rest[..unit_at]).ok_or_else(|| invalid("write it like 2h"))?;
+        let number =
+            decimal_milli(&rest[..unit_at]).ok_or_else(|| invalid("use a duration such as 2h"))?;
         rest = &rest[unit_at..];
         let next_at = rest
             .find(|c: char| !c.is_ascii_alphabetic())
@@ -216,7 +218,7 @@ pub fn gpu_fraction_milli(text: &str) -> Result<u32, Failure> {
         Some(milli @ 10..=990) => Ok(milli as u32),
         Some(1000..) => Err(invalid("request whole GPUs with --gpus")),
         Some(_) => Err(invalid("the minimum is 0.01; use --gpus 0 for no GPU")),
-        None => Err(invalid("write it like 0.5")),
+        None => Err(invalid("use a decimal such as 0.5")),
     }
 }
 
@@ -299,7 +301,7 @@ pub fn environment_name(key: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Parses a time into microseconds since the epoch: a duration before `now_us` such as `7d`, or see [`date_us`].
+/// Parses a duration before `now_us` (`7d`) or a date (see [`date_us`]) into microseconds since the epoch.
 pub fn timestamp_us(text: &str, now_us: u64, zone: &Zone) -> Result<u64, Failure> {
     if let Ok(ms) = duration_ms(text) {
         return Ok(now_us.saturating_sub(ms.saturating_mul(1000)));
@@ -322,7 +324,7 @@ fn absolute_time_us(text: &str, zone: &Zone) -> Option<u64> {
     if let Ok(timestamp) = text.parse::<jiff::Timestamp>() {
         return u64::try_from(timestamp.as_microsecond()).ok();
     }
-    // Accept the format that reports print.
+    // Accept a trailing "UTC", so that times can be copied from reports.
     if let Some(plain) = text.strip_suffix("UTC") {
         return local_us(plain.trim_end());
     }
@@ -359,7 +361,7 @@ pub fn date_text(text: &str) -> Result<String, Failure> {
     date_us(text, &placeholder_zone(text)).map(|_| text.to_owned())
 }
 
-/// Returns a zone named after the suffix of `text`, such as `Europe/Berlin`. The name is validated later.
+/// Returns a stand-in time zone for syntax checks, named after the zone at the end of `text` (`Europe/Berlin`).
 fn placeholder_zone(text: &str) -> Zone {
     let last = text.trim().rsplit_once(' ').map(|(_, last)| last);
     Zone {
@@ -377,7 +379,7 @@ pub fn model_size(text: &str) -> Result<(String, u64), Failure> {
     Ok((key, size_mib(&value)?))
 }
 
-/// Parses a price as `MODEL=MONEY`.
+/// Parses the hourly price of a GPU model, such as `A100-80G=2.50`.
 pub fn model_money(text: &str) -> Result<(String, u64), Failure> {
     let (key, value) = key_value(text)?;
     Ok((key, money_micro(&value)?))
@@ -524,14 +526,14 @@ fn edit_distance(a: &str, b: &str) -> usize {
 /// Parses a container registry with an optional path prefix, such as `registry.example/team`.
 pub fn registry(text: &str) -> Result<String, Failure> {
     let text = text.trim_end_matches('/');
-    // Validate a full image name. Without a host, it would refer to a public registry.
+    // Parse a sample image name in this registry. It must have a host, or it would refer to a public registry.
     let name = format!("{text}/environments");
     let is_registry = ImageName::parse(&name).is_some_and(|name| name.registry().is_some());
     if is_registry {
         return Ok(text.to_owned());
     }
     Err(Failure::usage(format!("invalid registry `{text}`"))
-        .allowed("HOST, HOST:PORT or either with a prefix, as in registry.example/team"))
+        .allowed("HOST or HOST:PORT, optionally followed by a path, as in registry.example/team"))
 }
 
 #[cfg(test)]

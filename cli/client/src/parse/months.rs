@@ -59,7 +59,7 @@ mod tests {
             ("2026-07-01 08:30 Europe/Berlin", "2026-07-01T06:30"),
             ("2026-07-01 UTC", "2026-07-01"),
             ("2026-07-01T08:30-04:00", "2026-07-01T12:30"),
-            // An ambiguous and a skipped local time at the DST transitions.
+            // Daylight saving time makes the first of these local times occur twice, and skips the second.
             ("2026-10-25T02:30", "2026-10-25T00:30"),
             ("2026-03-29T02:30", "2026-03-29T01:00"),
         ] {

@@ -33,7 +33,7 @@ pub struct Invite {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InvitationLink {
     pub url: String,
-    /// SHA-256 fingerprint of the cluster's CA. `None` for a platform on loopback.
+    /// SHA-256 fingerprint of the cluster's CA. `None` for a local server, which does not use TLS.
     pub ca_fingerprint: Option<String>,
     /// Invitation secret, which is exchanged for a token.
     pub secret: String,
@@ -94,7 +94,7 @@ pub async fn create(client: &Client, printer: &Printer, args: Invite) -> Outcome
     })?;
     let until = token.expires_us.map(amounts::utc).unwrap_or_default();
     printer.note(&format!(
-        "until {until}, anyone who runs this becomes a member of {}; revoke it with: platform tokens revoke {}",
+        "anyone who runs this command before {until} becomes a member of {}; revoke the invitation with: platform tokens revoke {}",
         token.tenant, token.id
     ));
     Ok(exit::DONE)

@@ -96,7 +96,7 @@ async fn get_token(
         if let Some(token) = &global.token {
             return Ok(token.clone());
         }
-        // Scripts pipe in a token even when SSO is configured.
+        // Read a token from piped input even if SSO is configured, so that scripts can log in.
         if !std::io::stdin().is_terminal() || !has_provider(client).await? {
             return terminal::read_secret(printer, "token (from `platform tokens create`)");
         }
@@ -110,7 +110,7 @@ async fn get_token(
 async fn has_provider(client: &Client) -> Result<bool, Failure> {
     match client.get::<SignOnOffer>("/v1/sign-on").await {
         Ok(offer) => Ok(offer.start_url.is_some()),
-        // Older coordinators require a token for unknown routes.
+        // Coordinators that predate SSO do not know this route, and reject it as unauthenticated.
         Err(failure) if failure.body.code == "unauthenticated" => Ok(false),
         Err(failure) => Err(failure),
     }
@@ -149,7 +149,7 @@ async fn accept_invitation(
 async fn verify_and_save(printer: &Printer, endpoint: Endpoint) -> Outcome {
     let client = Client::new(endpoint.clone())?;
     let whoami = match client.post("/v1/login", &json!({})).await {
-        // Older coordinators have no login route.
+        // Older coordinators lack `/v1/login`, so check the token with `/v1/whoami`.
         Err(Failure {
             exit: exit::NOT_FOUND,
             ..

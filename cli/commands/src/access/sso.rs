@@ -299,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn group_name_may_contain_separators() {
+    fn group_mapping_allows_separators_in_group_name() {
         let read = |text| {
             let GroupMapping {
                 group,

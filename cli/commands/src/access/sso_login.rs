@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-/// Limit on the browser's request head, which may include cookies of other programs on 127.0.0.1.
+/// Size limit for the browser's request headers. Generous, as they may carry cookies of other local programs.
 const MAX_REQUEST_BYTES: u64 = 128 * 1024;
 /// Increase of the polling interval after `slow_down` (RFC 8628, section 3.5).
 const SLOW_DOWN_BY: Duration = Duration::from_secs(5);
@@ -112,8 +112,8 @@ pub async fn browser_flow(client: &Client, printer: &Printer) -> Result<String, 
     Ok(token?.secret)
 }
 
-/// Waits for a request with this login's `state` and returns its connection and query. Connections are read
-/// concurrently, because browsers also open idle ones.
+/// Waits for the browser redirect that carries this login's OAuth `state`, and returns its connection and query. Reads
+/// all connections concurrently, because browsers also open connections on which they send nothing.
 async fn wait_for_browser(
     listener: &TcpListener,
     state: &str,
@@ -132,7 +132,7 @@ async fn wait_for_browser(
 async fn read_request(mut stream: TcpStream, state: &str) -> Option<(TcpStream, String)> {
     let mut lines = BufReader::new((&mut stream).take(MAX_REQUEST_BYTES)).lines();
     let first = lines.next_line().await.ok()??;
-    // Closing with unread headers would reset the connection, and the browser would lose the response.
+    // Read all headers: closing with unread data resets the connection, and the browser loses the response.
     while !lines.next_line().await.ok()??.is_empty() {}
     let query = first
         .strip_prefix("GET /sign-on?")

@@ -84,7 +84,7 @@ async fn list(client: &Client, printer: &Printer) -> Outcome {
 fn validity(token: &TokenView) -> String {
     let until = token.expires_us.map(amounts::utc).unwrap_or_default();
     match token.owner.as_ref().filter(|_| token.delegated) {
-        Some(owner) => format!("valid until {until}, while {owner} has access"),
+        Some(owner) => format!("valid until {until}, as long as {owner} has access"),
         None => format!("valid until {until}"),
     }
 }
@@ -94,7 +94,7 @@ async fn create(client: &Client, printer: &Printer, args: Create) -> Outcome {
     let caller: Whoami = client.get("/v1/whoami").await?;
     let tenant = match args.tenant {
         Some(tenant) => tenant,
-        // Administrators' scripts rely on this default of earlier releases.
+        // Use the `default` tenant, as earlier releases did, because administrators' scripts rely on that.
         None if caller.role == "platform-admin" && args.user.is_some() => "default".to_owned(),
         None => caller.tenant,
     };
@@ -107,7 +107,7 @@ async fn create(client: &Client, printer: &Printer, args: Create) -> Outcome {
     let created: TokenCreated = client.post("/v1/tokens", &request).await?;
     let token = &created.token;
     printer.note(&format!(
-        "{} for {} as {}; save the secret now, it is shown only once:",
+        "created {} for {} with role {}; save the secret now, it is shown only once:",
         token.id, token.user, token.role
     ));
     printer.result(&created, |_| created.secret.clone())?;
@@ -135,7 +135,7 @@ async fn revoke(client: &Client, printer: &Printer, id: &str, dry_run: bool) -> 
             token
                 .dependents
                 .iter()
-                .map(|id| format!("{id} depends on it and {verb} revoked too")),
+                .map(|id| format!("{id} depends on this token and {verb} revoked too")),
         );
         lines.join("\n")
     })

@@ -132,7 +132,7 @@ pub async fn run(client: &Client, printer: &Printer, command: Nodes) -> Outcome 
                 deadline_ms: Some(deadline_ms),
                 ..change.request()
             };
-            let drain = ("drain", "these runs are stopped at the deadline");
+            let drain = ("drain", "these runs will be stopped at the deadline");
             confirm_and_change(client, printer, &change.node, drain, request, yes).await
         }
         Nodes::Quarantine { change, gpu, yes } => {
@@ -150,7 +150,7 @@ pub async fn run(client: &Client, printer: &Printer, command: Nodes) -> Outcome 
         Nodes::GiveUp { change, yes } => {
             let give_up = (
                 "give-up",
-                "the node must be off, because these runs will restart elsewhere",
+                "make sure that the node is powered off, because these runs will restart elsewhere",
             );
             let request = change.request();
             confirm_and_change(client, printer, &change.node, give_up, request, yes).await

@@ -82,7 +82,7 @@ pub async fn run(client: &Client, printer: &Printer, command: Quotas) -> Outcome
             gpu_milli,
             limit_milli,
             lend_milli,
-            // A request without amounts removes the quota.
+            // `--remove` needs no handling: the server removes a quota when the request has no GPU amounts.
             remove: _,
             dry_run,
         } => {
@@ -112,7 +112,7 @@ async fn show(
             && pool.is_none_or(|pool| quota.pool == pool)
     });
     if list.quotas.is_empty() {
-        // Distinguish a tenant or pool without quotas from one that does not exist.
+        // Check that the tenant and pool exist, so that an unknown name gives an error instead of an empty list.
         if let Some(tenant) = tenant {
             let known: TenantList = client.get("/v1/tenants").await?;
             tenants::find(&known, tenant)?;

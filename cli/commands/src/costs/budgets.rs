@@ -49,7 +49,7 @@ pub struct Set {
     /// Tenant to budget, including its descendants
     #[arg(long, value_name = "TENANT", conflicts_with = "tag")]
     pub tenant: Option<String>,
-    /// Cost tag to budget: project=atlas
+    /// Cost tag whose runs count against the budget: project=atlas
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::tag)]
     pub tag: Option<(String, String)>,
     /// Amount per period, in the policy's currency
@@ -129,7 +129,7 @@ async fn remove(client: &Client, printer: &Printer, name: &str, dry_run: bool) -
     let budget: BudgetView = client.delete(&path).await?;
     printer.finish(&budget, |_| {
         format!(
-            "removed {}: {} were spent\n",
+            "removed {} (amount spent: {})\n",
             name,
             amounts::money(budget.spent_micro, &budget.currency)
         )
@@ -147,7 +147,7 @@ fn not_found(list: &BudgetList, name: &str) -> Failure {
         .map(|budget| budget.name.as_str())
         .collect();
     Failure::not_found(format!("no budget `{name}`")).allowed(if names.is_empty() {
-        "none is set".to_owned()
+        "no budgets exist".to_owned()
     } else {
         names.join(", ")
     })
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn new_budget_requires_scope_and_amount() {
+    fn new_budget_requires_amount_and_either_tenant_or_tag() {
         let error = |changes| build_request(None, changes).unwrap_err().to_string();
         let with_tenant = Set {
             tenant: Some("nlp".to_owned()),

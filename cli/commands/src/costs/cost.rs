@@ -61,15 +61,15 @@ pub async fn report(client: &Client, printer: &Printer, args: Cost) -> Outcome {
     let until_us = (args.month.is_some() || args.until.is_some()).then_some(until_us);
     let mut by = args.by;
     if means_tag(client, &by, since_us, until_us).await? {
-        // In the first release, `month` and `day` always meant a tag. These options are newer, so they can imply
-        // dates.
+        // For backward compatibility, `--by month` and `--by day` group by a cost tag of that name. Old scripts cannot
+        // be using the newer options below, so with those options group by date.
         if args.month.is_some() || args.waste || args.format == CostFormat::Spreadsheet {
             printer.note(&format!(
                 "grouped by date; for the cost tag `{by}` use --by tag:{by}"
             ));
             by = format!("calendar:{by}");
         } else {
-            printer.note(&format!("runs have a cost tag `{by}`, so this is --by tag:{by}; for dates use --by calendar:{by}"));
+            printer.note(&format!("runs have a cost tag `{by}`, so --by {by} is treated as --by tag:{by}; for dates use --by calendar:{by}"));
         }
     }
     if args.waste {
@@ -102,7 +102,7 @@ pub async fn report(client: &Client, printer: &Printer, args: Cost) -> Outcome {
     Ok(exit::DONE)
 }
 
-/// Returns whether the coordinator treats `month` or `day` as a cost tag, which depends on its version and the runs.
+/// Returns whether the coordinator would group `--by month` or `--by day` by a cost tag of that name, not by date.
 async fn means_tag(
     client: &Client,
     by: &str,
@@ -122,7 +122,7 @@ async fn means_tag(
         .rows
         .iter()
         .any(|row| !row.key.is_empty());
-    // A coordinator that does not know the prefix returns it unchanged.
+    // Only coordinators that support the `calendar:` prefix strip it from `by` in their response.
     Ok(is_tagged && report("calendar").await?.by == by)
 }
 

@@ -128,10 +128,10 @@ async fn export(
     let is_parquet = args.format == FileFormat::FocusParquet
         || extension.is_some_and(|extension| extension.eq_ignore_ascii_case("parquet"));
     if args.output.is_none() && printer.json {
-        return Err(
-            Failure::usage("--json and the file cannot both go to standard output")
-                .hint("write to a file with: --output FILE"),
-        );
+        return Err(Failure::usage(
+            "--json output and the exported file cannot both go to standard output",
+        )
+        .hint("write to a file with: --output FILE"));
     }
     if args.output.is_none() && is_parquet {
         require_redirected_stdout("Parquet", "--output costs.parquet")?;

@@ -62,7 +62,12 @@ pub async fn run(global: &Global, printer: &Printer, args: Start) -> Outcome {
             .iter()
             .any(|release| release.version == version)
     }) {
-        tutorial.step(3, "test it, and serve it at a URL", folder, &["deploy"])?;
+        tutorial.step(
+            3,
+            "test the model and serve it at a URL",
+            folder,
+            &["deploy"],
+        )?;
     }
     let version = version.to_string();
     let predict = ["predict", &model, "--version", &version];

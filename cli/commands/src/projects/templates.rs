@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// Run tag that records which template the project was created from.
 pub const TEMPLATE_TAG: &str = "template";
-/// Timeout for optional requests. Projects can be created without a reachable platform.
+/// Timeout for [`try_get`]. Short, because projects can be created even if the server is unreachable.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const MIN_RUNS_FOR_STATS: usize = 10;
 

@@ -1,5 +1,5 @@
-//! `platform artifacts`: lists and downloads the artifacts of a run. The kernel resolves paths beneath the target
-//! folder, which prevents path traversal.
+//! `platform artifacts`: lists and downloads the artifacts of a run. To prevent path traversal, downloads are written
+//! through a directory handle that confines them to the destination folder.
 
 use super::attach;
 use cap_std::ambient_authority;
@@ -71,7 +71,7 @@ pub async fn run(client: &Client, printer: &Printer, command: Artifacts) -> Outc
     }
 }
 
-/// Makes the nodes upload their held outputs and waits for them. Returns `Some` error if any are unavailable.
+/// Has the nodes upload outputs that exceeded the size limit, and waits. Returns `Some` if any are unavailable.
 async fn upload_held(
     client: &Client,
     printer: &Printer,
@@ -121,7 +121,7 @@ async fn list(client: &Client, printer: &Printer, run: &str) -> Outcome {
     }
 }
 
-/// Fetches the run, or the parent of a nested run. Returns `None` for external runs, which have no pending uploads.
+/// Fetches the run, or its parent if it is nested. Returns `None` if the run executed outside the platform.
 async fn find_platform_run(client: &Client, run: &str) -> Result<Option<RunView>, Failure> {
     let id = run.split('.').next().filter(|id| id.starts_with("run-"));
     let Some(id) = id else {
@@ -134,7 +134,7 @@ async fn find_platform_run(client: &Client, run: &str) -> Result<Option<RunView>
     }
 }
 
-/// Fetches a run's artifacts. A run that recorded nothing is unknown to tracking and has none.
+/// Fetches a run's artifacts. Returns an empty list if the tracking store has no record of the run.
 async fn fetch_artifacts(
     client: &Client,
     printer: &Printer,
@@ -171,7 +171,10 @@ async fn wait_for_uploads(
 ) -> Result<Option<RunView>, Failure> {
     match run {
         Some(run) if run.unsent.iter().any(|one| !one.is_lost) => {
-            printer.note(&format!("{}: waiting for them", cli_views::unsent(&run)));
+            printer.note(&format!(
+                "{}: waiting for the upload",
+                cli_views::unsent(&run)
+            ));
             let retrying_client = client.with_retry_timeout(attach::RECONNECT_TIMEOUT);
             let sent = attach::watch(&retrying_client, &run.id, true, |_| {}).await?;
             Ok(Some(sent))
@@ -231,7 +234,10 @@ async fn download(
     printer.note(&format!("{files}, {}", amounts::bytes(size)));
     if let Some(view) = view {
         if view.ended_us.is_none() {
-            printer.note(&format!("{} is still running: more may follow", view.id));
+            printer.note(&format!(
+                "{} is still running: it may produce more artifacts",
+                view.id
+            ));
         }
         return check_complete(&view);
     }
@@ -298,7 +304,7 @@ pub async fn fetch(
     let name = path
         .file_name()
         .ok_or_else(|| Failure::error(format!("invalid file name `{}`", file.path)))?;
-    // Hash the name, because adding a suffix could exceed the file system's name limit.
+    // Name the temporary file by a hash, because the real name plus a suffix could exceed the file name limit.
     let partial = path.with_file_name(format!(
         ".{}.partial",
         hex::encode(Sha256::digest(name.as_encoded_bytes()))

@@ -103,7 +103,7 @@ async fn preview(client: &Client, printer: &Printer, runs: &[String]) -> Outcome
     printer.finish(&list, |paint| match is_empty {
         true => "none of these runs is active\n".to_owned(),
         false => format!(
-            "would be stopped\n{}",
+            "these runs would be stopped\n{}",
             cli_views::runs(&list, amounts::now_us(), paint)
         ),
     })

@@ -52,7 +52,7 @@ async fn list(client: &Client, printer: &Printer, limit: u32) -> Outcome {
     Ok(exit::DONE)
 }
 
-/// Replays a decision, and exits with an error if the result differs.
+/// Recomputes a past scheduling decision, and fails if the result differs from the recorded decision.
 async fn replay(client: &Client, printer: &Printer, id: u64) -> Outcome {
     let replay: DecisionReplay = client.get(&format!("/v1/decisions/{id}/replay")).await?;
     printer.result(&replay, |_| decisions::replay(&replay))?;

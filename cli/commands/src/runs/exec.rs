@@ -1,4 +1,4 @@
-//! `platform exec` and `platform port-forward`: access a running run with the caller's permissions.
+//! `platform exec` and `platform port-forward`: run a command inside an active run, or connect to one of its ports.
 
 use bytes::Bytes;
 use clap::Args;
@@ -242,7 +242,8 @@ pub async fn port_forward(client: &Client, printer: &Printer, args: PortForward)
             accepted = listener.accept() => accepted,
             _ = tokio::signal::ctrl_c() => return Ok(exit::DONE),
             Some(failure) = failed.recv() => {
-                // The run may not be listening yet, so give up only if it is no longer running.
+                // The run may not have opened the port yet, so a failed connection is fatal only if the run has
+                // stopped.
                 require_running(client, run).await?;
                 printer.failure(&failure);
                 continue;
@@ -306,7 +307,7 @@ async fn open_session(
     request: &VisitRequest,
 ) -> Result<(mpsc::Sender<Bytes>, ResponseStream), Failure> {
     let (sender, queue) = mpsc::channel(MAX_QUEUED_CHUNKS);
-    // This cannot fail, because the queue is empty.
+    // Sending cannot fail, because the channel is still empty.
     let _ = sender.try_send(encode(request));
     let response = client
         .duplex(&format!("/v1/runs/{run}/enter"), queue)
@@ -326,7 +327,7 @@ fn encode_input(part: In) -> Bytes {
     encode(&Inward { part: Some(part) })
 }
 
-/// Builds a key with only the rank set. The server fills in the current attempt.
+/// Builds a `MemberKey` that selects one of a run's nodes by rank. The server fills in the current attempt.
 fn rank_key(rank: u32) -> MemberKey {
     MemberKey {
         member: rank,

@@ -84,7 +84,7 @@ async fn fetch_array_runs(client: &Client, array: &str) -> Result<Vec<TrackedRun
     }
 }
 
-/// Like [`fetch_run`], but waits for a slow database, because a comparison with missing results would mislead.
+/// Like [`fetch_run`], but waits for a slow tracking database, so that a comparison does not silently omit metrics.
 async fn fetch_with_tracking(
     client: &Client,
     printer: &Printer,

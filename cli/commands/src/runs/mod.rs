@@ -121,7 +121,7 @@ pub async fn run(client: &Client, printer: &Printer, command: Runs) -> Outcome {
         Runs::Compare { runs } => match runs.as_slice() {
             [one] if !is_array(one) => {
                 Err(Failure::usage(format!("nothing to compare {one} with"))
-                    .allowed("two runs or more, or an array"))
+                    .allowed("two or more runs, or an array"))
             }
             runs => compare(client, printer, runs).await,
         },

@@ -13,7 +13,7 @@ use serde::Serialize;
 /// Points per series, enough to fill the width of any terminal.
 const MAX_POINTS: &str = "1000";
 
-/// Comma-separated run ids. They form one argument so that metric names can follow.
+/// Comma-separated run ids. They are a single argument, so that all later arguments can be metric names.
 #[derive(Debug, Clone)]
 struct RunIds(Vec<String>);
 

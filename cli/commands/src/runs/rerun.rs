@@ -1,4 +1,4 @@
-//! `platform rerun`: submits a run's stored code again, with the package versions that it resolved.
+//! `platform rerun`: submits an earlier run's code again, with the same Python package versions.
 
 use super::submit;
 use super::submit::args::RunArgs;
@@ -64,7 +64,7 @@ pub async fn run(client: &Client, printer: &Printer, Rerun { run: id, flags }: R
         || !flags.pipeline.arguments.is_empty();
     if changes_code {
         return Err(Failure::usage(
-            "rerun takes no flags for folders, requirements, arrays, sweeps, pipelines or --dev",
+            "rerun does not accept flags for folders, requirements, arrays, sweeps, pipelines or --dev",
         )
         .hint(format!(
             "get the code with `platform runs download-code {id}`, then use `platform run`"
@@ -99,7 +99,7 @@ pub async fn run(client: &Client, printer: &Printer, Rerun { run: id, flags }: R
     }
 }
 
-/// Adds the recorded versions as constraints. Returns a warning about what cannot be pinned.
+/// Pins packages to the versions that the original run used. Returns a warning if the environment may still differ.
 async fn pin_packages(
     client: &Client,
     id: &str,
@@ -123,7 +123,7 @@ async fn pin_packages(
             "the tag {image} may point to a different image than it did for {id}"
         )),
         (None, None) => Some(format!(
-            "{id} has no requirements, so it gets the packages that its node has now"
+            "{id} has no requirements, so the rerun uses the packages currently installed on its node"
         )),
         _ => None,
     })
@@ -139,7 +139,7 @@ fn rerun_spec(original: RunView, flags: RunArgs) -> Result<RunSpec, Failure> {
         return Err(Failure::usage(format!(
             "{id} is part of a deployment or a pipeline, and cannot run on its own"
         ))
-        .hint("repeat the pipeline's own run, or deploy again"));
+        .hint("rerun the whole pipeline, or deploy again"));
     }
     let is_given = |name: &String| flags.environment.iter().any(|(given, _)| given == name);
     if let Some(name) = original
@@ -148,7 +148,7 @@ fn rerun_spec(original: RunView, flags: RunArgs) -> Result<RunSpec, Failure> {
         .find(|name| !is_given(name))
     {
         return Err(
-            Failure::usage(format!("the value of {name} in {id} is hidden from you"))
+            Failure::usage(format!("you may not read the value of {name} in {id}"))
                 .hint(format!("add --env {name}=VALUE")),
         );
     }
@@ -172,7 +172,7 @@ fn rerun_spec(original: RunView, flags: RunArgs) -> Result<RunSpec, Failure> {
     if let Some(name) = &flags.launcher {
         spec.command = launcher::wrap(name, &spec.command)?;
     }
-    // Flags that replace several fields, or may set one to its default.
+    // First handle the flags that override several spec fields, or that can reset a field to its default.
     if flags.gpus.is_some() || flags.gpu_share_milli.is_some() {
         (spec.gpus, spec.gpu_share_milli) = (None, None);
     }
@@ -187,7 +187,7 @@ fn rerun_spec(original: RunView, flags: RunArgs) -> Result<RunSpec, Failure> {
     }
     spec.nodes = flags.nodes.unwrap_or(spec.nodes);
     spec.retries = flags.retries.unwrap_or(spec.retries);
-    // Detect the other flags by diffing against the defaults, so that new `platform run` flags work here too.
+    // Find the remaining flags by comparing their spec with a default spec, so that new flags need no code here.
     let spec_json = |flags: RunArgs| {
         json!(flags.spec(
             Path::new(""),
@@ -208,7 +208,7 @@ fn rerun_spec(original: RunView, flags: RunArgs) -> Result<RunSpec, Failure> {
         .map_err(|error| Failure::error(format!("cannot apply the flags to {id}: {error}")))
 }
 
-/// Sets the fields in which `given` differs from `default`. Lists, tags and variables are merged.
+/// Copies into `target` each field in which `given` differs from `default`. Merges lists, tags and the environment.
 fn overlay(target: &mut Value, given: Value, default: &Value) {
     let Value::Object(fields) = given else { return };
     for (key, value) in fields

@@ -6,7 +6,7 @@ use cli_output::{Printer, amounts};
 use platform_proto::http::{ArrayView, Explanation, RunView, TrackedRun};
 use serde::Serialize;
 
-/// The scheduler's and the tracking store's views of a run. At least one is present.
+/// A run's records from the scheduler and from the tracking store. At least one of the two is present.
 #[derive(Debug, Serialize)]
 pub(crate) struct RunDetails {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -16,7 +16,7 @@ pub(crate) struct RunDetails {
 }
 
 pub(crate) async fn fetch_run(client: &Client, run: &str) -> Result<RunDetails, Failure> {
-    // Use a short timeout for tracking, so that runs can be shown while its database is down.
+    // Use a short timeout for tracking data, so that runs can still be shown while the tracking database is down.
     let short_timeout_client = client.with_retry_timeout(std::time::Duration::from_millis(300));
     let (view_path, tracked_path) = (format!("/v1/runs/{run}"), format!("/v1/tracking/{run}"));
     let (view, tracked) = futures::join!(
@@ -28,7 +28,7 @@ pub(crate) async fn fetch_run(client: &Client, run: &str) -> Result<RunDetails, 
             run: Some(view),
             tracked: tracked.ok(),
         }),
-        // Nested runs and runs tracked elsewhere are unknown to the scheduler.
+        // The scheduler has no record of nested runs, or of runs that executed outside the platform.
         (Err(failure), tracked) if matches!(failure.exit, exit::NOT_FOUND | exit::USAGE) => {
             let tracked = match tracked {
                 Ok(tracked) => tracked,

@@ -1,5 +1,5 @@
-//! `platform runs stacks`. It runs the SDK's collector on each node through `exec`, so it has that command's access rules and
-//! audit entry.
+//! `platform runs stacks`: prints a run's Python stack traces. They are collected on each node through `platform exec`,
+//! so the same permissions and audit logging apply.
 
 use super::exec;
 use cli_client::Client;
@@ -29,7 +29,7 @@ struct NodeStacks {
     error: Option<String>,
 }
 
-/// Prints the stacks of all nodes that respond, and fails if one does not.
+/// Prints the stack traces from every node that responds, then fails if any node did not.
 pub async fn run(client: &Client, printer: &Printer, run: &str) -> Outcome {
     let attempt = exec::require_running(client, run).await?.attempts.pop();
     let ranks = (0..).zip(attempt.into_iter().flat_map(|attempt| attempt.members));

@@ -1,4 +1,4 @@
-//! `platform deploy`: requests a release and reports its progress until it settles.
+//! `platform deploy`: requests the release of a model version, and reports its progress and outcome.
 
 use super::release::path;
 use super::settings;
@@ -85,7 +85,7 @@ pub async fn run(client: &Client, printer: &Printer, args: Deploy) -> Outcome {
         None => {
             let folder = Path::new(".");
             let name = templates::project(folder)?.project_name;
-            // A locally trained model has no run to inherit tags from.
+            // Take cost tags from platform.toml, because a locally trained model has no run to inherit them from.
             tags.extend(project_file::apply_defaults(RunArgs::default(), folder)?.tags);
             name
         }
@@ -106,13 +106,13 @@ pub async fn run(client: &Client, printer: &Printer, args: Deploy) -> Outcome {
     deploy(client, printer, request, args.detach).await
 }
 
-/// Interval for refreshing the progress line and polling for records.
+/// Interval for refreshing the progress line and polling for the validation run's tracking data.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Maximum wait for the final records of an ended run. A killed run never sends them.
+/// Maximum wait for a finished run's last tracking records. A killed run never sends them.
 const FINAL_RECORDS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Requests a release and, unless `detach` is set, follows it until it settles.
+/// Requests a release and, unless `detach` is set, waits for its outcome.
 pub async fn deploy(
     client: &Client,
     printer: &Printer,
@@ -155,7 +155,7 @@ pub async fn deploy(
     finish(printer, &settled, version, validation_error)
 }
 
-/// Fetches guardrail warnings, which only a dry run returns. The real request reports any errors.
+/// Does a dry run of the deployment to get its warnings. Ignores errors, which the real request will report.
 async fn warnings(client: &Client, request: &DeploymentRequest) -> Option<String> {
     let request = DeploymentRequest {
         dry_run: true,
@@ -218,7 +218,7 @@ async fn follow(
     let watching = async move {
         watch_until(&watcher, &watch_path, |deployment: &DeploymentView| {
             let is_last = find_release(deployment, version).is_none_or(|release| release.settled);
-            // The receiver lives as long as this future.
+            // Sending cannot fail, because the receiver lives as long as this future.
             let _ = sender.send(deployment.clone());
             is_last
         })

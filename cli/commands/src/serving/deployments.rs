@@ -279,7 +279,7 @@ async fn show_logs(
     };
     if runs.is_empty() {
         return Err(Failure::not_found(format!(
-            "{name} v{} has no runs yet: it is {}",
+            "{name} v{} has no replicas to read logs from (release state: {})",
             release.version, release.state
         )));
     }

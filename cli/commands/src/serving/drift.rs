@@ -1,5 +1,5 @@
-//! `platform deployments drift`: reports input columns that have drifted from the training data. Each replica measures
-//! its own requests, and the highest PSI per column is shown.
+//! `platform deployments drift`: reports input columns that have drifted from the training data. Each replica computes
+//! a population stability index (PSI) per column, and the report shows the highest across replicas.
 
 use super::release::{path, select_release};
 use cli_client::Client;
@@ -53,14 +53,14 @@ pub async fn show(
     if let Some(page) = page {
         std::fs::write(page, cli_views::drift_page(&drift)).map_err(|error| {
             Failure::error(format!("failed to write {}: {error}", page.display()))
-                .hint("pass --html a path in a writable folder")
+                .hint("set --html to a path in a writable folder")
         })?;
         printer.note(&format!("written to {}", page.display()));
     }
     printer.finish(&drift, |paint| cli_views::drift(&drift, paint))
 }
 
-/// Returns each column's highest PSI across replicas, with the test result from the same step.
+/// Returns each column's highest PSI across replicas, and the drift test statistic that was logged with that PSI.
 fn merge_replicas(replicas: &[(String, BTreeMap<String, MetricLatest>)]) -> Vec<ColumnDrift> {
     let mut columns: BTreeMap<&str, ColumnDrift> = BTreeMap::new();
     for (run, metrics) in replicas {

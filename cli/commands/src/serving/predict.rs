@@ -89,7 +89,7 @@ impl From<&str> for RowSource {
     }
 }
 
-/// The body of a request. The model's server parses CSV, because it knows the type of each column.
+/// Request body. CSV is sent unparsed, because only the model server knows the column types.
 #[derive(Debug, PartialEq, Eq)]
 enum Body {
     Json(String),
@@ -189,7 +189,7 @@ async fn send_request(
     Ok(exit::DONE)
 }
 
-/// Builds the error for a version that is not served, suggesting one that is.
+/// Builds the error for a model version that is not being served. The hint suggests the `served` version, if any.
 fn not_served(name: &str, requested: Option<u64>, served: Option<u64>) -> Failure {
     let target = requested.map_or_else(
         || "in production".to_owned(),
@@ -208,8 +208,10 @@ fn read_rows(rows: RowSource) -> Result<Body, Failure> {
         if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("csv")));
     let (text, source) = match rows {
         RowSource::Inline(text) if Path::new(&text).is_file() => {
-            return Err(Failure::usage(format!("`{text}` is a file, not rows"))
-                .hint(format!("to send its contents, use @{text}")));
+            return Err(Failure::usage(format!(
+                "expected input rows, but `{text}` is a file name"
+            ))
+            .hint(format!("to send its contents, use @{text}")));
         }
         RowSource::Inline(text) => (text, "the ROWS argument".to_owned()),
         RowSource::File(path) => (read_text(&path)?, path.display().to_string()),
@@ -231,7 +233,7 @@ fn read_rows(rows: RowSource) -> Result<Body, Failure> {
     }
 }
 
-/// Returns JSON or JSON Lines input as one JSON document, or `None` for other text. The model server validates it.
+/// Converts JSON or JSON Lines to a single JSON document, without validating the rows. `None` for other formats.
 fn to_json_document(text: &str) -> Option<String> {
     let text = text.trim();
     if !text.starts_with(['[', '{']) {

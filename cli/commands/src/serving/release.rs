@@ -8,7 +8,7 @@ pub fn path(name: &str) -> String {
     format!("/v1/deployments/{}", escape(name))
 }
 
-/// Selects the release of `version`, defaulting to the one in production, then to the newest.
+/// Returns the release of `version`. Without a version, returns the production release, or else the newest.
 pub fn select_release(
     deployment: &DeploymentView,
     version: Option<u64>,

@@ -72,7 +72,7 @@ enum ServingField {
     ApprovalTimeout(u64),
     BusyPercent(u32),
     StagingIdleTimeout(u64),
-    /// A framework and its image. With `None`, replicas run as host processes.
+    /// An ML framework and the container image that serves its models. With `None`, replicas run without a container.
     Image(String, Option<String>),
 }
 

@@ -1,4 +1,4 @@
-//! `platform people buddy`.
+//! `platform people buddy`: shows and assigns the volunteers who help new users get started.
 
 use clap::Args;
 use cli_client::{Client, escape};

@@ -1,4 +1,4 @@
-//! `platform calendar` and the upcoming-event notice.
+//! `platform calendar`, and the reminder of the next event that is printed after other commands.
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
@@ -18,7 +18,7 @@ Examples:
   platform calendar add tip 'platform runs explain RUN says why a run waits'";
 
 const HOUR_MS: u64 = 3_600_000;
-/// Maximum time by which fetching the notice may delay a command's exit.
+/// Timeout for fetching the event reminder, which delays the command's exit.
 const NOTICE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// `platform calendar`.
@@ -92,7 +92,7 @@ impl Add {
             title: self.title,
             place: self.place,
             start: start.ok_or_else(|| {
-                Failure::usage("the event has no start").hint("missing start time for the event")
+                Failure::usage("the event has no start time").hint("set the start time with --at")
             })?,
             duration_ms: self.duration_ms.unwrap_or(if is_tip {
                 7 * 24 * HOUR_MS
@@ -147,9 +147,9 @@ pub async fn run(client: &Client, printer: &Printer, subcommand: Calendar) -> Ou
     Ok(exit::DONE)
 }
 
-/// Announces the next event, at most once a week per user. Ignores errors, since the command itself is done.
+/// Prints a reminder of the next event after a command, at most once a week per user. Ignores errors.
 pub async fn announce(client: &Client, printer: &Printer) {
-    // The request would consume this week's notice without showing it.
+    // Skip the request if notes are hidden, because the server would count this week's reminder as shown.
     if printer.json || printer.quiet {
         return;
     }

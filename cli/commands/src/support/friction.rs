@@ -1,4 +1,4 @@
-//! `platform friction`.
+//! `platform friction`: reports the obstacles that users run into on the platform.
 
 use clap::{Args, Subcommand};
 use cli_client::{Client, parse, time_zone, with_query};

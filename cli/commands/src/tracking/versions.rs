@@ -26,7 +26,7 @@ pub struct VersionPair {
 
 /// Manifest fields that differ for every registration, and are excluded from the diff.
 const REGISTRATION_FIELDS: [&str; 5] = ["id", "name", "run", "created_us", "manifest_version"];
-/// Excluded from the file diff, because manifests are compared field by field.
+/// The file diff skips this file, because manifests are compared field by field instead.
 const MANIFEST: &str = "manifest.json";
 
 async fn fetch_versions(client: &Client, args: &VersionPair) -> Result<[ModelVersion; 2], Failure> {
@@ -135,7 +135,7 @@ fn differing<'a, T>(
     })
 }
 
-/// Flattens nested fields into dotted paths. Columns and packages are keyed by name.
+/// Flattens a manifest into dotted field paths. Lists of columns and packages are keyed by name, not by position.
 fn flatten(prefix: &str, value: &Value, fields: &mut BTreeMap<String, Value>) {
     let child_path = |name: &str| match prefix {
         "" => name.to_owned(),

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 pub const MANIFEST: &str = "backup.json";
 pub const FORMAT: u32 = 1;
-/// The folder for the snapshot and the database dump.
+/// Subfolder of a backup that holds the state snapshot and the database dump.
 pub const PARTS: &str = "parts";
 
 #[derive(Serialize, Deserialize)]
@@ -23,10 +23,10 @@ pub struct Manifest {
     pub format: u32,
     pub snapshot: String,
     pub database: String,
-    /// Whether the dump covers only the leader's database, because the coordinators did not share one.
+    /// Whether the dump has only the leader's data, because each coordinator had its own database.
     pub partial_database: bool,
     pub files: Vec<String>,
-    /// Files that the cluster could not provide.
+    /// Files missing from the backup because the cluster could not provide them.
     pub unavailable: Vec<String>,
 }
 
@@ -38,9 +38,9 @@ pub struct BackupSummary {
     pub partial_database: bool,
     pub files: usize,
     pub file_bytes: u64,
-    /// Files that the cluster could not provide.
+    /// Files missing from the backup because the cluster could not provide them.
     pub unavailable: Vec<String>,
-    /// Files that were saved, and have changed or disappeared since.
+    /// Files that were backed up, but whose backup copy is now corrupt or missing.
     pub damaged: Vec<String>,
 }
 
@@ -85,12 +85,11 @@ impl Manifest {
             serde_json::from_slice(&bytes).map_err(|error| invalid(error.to_string()))?;
         if manifest.format != FORMAT {
             let message = format!(
-                "the backup has format {}, and this program reads format {FORMAT}",
+                "unsupported backup format {}: this version reads format {FORMAT}",
                 manifest.format
             );
-            return Err(
-                Failure::error(message).hint("use the version of `platform` that created it")
-            );
+            return Err(Failure::error(message)
+                .hint("use the version of `platform` that created the backup"));
         }
         Ok(manifest)
     }

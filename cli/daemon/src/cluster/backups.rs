@@ -1,7 +1,7 @@
 //! `platform cluster backup` and `platform cluster restore`.
 //!
-//! A backup of a running cluster is consistent because of its order. The state holds each ledger and audit row until the
-//! database has it, so the snapshot comes before the dump. Both reference files, so the files come last.
+//! To be consistent, a live backup saves the Raft snapshot, then the database, then the files that both reference.
+//! Ledger and audit rows leave the Raft state only once they are in the database, so this order misses none.
 
 use super::backup_folder::{
     BackupSummary, FORMAT, Manifest, PARTS, blob_path, intact_size, part_path, sync,
@@ -27,9 +27,9 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 const CONCURRENT_DOWNLOADS: usize = 4;
-/// The coordinator aborts a download if its copy is corrupt. A retry is served from another copy.
+/// Download attempts per file. A download aborts if the coordinator's copy is corrupt; a retry uses another copy.
 const MAX_DOWNLOAD_ATTEMPTS: usize = 3;
-/// The lock file also identifies a backup folder, even after an interrupted backup.
+/// Prevents concurrent backups. Also marks a folder as a backup folder, even if the backup was interrupted.
 const LOCK_FILE: &str = "backup.lock";
 
 /// `platform cluster backup`.
@@ -98,8 +98,9 @@ pub async fn run(global: &Global, printer: &Printer, subcommand: Backup) -> Outc
         ),
     };
     print(printer, &contents)?;
-    check_undamaged(&contents)
-        .map_err(|failure| failure.hint("repair it: platform cluster backup create DIR"))?;
+    check_undamaged(&contents).map_err(|failure| {
+        failure.hint("repair the backup with: platform cluster backup create DIR")
+    })?;
     if !target.allow_missing {
         check_complete(&contents)?;
     }
@@ -164,7 +165,7 @@ fn check_complete(contents: &BackupSummary) -> Result<(), Failure> {
             "the backup is incomplete: no reachable coordinator had {count} of the files"
         ))
         .hint(
-            "start all coordinators and create it again, or accept the loss with --allow-missing",
+            "start all coordinators and rerun the backup, or accept the loss with --allow-missing",
         )),
     }
 }
@@ -329,8 +330,9 @@ pub async fn restore(printer: &Printer, args: Restore) -> Outcome {
         let state =
             backup::restore(&args.file, &data, args.address.as_deref()).map_err(to_failure)?;
         printer.result(&state, |_| summary_text(&state))?;
-        printer
-            .note("a snapshot has the state only: restore the database and the files separately");
+        printer.note(
+            "a snapshot contains only cluster state: restore the database and the files separately",
+        );
     }
     let with_database = args.database.map_or("", |_| " --database URL");
     let start = match data.parent() {
@@ -347,7 +349,7 @@ pub async fn restore(printer: &Printer, args: Restore) -> Outcome {
             data.display()
         ),
     };
-    printer.note(&format!("restored; start it: {start}\nusers' tokens stay valid; set secrets and notification channels again"));
+    printer.note(&format!("restored; start the coordinator with: {start}\nusers' tokens stay valid; set secrets and notification channels again"));
     if args.standalone {
         printer.note("a node that lost its agent folder stays `lost`; to readmit it, wait a minute after start-up and \
          run: platform nodes give-up NODE");
@@ -383,7 +385,7 @@ async fn restore_folder(
     for sha256 in manifest.files.iter().filter(|file| !damaged.contains(file)) {
         let (from, to) = (blob_path(folder, sha256)?, blob_path(data, sha256)?);
         create_parent(&to)?;
-        // Copying a file onto itself, through a link to the backup, would empty it.
+        // Skip intact files. `to` may be a link into the backup, and copying a file onto itself would empty it.
         let size_bytes = intact_size(&to, sha256).map_or_else(|| fs::copy(from, &to), Ok);
         bar.inc(size_bytes.map_err(on_path("write", &to))?);
     }
@@ -395,7 +397,7 @@ async fn restore_folder(
         .restore(&mut dump, contents.state.outbox_sequence)
         .await
         .map_err(to_failure)?;
-    // The state comes last, so that an interrupted restore never looks like a finished one.
+    // Restore the Raft state last, so that an interrupted restore never looks complete.
     backup::restore(
         &part_path(folder, &manifest.snapshot),
         data,

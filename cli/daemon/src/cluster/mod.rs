@@ -110,10 +110,10 @@ pub enum Snapshot {
     },
 }
 
-/// How long to wait for each coordinator when searching for one that knows the leader.
+/// Timeout per coordinator when asking them in turn who the leader is.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Runs a `platform cluster` subcommand. Those that work on local files need no coordinator.
+/// Runs a `platform cluster` subcommand. Subcommands that use only local files work without a coordinator.
 pub async fn run(global: &Global, printer: &Printer, subcommand: Cluster) -> Outcome {
     match subcommand {
         Cluster::Status => status(&global.client()?, printer).await,
@@ -161,7 +161,7 @@ async fn status(client: &Client, printer: &Printer) -> Outcome {
     }
 }
 
-/// Queries each coordinator until one reports a leader, since the first to respond may be partitioned.
+/// Asks each coordinator in turn until one reports a leader, since the first may be cut off from its peers.
 async fn find_view_with_leader(client: &Client) -> Option<ClusterView> {
     for member in client.per_address().ok()? {
         let response = member.get::<ClusterView>("/v1/cluster");
@@ -200,7 +200,7 @@ fn no_leader_error(view: &ClusterView) -> Option<Failure> {
     )))
 }
 
-/// Returns the total and reachable numbers of voters.
+/// Returns how many coordinators are Raft voters, and how many of those are reachable.
 fn count_voters(view: &ClusterView) -> (usize, usize) {
     let is_voter = |state: &str| matches!(state, "leader" | "voter");
     let voters = view
@@ -262,7 +262,9 @@ fn status_text(view: &ClusterView, paint: Paint) -> String {
         0 => "none: one more failure loses quorum".to_owned(),
         spare => match &view.storage {
             Some(stored) => storage::fault_tolerance(stored, voters),
-            None => format!("{spare} of {voters} for the log; copies of files were not checked"),
+            None => format!(
+                "{spare} of {voters} without losing quorum; file replication was not checked"
+            ),
         },
     };
     let mut fields = vec![("may fail now", may_fail)];
@@ -297,7 +299,7 @@ async fn token(client: &Client, printer: &Printer, request: JoinTokenRequest) ->
     let minutes = created.expires_us.saturating_sub(amounts::now_us()) / 60_000_000;
     printer.note(&format!(
         "single-use {role} join token, valid for {minutes} minutes; run this on the new machine and enter \
-         it: {join_command}"
+         the token: {join_command}"
     ));
     printer.finish(&created, |_| created.token.clone())
 }
@@ -311,17 +313,17 @@ async fn transfer_leader(client: &Client, printer: &Printer, id: u64) -> Outcome
 }
 
 async fn check_removal(client: &Client, printer: &Printer, id: u64, force: bool) -> Outcome {
-    // An older coordinator would ignore `dry_run` and perform the removal.
+    // Older coordinators, which report no `storage`, would ignore `dry_run` and really remove the member.
     if client
         .get::<ClusterView>("/v1/cluster")
         .await?
         .storage
         .is_none()
     {
-        return Err(
-            Failure::error("--dry-run needs a leader, and all coordinators upgraded")
-                .hint("platform cluster status"),
-        );
+        return Err(Failure::error(
+            "--dry-run requires an elected leader and a fully upgraded cluster",
+        )
+        .hint("platform cluster status"));
     }
     let path = format!("/v1/cluster/coordinators/{id}?dry_run=true&force={force}");
     let view: ClusterView = client.delete(&path).await?;
@@ -392,7 +394,7 @@ fn recover(printer: &Printer, data: &Path, reason: &str, force: bool) -> Outcome
         );
     }
     printer.note(&format!(
-        "start it: platform coordinator --data {}\nthen let others join: platform cluster token --role coordinator",
+        "start the coordinator: platform coordinator --data {}\nthen let others join: platform cluster token --role coordinator",
         data.display()
     ));
     Ok(exit::DONE)
@@ -416,7 +418,7 @@ mod tests {
     use super::*;
     use platform_proto::http::CoordinatorView;
 
-    /// Builds coordinator 1's view of three voters without a leader.
+    /// Builds the status that coordinator 1 reports for a three-member cluster with no leader.
     fn leaderless(reachable: [bool; 3]) -> ClusterView {
         let coordinators = (1..).zip(reachable).map(|(id, reachable)| CoordinatorView {
             id,

@@ -53,12 +53,12 @@ pub fn files(storage: &StorageView) -> String {
     }
 }
 
-/// Describes how many coordinators can fail, given that the Raft quorum tolerates at least one failure.
+/// Describes how many coordinator failures the file store tolerates. Assumes that Raft tolerates at least one.
 pub fn fault_tolerance(storage: &StorageView, voters: usize) -> String {
     let cause = match storage.may_fail {
         0 if storage.single_copy > 0 => "some files have a single copy",
         0 if disks(storage).any(|(_, disk)| disk.state == "full") => "a disk is full",
-        0 => "not every coordinator listed its files",
+        0 => "some coordinators did not report their stored files",
         count => return format!("{count} of {voters}"),
     };
     format!("none: {cause}")

@@ -36,7 +36,7 @@ pub struct NodeFacts {
     /// Whether the agent's settings allow only container runs.
     pub containers_only: bool,
     pub python: Option<String>,
-    /// Description of the sandbox gap for runs without an image, if any.
+    /// What the sandbox fails to restrict for runs outside containers, if anything.
     pub unconfined: Option<&'static str>,
     /// Whether Python virtual environments can be created.
     pub can_create_venvs: bool,
@@ -54,7 +54,7 @@ pub struct NodeFacts {
     pub coordinators: Vec<(String, Option<String>)>,
     /// systemd state of the agent service, such as `active`, or `None` without systemd.
     pub service: Option<String>,
-    /// Whether the launcher still runs the binary from before an upgrade.
+    /// Whether the launcher (the `platform-watchdog` service) still runs the binary from before an upgrade.
     pub has_old_watchdog: bool,
 }
 
@@ -62,9 +62,9 @@ pub struct NodeFacts {
 #[serde(rename_all = "lowercase")]
 pub enum Health {
     Good,
-    /// Runs work, with limitations.
+    /// The node can execute runs, but with limitations.
     Lacking,
-    /// Runs cannot work on this node.
+    /// The node cannot execute runs.
     Bad,
 }
 
@@ -188,7 +188,7 @@ fn devices(facts: &NodeFacts) -> Vec<Finding> {
         findings.push(degraded(
             "GPUs",
             format!("{} more found but unusable", facts.missing_devices),
-            "check dmesg and nvidia-smi: the driver does not expose them",
+            "check dmesg and nvidia-smi: the driver does not expose these GPUs",
         ));
     }
     if facts.integrated > 0 {
@@ -198,7 +198,7 @@ fn devices(facts: &NodeFacts) -> Vec<Finding> {
                 "{} integrated, sharing system memory",
                 facts.integrated
             ),
-            "the driver cannot limit their memory: request whole GPUs, and set --memory to the run's total need",
+            "the driver cannot limit integrated GPU memory: request whole GPUs, and include GPU memory in --memory",
         ));
     }
     if facts.lacks_fabric {
@@ -219,7 +219,7 @@ fn docker(facts: &NodeFacts) -> Finding {
             Some(folder) => bad(
                 what,
                 format!(
-                    "{}, and the disk with {} is nearly full",
+                    "{}; the disk that contains {} is nearly full",
                     docker.version,
                     folder.display()
                 ),
@@ -244,7 +244,7 @@ fn docker(facts: &NodeFacts) -> Finding {
     }
 }
 
-/// Checks the isolation of runs without an image.
+/// Checks how well runs that do not use a container are sandboxed.
 fn isolation(facts: &NodeFacts) -> Vec<Finding> {
     let mut findings = Vec::new();
     if facts.is_shared && !facts.containers_only {
@@ -278,7 +278,7 @@ fn container_toolkit(facts: &NodeFacts) -> Finding {
     match version {
         _ if !facts.has_devices() => good(what, format!("{version_text}; not needed without GPUs")),
         Some(version) if version >= toolkit::MIN_SAFE_VERSION => good(what, version_text),
-        // The toolkit is not needed without Docker.
+        // Without Docker, the NVIDIA Container Toolkit is unused, so only warn.
         _ if facts.docker.is_err() => degraded(what, version_text, install),
         None => bad(what, version_text, install),
         Some(_) => bad(
@@ -408,7 +408,7 @@ fn coordinators(facts: &NodeFacts) -> Vec<Finding> {
         .iter()
         .map(|(address, error)| match error {
             None => good("coordinator", address),
-            // One reachable coordinator is enough.
+            // An unreachable coordinator is not fatal as long as another is reachable.
             Some(error) if is_any_reachable => {
                 degraded("coordinator", format!("{address}: {error}"), fix)
             }

@@ -1,4 +1,4 @@
-//! Tests of the findings: each fault is reported with a fix, and only faults that prevent runs are bad.
+//! Tests that `agent doctor` suggests a fix for each fault, and rates a fault `Bad` only if it prevents runs.
 
 use super::findings::*;
 use agent_docker::DaemonInfo;

@@ -27,7 +27,7 @@ pub async fn run(global: &Global, printer: &Printer, args: Agent) -> Outcome {
         init_metrics()?;
     }
     printer.note(&format!(
-        "starting the agent of {} with coordinator {url}\n  data  {}",
+        "starting the agent for node {} with coordinator {url}\n  data  {}",
         config.node,
         data.display()
     ));
@@ -37,7 +37,7 @@ pub async fn run(global: &Global, printer: &Printer, args: Agent) -> Outcome {
     reload.exec_if_requested()?;
     printer.note(
         "stopped; runs continue until the node's lease expires. Restart `platform agent` before then to \
-         adopt them",
+         keep them running",
     );
     Ok(exit::DONE)
 }
@@ -103,9 +103,9 @@ pub async fn join(urls: &str, token: &str, data: &Path) -> Result<(), Failure> {
 /// Classifies a join error: `Ok` means try the next coordinator, `Err` means give up.
 fn classify_join_error(error: JoinError) -> Result<Failure, Failure> {
     match error {
-        // A coordinator without a leader returns `unavailable`; another one may still admit the node.
+        // Rejections are final, except `unavailable` (no leader known), where another coordinator may succeed.
         JoinError::Rejected(body) if body.code != "unavailable" => Err(Failure::from_server(*body)),
-        // The join already consumed the token, so another coordinator would reject it.
+        // The join succeeded but could not be saved. The token is used up, so no other coordinator would accept it.
         JoinError::Storage { .. } => Err(Failure::error(error.to_string())),
         JoinError::Rejected(_) | JoinError::Failed(_) => {
             Ok(Failure::unavailable(error.to_string()))

@@ -61,7 +61,7 @@ pub async fn run(global: &Global, printer: &Printer, args: Coordinator) -> Outco
         }
     }
     let shutdown = stop_on_signal()?;
-    // After `init` or `join` the same arguments must not run again, so SIGHUP does not restart the process.
+    // Restart on SIGHUP only if started without `init` or `join`, because a restart would repeat that one-time step.
     let reload = is_member_already.then(|| Reload::on_hangup(shutdown.clone()));
     let reload = reload.transpose()?;
     let config = CoordinatorConfig {
@@ -122,7 +122,7 @@ async fn wait_for_shutdown(
     shutdown: tokio_util::sync::CancellationToken,
 ) -> Outcome {
     let watchdog = run_watchdog(|| {
-        // Blocks when the state cannot be read, so that the service manager restarts the process.
+        // Health check: if the coordinator hangs, this call blocks and systemd's watchdog restarts the process.
         coordinator.live_runs();
     });
     let _ = shutdown.run_until_cancelled(watchdog).await;
@@ -134,7 +134,7 @@ async fn wait_for_shutdown(
     Ok(exit::DONE)
 }
 
-/// Returns the advertised port on all interfaces for a cluster member, and loopback otherwise.
+/// Returns the default listen address: a cluster member's advertised port on all interfaces, or else loopback.
 fn default_listen(member: Option<&Member>) -> SocketAddr {
     let port = member.and_then(|member| member.info.address.rsplit_once(':')?.1.parse().ok());
     match port {
@@ -170,7 +170,7 @@ fn membership_error(error: MemberError) -> Failure {
             Failure::from_server(*body)
         }
         MemberError::Exists { .. } => Failure::error(error.to_string())
-            .hint("start it with: platform coordinator --data DIR"),
+            .hint("start the coordinator with: platform coordinator --data DIR"),
         MemberError::Standalone { .. } => Failure::error(error.to_string()).hint(
             "choose another folder with --data, or migrate the state: platform cluster snapshot save, then \
              restore",

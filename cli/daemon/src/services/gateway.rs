@@ -58,7 +58,7 @@ pub async fn start_embedded(
     };
     let default_address = SocketAddr::from((Ipv4Addr::LOCALHOST, DEFAULT_PORT));
     let started = match (start(listen.unwrap_or(default_address)).await, listen) {
-        // Another platform on this machine uses the default port.
+        // The default port is taken, for example by another `platform up`, so use a free port.
         (Err(GatewayError::Listen { source, .. }), None)
             if source.kind() == ErrorKind::AddrInUse =>
         {

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 
 /// Maximum wait for the agent to join before reporting readiness. GPU driver start-up can take 30 s.
 const NODE_JOIN_TIMEOUT: Duration = Duration::from_secs(40);
-/// A short timeout is safe because workloads outlive the agent.
+/// Maximum wait for the agent to shut down. It can be short, because runs continue without the agent.
 const AGENT_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 const EXAMPLES: &str = "\
@@ -86,7 +86,7 @@ pub async fn run(printer: &Printer, args: Up) -> Outcome {
         local_user: local_user(),
         metrics: Some(init_metrics()?),
     };
-    // The coordinator must still run when the agent sends its last report, so it is cancelled separately.
+    // Give the coordinator its own shutdown token, so that it stays up to receive the agent's last report.
     let coordinator_shutdown = tokio_util::sync::CancellationToken::new();
     let coordinator_within = EmbeddedCoordinator::starting_now(args.lease);
     let coordinator = coordinator::start(config, coordinator_shutdown.clone())
@@ -105,7 +105,7 @@ pub async fn run(printer: &Printer, args: Up) -> Outcome {
             "{} belongs to a coordinator that is part of a cluster",
             data.join("coordinator").display()
         ))
-        .hint("start it with: platform coordinator --data DIR"));
+        .hint("start that coordinator with: platform coordinator --data DIR"));
     };
     let agent_data = data.join("agent");
     let mut config = args
@@ -162,15 +162,15 @@ pub async fn run(printer: &Printer, args: Up) -> Outcome {
     }
     printer.note(&match live {
         0 => "stopped; no runs were active".to_owned(),
-        1 => "stopped; 1 run continues and is adopted at the next `platform up`".to_owned(),
+        1 => "stopped; 1 run continues and the next `platform up` reconnects to it".to_owned(),
         live => {
-            format!("stopped; {live} runs continue and are adopted at the next `platform up`")
+            format!("stopped; {live} runs continue and the next `platform up` reconnects to them")
         }
     });
     Ok(exit::DONE)
 }
 
-/// Rejects a coordinator's folder, such as one from `cluster restore --data`, where `up` would start with no data.
+/// Rejects the data folder of a `platform coordinator`. Its layout differs, so `platform up` would start empty.
 fn reject_coordinator_folder(data: &std::path::Path) -> Result<(), Failure> {
     if !data.join("raft").is_dir() || data.join("coordinator").exists() {
         return Ok(());
@@ -275,7 +275,7 @@ fn ready_text(
         "{} at {url}\n{head}next\n  platform start          deploy your first model, step by step\n  \
          platform run train.py   run a script\n  \
          platform ps             list running and queued runs\n\
-         Ctrl-C stops the platform; runs continue and are adopted at the next `platform up`\n",
+         Ctrl-C stops the platform; runs continue and the next `platform up` reconnects to them\n",
         paint.bold("the platform is up")
     )
 }

@@ -7,7 +7,7 @@ use comfy_table::{Attribute, Cell, Color, ContentArrangement, Table, presets};
 /// Ends the bold text of a heading.
 const RESET: &str = "\x1b[0m";
 
-/// Renders a table whose columns decrease in priority from left to right. Empty cells show `-`, and a `state` column is
+/// Renders a table. A narrow terminal hides the rightmost columns first. Empty cells show `-`, and a `state` column is
 /// coloured by value.
 pub fn table(heading: &[&str], rows: Vec<Vec<String>>, paint: Paint) -> String {
     let ranked: Vec<(&str, usize)> = heading.iter().copied().zip(KEY_RANK..).collect();
@@ -42,7 +42,7 @@ pub fn side_by_side(heading: &[&str], rows: Vec<Vec<String>>, paint: Paint) -> S
     (1..heading.len()).map(item).collect::<Vec<_>>().join("\n")
 }
 
-/// Shortens a name on a terminal, so that one long name does not hide the column for all rows.
+/// Truncates a name for terminal output, so that one long name cannot make its column too wide to be shown.
 pub fn short_name(name: &str, paint: Paint) -> String {
     match paint.columns {
         Some(columns) => layout::shorten_words(name, usize::from(columns / 3).max(20)),
@@ -84,7 +84,7 @@ fn render(
 
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
-    // comfy-table's own wrapping splits words.
+    // Disable comfy-table's wrapping, because it breaks lines inside words.
     table.set_content_arrangement(ContentArrangement::Disabled);
     if paint.on {
         table.enforce_styling();

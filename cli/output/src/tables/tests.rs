@@ -17,7 +17,7 @@ fn rows<const N: usize>(rows: &[[&str; N]]) -> Vec<Vec<String>> {
 }
 
 #[test]
-fn hides_highest_rank_first_and_lists_hidden_columns() {
+fn narrow_terminal_hides_least_important_columns_and_names_them() {
     let heading = [("run", 0), ("tags", 3), ("name", 1), ("started", 2)];
     let rows = rows(&[["run-1", "project=ranking", "nightly-reranker", "12m ago"]]);
     let at = |columns| ranked_table(&heading, rows.clone(), terminal(columns));
@@ -44,7 +44,7 @@ fn oversized_value_does_not_widen_other_rows() {
 }
 
 #[test]
-fn narrow_comparison_uses_one_table_per_item() {
+fn comparison_on_narrow_terminal_uses_one_table_per_item() {
     let heading = ["", "run-1", "run-2"];
     let rows = rows(&[["model", "distilbert-base", "roberta-base"]]);
     let at = |columns| side_by_side(&heading, rows.clone(), terminal(columns));

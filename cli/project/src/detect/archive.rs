@@ -34,7 +34,7 @@ pub fn entries(file: &mut (impl Read + Seek)) -> io::Result<Vec<ZipEntry>> {
     };
     let mut length = read_le(&tail, end + 12, 4);
     let mut offset = read_le(&tail, end + 16, 4);
-    // Archives over 4 GiB store the real values in the ZIP64 end record.
+    // In archives over 4 GiB this offset is a placeholder, and the ZIP64 end record has the real value.
     if offset == Some(0xffff_ffff)
         && let Some(locator) = end.checked_sub(20)
         && tail[locator..].starts_with(ZIP64_LOCATOR_MAGIC)

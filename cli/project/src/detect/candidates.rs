@@ -46,7 +46,7 @@ const PREPROCESSOR_SUFFIXES: &[&str] = &[
     "Discretizer",
     "Selector",
 ];
-/// Modules imported by a PyTorch state dict. A pickled `nn.Module` imports its own class before any of these.
+/// Python modules that a pickled state dict imports. A pickled `nn.Module` instead imports its own class first.
 const STATE_DICT_MODULES: &[&str] = &["collections", "torch", "torch._utils"];
 
 pub fn candidates(files: &[FileInfo]) -> Vec<Candidate> {
@@ -198,7 +198,7 @@ fn xgboost_plan(
     Ok(plan)
 }
 
-/// Returns two equally scored candidates for a compressed file that was not inspected. `--framework` must pick one.
+/// Returns two tied candidates for a compressed file of unknown content, so the user must choose with `--framework`.
 fn compressed_candidates(file: &FileInfo, codec: &str) -> Vec<Candidate> {
     let description = format!("compressed with {codec} and was not inspected");
     let frameworks = [
@@ -307,7 +307,7 @@ fn transformers_plan(
         }
     }
     if plan.pipeline.is_none() && has_tokenizer(model_folder, files) {
-        // These heads return per-token logits, so a pipeline must decode them.
+        // Models for these tasks return per-token logits, which a Transformers pipeline must decode.
         let text_tasks = [
             ("ForCausalLM", "text-generation"),
             ("ForTokenClassification", "token-classification"),
@@ -347,7 +347,7 @@ fn torch_plan(
     }
     let name = file.path.rsplit('/').next().unwrap_or_default();
     let plan = LoadPlan {
-        // With `module` set, the server loads the complete module despite this format name.
+        // Despite this format name, the model server loads the entire `nn.Module` when `module` is set.
         format: "state_dict",
         path: file.path.clone(),
         module: Some(name.to_owned()),
@@ -363,7 +363,7 @@ fn pickle_candidates(
     is_compressed: bool,
     files: &[FileInfo],
 ) -> Vec<Candidate> {
-    // cloudpickle stores a class by value, so its name is not among the imports.
+    // cloudpickle embeds a class's definition in the pickle, so the class does not appear among the imports.
     let is_by_value = pickled
         .imports
         .first()
@@ -394,7 +394,8 @@ fn pickle_candidates(
     let plan = if pickled.container.is_some() || (class.is_none() && !is_by_value) {
         Err(LoadProblem {
             reason: "it has no predict method".to_owned(),
-            hint: "save the model object itself, not a container that holds it".to_owned(),
+            hint: "save the model object itself, not a collection that contains the model"
+                .to_owned(),
         })
     } else if class.is_some_and(|class| class.package() == "torch") {
         Err(LoadProblem {

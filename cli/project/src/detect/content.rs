@@ -8,7 +8,7 @@ use flate2::bufread::{GzDecoder, ZlibDecoder};
 use serde::Deserialize;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 
-/// Prefix length that covers the header of every supported format.
+/// Number of bytes read from the start of a file, enough for the header of every supported format.
 const HEAD_BYTES: u64 = 64 << 10;
 /// Size limit for model configurations and Python sources, which are normally far smaller.
 const MAX_TEXT_BYTES: u64 = 1 << 20;
@@ -50,7 +50,7 @@ pub enum Content {
     },
     /// LightGBM's native format.
     Lightgbm,
-    /// Weights without a model.
+    /// A safetensors file, which has weights but no model definition.
     Safetensors,
     /// Weights for llama.cpp and similar runtimes.
     Gguf,
@@ -64,7 +64,7 @@ pub enum Content {
 /// The fields of `config.json` that detection uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct TransformersConfig {
-    /// Classes that can load the model. The first one saved it.
+    /// Transformers classes that can load the model, starting with the class that saved it.
     #[serde(default)]
     pub architectures: Vec<String>,
     /// Model family, such as `bert`.
@@ -143,7 +143,7 @@ pub fn recognise(file: &mut (impl Read + Seek), path: &str) -> io::Result<Conten
             }
             return Ok(Content::Torch(pickle::scan(&mut file)?));
         }
-        // Protocols 0 and 1 have no magic number and resemble text, so they require a pickle extension.
+        // Pickle protocols 2 to 5 have a magic number. Protocols 0 and 1 are recognised only by file extension.
         [0x80, 2..=5, ..] => pickle::scan(&mut file)?,
         _ if ["pkl", "pickle", "joblib", "sav"].contains(&extension) => pickle::scan(&mut file)?,
         _ => return Ok(Content::Other),
@@ -192,7 +192,7 @@ fn recognise_zip(file: &mut (impl Read + Seek)) -> io::Result<Content> {
     })
 }
 
-/// Scans a pickle in a decompressing stream. A truncated stream gives a partial result.
+/// Scans a compressed pickle while decompressing it. A truncated stream gives a partial result.
 fn scan_compressed(stream: impl Read) -> io::Result<PickleInfo> {
     use io::ErrorKind::{InvalidData, InvalidInput};
     let mut stream = BufReader::new(stream.take(MAX_DECOMPRESSED_BYTES));
@@ -256,7 +256,7 @@ fn xgboost_class(head: &[u8]) -> Option<&'static str> {
     .map(|(_, class)| class)
 }
 
-/// Checks for a length-prefixed JSON header.
+/// Returns whether the file starts with the length-prefixed JSON header of the safetensors format.
 fn is_safetensors(head: &[u8], size: u64) -> bool {
     let length = head.first_chunk().map(|bytes| u64::from_le_bytes(*bytes));
     length.is_some_and(|length| (2..size).contains(&length)) && head[8..].starts_with(b"{\"")

@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 
 const MAX_LISTED_FILES: usize = 8;
 
-/// Returns the best candidate and the loadable alternatives, restricted to the `requested` framework if given.
+/// Returns the most likely model among the files, and any other loadable models. `requested` limits the framework.
 ///
 /// # Errors
 ///

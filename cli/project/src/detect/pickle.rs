@@ -7,7 +7,7 @@ use super::packages;
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Read};
 
-/// Limits a scan to tens of milliseconds. The model's class appears near the start.
+/// Maximum opcodes to scan, which takes tens of milliseconds. This suffices, since the model's class comes early.
 const MAX_OPCODES: usize = 2_000_000;
 /// Maximum bytes read, including opcode arguments.
 const MAX_BYTES: u64 = 64 << 20;
@@ -57,7 +57,7 @@ impl PickleImport {
 }
 
 impl PickleInfo {
-    /// Returns the class of the pickled object: the first import that is not a reconstruction helper.
+    /// Returns the class of the pickled object: the first import that is not a helper for unpickling.
     pub fn class(&self) -> Option<&PickleImport> {
         let helper_modules = [
             "copyreg",
@@ -151,7 +151,7 @@ struct PickleScanner<R> {
     memo_len: u64,
     /// The two most recently pushed values, if they are strings.
     top: [Option<String>; 2],
-    /// The first two value-producing opcodes and the latest one.
+    /// The first, second and most recent opcodes that pushed a value. [`container_kind`] uses them.
     opcodes: [u8; 3],
 }
 
@@ -188,7 +188,7 @@ impl<R: BufRead> PickleScanner<R> {
                         self.memoize(number);
                         return Ok(());
                     }
-                    // PROTO and FRAME push nothing.
+                    // The PROTO and FRAME opcodes do not change the pickle's stack.
                     0x80 | 0x95 => return Ok(()),
                     _ => None,
                 }
@@ -255,7 +255,7 @@ impl<R: BufRead> PickleScanner<R> {
         }
     }
 
-    /// Stores the top of the stack in the memo if it is a string. Other values only consume the index.
+    /// Stores the top of the stack in the pickle memo if it is a string. Other values take an index but are not kept.
     fn memoize(&mut self, number: u64) {
         self.memo_len = self.memo_len.max(number.saturating_add(1));
         if let Some(text) = &self.top[1]
@@ -301,7 +301,7 @@ impl<R: BufRead> PickleScanner<R> {
         Ok(String::from_utf8_lossy(&line).into_owned())
     }
 
-    /// Consumes `length` bytes and returns them if they are a short string.
+    /// Consumes `length` bytes. Returns them only if they are text of at most [`MAX_STRING_BYTES`].
     fn bytes(&mut self, length: u64, is_text: bool) -> io::Result<Option<String>> {
         if is_text && length <= MAX_STRING_BYTES as u64 {
             let mut text = vec![0; length as usize];
@@ -332,7 +332,7 @@ fn find_short_strings(bytes: &[u8]) -> Vec<&str> {
     while let Some(at) = rest.iter().position(|byte| *byte == 0x8c) {
         rest = &rest[at + 1..];
         let text = rest.split_first().and_then(|(length, tail)| {
-            // The first occurrence of a string is followed by MEMOIZE.
+            // Recognise a string by the MEMOIZE opcode that pickle writes after its first occurrence.
             let (text, next) = tail.split_at_checked(usize::from(*length))?;
             let is_text = next.first() == Some(&0x94) && text.iter().all(u8::is_ascii_graphic);
             str::from_utf8(text)

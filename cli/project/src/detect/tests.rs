@@ -176,7 +176,7 @@ fn extracts_packages_and_sklearn_version_from_pickle() {
         assert!(!plan.packages.contains("xgboost"), "{name}: {plan:?}");
         assert_eq!(plan.unknown_modules, BTreeSet::new(), "{name}");
     }
-    // The XGBoost step comes after the arrays of the previous pipeline step.
+    // In this file the XGBoost import follows raw array data, so the scan must continue past the arrays.
     let both = plan("sklearn-with-xgboost.joblib");
     assert!(both.packages.contains("xgboost"), "{both:?}");
 }
@@ -311,7 +311,7 @@ fn huge_sparse_file_is_not_read_fully() {
         recognise(&mut file, "model.pt").expect("read file"),
         Content::Other
     );
-    // Repeat with a zip signature.
+    // Check again with the file disguised as a zip archive.
     file.write_all(b"PK\x03\x04").expect("write signature");
     assert_eq!(
         recognise(&mut file, "model.pt").expect("read file"),

@@ -19,10 +19,10 @@ use std::path::{Component, Path, PathBuf};
 /// Default for `--max-upload`, sized for code rather than data.
 pub const DEFAULT_LIMIT_BYTES: u64 = 500 << 20;
 
-/// More entries suggest a data set or an environment, which could take longer to unpack than the run itself.
+/// Maximum files and folders per upload. More suggests a data set or an environment, which is slow to unpack.
 const MAX_ENTRIES: usize = 100_000;
 
-/// Packs source code with no noticeable delay, within a few percent of the size at the next levels.
+/// This level compresses source code with no noticeable delay. Slightly higher levels save only a few percent.
 const ZSTD_LEVEL: i32 = 3;
 
 /// The entries to pack, keyed by relative path.
@@ -79,7 +79,7 @@ impl Listing {
         self.entries.contains_key(path)
     }
 
-    /// For an existing but excluded relative path, returns its topmost excluded ancestor or the path itself.
+    /// If `path` exists but is not packed, returns its outermost excluded folder, or `path` if only it is excluded.
     pub fn excluded_ancestor(&self, path: &Path) -> Option<PathBuf> {
         let is_named = |part: &Component<'_>| *part != Component::CurDir;
         let path: PathBuf = path.components().filter(is_named).collect();
@@ -196,14 +196,14 @@ pub fn list(folder: &Path, limit_bytes: u64) -> Result<Listing, Failure> {
             "cannot pack special files: {}",
             truncated_list(&special)
         ))
-        .hint("add them to .platformignore"));
+        .hint("add these files to .platformignore"));
     }
     check_size(&listing, limit_bytes)?;
     listing.warnings.extend(walker.warning());
     Ok(listing)
 }
 
-/// Returns whether a symlink points outside the folder, either lexically or once resolved.
+/// Returns whether a symlink points outside the folder, judging by both its target's text and its resolved path.
 fn link_escapes(root: &Path, path: &Path, target: &Path) -> bool {
     if target.is_absolute() {
         return true;
@@ -219,7 +219,7 @@ fn link_escapes(root: &Path, path: &Path, target: &Path) -> bool {
             return true;
         }
     }
-    // A target that passes through another symlink can escape despite the lexical check.
+    // A target that looks internal can still lead outside through another symlink, so resolve it.
     root.join(path)
         .canonicalize()
         .is_ok_and(|real| !real.starts_with(root))
@@ -289,7 +289,7 @@ pub fn pack(listing: &Listing) -> Result<Package, Failure> {
             "failed to write the archive to {}: {error}",
             std::env::temp_dir().display()
         ))
-        .hint("free disk space there, or set TMPDIR to another folder")
+        .hint("free up space on that disk, or set TMPDIR to another folder")
     };
     let hashed = HashingWriter {
         file: archive.try_clone().map_err(write_error)?,
@@ -367,7 +367,7 @@ fn append(
     }
 }
 
-/// Reads exactly the size in the tar header. Fails if the file shrinks, which would corrupt the archive.
+/// Reads exactly as many bytes as the tar header declares. Fails if the file shrinks, to avoid a corrupt archive.
 struct ExactReader {
     file: std::io::Take<File>,
     remaining: u64,

@@ -30,13 +30,13 @@ pub struct PackWalker {
     git_error: Option<String>,
 }
 
-/// A folder with the rules for its entries.
+/// A folder being walked, with the ignore rules that apply to its entries.
 #[derive(Debug)]
 struct Folder {
     path: PathBuf,
     rules: Rc<IgnoreRules>,
     repository: Option<Rc<Repository>>,
-    /// Whether git ignores this folder or an ancestor. It is still entered to find tracked files.
+    /// Whether git ignores this folder or an ancestor. Such a folder is still searched for files that git tracks.
     is_ignored: bool,
 }
 
@@ -45,7 +45,7 @@ struct Folder {
 struct IgnoreRules {
     git: Gitignore,
     platform: Gitignore,
-    /// Per-clone and per-user git excludes, in order of precedence. Set only at a repository root or the top folder.
+    /// Rules from `.git/info/exclude`, then the user's global ignore file. Set only at a repository or upload root.
     excludes: Vec<Gitignore>,
     /// Whether this is a repository root, which does not inherit git rules from its parents.
     is_repository: bool,
@@ -120,7 +120,7 @@ impl Iterator for PackWalker {
 }
 
 impl Folder {
-    /// Opens the folder to pack. Inside a git repository, it inherits rules from its ancestors up to the root.
+    /// Opens the folder to pack. In a git repository, also loads the ignore rules of its parents within the repository.
     fn top(path: &Path) -> Result<Self, Failure> {
         let repository = path.ancestors().find(|parent| parent.join(".git").exists());
         let mut parent = None;
@@ -213,7 +213,7 @@ impl IgnoreRules {
         })
     }
 
-    /// Matches `path` against the .platformignore files. The nearest match wins.
+    /// Matches `path` against the .platformignore files. The file closest to `path` that has a matching rule wins.
     fn match_platformignore(&self, path: &Path, is_folder: bool) -> Match<()> {
         let here = self.platform.matched(path, is_folder).map(|_| ());
         match (&self.parent, &here) {
@@ -222,7 +222,7 @@ impl IgnoreRules {
         }
     }
 
-    /// Returns whether git ignores `path`. The nearest match wins.
+    /// Returns whether git ignores `path`. The ignore file closest to `path` that has a matching rule wins.
     fn is_git_ignored(&self, path: &Path, is_folder: bool) -> bool {
         let here = std::iter::once(&self.git).chain(&self.excludes);
         let mut here = here.map(|rules| rules.matched(path, is_folder));
@@ -268,7 +268,7 @@ fn read(folder: &Path, path: &Path) -> Result<Gitignore, Failure> {
         .map_err(|error| invalid_rules(error.to_string()))
 }
 
-/// Returns the per-clone and per-user git exclude files, in order of precedence.
+/// Returns the paths of `.git/info/exclude` and the user's global git ignore file, in order of precedence.
 fn exclude_files(folder: &Path) -> Vec<PathBuf> {
     let line = |output: Vec<u8>| {
         let output = output.strip_suffix(b"\n").unwrap_or(&output).to_vec();
@@ -277,7 +277,7 @@ fn exclude_files(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     let git_dir = folder.join(".git");
     if git_dir.exists() {
-        // Query git, because the git directory of a worktree or submodule is elsewhere.
+        // Ask git for the path, because a worktree or submodule does not keep its git directory in `.git`.
         let output = git(folder, &["rev-parse", "--git-path", EXCLUDE]);
         files.push(output.map_or_else(
             |_| git_dir.join(EXCLUDE),
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn gitignore_overrides_clone_and_user_excludes() {
+    fn gitignore_overrides_info_exclude_and_global_ignore_file() {
         let outside = folder(&[("rules", "*.key\n*.env\n")]);
         let rules = outside.path().join("rules").display().to_string();
         // With a separate git directory, `.git` is a file, as in a worktree.

@@ -55,13 +55,13 @@ fn deduct_size(remaining_bytes: u64, bytes: u64) -> Result<u64, Failure> {
     })
 }
 
-/// Rejects a link or special file: a symlink could expose any file of the user who creates the project.
+/// Builds the error for a symlink or special file. A template's symlink could expose any of the user's files.
 fn not_a_regular_file(path: &Path) -> Failure {
     Failure::error(format!("{} is not a regular file", path.display()))
-        .allowed("files and folders in templates")
+        .allowed("only regular files and folders in templates")
 }
 
-/// Reads a commit with `git archive`. Without a checkout, the repository's hooks, filters and submodules are unused.
+/// Reads a commit's files with `git archive`, which avoids the hooks, filters and submodules of a checkout.
 fn read_commit(url: &str, commit: &str, cache: &Path) -> Result<Vec<File>, Failure> {
     let tarball = cache.join(format!("{commit}.tar"));
     if !tarball.is_file() {
@@ -101,7 +101,7 @@ fn fetch(url: &str, commit: &str, repository: &Path, tarball: &Path) -> Result<(
 }
 
 fn git(command: &mut Command) -> Result<(), Failure> {
-    // The user would not see a password prompt, so it would hang forever.
+    // Disable password prompts: the user would not see them, and git would wait forever.
     command.env("GIT_TERMINAL_PROMPT", "0");
     let output = command
         .output()

@@ -29,12 +29,12 @@ pub struct AuditVerification {
     /// First entry that failed verification.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_misfit: Option<ChainBreak>,
-    /// Whether each coordinator has its own database, which lacks the entries written under other leaders.
+    /// Whether each coordinator has its own database, and so has only the entries from its own time as leader.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub in_parts: bool,
 }
 
-/// Tables truncate the detail column, which can contain an entire policy.
+/// Maximum width of the detail column. An entry's detail can be as long as an entire policy.
 const MAX_DETAIL_CHARS: usize = 100;
 
 /// Renders `platform audit list`.
@@ -91,7 +91,7 @@ fn row(entry: &AuditEntry) -> Vec<String> {
     ]
 }
 
-/// Formats a JSON detail as `reason="a fan" serving.replicas=2→3`. Legacy plain-text details pass through.
+/// Formats an entry's JSON detail as `key=value` pairs, such as `replicas=2→3`. Plain text is returned unchanged.
 fn format_detail(detail: &str) -> Cow<'_, str> {
     let Ok(DetailFields(values)) = serde_json::from_str(detail) else {
         return Cow::Borrowed(detail);

@@ -5,7 +5,7 @@ use cli_output::tables::{indented, plain};
 use platform_proto::http::{FaultView, NodeView, PolicyView};
 use std::collections::BTreeMap;
 
-/// Renders a node's faults with the response to each. Empty if there are none.
+/// Renders a node's faults and the action taken for each, such as quarantine. Empty if there are no faults.
 pub fn node_faults(node: &NodeView) -> String {
     if node.faults.is_empty() {
         return String::new();
@@ -30,7 +30,7 @@ fn fault_line(fault: &FaultView) -> String {
     };
     let action = match fault.response.as_str() {
         "notify" => "notification only",
-        "avoid" => "no new runs until it clears",
+        "avoid" => "no new runs until the fault clears",
         "quarantine" => "quarantined",
         "cordon" => "the node was cordoned",
         "released" => "released by an operator",

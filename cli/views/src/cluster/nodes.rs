@@ -80,7 +80,7 @@ fn note(node: &NodeView) -> String {
     parts.collect::<Vec<_>>().join(", ")
 }
 
-/// Describes the network that containerized gang ranks use on this node.
+/// Describes the network over which this node's containers communicate in a multi-node run (a gang).
 fn gang_network(node: &NodeView) -> String {
     match &node.gang_address {
         Some(address) => {
@@ -205,7 +205,7 @@ pub fn node(node: &NodeView, paint: Paint) -> String {
     text
 }
 
-/// Lists GPU UUIDs, since the platform's indexes can differ from `nvidia-smi`'s. UUIDs are too long for a column.
+/// Lists GPU UUIDs, which identify a GPU even if `nvidia-smi` gives it another index. They do not fit in the table.
 fn device_uuids(node: &NodeView) -> String {
     let real = node.devices.iter().filter(|device| !device.simulated);
     let lines: Vec<String> = real

@@ -48,7 +48,7 @@ fn caps(policy: &PolicyView) -> String {
     lines_or_none(&caps)
 }
 
-/// Renders the prices by GPU model: the current price, then scheduled ones.
+/// Renders the current price of each GPU model, followed by its scheduled price changes.
 fn prices(policy: &PolicyView, zone: &Zone) -> String {
     let price =
         |model: &str, micro| format!("{}  {}", plain(model), money(micro, &policy.currency));
@@ -148,13 +148,13 @@ fn priorities(policy: &PolicyView) -> String {
     let mut classes: Vec<_> = policy.priority_classes.iter().flatten().collect();
     classes.sort_by_key(|(_, class)| std::cmp::Reverse(class.priority));
     if classes.is_empty() {
-        return "no classes; any user can set -100 to 100".to_owned();
+        return "no classes; any user can set a priority from -100 to 100".to_owned();
     }
     let lines: Vec<String> = classes
         .into_iter()
         .map(|(name, class)| {
             let role = class.role.as_deref().map_or_else(String::new, |role| {
-                format!(", for a {} and above", plain(role))
+                format!(", for role {} and above", plain(role))
             });
             let tenants = match class.tenants.as_slice() {
                 [] => String::new(),

@@ -70,7 +70,7 @@ pub fn quotas(quotas: &[QuotaView], paint: Paint) -> String {
             milli(amount)
         }
     };
-    // Show the model column only if a per-model quota exists.
+    // Show the GPU model column only if some quota applies to a single GPU model.
     let is_by_model = quotas.iter().any(|quota| quota.model.is_some());
     let model = |quota: &QuotaView| {
         let model = quota.model.as_deref();

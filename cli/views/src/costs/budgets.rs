@@ -143,7 +143,7 @@ pub fn budget(budget: &BudgetView, zone: &Zone) -> String {
     ])
 }
 
-/// Renders the budgets that apply to a run, for its plan.
+/// Renders the budgets that apply to a run, for the plan that `platform run` prints before submitting.
 pub fn applicable_budgets(budgets: &[BudgetView]) -> String {
     let lines: Vec<String> = budgets
         .iter()

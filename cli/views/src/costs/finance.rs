@@ -71,7 +71,7 @@ pub fn cost_sheet(report: &CostReport) -> Sheet {
     }
 }
 
-/// Returns the labelled rows, plus any unallocated shared cost. Labels in parentheses cannot clash with real names.
+/// Labels each cost centre's row and any unallocated shared cost. Built-in labels use parentheses to stay unique.
 fn centres(report: &ChargebackReport) -> impl Iterator<Item = (&str, &ChargebackRow)> {
     let unallocated =
         Some(("(platform)", &report.kept)).filter(|(_, unallocated)| unallocated.total_micro > 0);
@@ -125,7 +125,7 @@ pub fn chargeback(report: &ChargebackReport, zone: &Zone, paint: Paint) -> Strin
             "idle GPUs and the platform's own cost {}",
             describe_rule(rule)
         ),
-        None => "without shared cost, which only platform administrators see".to_owned(),
+        None => "excludes shared costs, which only platform administrators can see".to_owned(),
     };
     format!(
         "{}in {}, from {} to {}{}\n{shared}\n",

@@ -62,7 +62,7 @@ pub fn waste(report: &WasteReport, paint: Paint) -> String {
     )
 }
 
-/// Builds the export with one row per group and category, so that each column sums to the billed total.
+/// Builds the spreadsheet export. It has one row per group and category, so each column sums to the billed total.
 pub fn waste_sheet(report: &WasteReport) -> Sheet {
     let rows = report.rows.iter().flat_map(|row| {
         CATEGORIES

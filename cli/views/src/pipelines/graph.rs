@@ -87,7 +87,7 @@ pub fn svg(pipeline: &PipelineView, now_us: u64) -> String {
         let ((left, top), (right, end)) = (nodes[from].corner(), node.corner());
         let (left, start, end) = (left + WIDTH, top + HEIGHT / 2, end + HEIGHT / 2);
         let (out, into) = (left + COLUMN_GAP / 2, right - COLUMN_GAP / 2);
-        // Route an edge that spans several columns below its row, to avoid the boxes in between.
+        // If an edge spans several columns, draw it in the gap below the row so that it does not cross other boxes.
         let lane = top + HEIGHT + ROW_GAP / 2;
         let way = match into > out {
             true => format!("Q{out} {start} {out} {lane}H{into}Q{into} {end} {right} {end}"),

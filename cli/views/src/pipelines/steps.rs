@@ -7,7 +7,7 @@ use platform_proto::http::{Lineage, ModelDecisionView, PipelineView, RunView, St
 use platform_spec::duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum steps listed per `map`. Larger maps list only their failed steps.
+/// Maximum steps listed for one `map` call. If the call has more steps, only the failed steps are listed.
 const MAX_LISTED_STEPS: usize = 10;
 const SHORT_HASH_CHARS: usize = 12;
 
@@ -46,7 +46,7 @@ pub fn group_time(steps: &[StepView], now_us: u64) -> String {
     began_us.zip(ended_us).map(elapsed).unwrap_or_default()
 }
 
-/// Explains a group's cache hit or miss. If the reasons differ, uses that of the first executed step.
+/// Explains why a group of steps hit or missed the cache. If the reasons differ, uses the first executed step's.
 fn cache_reason(steps: &[StepView]) -> String {
     let first = steps.iter().min_by_key(|step| step.cached);
     let Some(reason) = first.and_then(|step| step.cache_reason.as_ref()) else {
@@ -170,7 +170,7 @@ pub fn pipeline(pipeline: &PipelineView, lists_all: bool, now_us: u64, paint: Pa
     }
     if let Some(failed) = pipeline.steps.iter().find(|step| step.state == "failed") {
         text += &format!(
-            "\nwhy {} failed: platform logs {}\n",
+            "\nsee why {} failed: platform logs {}\n",
             plain(&failed.name),
             failed.run
         );

@@ -12,7 +12,7 @@ use platform_proto::http::*;
 use platform_spec::{duration, duration_ms};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Formats the last attempt's duration. It does not increase while a preempted run is queued.
+/// Formats the duration of the run's last attempt, excluding any time spent in the queue after a preemption.
 fn run_duration(run: &RunView, now_us: u64) -> String {
     run.started_us.map_or_else(String::new, |start| {
         let stopped = run.attempts.last().and_then(|attempt| attempt.ended_us);
@@ -26,7 +26,7 @@ pub fn runs(list: &RunList, now_us: u64, paint: Paint) -> String {
     if list.runs.is_empty() && list.arrays.is_empty() {
         return "no runs; start one with `platform run --tag team=… train.py`\n".to_owned();
     }
-    // Sort newest first. An array has the same number as its first run.
+    // Sort runs and arrays newest first, by the number in their ID. An array shares the number of its first run.
     let number = |id: &str| -> u64 {
         let digits = id.rsplit('-').next().unwrap_or_default();
         digits.parse().unwrap_or(0)
@@ -101,7 +101,7 @@ pub fn runs(list: &RunList, now_us: u64, paint: Paint) -> String {
     text
 }
 
-/// Groups queued runs that have never started by their reason for waiting, since they may need user action.
+/// Lists queued runs that have never started, grouped by why they are waiting. The user may need to unblock them.
 fn never_started(list: &RunList) -> String {
     let mut reasons: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for run in &list.runs {
@@ -170,7 +170,7 @@ pub fn tracked_list(list: &TrackedList, now_us: u64, paint: Paint) -> String {
     )
 }
 
-/// Returns whether the user logged a metric, as opposed to the SDK's `system/` metrics.
+/// Returns whether a metric was logged by the user. The SDK's own metrics start with `system/`.
 pub fn is_user_metric(key: &str) -> bool {
     !key.starts_with("system/") && !key.starts_with("system.")
 }
@@ -415,7 +415,7 @@ fn tracked_text(tracked: &TrackedRun, shows_error: bool, paint: Paint) -> String
     if !tracked.artifacts.is_empty() {
         text.push_str(&format!("\n{}", artifacts(&tracked.artifacts, paint)));
     }
-    // In a distributed run, this error may be only a timeout caused by another rank's failure.
+    // Callers can hide this error: in a distributed run, it may be just a timeout caused by another rank's failure.
     if let Some(error) = tracked.error.as_ref().filter(|_| shows_error) {
         let lines: Vec<String> = error.lines().map(plain).collect();
         text.push_str(&format!("\nerror\n{}", indented(&lines.join("\n"))));
@@ -461,7 +461,7 @@ pub fn explanation(explanation: &Explanation, now_us: u64, paint: Paint) -> Stri
         text.push_str(&indented(&start_estimate(estimate, now_us)));
     } else if explanation.queue_ahead > 0 {
         text.push_str(&format!(
-            "  {} ahead of it in its pool\n",
+            "  {} ahead of this run in its pool\n",
             explanation.queue_ahead
         ));
     }

@@ -20,13 +20,13 @@ pub fn idle(run: &RunView) -> String {
     )
 }
 
-/// Renders the idle exemption row of `runs show`. Empty without an exemption.
+/// Renders the row of `runs show` that says who allowed the run's GPUs to idle, and why. Empty if nobody did.
 pub fn justification(run: &RunView) -> String {
     run.justification
         .as_ref()
         .map(|justification| {
             format!(
-                "until {} by {}: {}",
+                "until {}, exempted by {}: {}",
                 utc(justification.until_us),
                 plain(&justification.by),
                 plain(&justification.reason)
@@ -35,7 +35,7 @@ pub fn justification(run: &RunView) -> String {
         .unwrap_or_default()
 }
 
-/// Returns the idle cost as a suffix for the devices column, once the run has been warned.
+/// Formats the cost of a run's idle GPUs as a suffix for the devices column. Empty until the run gets an idle warning.
 pub fn cost_suffix(run: &RunView) -> String {
     match &run.idle {
         Some(idle) if idle.warned_us.is_some() => {

@@ -12,14 +12,14 @@ use cli_project::{dependencies, launcher};
 use platform_proto::http::{CostReport, RunSpec, RunView, SubmitResponse, TrackedRun};
 use platform_spec::{duration, duration_ms};
 
-/// Minimum setup time that the summary reports. Setup time is billed too.
+/// The summary reports setup time, because it is billed, unless it is shorter than this.
 const MIN_REPORTED_SETUP_US: u64 = 1_000_000;
 /// Maximum metrics in the summary. `runs show` lists all of them.
 const MAX_METRICS: usize = 12;
 
 type Rows = Vec<(&'static str, String)>;
 
-/// Statistics of the source package, shown in the plan.
+/// Size and upload status of the packed working folder, shown before a run is submitted.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Upload {
     pub files: usize,
@@ -124,7 +124,7 @@ fn resource_rows(plan: &SubmitResponse) -> Rows {
     ]
 }
 
-/// Formats the cost tags, or returns `none` if there are no tags.
+/// Formats the cost tags, or returns the fallback text `none` if the run has no tags.
 fn charged_to(spec: &RunSpec, none: &str) -> String {
     match spec.tags.is_empty() {
         true => none.to_owned(),
@@ -192,7 +192,7 @@ fn checkpoint_rows(spec: &RunSpec) -> Rows {
         (true, paths) if paths.is_empty() => "discarded".to_owned(),
         (true, paths) => format!("only {paths}"),
         (false, paths) if paths.is_empty() => paths,
-        (false, paths) => format!("all of {paths}; others up to the limit"),
+        (false, paths) => format!("all of {paths}; other files up to the size limit"),
     };
     vec![
         (
@@ -222,7 +222,7 @@ fn queue(plan: &SubmitResponse) -> String {
     }
     let position = match plan.queue_ahead {
         0 => "next in the queue".to_owned(),
-        ahead => format!("{ahead} ahead of it"),
+        ahead => format!("{ahead} ahead in the queue"),
     };
     match &plan.waits_because {
         None => position,
@@ -328,11 +328,11 @@ fn headline(run: &RunView, tracked: Option<&TrackedRun>, paint: Paint) -> String
         &run.detail,
         tracked.and_then(last_error_line),
     ) {
-        // The script failed, so the zero exit code came from another command in a shell pipeline.
+        // The script recorded an error but the exit code is 0, as happens with `python train.py | tee log`.
         ("succeeded", _, Some(error)) => (
             format!(", but it recorded an error: {error}"),
             format!(
-                "{} a pipeline's exit code is that of its last command, unless it begins with: set -o pipefail\n",
+                "{} a shell pipeline returns its last command's exit code; to catch earlier failures, use: set -o pipefail\n",
                 paint.bold("hint:")
             ),
         ),

@@ -5,7 +5,7 @@ use cli_output::tables::{indented, pairs, plain};
 use platform_proto::http::{BlockingRun, Change, PlannedPreemption, Position, StartEstimate};
 use platform_spec::duration;
 
-/// Renders the blocking runs, queue position, preemptions, estimated start and options for starting sooner.
+/// Renders when a queued run should start, what blocks it, what it will preempt, and how it could start sooner.
 pub fn start_estimate(estimate: &StartEstimate, now_us: u64) -> String {
     let mut text = String::new();
     let mut line = |content: String| {
@@ -17,7 +17,7 @@ pub fn start_estimate(estimate: &StartEstimate, now_us: u64) -> String {
     }
     if estimate.more_holders > 0 {
         line(format!(
-            "and {} more runs hold GPUs that it needs",
+            "and {} more runs hold GPUs that this run needs",
             estimate.more_holders
         ));
     }
@@ -104,7 +104,7 @@ fn describe_holder(holder: &BlockingRun, now_us: u64) -> String {
 
 fn describe_position(position: &Position) -> String {
     format!(
-        "position {} of {} in the queue of its tenant, which is tenant {} of {} to get free GPUs",
+        "position {} of {} in its tenant's queue; the tenant is number {} of {} in line for free GPUs",
         position.ahead + 1,
         position.waiting,
         position.turn,
@@ -115,7 +115,7 @@ fn describe_position(position: &Position) -> String {
 fn describe_preemption(preemption: &PlannedPreemption, now_us: u64) -> String {
     let runs: Vec<String> = preemption.runs.iter().map(|run| plain(run)).collect();
     format!(
-        "{} to be preempted for it {}",
+        "{} to be preempted for this run {}",
         match runs.as_slice() {
             [one] => format!("{one} is"),
             several => format!("{} are", several.join(", ")),

@@ -53,7 +53,7 @@ pub fn outputs(tracked: &TrackedRun, now_us: u64) -> String {
     lines.join("\n")
 }
 
-/// Lists the outputs that remain on a node or were stored under another path, which an artifact listing would hide.
+/// Lists output files that a user would miss among the artifacts: those left on a node or stored under another path.
 pub fn held_outputs(tracked: &TrackedRun, now_us: u64) -> Vec<String> {
     output_lines(tracked, now_us, |_, status| {
         matches!(
@@ -112,7 +112,7 @@ fn output_group(run: &str, report: &OutputReport, group: &OutputGroup, now_us: u
             utc_timestamp(until_us)
         ),
     };
-    let by_administrator = "an administrator can copy them";
+    let by_administrator = "an administrator can copy the files from the node";
     match group.status {
         OutputStatus::Stored if report.member == 0 => format!("kept: {files}"),
         OutputStatus::Stored => format!("kept in node-{}/: {files}", report.member),
@@ -120,7 +120,7 @@ fn output_group(run: &str, report: &OutputReport, group: &OutputGroup, now_us: u
             "over the limit",
             &format!("fetch them with:\n  platform artifacts download {run} --from-node"),
         ),
-        OutputStatus::Secret => held("not an artifact, may contain a secret", by_administrator),
+        OutputStatus::Secret => held("not uploaded, may contain a secret", by_administrator),
         OutputStatus::Failed => held("could not be uploaded", by_administrator),
         OutputStatus::Ignored => {
             format!("not kept (cache, credentials or .platformignore): {names}")
@@ -141,7 +141,7 @@ pub fn first_failure(run: &RunView, tracked: &TrackedRun) -> Option<String> {
         .attempts
         .last()
         .filter(|attempt| attempt.number == failure.attempt)?;
-    // Ignore secondary errors that were caused by a platform stop or a lost node.
+    // Ignore an error that only resulted from the platform stopping the run or losing a node.
     if failure.secondary && attempt.end_kind.as_deref() != Some("exited") {
         return None;
     }

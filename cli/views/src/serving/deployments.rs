@@ -17,10 +17,10 @@ const TITLE_WIDTH: usize = 24;
 pub struct Stage {
     pub title: &'static str,
     pub elapsed_us: u64,
-    /// Median duration in microseconds and its sample count, if known.
+    /// Median duration of this stage in microseconds, and the number of past durations that the median is based on.
     pub typical: Option<(u64, u32)>,
     pub is_finished: bool,
-    /// Result or current activity.
+    /// The stage's result, or what it is currently doing.
     pub message: String,
 }
 
@@ -65,7 +65,8 @@ pub fn deployments(list: &DeploymentList, paint: Paint) -> String {
 /// Renders `platform deployments traffic`.
 pub fn traffic(history: &TrafficHistory, paint: Paint) -> String {
     if history.minutes.is_empty() {
-        return "no requests in this period; each minute is reported after it ends\n".to_owned();
+        return "no requests in this period; traffic is reported at the end of each minute\n"
+            .to_owned();
     }
     let rows = history.minutes.iter().map(|minute| {
         vec![

@@ -14,7 +14,7 @@ pub struct Drift {
     pub columns: Vec<ColumnDrift>,
 }
 
-/// Drift of one column, on the replica where it is largest.
+/// Drift of one data column, as measured by the replica that saw the most drift in that column.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ColumnDrift {
     pub column: String,

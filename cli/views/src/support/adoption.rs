@@ -5,7 +5,7 @@ use cli_output::amounts::{gpu_hours, utc_timestamp};
 use cli_output::tables::{csv_cell, pairs, plain, ranked_table};
 use platform_proto::http::AdoptionReport;
 
-/// Formats the on-platform share, such as `82%`. Returns `None` if no GPU was used.
+/// Formats the share of GPU time used through the platform, such as `82%`. Returns `None` if no GPU was used.
 fn share(gpu_us: u64, off_platform_gpu_us: u64) -> Option<String> {
     let all = gpu_us.saturating_add(off_platform_gpu_us);
     (all > 0).then(|| format!("{:.0}%", gpu_us as f64 / all as f64 * 100.0))

@@ -1,4 +1,4 @@
-//! Renders friction reports, help requests, onboarding buddies and the calendar.
+//! Renders friction reports (where users get stuck), help requests, onboarding buddies and the calendar.
 
 use crate::explanation;
 use cli_output::Paint;
@@ -9,7 +9,7 @@ use coordinator_reports::friction::{FrictionCluster, FrictionCount, FrictionRepo
 use platform_proto::http::{BuddyList, CalendarKind, CalendarView, HelpView};
 use platform_spec::{Zone, duration};
 
-/// Maximum commands and next steps listed per friction cluster.
+/// Maximum commands and next steps listed for each group of similar events in the friction report.
 const MAX_NAMES: usize = 4;
 const QUESTION_PREVIEW_CHARS: usize = 60;
 
@@ -202,7 +202,7 @@ pub fn buddies(list: &BuddyList, now_us: u64, paint: Paint) -> String {
     };
     text + &pairs(&[
         ("volunteers:", list.volunteers.join(", ")),
-        ("waiting for one:", list.waiting.join(", ")),
+        ("waiting for a buddy:", list.waiting.join(", ")),
     ])
 }
 
@@ -244,7 +244,7 @@ pub fn calendar(events: &[CalendarView], paint: Paint) -> String {
     )
 }
 
-/// Renders the event notice at the end of `platform run`.
+/// Renders the announcement of a calendar event that `platform run` prints at the end.
 pub fn calendar_notice(event: &CalendarView, paint: Paint) -> String {
     let entry = &event.entry;
     let time = event

@@ -82,12 +82,12 @@ pub fn access_revoked(revoked: &AccessRevoked, now_us: u64, paint: Paint) -> Str
             revoked.schedules.join("\n"),
         ),
         (
-            "These tokens came from them and stay valid; check who holds each".to_owned(),
+            "These tokens originate from this user and stay valid; check who holds each".to_owned(),
             table(&revoked.remaining_tokens),
         ),
         (
-            "They can join again under another name with any of these invitations.\n\
-             Revoke each that they may have seen, with `platform tokens revoke ID`"
+            "The user can join again under another name with any of these invitations.\n\
+             Revoke any that the user may have seen, with `platform tokens revoke ID`"
                 .to_owned(),
             table(&revoked.open_invitations),
         ),
@@ -101,7 +101,9 @@ pub fn access_revoked(revoked: &AccessRevoked, now_us: u64, paint: Paint) -> Str
         }
     }
     if revoked.single_sign_on {
-        parts.push("Disable them at the SSO provider too, or they can log in again.\n".to_owned());
+        parts.push(
+            "Disable the user at the SSO provider too, or they can log in again.\n".to_owned(),
+        );
     }
     parts.join("\n")
 }

@@ -15,7 +15,7 @@ pub struct ImportSummary {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
     pub framework: String,
-    /// Evidence for the detected framework.
+    /// Explanation of how the model's framework was detected.
     pub reason: String,
     /// Model class, if the files specify it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -24,7 +24,7 @@ pub struct ImportSummary {
     pub requirements: Vec<String>,
     pub files: usize,
     pub size_bytes: u64,
-    /// Other model candidates that were detected.
+    /// Other possible models that were found but not imported.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<String>,
     /// Imported modules that no known package or local file provides.
@@ -58,7 +58,7 @@ pub fn imported(summary: &ImportSummary) -> String {
     let unknown = match summary.unknown_modules.as_slice() {
         [] => String::new(),
         modules => format!(
-            "{}: put their code into the folder, or their packages into a requirements.txt there",
+            "{}: copy these modules into the model folder, or list their packages in its requirements.txt",
             plain(&modules.join(", "))
         ),
     };

@@ -1,7 +1,7 @@
 //! Rules for borrowing and reclaiming quota in the tenant tree. Run ordering is left to the scheduler.
 //!
-//! A quota is guaranteed to a tenant and its descendants. Usage above it is borrowed, first within the nearest
-//! ancestor's quota. Usage is passed as a closure, so that the scheduler can include its tentative placements.
+//! A quota is guaranteed to a tenant and its descendants. A tenant that needs more borrows, first from its nearest
+//! ancestor's quota. The functions take usage as a closure, so that the scheduler can include runs it plans to start.
 
 use super::dimension::QuotaDimension;
 use super::tenant::{Quota, Tenant, tenant_and_ancestors};
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 pub type Tenants = TenantTree;
 
-/// A tenant's quota status after an additional allocation.
+/// Whether a tenant would be within its quota, borrowing, or over its limit if it got more GPUs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QuotaStatus {
     /// Within the guaranteed quota, or the pool has no quotas.
@@ -23,7 +23,7 @@ pub enum QuotaStatus {
         within: Option<TenantName>,
     },
     OverLimit {
-        /// The tenant or ancestor whose limit is exceeded.
+        /// The tenant whose limit would be exceeded: the requester or one of its ancestors.
         tenant: TenantName,
         /// Current usage of that tenant and its descendants.
         used_milli: u64,
@@ -31,7 +31,7 @@ pub enum QuotaStatus {
     },
 }
 
-/// Returns a tenant's own quota in a dimension.
+/// Returns the quota set on the tenant itself for a pool or GPU model, ignoring its ancestors.
 pub fn quota_of<'a, 'm>(
     tenants: &'a Tenants,
     tenant: &TenantName,
@@ -40,12 +40,12 @@ pub fn quota_of<'a, 'm>(
     tenants.get(tenant)?.quota(dimension.into())
 }
 
-/// Returns whether any tenant has a quota in the dimension. Without quotas, usage is unrestricted.
+/// Returns whether any tenant has a quota for this pool or GPU model. Without quotas, usage is unrestricted.
 pub fn has_quotas<'m>(tenants: &Tenants, dimension: impl Into<QuotaDimension<'m>>) -> bool {
     tenants.has_quotas(dimension)
 }
 
-/// Returns the nearest tenant with a quota, starting at `tenant` and moving up, and that quota.
+/// Returns the first quota found by walking up the tree from `tenant` itself, together with the quota's owner.
 pub fn nearest_quota<'a, 'm>(
     tenants: &'a Tenants,
     tenant: &TenantName,
@@ -55,8 +55,8 @@ pub fn nearest_quota<'a, 'm>(
     tenant_and_ancestors(tenants, tenant).find_map(|above| Some((above, above.quota(dimension)?)))
 }
 
-/// Returns the part of `owner`'s quota that is not assigned to descendants, and the usage of that part by the owner and
-/// by descendants without a quota.
+/// Returns `(size, usage)` of the part of `owner`'s quota that is not assigned to its descendants. That part is shared
+/// by `owner` and the descendants that have no quota.
 fn unassigned_quota(
     tenants: &Tenants,
     dimension: QuotaDimension<'_>,
@@ -65,7 +65,7 @@ fn unassigned_quota(
     used_milli: &impl Fn(&TenantName) -> u64,
 ) -> (u64, u64) {
     let (mut guaranteed_below, mut used_below) = (0_u64, 0_u64);
-    // Most owners are leaves. The loop terminates because cycles are rejected when a parent is set.
+    // Walk the owner's subtree, which is usually empty. The walk ends because the tenant tree cannot contain cycles.
     let mut branches: Vec<&Tenant> = tenants.children(Some(owner)).collect();
     while let Some(child) = branches.pop() {
         match child.quota(dimension) {
@@ -122,7 +122,7 @@ pub fn quota_status<'m>(
                 .min(requested_milli)
                 .max(over)
         });
-        // The nearest quota can still cover the request with capacity that it assigned to descendants.
+        // Even the nearest quota can be the lender, if GPUs that it assigned to descendants are idle.
         let covers = over == 0 && (!own || milli > 0);
         if milli > 0 && covers && within.is_none() {
             within = Some(ancestor.name.clone());
@@ -139,7 +139,7 @@ pub fn quota_status<'m>(
     }
 }
 
-/// Returns the idle quota that lending limits withhold from a tenant. Its own ancestors withhold nothing.
+/// Returns the idle quota that a tenant cannot borrow because of lending limits. Its ancestors' limits do not apply.
 pub fn withheld_milli<'m>(
     tenants: &Tenants,
     dimension: impl Into<QuotaDimension<'m>>,
@@ -156,8 +156,8 @@ pub fn withheld_milli<'m>(
     reserved_below(tenants, None, dimension, &above, &used_milli)
 }
 
-/// Sums the quota reserved by the subtrees under `parent`. A child's reservation is part of its parent's, so each
-/// subtree counts the larger of its own reservation and its children's total.
+/// Sums the idle quota that lending limits reserve in the subtrees under `parent`. To avoid counting twice, each
+/// subtree contributes the larger of its root's reservation and the sum of its children's reservations.
 fn reserved_below(
     tenants: &Tenants,
     parent: Option<&TenantName>,
@@ -182,9 +182,10 @@ fn reserved_below(
 
 /// Returns whether `owner` may reclaim `requested_milli` from `borrower`.
 ///
-/// Below their lowest common ancestor, the owner's branch must stay within all its quotas, and the borrower's must
-/// exceed all of its own. A borrower without a quota there must exceed the ancestor's unassigned quota. `demand_milli`
-/// is usage plus pending preemption requests; `retained_milli` is usage that is not being released.
+/// Consider each tenant's path up the tenant tree, below their lowest common ancestor. Every quota on the owner's path
+/// must cover the request, and every quota on the borrower's path must be exceeded. If the borrower's path has no
+/// quota, the ancestor's unassigned quota must be exceeded instead. `demand_milli` gives a tenant's usage plus its
+/// pending preemption requests, and `retained_milli` gives its usage minus what it is releasing.
 pub fn may_reclaim<'m>(
     tenants: &Tenants,
     dimension: impl Into<QuotaDimension<'m>>,
@@ -227,7 +228,7 @@ pub fn may_reclaim<'m>(
 /// Capacity that a borrowing run may preempt from another tenant, in thousandths of a GPU. `None` forbids preemption.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Surplus {
-    /// The other tenant's usage in excess of every quota on its branch.
+    /// The smallest amount by which the other tenant exceeds a quota on its branch of the tenant tree.
     pub borrowed_milli: Option<u64>,
     /// Portion of `borrowed_milli` that exceeds the other tenant's fair share.
     pub above_share_milli: Option<u64>,
@@ -235,9 +236,9 @@ pub struct Surplus {
 
 /// Returns how much of `borrower`'s usage may be preempted for a run that would borrow `requested_milli`.
 ///
-/// Borrowed capacity is shared by weight, and branches are compared where they diverge. After the preemption, the
-/// preemptor's borrowed amount per weight must not exceed the victim's, which prevents preemption cycles. This is the
-/// `LessThanOrEqualToFinalShare` rule of Kueue's fair sharing.
+/// Compares the two tenants' subtrees just below their lowest common ancestor in the tenant tree. After the preemption,
+/// the preemptor's subtree must not borrow more per unit of weight than the victim's. This prevents preemption cycles,
+/// and is the `LessThanOrEqualToFinalShare` rule of Kueue's fair sharing.
 pub fn surplus<'m>(
     tenants: &Tenants,
     dimension: impl Into<QuotaDimension<'m>>,
@@ -298,12 +299,12 @@ pub fn surplus<'m>(
     }
 }
 
-/// For each parent (`None` is the root), the amount and weight of the child that borrows most per weight. It quickly
-/// rules out preemptors that already have their fair share, the common case in a busy pool.
+/// Maps each parent tenant (`None` for the root) to `(borrowed, weight)` of the child that borrows most per unit of
+/// weight. Used to quickly skip preemption for tenants that already have their fair share, as most do in a busy pool.
 pub struct MaxBorrowed<'a>(BTreeMap<Option<&'a TenantName>, (u64, u32)>);
 
 impl<'a> MaxBorrowed<'a> {
-    /// Computes the maxima from each tenant's usage, including its descendants.
+    /// Finds the largest borrower under each parent. `used_milli` must include the usage of a tenant's descendants.
     pub fn new<'m>(
         tenants: &'a Tenants,
         dimension: impl Into<QuotaDimension<'m>>,
@@ -323,7 +324,7 @@ impl<'a> MaxBorrowed<'a> {
         Self(max)
     }
 
-    /// Returns whether any tenant may have a [`surplus`] above its fair share. There are no false negatives.
+    /// Quickly checks whether any tenant might have a [`surplus`] above its fair share. Only `false` is certain.
     pub fn may_have_surplus<'m>(
         &self,
         tenants: &Tenants,
@@ -372,9 +373,9 @@ fn guaranteed_milli(tenants: &Tenants, dimension: QuotaDimension<'_>, branch: &T
     )
 }
 
-/// Returns whether an owner that reclaims in another dimension also stays within its quotas in this one, below the
-/// lowest common ancestor. An owner without a quota uses the ancestor's unassigned quota. If the borrower has none
-/// either, both share that quota, so reclaiming does not change its usage.
+/// Returns whether `owner` stays within its quotas in `dimension` when it reclaims GPUs under another dimension's
+/// quota. Only quotas below the two tenants' lowest common ancestor count. If only `borrower` has a quota there,
+/// `owner` must fit in the ancestor's unassigned quota. If neither has a quota there, the result is true.
 pub fn is_within_quota_after_reclaim<'m>(
     tenants: &Tenants,
     dimension: impl Into<QuotaDimension<'m>>,
@@ -410,7 +411,7 @@ pub fn is_within_quota_after_reclaim<'m>(
         })
 }
 
-/// Returns the quotas on `branch` below its lowest common ancestor with `other`, bottom up.
+/// Returns the quotas on the tenant path `branch`, from the bottom up to where it joins the path `other`.
 fn branch_quotas<'a>(
     tenants: &Tenants,
     dimension: QuotaDimension<'_>,
@@ -437,7 +438,7 @@ mod tests {
         PoolName::default_pool()
     }
 
-    /// (name, parent, quota, limit, lend). A quota of 0 without either limit creates no quota entry.
+    /// A tenant's (name, parent, quota, hard limit, lending limit). A quota of 0 with neither limit means no quota.
     type Row = (&'static str, &'static str, u64, Option<u64>, Option<u64>);
 
     /// Usage per tenant, in thousandths of a GPU.
@@ -545,7 +546,7 @@ mod tests {
     }
 
     #[test]
-    fn lending_limit_applies_only_outside_own_branch() {
+    fn lending_limit_restricts_only_tenants_outside_lenders_subtree() {
         let tenants = tree(&[
             ("research", "", 8_000, None, Some(2_000)),
             ("nlp", "research", 4_000, None, Some(0)),
@@ -570,7 +571,7 @@ mod tests {
     }
 
     #[test]
-    fn nested_reservations_are_counted_once() {
+    fn quota_reserved_by_both_parent_and_child_is_counted_once() {
         let tenants = tree(&[
             ("company", "", 0, None, None),
             ("research", "company", 8_000, None, Some(0)),
@@ -641,7 +642,7 @@ mod tests {
     }
 
     #[test]
-    fn reclaims_only_from_branches_above_quota() {
+    fn reclaims_only_from_tenant_subtrees_that_exceed_their_quota() {
         let tenants = tree(COMPANY);
         let table: &[ReclaimCase] = &[
             (

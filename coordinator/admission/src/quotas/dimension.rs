@@ -1,9 +1,9 @@
-//! Quota dimensions. An allocated device counts against both its pool's quota and its model's quota.
+//! What a quota applies to (its dimension): a whole pool, or one GPU model in a pool. A GPU counts against both.
 
 use platform_spec::{PoolName, matches_gpu_model};
 use std::fmt;
 
-/// The scope of a quota: all devices in a pool, or those of one model.
+/// The scope of a quota: all devices in a pool, or only the pool's devices of one GPU model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QuotaDimension<'a> {
     pub pool: &'a PoolName,
@@ -30,7 +30,7 @@ impl<'a> QuotaDimension<'a> {
         }
     }
 
-    /// Returns whether a run that requests this model (`None` for any) can get devices in this dimension.
+    /// Returns whether a run that requests the given GPU model (`None` for any) can get devices in this dimension.
     pub fn matches_model(self, requested: Option<&str>) -> bool {
         match (self.model, requested) {
             (Some(model), Some(requested)) => matches_gpu_model(model, requested),

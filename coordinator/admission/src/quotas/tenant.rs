@@ -20,7 +20,7 @@ pub struct Tenant {
     /// Fair-share weight for borrowed capacity, relative to sibling tenants.
     #[serde(default = "Tenant::default_weight")]
     pub weight: u32,
-    /// Quota per pool. Without one, the tenant shares the nearest ancestor's unassigned quota.
+    /// Quota per pool. In other pools, the tenant shares the quota that its nearest ancestor has not assigned.
     #[serde(rename = "quota_milli")]
     pub quotas: BTreeMap<PoolName, Quota>,
     /// Quotas per pool and device model, which apply in addition to `quotas`.
@@ -43,7 +43,7 @@ pub struct Quota {
     pub lend_milli: Option<u64>,
 }
 
-/// Serialized forms of [`Quota`]. The legacy form stores only the guarantee.
+/// Serialized forms of [`Quota`]. The legacy form stores only `quota_milli`.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum StoredQuota {
@@ -127,7 +127,7 @@ impl Tenant {
         }
     }
 
-    /// Sums the tenant's per-model quotas in a pool, except for the `excluded` model.
+    /// Sums the tenant's quotas for individual GPU models in a pool, skipping the `excluded` GPU model.
     pub fn models_quota_milli(&self, pool: &PoolName, excluded: Option<&str>) -> u64 {
         self.model_quotas
             .get(pool)
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn reserved_quota_shrinks_with_owner_usage() {
+    fn unlendable_idle_quota_shrinks_as_owner_uses_more() {
         let quota = |lend_milli| Quota {
             quota_milli: 8_000,
             limit_milli: None,

@@ -1,5 +1,5 @@
-//! The tenant tree, with indexes of children and quotas. Each scheduling decision queries them several times, and there
-//! may be thousands of tenants.
+//! The tenant tree. Children and quotas are indexed, because each scheduling decision looks them up several times and
+//! there may be thousands of tenants.
 
 use super::dimension::QuotaDimension;
 use super::tenant::{Quota, Tenant};
@@ -17,7 +17,7 @@ pub struct TenantTree {
     quota_count: BTreeMap<PoolName, usize>,
     /// Number of quotas with a lending limit, per pool.
     lend_limit_count: BTreeMap<PoolName, usize>,
-    /// Counts of per-model quotas, by pool and model.
+    /// Number of quotas that apply to a single GPU model, by pool and GPU model.
     models: BTreeMap<PoolName, BTreeMap<String, QuotaCounts>>,
 }
 

@@ -10,13 +10,13 @@ use crate::error::Rejection;
 use crate::hardware::NodeDescription;
 use platform_spec::{ANY_FRAMEWORK, Override, PoolName, ServingPolicy};
 
-/// Example reason shown in hints. Submitting it verbatim is rejected.
+/// Example value of `--reason` shown in hints. A request that copies the example is rejected.
 pub const EXAMPLE_REASON: &str =
     "the nightly scoring of all customers needs the feature table in memory";
-/// Rules out placeholders such as "test" or "needed".
+/// Minimum length of `--reason`, which rules out placeholders such as "test" or "needed".
 const MIN_REASON_LETTERS: usize = 12;
 const MAX_REASON_BYTES: usize = 1_000;
-/// With fewer replicas, a single failure is an outage.
+/// Production needs two replicas, so that the failure of one is not an outage.
 const MIN_PRODUCTION_REPLICAS: u32 = 2;
 /// Frameworks that run inference on a GPU if one is available. The others use only the CPU.
 const GPU_FRAMEWORKS: [&str; 3] = ["pytorch", "tensorflow", "transformers"];
@@ -36,12 +36,12 @@ const FRAMEWORKS: [&str; 8] = [
 pub struct AdmittedRelease {
     /// Spec with all defaults applied.
     pub spec: ReleaseSpec,
-    /// Reasons that approval is required. Empty if it is not.
+    /// Why the release needs approval. Empty if no approval is needed.
     pub needs_approval: Vec<String>,
     pub warnings: Vec<String>,
 }
 
-/// Applies defaults and checks every rule. `earlier_reasons` come from the model's previous releases.
+/// Applies defaults and checks every rule. `earlier_reasons` are the `--reason` texts of the model's past releases.
 pub fn resolve<'a>(
     context: AdmissionContext<'_>,
     request: DeployRequest,
@@ -68,7 +68,7 @@ pub fn resolve<'a>(
             )),
         }
     }
-    // Warn if a flawed model passes the gate through another metric or a bypass.
+    // Warn about misleading accuracy if the release avoids the accuracy check by a bypass or by using another metric.
     if let Some(score) = &spec.request.score
         && let Some(flaw) = &score.flaw
         && (spec.request.bypass_pipeline || !is_accuracy(&score.metric))
@@ -191,8 +191,8 @@ pub fn default_threshold(policy: &ServingPolicy) -> Threshold {
     }
 }
 
-/// Returns a replica's default CPU and memory, reduced so that the largest node fits both a release and its successor.
-/// On a small node, replicas reserve no CPU and split the memory.
+/// Returns a replica's default CPU and memory. The largest node must fit the replicas of two releases, the old and the
+/// new. If the policy's defaults are too large for that, replicas reserve no CPU or get less memory.
 fn default_resources(
     policy: &ServingPolicy,
     replicas: u32,
@@ -207,7 +207,7 @@ fn default_resources(
     let has_cpu = cpu_milli >= policy.cpu_milli.saturating_mul(peak_replicas);
     (
         has_cpu.then_some(policy.cpu_milli),
-        // Leave one extra share for other workloads on the node.
+        // The `+ 1` leaves one replica's worth of memory for other workloads on the node.
         Some(
             policy
                 .memory_mib
@@ -394,15 +394,15 @@ pub fn check_policy(policy: &ServingPolicy) -> Result<(), Rejection> {
     )))
 }
 
-/// Maximum autoscaling target. At higher utilization, queueing delay grows without bound.
+/// Highest replica utilization that autoscaling may target. Near 100 %, queueing delay grows without bound.
 const MAX_BUSY_PERCENT: u32 = 95;
-/// Checks only length and characters. The API and the agent validate the full image reference syntax.
+/// Checks an image name's length and characters only. The API and the agent validate the full syntax.
 fn is_image_name(image: &str) -> bool {
     (1..=MAX_IMAGE_BYTES).contains(&image.len())
         && image.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-/// Enough for a repository, tag and digest of maximum length.
+/// Maximum length of an image name. It fits the longest repository, tag and digest.
 const MAX_IMAGE_BYTES: usize = 512;
 /// Upper bound of the `max-replicas` setting, since each replica is a separate run.
 const MAX_REPLICAS: u32 = 1_000;

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 const SERVER_COMMAND: [&str; 3] = ["python", "-m", "engineersofai_platform.server"];
 const VALIDATION_COMMAND: [&str; 3] = ["python", "-m", "engineersofai_platform.server.check"];
-/// Folder of the model's files, relative to the working folder, which also holds the training project.
+/// Subfolder for the model's files. The rest of the working folder holds the project that trained the model.
 pub const MODEL_FOLDER: &str = "platform-model";
-/// Requirements of the model and the model server, relative to the working folder.
+/// File in the working folder that lists the packages needed by the model and the model server.
 pub const REQUIREMENTS_FILE: &str = "platform-requirements.txt";
 const VALIDATION_TIMEOUT_MS: u64 = 30 * 60 * 1000;
 
@@ -31,7 +31,7 @@ pub struct DeployRequest {
     pub files_sha256: String,
     /// Hash of the training run's source package, whose tests run during validation.
     pub source_sha256: Option<String>,
-    /// The training run's value of the threshold metric (accuracy by default).
+    /// The metric that is checked against the quality threshold (accuracy by default), as logged by the training run.
     pub score: Option<Score>,
     pub goal: Goal,
     pub pool: Option<PoolName>,
@@ -40,7 +40,7 @@ pub struct DeployRequest {
     pub is_stateful: bool,
     /// Whether to skip validation and the canary.
     pub bypass_pipeline: bool,
-    /// Whether replicas wait for the memory measurement from validation before they start.
+    /// Whether replicas start only after the validation run has measured how much memory the model needs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_measure: bool,
     pub overrides: ServingOverrides,
@@ -53,7 +53,7 @@ pub struct Score {
     pub metric: String,
     /// Last logged value.
     pub value: f64,
-    /// Why the run's accuracy is misleading, if its other metrics show that.
+    /// Why the run's accuracy is misleading, such as a class with recall 0. `None` if no other metric suggests so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flaw: Option<String>,
 }
@@ -116,7 +116,7 @@ pub struct ReleaseSpec {
 }
 
 impl ReleaseSpec {
-    /// Returns the spec of the validation run. It gets a replica's GPUs, because a model may need one to load.
+    /// Returns the spec of the validation run. It gets as many GPUs as a replica, since loading a model may need a GPU.
     pub fn validation(&self) -> WorkloadSpec {
         let version = self.request.version;
         WorkloadSpec {
@@ -168,8 +168,8 @@ impl ReleaseSpec {
     }
 }
 
-/// Returns a replica's memory, given the usage measured in validation. The margin covers larger batches and lazy
-/// loading, which deep-learning libraries do on the first large batch.
+/// Returns a replica's memory: the usage measured in validation plus a margin. The margin covers larger batches, and
+/// whatever deep-learning libraries load lazily on the first large batch.
 pub fn replica_memory_mib(framework: &str, measured_mib: u64) -> u64 {
     let min_mib = match framework {
         "pytorch" | "tensorflow" | "transformers" => 1_024,

@@ -1,4 +1,4 @@
-//! Selects the held-out metric that gates a release, across the naming conventions of ML frameworks.
+//! Finds the test or validation metric to check before a release, however the ML framework has named it.
 
 use super::request::{Score, Threshold};
 use std::collections::BTreeMap;
@@ -22,9 +22,9 @@ const BASELINES: [&str; 7] = [
     "majority_baseline_accuracy",
     "dummy_accuracy",
 ];
-/// Words in the names of metrics that are 0 when no row of some class is predicted correctly.
+/// Words that identify recall-like metrics, which are 0 if the model misclassifies every row of a class.
 const RECALLS: [&str; 4] = ["recall", "sensitivity", "specificity", "f1"];
-/// With one of these words, a metric is not the model's own recall: `dummy_recall`, `recall_std`.
+/// Words that mark a metric as something other than the model's recall, as in `dummy_recall` or `recall_std`.
 const NOT_RECALLS: [&str; 12] = [
     "at",
     "baseline",
@@ -39,11 +39,11 @@ const NOT_RECALLS: [&str; 12] = [
     "threshold",
     "var",
 ];
-/// Accuracy and baseline may have been computed with different precision.
+/// Tolerance for comparing accuracy with its baseline, since the two may differ in floating-point precision.
 const TOLERANCE: f64 = 1e-6;
 
-/// The data split in a metric's name, from least to most reliable. Test ranks above validation, which is used for model
-/// selection.
+/// The data split in a metric's name, from least to most reliable. Validation data is less reliable than test data
+/// because it is used to select the model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum DataSplit {
     Training,
@@ -71,7 +71,7 @@ fn parse_name(name: &str) -> (DataSplit, String) {
         .split(|character: char| !character.is_alphanumeric())
         .filter(|word| !word.is_empty())
         .collect();
-    // PyTorch Lightning's name for the mean over an epoch.
+    // Drop the `epoch` suffix, which PyTorch Lightning adds to a metric's mean over an epoch.
     if words.len() > 1 && words.last() == Some(&"epoch") {
         words.pop();
     }
@@ -96,8 +96,8 @@ pub fn is_accuracy(name: &str) -> bool {
     ACCURACIES.contains(&parse_name(name).1.as_str())
 }
 
-/// Selects the metric to compare with `threshold`: test, else validation, else unspecified split. Within a split, the
-/// worst value is used. If the threshold's metric names a split, only that exact metric matches.
+/// Selects the metric to compare with `threshold`, preferring test data, then validation data, then names without a
+/// data split. If several match, the worst value wins. A threshold such as `val_accuracy` matches only that name.
 pub fn select_score<'a>(
     threshold: &Threshold,
     metrics: impl Iterator<Item = (&'a str, f64)>,
@@ -120,7 +120,7 @@ pub fn select_score<'a>(
         _ if in_percent && value > 1.0 => value / 100.0,
         _ => value,
     };
-    // Higher is worse, and NaN is the worst.
+    // Rank the values so that a worse value ranks higher, and NaN ranks highest.
     let badness = |value: f64| match value {
         _ if value.is_nan() => f64::INFINITY,
         _ if threshold.at_least => -value,
@@ -242,7 +242,7 @@ mod tests {
                 &keras,
                 Some(("val_loss", 4.2)),
             ),
-            // A metric without a split is assumed to be held out.
+            // A metric whose name has no data split is assumed to be measured on held-out data.
             (
                 &accuracy,
                 &[("accuracy", 0.9), ("loss", 0.3)],

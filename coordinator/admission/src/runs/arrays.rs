@@ -5,9 +5,9 @@ use crate::error::{Rejection, ensure};
 use platform_spec::{ArrayRequest, IndexRange, SweepParameter, WorkloadSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum elements per array. One log entry creates them all, and one query lists them.
+/// Maximum runs per array. A single Raft log entry must create them all, and a single query must list them.
 pub const MAX_ELEMENTS: u64 = 10_000;
-/// Limit on spec size times element count, because a snapshot stores every run in full.
+/// Maximum total size of the specs of an array's runs, because a Raft snapshot stores a full copy for each run.
 const MAX_ARRAY_BYTES: u64 = 64 * 1024 * 1024;
 /// Maximum total size of a sweep's parameters, which must fit in one log entry.
 const MAX_PARAMETER_BYTES: usize = 1024 * 1024;

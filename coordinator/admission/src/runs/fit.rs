@@ -1,24 +1,24 @@
-//! Checks whether a rank fits on a node, either when the node is empty or under its current load.
+//! Checks whether a rank (the part of a run on one node) fits on a node that is empty, or under its current load.
 
 use crate::error::Rejection;
 use crate::format::gpus;
 use crate::hardware::{DeviceDescription, NodeDescription};
 use platform_spec::{Policy, PoolName, RankDemand, WorkloadSpec};
 
-/// The first requirement that a node fails.
+/// Why a run does not fit on a node. Only the first unmet requirement is reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Shortfall {
     /// The node is lost, cordoned or draining.
     NotReady,
     /// The node does not support the runtime.
     Runtime,
-    /// The node has no device of the requested model.
+    /// The node has no device of the requested GPU model.
     Model,
-    /// No device of the requested model has enough memory.
+    /// No device of the requested GPU model has enough memory.
     DeviceMemory,
     /// Too few devices have enough free capacity.
     Devices,
-    /// The rank would fit without the driver's memory reserve on shared devices.
+    /// The rank would fit if shared GPUs did not reserve some memory for the GPU driver.
     DriverReserve,
     Cpu,
     Memory,
@@ -83,7 +83,7 @@ pub fn fits(
     Ok(())
 }
 
-/// Rejects a run that would not fit even in an empty pool, and reports the largest request that would.
+/// Rejects a run that would not fit even in an empty pool. The rejection states the largest request that would fit.
 pub fn check_ever_fits(
     policy: &Policy,
     pool: &PoolName,
@@ -109,13 +109,13 @@ pub fn check_ever_fits(
         ))
         .allowed(format!("up to --nodes {fitting}")));
     }
-    // Report the node that passed the most checks.
+    // Base the error on the node that came closest to fitting, that is, passed the most checks.
     let closest = shortfalls
         .iter()
         .max()
         .copied()
         .unwrap_or(Shortfall::Devices);
-    // For releases and multi-pool runs, the message is stored in the replicated state and must not change.
+    // Keep the old wording for releases and multi-pool runs, whose rejections are stored in the replicated state.
     let is_message_stored = spec.serving.is_some() || !spec.fallback_pools.is_empty();
     let would_fit = |runtime| {
         let demand = RankDemand {

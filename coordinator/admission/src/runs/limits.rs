@@ -8,8 +8,8 @@ use crate::hardware::NodeDescription;
 use crate::quotas::{self, QuotaDimension, QuotaStatus};
 use platform_spec::{PoolName, RankDemand, TenantName, WorkloadSpec};
 
-/// Rejects a run that could not start even if its tenant were idle: it exceeds a limit, or it exceeds the guarantee and
-/// is not preemptible. Only preemptible runs may borrow.
+/// Rejects a run that could not start even if its tenant had no other runs. Either the run exceeds a hard limit, or it
+/// would have to borrow quota, which only preemptible runs may do.
 pub(super) fn check_quota(
     context: AdmissionContext<'_>,
     pool: &PoolName,

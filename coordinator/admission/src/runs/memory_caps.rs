@@ -1,10 +1,10 @@
-//! A model's GPU memory caps: per device, and in total over its live runs.
+//! Caps on the GPU memory that the runs of one ML model may use: per GPU, and in total over all its active runs.
 
 use crate::error::Rejection;
 use crate::hardware::NodeDescription;
 use platform_spec::{Policy, RankDemand, WorkloadSpec};
 
-/// Returns the total-memory caps that apply to a run's model, by exact name or `prefix*` pattern.
+/// Returns the caps on total GPU memory that match the run's ML model, by exact name or `prefix*` pattern.
 pub fn total_memory_caps<'a>(
     policy: &'a Policy,
     spec: &'a WorkloadSpec,
@@ -22,7 +22,7 @@ pub fn total_memory_caps<'a>(
     })
 }
 
-/// Returns the minimum total GPU memory that the run would use on these node shapes, or 0 without GPUs.
+/// Returns the least total GPU memory that the run could occupy on the given nodes, or 0 if it uses no GPU.
 pub fn min_memory_mib<'a>(
     shapes: impl Iterator<Item = &'a NodeDescription>,
     spec: &WorkloadSpec,
@@ -66,7 +66,7 @@ pub fn check<'a>(
     )))
 }
 
-/// Applies the model's per-GPU memory cap: rejects a larger request, and lowers a larger default.
+/// Applies the ML model's memory cap per GPU: rejects an explicit request above the cap, and lowers a default to it.
 pub(super) fn resolve_memory_cap(
     policy: &Policy,
     shapes: &[(&NodeDescription, u32)],
@@ -80,7 +80,7 @@ pub(super) fn resolve_memory_cap(
     else {
         return Ok(());
     };
-    // Compute the demand without the cap.
+    // Compute the resources that the run would need if there were no cap.
     let demand = RankDemand {
         gpu_memory_ceiling_mib: None,
         ..policy.demand(spec)
@@ -94,7 +94,7 @@ pub(super) fn resolve_memory_cap(
         ))
         .allowed(format!("up to {cap} MiB"))
         .hint(format!("add --gpu-memory {cap}M"))),
-        // A fallback pool's devices may be smaller than the cap, so it is applied at placement instead.
+        // With fallback pools, leave the cap to the scheduler: their GPUs may have less memory than the cap.
         None if !spec.fallback_pools.is_empty() => Ok(()),
         Some(_) => Ok(()),
         None => {

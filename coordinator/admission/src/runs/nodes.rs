@@ -8,7 +8,7 @@ use crate::hardware::NodeDescription;
 use platform_spec::{PoolName, RankDemand, WorkloadSpec, matches_gpu_model};
 use std::collections::BTreeSet;
 
-/// Returns the pool's node shapes with their counts.
+/// Returns each hardware configuration in the pool, with the number of nodes that have it.
 pub(super) fn pool_shapes<'a>(
     context: AdmissionContext<'a>,
     pool: &PoolName,
@@ -17,8 +17,8 @@ pub(super) fn pool_shapes<'a>(
     shapes.map(|(shape, count)| (&**shape, *count)).collect()
 }
 
-/// Returns why a queued run cannot fit in its first pool even when that is empty. Admission rejects such runs, but the
-/// nodes can change afterwards.
+/// Returns why a queued run would not fit in its preferred pool even if the pool were empty. Admission rejects such
+/// runs, so this happens only if the pool's nodes have changed since.
 pub fn never_fits(context: AdmissionContext<'_>, spec: &WorkloadSpec) -> Option<Rejection> {
     let pool = spec.pool.clone().unwrap_or_else(PoolName::default_pool);
     let shapes = pool_shapes(context, &pool);
@@ -88,7 +88,7 @@ pub(super) fn resolve_devices(
     Ok(())
 }
 
-/// Returns the default GPU count: 1 if the pool has any device models, else 0.
+/// Returns the default GPU count: 1 if the pool has GPUs, else 0. `models` lists the pool's GPU models.
 pub fn default_gpus<T>(models: &[T]) -> u32 {
     u32::from(!models.is_empty())
 }
@@ -108,7 +108,7 @@ fn check_gpu_constraints(spec: &WorkloadSpec) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Returns the device models that the run accepts, if the pool has per-model quotas.
+/// Returns the GPU models that the run accepts, if the pool has quotas per GPU model.
 pub(super) fn models_to_try<'a>(
     context: AdmissionContext<'_>,
     pool: &PoolName,
@@ -126,7 +126,7 @@ pub(super) fn models_to_try<'a>(
         .collect()
 }
 
-/// Succeeds if `check` passes for any model or `models` is empty. Otherwise returns the first rejection.
+/// Succeeds if `check` passes for any GPU model, or if `models` is empty. Otherwise returns the first rejection.
 pub(super) fn check_any<'a>(
     models: BTreeSet<&'a str>,
     check: impl Fn(&'a str) -> Result<(), Rejection>,
@@ -141,7 +141,7 @@ pub(super) fn check_any<'a>(
     first_rejection.map_or(Ok(()), Err)
 }
 
-/// Checks that the run fits in the empty pool. With per-model quotas, it must fit on a single device model.
+/// Checks that the run fits in the empty pool. With quotas per GPU model, all its GPUs must be of the same model.
 pub(super) fn check_ever_fits(
     context: AdmissionContext<'_>,
     pool: &PoolName,

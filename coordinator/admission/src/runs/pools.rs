@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 /// Maximum pools per run. The run is queued in each of them.
 const MAX_POOLS: usize = 8;
 
-/// Admits a run to the requested pools that can fit it. The first such pool determines the defaults for all.
+/// Admits a run to each requested pool in which it can fit. The first such pool determines the run's defaults.
 pub(super) fn resolve(
     context: AdmissionContext<'_>,
     mut spec: WorkloadSpec,

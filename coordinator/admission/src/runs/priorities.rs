@@ -17,7 +17,7 @@ pub(super) fn resolve(
     context: AdmissionContext<'_>,
     spec: &mut WorkloadSpec,
 ) -> Result<(), Rejection> {
-    // Already admitted specs and log entries that predate priority classes have no role. Leave them unchanged.
+    // Skip the check if there is no role: the spec was already admitted, or its log entry predates priority classes.
     let Some(role) = context.role else {
         return Ok(());
     };

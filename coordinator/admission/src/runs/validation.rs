@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 const MAX_NODES: u32 = 10_000;
 const MAX_RETRIES: u32 = 100;
-/// Maximum size of a spec. Specs are replicated through the log, so this is far below the entry size limit.
+/// Maximum size of a workload spec. Each spec goes into a Raft log entry, so this is far below the entry size limit.
 pub(super) const MAX_SPEC_BYTES: usize = 256 * 1024;
 
 /// Returns the approximate size of a spec in bytes, counting its variable-length fields.

@@ -1,4 +1,4 @@
-//! Serves the audit log from the database, with the chain head from the replicated state to detect missing entries.
+//! Serves the audit log from the database. Responses include the latest hash, so clients can detect missing entries.
 
 use crate::server::{ApiError, Call, Identity};
 use axum::Json;
@@ -12,7 +12,7 @@ use serde::Deserialize;
 use std::collections::BTreeSet;
 
 const DEFAULT_PAGE_SIZE: u32 = 50;
-/// About two megabytes. `platform audit verify` reads pages of this size.
+/// Maximum audit entries per page, about 2 MB. `platform audit verify` reads pages of this size.
 const MAX_PAGE_SIZE: u32 = 5_000;
 
 /// Filters of the audit log.
@@ -65,7 +65,7 @@ pub async fn page(
         since_us: query.since_us,
         until_us: query.until_us,
     };
-    // Read the chain head before the entries, so that the database contains every entry up to the head.
+    // Read the head of the hash chain before the entries, so that the database has every entry up to that head.
     let stored = app.tracking.export_watermark().await?;
     let (waiting, sequence, hash) = app.driver.read(|state| {
         let waiting = state.outbox().iter().filter(|record| {
@@ -98,7 +98,7 @@ fn actors(state: &Replicated, requested: &str) -> Vec<String> {
             matches.insert(actor);
         }
     }
-    // An SSO user's tokens move with the user and do not record previous tenants, so match every tenant.
+    // An SSO user can change tenants, and no token records the previous tenants, so match the user in every tenant.
     for account in state
         .accounts()
         .filter(|one| requested.strip_prefix("user:") == Some(one.user.as_str()))
@@ -113,7 +113,7 @@ fn actors(state: &Replicated, requested: &str) -> Vec<String> {
     matches.into_iter().collect()
 }
 
-/// Returns the caller's own actor names. Rejects a request for another actor.
+/// Returns the names under which the caller appears in the audit log. Rejects a request for anyone else's entries.
 fn own_actors(
     state: &Replicated,
     identity: &Identity,
@@ -131,7 +131,7 @@ fn own_actors(
         ))
         .allowed(format!("{own}, or role platform-admin")));
     }
-    // Old entries do not name the tenant of the user, and may belong to a user of the same name in another tenant.
+    // Old entries name the user without a tenant, so include them only if no other tenant has a user of this name.
     let legacy = identity
         .has_unique_name(state)
         .then(|| unqualified.to_owned());

@@ -60,7 +60,7 @@ pub async fn accept(
         .filter(|identity| identity.role == Role::Invitation)
         .ok_or_else(|| {
             ApiError::not_found("the invitation is unknown, expired or revoked")
-                .hint("ask your team for a new one: platform invite")
+                .hint("ask your team for a new invitation: platform invite")
         })?;
     let new = NewToken {
         user: UserName::new(&request.user)?,

@@ -32,9 +32,9 @@ pub const START_PATH: &str = "/v1/sign-on/start";
 const TICKET_COOKIE: &str = "platform-login";
 /// Login timeout, long enough to enter a password and a second factor.
 const LOGIN_TTL_S: u64 = 600;
-/// Lower ports belong to system services, so a login must not redirect to them.
+/// Lowest loopback port that a CLI login may redirect to. Lower ports belong to system services.
 const MIN_PORT: u16 = 1024;
-/// Maximum length of the return path, which must fit in a 4 KiB cookie.
+/// Maximum length of the console path to open after login. The path must fit in a 4 KiB cookie.
 const MAX_PAGE_BYTES: usize = 1024;
 /// Audit log actor for logins. The user's name is in the entry's detail.
 const ACTOR: &str = "sign-on";
@@ -169,7 +169,8 @@ impl<'a> SsoContext<'a> {
         )
     }
 
-    /// Builds the ticket cookie. It needs `SameSite=Lax` because the browser returns from the provider's site.
+    /// Builds the cookie for a login in progress. `SameSite=Lax` lets the browser send it after the provider's
+    /// redirect.
     fn ticket_cookie(&self, ticket: &str, ttl_s: u64) -> Result<HeaderValue, ApiError> {
         let is_tls = self.settings.public_url.starts_with("https:");
         let secure = if is_tls { "; Secure" } else { "" };
@@ -189,14 +190,14 @@ impl<'a> SsoContext<'a> {
             .await?)
     }
 
-    /// Verifies the callback against the ticket and exchanges its authorization code for a grant.
+    /// Checks that the provider's callback belongs to this login, then redeems the callback's authorization code.
     async fn redeem(
         &self,
         ticket: &Ticket,
         secrets: &CodeSecrets,
         params: &CallbackQuery,
     ) -> Result<Grant, ApiError> {
-        // Hashes are compared in constant time.
+        // Compare the OAuth `state` values by their hashes, in constant time.
         let state = params.state.as_deref().unwrap_or_default();
         if blake3::hash(state.as_bytes()) != blake3::hash(ticket.state.as_bytes()) {
             return Err(login_failed(

@@ -75,7 +75,7 @@ fn find_tenant(
             )
         }
         several => Err(
-            ApiError::invalid(format!("several tenants have a user {user}"))
+            ApiError::invalid(format!("several tenants have a user named {user}"))
                 .allowed(several.join(", "))
                 .hint("choose one with --tenant"),
         ),
@@ -101,10 +101,10 @@ fn authorize(state: &State, identity: &Identity, command: &RevokeAccess) -> Resu
     }
     if let Some(local) = tokens.iter().find(|token| token.expires_us.is_none()) {
         return Err(Rejection::refused(format!(
-            "{user} has the coordinator's own token, which a restart would create again"
+            "cannot remove {user}: they hold the coordinator's own token, which is recreated on restart"
         ))
         .hint(format!(
-            "first close their account on that machine, then: platform tokens revoke {}",
+            "first close their account on the coordinator's machine, then: platform tokens revoke {}",
             local.id
         ))
         .into());

@@ -71,11 +71,11 @@ pub async fn set(
     let tenant = authorize_tenant(&identity, &tenant)?;
     let bytes = request.value.len();
     if !(1..=MAX_SECRET_BYTES).contains(&bytes) {
-        return Err(
-            ApiError::invalid(format!("the value of secret {name:?} has {bytes} bytes"))
-                .allowed(format!("1 to {MAX_SECRET_BYTES} bytes of text"))
-                .hint("store larger values in the run's folder or in an artifact"),
-        );
+        return Err(ApiError::invalid(format!(
+            "the value of secret {name:?} has an invalid size ({bytes} bytes)"
+        ))
+        .allowed(format!("1 to {MAX_SECRET_BYTES} bytes of text"))
+        .hint("store larger values in the run's folder or in an artifact"));
     }
     let sealed = app.cipher.encrypt(&tenant, &name, &request.value)?;
     let command = Command::SetSecret(commands::SetSecret {

@@ -17,7 +17,7 @@ use coordinator_services::credentials::secrets::join_secret;
 use platform_proto::http::{SESSION_COOKIE, SessionCode, SessionRequest, Whoami};
 use platform_spec::Role;
 
-/// Prefix of console tokens issued through SSO. Only the browser has them, so signing out revokes them.
+/// Prefix of the tokens that SSO issues to the console. Signing out revokes such a token, since nothing else uses it.
 pub const CONSOLE_PREFIX: &str = "plt_web_";
 
 /// A response that sets or clears the session cookie.
@@ -37,7 +37,7 @@ impl<T: DescribeResponse> DescribeResponse for WithCookie<T> {
 
 /// Builds the `Set-Cookie` value for a session.
 pub fn cookie(app: &App, value: &str, attributes: &str) -> Result<HeaderValue, ApiError> {
-    // Clustered coordinators only serve TLS.
+    // Mark the cookie `Secure` in a cluster, where coordinators always use TLS.
     let secure = if app.member.is_some() { "; Secure" } else { "" };
     let text =
         format!("{SESSION_COOKIE}={value}; Path=/; HttpOnly; SameSite=Strict{secure}{attributes}");

@@ -78,7 +78,7 @@ pub async fn set(
         sealed_secret = match request.client_secret.as_deref() {
             Some("") => None,
             Some(secret) if secret.len() > MAX_CLIENT_SECRET_BYTES => {
-                let message = format!("the client secret has {} bytes", secret.len());
+                let message = format!("the client secret is too long ({} bytes)", secret.len());
                 return Err(
                     ApiError::invalid(message).allowed(format!("up to {MAX_CLIENT_SECRET_BYTES}"))
                 );
@@ -89,14 +89,13 @@ pub async fn set(
             ),
             None if is_same_client => previous_secret,
             None => {
-                return Err(
-                    ApiError::invalid("a new issuer or client id needs its client secret").hint(
-                        "add --client-secret-file FILE, or --no-client-secret for a public client",
-                    ),
-                );
+                return Err(ApiError::invalid(
+                    "changing the issuer or client id requires a client secret",
+                )
+                .hint("add --client-secret-file FILE, or --no-client-secret for a public client"));
             }
         };
-        // Probe only if necessary, so that the group mapping can be changed while the provider is down.
+        // Contact the provider only if necessary, so that the group mapping can be changed while the provider is down.
         if before.is_none() || settings.scopes.is_empty() {
             let supported_scopes = app.sso.provider.probe(&settings.issuer).await.map_err(|error| {
                 Rejection::refused(error.to_string())

@@ -50,14 +50,14 @@ pub fn administers(identity: &Identity, token: &Token) -> bool {
     identity.role.includes(needed) && identity.may_see(&token.tenant)
 }
 
-/// Whether the token belongs to the caller or was delegated by them.
+/// Whether the token belongs to the caller, or derives its access from the caller (is delegated).
 fn is_own(state: &State, identity: &Identity, token: &Token) -> bool {
     let mut grantors = state.token_chain(token).filter_map(Token::granted_by);
     token.role.is_user_role() && identity.owns(&token.user, &token.tenant)
         || grantors.any(|grantor| identity.owns(&grantor.user, &grantor.tenant))
 }
 
-/// Returns the hash of the caller's token if it is delegated.
+/// Returns the hash of the caller's token if that token is delegated, that is, depends on its creator's access.
 fn delegated_hash(state: &State, identity: &Identity) -> Option<String> {
     let (hash, token) = state.token_entry(&identity.token).ok()?;
     token.grantor.is_some().then(|| hash.clone())
@@ -78,7 +78,7 @@ fn expiry_us(identity: &Identity, ttl_ms: Option<u64>) -> Result<u64, ApiError> 
     let ttl_ms = ttl_ms.unwrap_or(DEFAULT_TTL_MS);
     if identity.role != Role::PlatformAdmin && !(1..=MAX_TTL_MS).contains(&ttl_ms) {
         return Err(ApiError::invalid(format!(
-            "a lifetime of {} s is out of range",
+            "token lifetime of {} s is out of range",
             ttl_ms / 1000
         ))
         .allowed("1 s to 365 d"));
@@ -86,10 +86,10 @@ fn expiry_us(identity: &Identity, ttl_ms: Option<u64>) -> Result<u64, ApiError> 
     Ok(coordinator_driver::now_us().saturating_add(ttl_ms.saturating_mul(1000)))
 }
 
-/// Returns the grantor for a new token, or `None` if the token does not depend on the caller's access.
+/// Returns the record that ties a new token to the caller's access, or `None` if the token is independent.
 fn grantor(app: &App, identity: &Identity, new: &NewToken) -> Option<Box<Grantor>> {
     let is_delegated = match new.role {
-        // Until all coordinators are upgraded, `created_by` stands in for the grantor.
+        // Invitations record a grantor only once all coordinators are upgraded. Until then, `created_by` is used.
         Role::Invitation => app.supports(INTEGRITY_LEVEL),
         _ => !matches!(identity.role, Role::PlatformAdmin | Role::Invitation),
     };
@@ -144,7 +144,7 @@ pub async fn create_token(
             "{} cannot create tokens in tenant {tenant}",
             identity.user
         ))
-        .allowed("your own tenant; for a tenant-admin also those below it")
+        .allowed("your own tenant; a tenant-admin can also use its descendants")
         .hint(format!("use --tenant {}", identity.tenant)));
     }
     let user = UserName::new(&request.user)?;
@@ -168,8 +168,8 @@ pub struct NewToken {
     pub ttl_ms: Option<u64>,
 }
 
-/// Creates a token by proposing `command` with its hash. The secret appears only in this response, so a retry could not
-/// return it and there is no idempotency key.
+/// Creates a token, passing only the hash of its secret to `command`. The request has no idempotency key: the secret is
+/// never stored, so a retry could not return it.
 pub async fn issue(
     app: &App,
     identity: &Identity,
@@ -201,7 +201,7 @@ pub fn find_token(app: &App, id: &str) -> Result<TokenView, ApiError> {
         .read(|state| Ok(view(app, state, state.token(id)?)))
 }
 
-/// Users may not extend their own access, either directly or through a token they delegated.
+/// Whether the caller may renew `token`. Users may not extend their own access, even through a delegated token.
 fn may_renew(state: &State, identity: &Identity, token: &Token) -> bool {
     let parent = delegated_hash(state, identity);
     let is_grantor = token.grantor.as_ref().is_some_and(|grantor| {
@@ -229,8 +229,8 @@ pub async fn renew_token(
             .map(|token| may_renew(state, &identity, token))
     })? {
         return Err(ApiError::forbidden(format!("{} cannot renew {id}", identity.user))
-            .allowed("tokens that you created; for a tenant-admin also those of the tenant's other users")
-            .hint(format!("ask an administrator for: platform tokens renew {id}")));
+            .allowed("tokens that you created; a tenant-admin can also renew tokens of the tenant's other users")
+            .hint(format!("ask an administrator to run: platform tokens renew {id}")));
     }
     let expires_us = expiry_us(&identity, request.ttl_ms)?;
     let command = Command::RenewToken(commands::RenewToken {
@@ -241,7 +241,8 @@ pub async fn renew_token(
     Ok(Json(find_token(&app, &id)?))
 }
 
-/// A delegated token may only revoke itself and its descendants, so a program cannot lock out its owner.
+/// Whether the caller may revoke `token`. A delegated token may revoke only itself and tokens derived from it, so that
+/// a program cannot lock out its owner.
 fn may_revoke(state: &State, identity: &Identity, token: &Token) -> bool {
     let is_holder = match delegated_hash(state, identity) {
         Some(_) => state.token_chain(token).any(|one| one.id == identity.token),
@@ -265,7 +266,7 @@ pub async fn revoke_token(
     }))
 }
 
-/// GET /v1/tokens/{token}. Serves as the dry run of a revocation, as older coordinators ignore a query on DELETE.
+/// GET /v1/tokens/{token}. Previews a revocation. Older coordinators would ignore a dry-run parameter on DELETE.
 pub async fn show_token(
     Call { app, identity }: Call,
     Path(id): Path<String>,
@@ -280,7 +281,7 @@ fn preview_revocation(app: &App, identity: &Identity, id: &str) -> Result<TokenV
         if !may_revoke(state, identity, token) {
             return Err(
                 ApiError::forbidden(format!("{} cannot manage {id}", identity.user)).allowed(
-                    "your own tokens; for a tenant-admin also those of the tenant's users",
+                    "your own tokens; a tenant-admin can also manage tokens of the tenant's users",
                 ),
             );
         }

@@ -56,7 +56,8 @@ impl AgentServer {
         Self { app }
     }
 
-    /// Identifies the calling agent by its key and its certificate (in a cluster) or token (on loopback).
+    /// Identifies the calling agent by its key, plus its certificate in a cluster or its token on a loopback
+    /// connection.
     fn authenticate<T>(&self, request: &Request<T>) -> Result<AuthenticatedAgent, Status> {
         let key_hash = agent_key_hash(request.metadata().as_ref());
         let agent = |credential, node| AuthenticatedAgent {
@@ -155,7 +156,7 @@ impl AgentService for AgentServer {
         self.check_boot_id(&description)?;
         self.bind(&node, &agent.identity).await?;
         self.advance_epoch(&node, hello.session_epoch).await?;
-        // Record pending uploads before the node appears live and before clients can see newly finished ranks.
+        // Record pending uploads first, so that clients never see a finished rank without its pending uploads.
         let unsent = hello.unsent.unwrap_or_default().members;
         let unsent = unsent.iter().map(key_from_proto);
         self.app.agent_sessions.set_unsent(&node, unsent);
@@ -166,9 +167,9 @@ impl AgentService for AgentServer {
         }
         let (outgoing, receiver) = mpsc::channel(MESSAGES_IN_FLIGHT);
         let app = self.app.clone();
-        // Apply the agent's reports before sending assignments, so that a rank with an unacknowledged exit is not
-        // restarted. Also apply them before registering: after a reboot that ends the node's ranks, but only the agent
-        // knows how and when they exited.
+        // Apply the agent's reports before sending assignments, so that a rank that has exited is not restarted. Also
+        // apply them before registering the node: registering after a reboot ends all the node's ranks, which would
+        // lose the exit statuses and times that the agent reports.
         let held = reports_from_proto(&app, &hello.held);
         let held_keys: Vec<_> = held.iter().map(|report| report.key).collect();
         let failure = held.iter().rev().find_map(launch_failure).cloned();
@@ -363,7 +364,7 @@ impl AgentService for AgentServer {
                 request.tracked_run, key.run
             )));
         }
-        // Workloads choose their own writer ids. An agent may only use the id derived from this rank.
+        // Accept a writer ID chosen by the workload, or the agent's writer ID for this rank, but not for another rank.
         let agent_writer = format!("agent-{}-{}", key.attempt, key.member);
         if request.writer != agent_writer
             && !crate::tracking::permissions::is_workload_writer(&request.writer)
@@ -434,8 +435,8 @@ impl AgentServer {
         }
     }
 
-    /// Rejects an agent with a copied data folder: both machines have the same key and would start the same runs. A
-    /// reboot is distinguishable, because it takes longer than a heartbeat interval.
+    /// Rejects a second machine that uses a copy of a connected agent's data folder, since both would start the same
+    /// runs. A reboot also changes the boot ID, but it interrupts the heartbeats for more than one interval.
     fn check_boot_id(&self, description: &NodeDescription) -> Result<(), Status> {
         let node = &description.name;
         let is_other_boot = self.app.driver.read(|state| {
@@ -476,14 +477,14 @@ impl AgentServer {
         }
     }
 
-    /// Advances the cluster's epoch to the highest one the agent has seen. Agents ignore lower epochs, so after a
-    /// restore from backup no run would otherwise start on the node.
+    /// Raises the cluster's epoch to the highest epoch that the agent has seen. Restoring a backup can lower the
+    /// cluster's epoch, and agents ignore lower epochs, so no run would start on the node.
     async fn advance_epoch(&self, node: &NodeName, agent_epoch: u64) -> Result<(), Status> {
         let is_caught_up = || self.app.driver.read(|state| state.highest_epoch().0) >= agent_epoch;
         if is_caught_up() || !self.app.supports(AGENT_KEYS_LEVEL) {
             return Ok(());
         }
-        // A newly elected leader may not have applied all of its predecessor's entries yet.
+        // Catch up first: a newly elected leader may not have applied all of the previous leader's log entries.
         let confirmed = self.app.driver.linearize().await;
         confirmed.map_err(|error| Status::unavailable(error.to_string()))?;
         if !is_caught_up() {
@@ -517,13 +518,13 @@ fn bind_rejection_status(rejection: &Rejection) -> Status {
         |hint| format!("{}: {hint}", rejection.message),
     );
     match rejection.kind {
-        // Conflicts are transient, and the agent retries this status soon.
+        // Conflicts are transient, so use a status code after which the agent retries soon.
         RejectionKind::Conflict => Status::failed_precondition(message),
         _ => Status::permission_denied(message),
     }
 }
 
-/// Converts coordinator time `at_us` to the node's clock, which now reads `sent_us` (0 if unknown).
+/// Converts `at_us` from the coordinator's clock to the node's. `sent_us` is the node's current time, or 0 if unknown.
 fn to_node_time(sent_us: u64, at_us: u64) -> u64 {
     match sent_us {
         0 => at_us,
@@ -592,7 +593,7 @@ async fn record_faults(
     propose_as_agent(app, node, command).await.map(drop)
 }
 
-/// Records a node's cached images if they have changed. They stay `pending` until the feature level allows it.
+/// Records changes to a node's cached images. The list stays in `pending` until all coordinators support the command.
 async fn record_images(
     app: &App,
     node: &NodeName,
@@ -633,8 +634,8 @@ fn launch_failure(report: &RankReport) -> Option<&String> {
     is_node_fault.then_some(&end.message)
 }
 
-/// Cordons a node after repeated launch failures. The state machine's own rule covers only ready nodes, and this node
-/// is backing off after its last failure.
+/// Cordons a node after repeated launch failures. The state machine does so only for ready nodes, so it misses a node
+/// that is still backing off after its last failure.
 async fn cordon_if_launches_keep_failing(
     app: &App,
     node: &NodeName,
@@ -651,7 +652,7 @@ async fn cordon_if_launches_keep_failing(
     propose_as_agent(app, node, command).await.map(drop)
 }
 
-/// Lifts a cordon caused by launch failures, once the agent's probe succeeds and it stops reporting the fault.
+/// Uncordons a node that was cordoned for launch failures. Called once the agent stops reporting that fault.
 async fn lift_launch_failure_cordon(app: &App, node: &NodeName) -> Result<(), Status> {
     let is_cordoned = |state: &State| state.is_cordoned_for_launches(node);
     if !app.driver.read(is_cordoned) {
@@ -676,8 +677,8 @@ fn reports_from_proto(
         .collect()
 }
 
-/// Handles an agent's messages until the session ends or is replaced. Unless `is_fully_registered`, also ends the
-/// session once the feature level allows the fields dropped from Hello.
+/// Handles an agent's messages until the session ends or is replaced. If registration omitted fields that older
+/// coordinators cannot read, ends the session once they are upgraded, so that the agent registers again in full.
 async fn run_session(
     app: &App,
     node: &NodeName,
@@ -697,7 +698,7 @@ async fn run_session(
                 "this coordinator is no longer the leader",
             ));
         }
-        // In a cluster, the handler that revokes the credential closes the session instead.
+        // Only a standalone coordinator rechecks the token. In a cluster, revoking a credential closes its session.
         if app.member.is_none() && token_role(app, credential) != Some(Role::Agent) {
             return Err(Status::unauthenticated("the token is expired or revoked"));
         }

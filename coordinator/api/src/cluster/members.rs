@@ -27,7 +27,7 @@ use std::time::SystemTime;
 fn member(app: &App) -> Result<&Member, ApiError> {
     app.member.as_deref().ok_or_else(|| {
         ApiError::not_found("this coordinator is standalone and belongs to no cluster").hint(
-            "create one in a new data folder with: platform coordinator init --address HOST:PORT",
+            "create a cluster in a new data folder with: platform coordinator init --address HOST:PORT",
         )
     })
 }
@@ -124,12 +124,12 @@ pub async fn create_token(
         (role, _) => {
             return Err(
                 ApiError::invalid(format!("invalid join token request for role {role}"))
-                    .allowed("coordinator, or agent with a node"),
+                    .allowed("coordinator, or agent with a node name"),
             );
         }
     };
     let secret = secrets::join_secret()?;
-    // A minute less than the maximum, because clocks may differ.
+    // Expire the token a minute before its maximum lifetime, to allow for clock skew.
     let expires_us = coordinator_driver::now_us() + MAX_JOIN_TOKEN_TTL_US - 60_000_000;
     let token = JoinToken {
         id: format!("join-{}", secrets::credential_id()?),
@@ -170,7 +170,7 @@ pub async fn join(
     let member = member(&app)?;
     let hash = hash_secret(&request.secret);
     check_no_other_agent(&app, &hash, &headers)?;
-    // A join token admits one key. Retrying with the same key is idempotent, in case the response was lost.
+    // A join token is valid for one key pair. A retry with the same key succeeds, in case the first response was lost.
     let key = hash_secret(&format!("{hash}{}", request.certificate_request));
     let command = Command::Join(commands::Join {
         hash,
@@ -193,7 +193,7 @@ pub async fn join(
     let party = match holder {
         Some(CredentialHolder::Coordinator { id }) => Party::Coordinator(id),
         Some(CredentialHolder::Agent { node }) => {
-            // The join has revoked the credential that opened the session.
+            // Close the node's existing session, because joining has revoked the node's previous credential.
             app.agent_sessions.end_session(&node);
             Party::Agent(node.to_string())
         }
@@ -228,7 +228,7 @@ fn check_no_other_agent(app: &App, hash: &str, headers: &HeaderMap) -> Result<()
     let live = app.agent_sessions.live_agent(&node, app.lease / 3);
     let is_another = match (agent_key_hash(headers), live.and_then(|live| live.key_hash)) {
         (Some(own), Some(live)) => own != live,
-        // One of the agents has no key because its version is older, or no agent is connected.
+        // Allow the join if no agent is connected, or if either agent is too old to send a key.
         _ => false,
     };
     if !is_another {
@@ -284,7 +284,7 @@ pub fn has_valid_credential(app: &App, subject: &Subject) -> bool {
             Ok(node) => CredentialHolder::Agent { node },
             Err(_) => return false,
         },
-        // Coordinators identify gateways by their token. Only nodes use a gateway's certificate.
+        // A gateway's certificate is only for connecting to nodes. Coordinators identify gateways by token.
         Party::Gateway(_) => return false,
     };
     let credential = &subject.credential;
@@ -306,7 +306,8 @@ pub async fn renew(
     }))
 }
 
-/// POST /v1/routes/certificate. Issues the gateway's client certificate, which nodes accept while its token is valid.
+/// POST /v1/routes/certificate. Issues a gateway's client certificate. Nodes accept it while the gateway's token is
+/// valid.
 pub async fn certify_gateway(
     Call { app, identity }: Call,
     Json(request): Json<RenewalRequest>,

@@ -93,7 +93,8 @@ impl NodeOperation {
 
     fn device(&self) -> Result<DeviceId, ApiError> {
         let text = self.request.device.as_ref().ok_or_else(|| {
-            ApiError::invalid("a device is required").allowed("its index on the node, or its id")
+            ApiError::invalid("a device is required")
+                .allowed("the device's index on the node, or its id")
         })?;
         self.call.app.driver.read(|state| {
             let found = state.nodes().get(&self.name);

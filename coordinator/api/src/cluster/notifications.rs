@@ -46,10 +46,10 @@ impl From<DeliveryError> for ApiError {
 /// Returns the caller as a channel owner. Rejects run tokens, because a channel would outlive the run.
 fn caller_as_owner(identity: &Identity) -> Result<ChannelOwner, ApiError> {
     match identity.run() {
-        Some(run) => Err(
-            ApiError::forbidden(format!("the token of {run} cannot use channels"))
-                .hint("use a token of your own"),
-        ),
+        Some(run) => Err(ApiError::forbidden(format!(
+            "the token of {run} cannot use notification channels"
+        ))
+        .hint("use a token of your own")),
         None => Ok(ChannelOwner::User(
             identity.user.clone(),
             identity.tenant.clone(),
@@ -149,7 +149,7 @@ fn destination(request: &ChannelRequest) -> Result<Destination, ApiError> {
         (kind, secret) => {
             let with = if secret.is_some() { "with" } else { "without" };
             Err(ApiError::invalid(format!(
-                "a channel cannot be of kind {kind:?} {with} a secret"
+                "cannot create a channel of kind {kind:?} {with} a secret"
             ))
             .allowed("slack or email without a secret, webhook with one"))
         }

@@ -17,7 +17,7 @@ use platform_proto::http::{
 use platform_spec::{Exception, Policy, Pool, PoolName, PoolOrder, Role, TenantName, check_loader};
 use std::collections::BTreeMap;
 
-/// Maximum runs checked by a policy test, which blocks state changes for a few milliseconds.
+/// Maximum runs that a policy test checks. The test blocks state changes, for a few milliseconds at this size.
 const MAX_POLICY_TEST_RUNS: usize = 10_000;
 
 fn tenant_view(state: &Replicated, identity: &Identity, name: &TenantName) -> TenantView {
@@ -40,7 +40,7 @@ fn tenant_view(state: &Replicated, identity: &Identity, name: &TenantName) -> Te
             .keys()
             .flat_map(|pool| quota::quota_views(state, name, pool))
             .collect(),
-        // Exceptions are only shown to callers who may see the tenant.
+        // Show the tenant's container security exceptions only to callers with access to the tenant.
         exceptions: tenant
             .filter(|_| identity.may_see(name))
             .into_iter()
@@ -160,7 +160,7 @@ async fn set_exception(
     identity.require(Role::PlatformAdmin)?;
     let tenant = TenantName::new(&tenant)?;
     let exception = Exception::parse(&exception).ok_or_else(|| {
-        ApiError::invalid(format!("unknown exception {exception:?}"))
+        ApiError::invalid(format!("unknown policy exception {exception:?}"))
             .allowed(Exception::ALL.map(Exception::as_str).join(", "))
     })?;
     let command = Command::SetException(commands::SetException {

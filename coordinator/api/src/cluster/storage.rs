@@ -58,7 +58,7 @@ pub async fn view(app: &App, role: Role) -> Option<StorageView> {
             .count()
             .saturating_sub(write_quorum(group.len()))
     };
-    // The log needs a majority of the voters, and an upload a majority of all members.
+    // Count how many more coordinators may fail. Raft needs a majority of voters, and uploads a majority of members.
     let spare = spare(voters(&status, &members)).min(spare(Vec::from_iter(members)));
     let stores = health.missing.iter().map(|(id, missing)| FileStoreView {
         id: *id,
@@ -96,20 +96,21 @@ pub async fn check_removal(app: &App, status: &GroupStatus, id: u64) -> Result<(
     let (cause, hint) = match (survey.check_removal(id, &remaining), references) {
         (Err(RemovalRisk::LastCopy(files)), _) => (
             format!("has the last copy of {files} of the stored files"),
-            format!("keep it running, and {wait}"),
+            format!("keep the coordinator running, and {wait}"),
         ),
         (Err(RemovalRisk::PossiblyLastCopy(files)), _) => (
             format!("is unreachable, and may have the last copy of {files} of the stored files"),
             format!(
-                "start it, or copy `blobs` from its disk or a backup to another coordinator, and {wait}"
+                "start the coordinator, or copy `blobs` from its disk or a backup to another coordinator, and {wait}"
             ),
         ),
         (Err(RemovalRisk::Unknown), _) => (
-            "may have the last copy of files: too few coordinators listed theirs".to_owned(),
-            "check the others with `platform cluster status`, and try again".to_owned(),
+            "may have the last copy of some files: too few coordinators reported their files"
+                .to_owned(),
+            "check the other coordinators with `platform cluster status`, and try again".to_owned(),
         ),
         (Ok(()), Err(error)) if !survey.health().missing.contains_key(&id) => (
-            format!("may have the last copy of files, which cannot be checked: {error}"),
+            format!("may have the last copy of some files; the check failed: {error}"),
             "try again when the database is available".to_owned(),
         ),
         (Ok(()), _) => return Ok(()),
@@ -144,7 +145,7 @@ pub async fn files(Call { app, identity }: Call) -> Result<Json<BackupContents>,
     app.replication.load_references().await?;
     let reachable = reachable(&app.driver.status().await?);
     let (survey, _) = app.replication.survey(&members, &reachable).await;
-    // Any majority has every acknowledged file.
+    // Each stored file is on a majority of coordinators, so the list is complete only if a majority responded.
     let responded = survey.health().missing.len();
     if responded < write_quorum(members.len()) {
         let message = format!(

@@ -52,7 +52,7 @@ pub fn budget_view(
             }),
         ),
     };
-    // Report the enforced state: a threshold crossed since the last log entry takes effect with the next one.
+    // Report the state that is being enforced. A budget that just ran out is enforced only from the next log entry.
     let state = if meter.reached {
         if budget.stop { "stopped" } else { "spent" }
     } else if meter.warned {

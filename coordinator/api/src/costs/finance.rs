@@ -83,7 +83,7 @@ fn require_price_history(state: &Replicated) -> Result<(), ApiError> {
     let message = "price and device history is unavailable until all coordinators are upgraded";
     let rejection = Rejection::new(RejectionKind::Conflict, message);
     Err(rejection
-        .hint("see their versions with: platform cluster status")
+        .hint("check the coordinator versions with: platform cluster status")
         .into())
 }
 
@@ -115,7 +115,7 @@ pub async fn export(
         }
     };
     let statement = load_statement(&app, &identity, &query.month, query.current_rules).await?;
-    // The file cannot carry a warning, so reject incomplete data unless the caller opts in.
+    // The exported file has no place for a warning, so reject incomplete data unless the caller allows it.
     let Json(completeness) = app.with_gaps(statement.month.start_us, ()).await?;
     if let Some(missing) = completeness
         .missing

@@ -1,4 +1,4 @@
-//! Cost reports, combining the ledger (released devices) with the replicated state (devices in use).
+//! Cost reports. Finished allocations come from the cost ledger, and ongoing allocations from the replicated state.
 
 use crate::server::{ApiError, App, Call};
 use axum::Json;
@@ -31,13 +31,13 @@ impl CostQuery {
     /// Returns the period's start and end. An explicit end is used unchanged, so that adjacent periods add up.
     pub(crate) fn period(&self, app: &App) -> Result<(u64, u64), ApiError> {
         let (since_us, until_us) = window(self.since_us, self.until_us)?;
-        // Log time is ahead of the wall clock after the clock steps back.
+        // Use the Raft log's time if it is later, which happens after the system clock is set back.
         let latest = || until_us.max(app.driver.read(State::time_us));
         Ok((since_us, self.until_us.unwrap_or_else(latest)))
     }
 }
 
-/// Parses `by`. For backward compatibility, `month` and `day` mean cost tags if a run in the period has such a tag.
+/// Parses `by`. For backward compatibility, `month` or `day` names a cost tag if any run in the period has that tag.
 pub(crate) async fn grouping(
     app: &App,
     by: &str,
@@ -135,10 +135,10 @@ pub(crate) fn read_state(app: &App) -> (PendingLedgerRows, String) {
     })
 }
 
-/// Ledger rows that the database may not have. Read them first, and the database only up to `through`: devices that are
-/// released in between then count once, as still in use.
+/// Ledger rows that may not be in the database yet. Read these rows first, then query the database only up to
+/// `through`, so that a device released between the two reads is counted exactly once.
 pub(crate) struct PendingLedgerRows {
-    /// Sequence number of the latest outbox record.
+    /// Sequence number of the latest record in the outbox, the queue of records to write to the database.
     pub through: u64,
     /// Rows still in the outbox, with their sequence numbers.
     unexported: Vec<(u64, LedgerRow)>,
@@ -161,7 +161,8 @@ impl PendingLedgerRows {
         }
     }
 
-    /// Returns the rows missing from a database that is complete up to `stored`. `None` selects all tenants.
+    /// Returns the rows that the database lacks if it has all records up to number `stored`, optionally filtered by
+    /// tenant.
     pub fn rows(
         &self,
         stored: u64,

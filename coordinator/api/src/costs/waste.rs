@@ -22,7 +22,7 @@ pub async fn waste(
     let saved = checkpoint_times(&app, since_us, tenants.as_ref()).await?;
 
     let mut billed = CostReport::new(grouping, since_us, until_us);
-    // Indexed by `Waste`.
+    // One cost report per `Waste` variant, indexed by that variant.
     let mut parts: [CostReport; 4] = std::array::from_fn(|_| billed.clone());
     let mut add = |row: &LedgerRow| {
         billed.add(row);
@@ -77,8 +77,8 @@ pub async fn waste(
     app.with_gaps(since_us, report).await
 }
 
-/// Returns the last checkpoint time of each interrupted attempt. The replicated state is not enough: it misses
-/// checkpoints saved during shutdown, and does not track uploads.
+/// Returns the time of each interrupted attempt's last checkpoint. The replicated state alone cannot tell: it misses
+/// checkpoints saved during shutdown, and does not know whether a checkpoint was uploaded.
 async fn checkpoint_times(
     app: &App,
     since_us: u64,

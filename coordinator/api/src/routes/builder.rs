@@ -43,8 +43,8 @@ pub struct Operation {
 }
 
 impl Operation {
-    /// The documented id and path, if they differ from the released ones. Our own clients keep calling the released
-    /// path, which older coordinators know.
+    /// Returns the new ID and path of a renamed operation, as shown in the documentation. The platform's own clients
+    /// keep calling the old path, because older coordinators know only that path.
     pub fn renamed(&self) -> Option<(&'static str, &'static str)> {
         Some(match self.path {
             "/v1/runs/{run}/enter" => ("exec_in_run", "/v1/runs/{run}/exec"),

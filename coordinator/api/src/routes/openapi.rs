@@ -80,7 +80,7 @@ pub fn document(operations: impl IntoIterator<Item = (Operation, Describe)>) -> 
     })
 }
 
-/// Describes each renamed field under its standard name too, and marks the released name as deprecated.
+/// Adds the new name of each renamed field to the schema, and marks the old name as deprecated.
 fn add_standard_names(schema: &mut Value) {
     for (released, standard) in RENAMED_FIELDS {
         if let Some(field) = schema["properties"].get(released).cloned() {
@@ -125,7 +125,7 @@ fn operation_object(operation: &Operation, types: OperationSchemas<'_>) -> Value
     object
 }
 
-/// The lowest role that may call an operation of users or gateways.
+/// Returns the lowest role that may call an operation, or `None` if access does not depend on a role.
 fn min_role(access: Access) -> Option<Role> {
     match access {
         Access::Anyone(role) | Access::Tenant(role) => Some(role),

@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-/// Renders the page. Each section lists its operations, their parameters, and the types not yet documented.
+/// Renders the HTTP reference. Each section lists its operations, their parameters, and the types that it introduces.
 pub fn reference() -> String {
     let document = document(table::all());
     let mut page = format!(
@@ -99,7 +99,7 @@ fn add_types(
             text(&schema["description"])
         );
         let required = schema["required"].as_array();
-        // Only requests deny unknown fields. Response defaults exist for older servers, so they are not shown.
+        // Show defaults only for request types, which are recognizable because they deny unknown fields.
         let is_request = schema["additionalProperties"] == false;
         let fields = schema["properties"].as_object().into_iter().flatten();
         for (field, schema) in fields.filter(|(_, schema)| schema["deprecated"] != true) {

@@ -12,10 +12,11 @@ use axum::{Router, middleware};
 use platform_proto::agent::agent_service_server::AgentServiceServer;
 use std::sync::Arc;
 
-/// Maximum JSON body size. A submission is at most a few hundred KiB, and a journal append 4 MiB.
+/// Maximum JSON body size. It must fit a run submission (a few hundred KiB) and a batch of journal records (4 MiB).
 const MAX_BODY_BYTES: usize = 8 * 1024 * 1024;
 
-/// Maximum message to an agent, equal to the agent's limit. Must fit a full node's specs of up to 256 KiB each.
+/// Maximum size of a message to an agent, matching the agent's limit. Must fit all of a node's run specs (256 KiB
+/// each).
 const MAX_SESSION_MESSAGE_BYTES: usize = 64 * 1024 * 1024;
 
 /// Maximum body size without a bearer token: enough for a certificate request and its join token.
@@ -80,7 +81,7 @@ pub fn router(app: App, forwarder: Option<Forwarder>, extra: ExtraRoutes) -> Rou
 
 async fn unknown_route(request: axum::extract::Request) -> ApiError {
     ApiError::not_found(format!(
-        "{} {} is not a route",
+        "no API route matches {} {}",
         request.method(),
         request.uri().path()
     ))

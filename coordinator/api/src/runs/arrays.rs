@@ -1,4 +1,4 @@
-//! Arrays: show, watch, cancel. They are submitted and listed with the runs.
+//! Handlers that show, watch and cancel arrays. The handlers for runs also submit and list arrays.
 
 use super::convert::array;
 use crate::server::params::array_id;
@@ -15,11 +15,11 @@ use platform_proto::http::{ArrayView, CancelRequest};
 use platform_spec::{ArrayId, Role};
 use std::time::Duration;
 
-/// Minimum time between watch updates, since thousands of elements may change per second.
+/// Minimum time between updates to a watching client. Thousands of an array's runs may change each second.
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_BUFFERED_LINES: usize = 4;
 
-/// Looks up an array. One that the caller may not see is reported as not found.
+/// Looks up an array. Returns "not found" if the array does not exist or the caller may not see it.
 pub fn visible_array<'a>(
     state: &'a Replicated,
     identity: &Identity,
@@ -108,7 +108,7 @@ async fn follow(
     }
 }
 
-/// Compares two views, ignoring the continuously growing cost.
+/// Returns whether the array has changed, ignoring its cost, which grows continuously.
 fn differs(last: &ArrayView, current: &ArrayView) -> bool {
     (last.held, last.queued, last.alive) != (current.held, current.queued, current.alive)
         || (last.succeeded, last.failed, last.cancelled)

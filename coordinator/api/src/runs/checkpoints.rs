@@ -8,7 +8,7 @@ use platform_proto::agent::GetRestorePlanResponse;
 use platform_spec::{Epoch, NodeName, RankKey, TenantName};
 use tonic::Status;
 
-/// An attempt holds its GPUs while it waits, so an upload that never ends must not block it forever.
+/// Maximum wait for an earlier attempt's checkpoint upload. The new attempt holds its GPUs while it waits.
 const MAX_UPLOAD_WAIT_US: u64 = 3_600 * 1_000_000;
 
 /// A rank's request for the checkpoint to restore.
@@ -22,7 +22,7 @@ pub struct RestoreRequest {
 }
 
 impl RestoreRequest {
-    /// Returns `None` if the epoch is stale.
+    /// Builds the restore request for a rank. Returns `None` if `epoch` is stale.
     pub fn new(app: &App, key: RankKey, epoch: Epoch) -> Option<Self> {
         app.driver.read(|state| {
             let run = state
@@ -96,7 +96,7 @@ fn find_source_run<'a>(state: &'a State, name: &str, tenant: &TenantName) -> Opt
         .filter(|run| run.tenant == *tenant)
 }
 
-/// Finds a node that may still be uploading for a finished attempt, or has not yet reported to this leader.
+/// Finds a node that is still uploading a finished attempt's files, or whose upload status this leader does not know.
 fn uploading_node(app: &App, state: &State, run: &Run) -> Option<NodeName> {
     let mut ended = run.attempts.iter().filter(|attempt| attempt.is_ended());
     ended.find_map(|attempt| {
@@ -132,5 +132,5 @@ pub async fn check_resume_source(
     }
     Err(ApiError::invalid(no_checkpoint(name))
         .allowed("a run that saved with run.log_checkpoint(PATH), platform.autolog() or --checkpoint-dir")
-        .hint(format!("its other files are listed by: platform artifacts list {name}")))
+        .hint(format!("list the run's other files with: platform artifacts list {name}")))
 }

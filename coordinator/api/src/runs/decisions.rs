@@ -15,10 +15,10 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::sync::Mutex;
 
-/// Maximum decisions per response. A run that is preempted repeatedly for a day has several hundred.
+/// Maximum decisions per response. A day of repeated preemptions produces several hundred decisions for one run.
 const MAX_PAGE_SIZE: u32 = 500;
 const DEFAULT_PAGE: u32 = 50;
-/// Serializes replays, because each builds a second copy of the state in memory.
+/// Allows one replay at a time, because each replay builds a second copy of the state in memory.
 static REPLAY_LOCK: Mutex<()> = Mutex::const_new(());
 
 /// GET /v1/runs/{run}/decisions.
@@ -30,7 +30,7 @@ pub async fn for_run(
     app.driver
         .read(|state| visible_run(state, &identity, id).map(|_| ()))?;
     let mut stored = app.tracking.decisions_of(id, MAX_PAGE_SIZE).await?;
-    // Hide decisions about the runs it preempted, unless the caller may see those runs.
+    // The list includes decisions about runs that this run preempted. Keep only those that the caller may see.
     stored.retain(|stored| {
         stored.decision.run == Some(id) || identity.may_see(&stored.decision.tenant)
     });
@@ -77,7 +77,7 @@ pub async fn replay(
     identity.require(Role::PlatformAdmin)?;
     let Some(stored) = app.tracking.decision(id).await? else {
         let unknown = ApiError::not_found(format!("decision {id} not found"))
-            .hint("see the newest with: platform decisions list");
+            .hint("list recent decisions with: platform decisions list");
         return Err(app.with_gap_hint(unknown).await);
     };
     let _guard = REPLAY_LOCK.lock().await;

@@ -23,7 +23,7 @@ use std::time::Duration;
 const MAX_BUFFERED_FRAMES: usize = 16;
 /// Timeout for the initial request frame, which clients send together with the HTTP headers.
 const FIRST_FRAME_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to discard input after the session ends, so that a slow client can finish reading.
+/// How long to keep reading and discarding input after a session ends, so that a slow client receives all output.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum command length in an audit entry.
 const MAX_PURPOSE_BYTES: usize = 500;
@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn audit_purpose_names_command_or_port() {
+    fn audit_description_includes_command_or_port() {
         let request = |command: &[&str], port| VisitRequest {
             command: command.iter().map(|&word| word.to_owned()).collect(),
             port,

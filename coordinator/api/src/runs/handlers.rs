@@ -26,7 +26,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 
-/// Looks up a run. One that the caller may not see is reported as not found.
+/// Looks up a run. Returns "not found" if the run does not exist or the caller may not see it.
 pub fn visible_run<'a>(
     state: &'a Replicated,
     identity: &Identity,
@@ -52,7 +52,7 @@ impl App {
     ) -> Result<WorkloadSpec, ApiError> {
         identity.require(Role::Member)?;
         let mut spec = WorkloadSpec::from_wire(spec)?;
-        // Clients add Git metadata automatically, so drop it during an upgrade instead of rejecting the run.
+        // Drop the Git metadata until all coordinators support it. Clients add it unasked, so do not reject the run.
         spec.launch
             .git
             .take_if(|_| !self.supports(CHECKPOINTS_LEVEL));
@@ -73,7 +73,7 @@ impl App {
         Ok(spec)
     }
 
-    /// Rejects a spec whose package the caller has not uploaded.
+    /// Rejects a spec if the caller has not uploaded its source package (the packed working folder).
     pub(crate) async fn require_package(
         &self,
         identity: &Identity,
@@ -187,7 +187,7 @@ async fn plan(
             }
         };
         let waiting = explain_spec(state, &admitted.spec, &tenant);
-        // Count only the queue of the pool where the run would start: other pools do not delay it.
+        // Count only the runs queued in the pool where this run would start. Other pools' queues do not delay it.
         let pool = pool_with_room(state, &admitted.spec, &tenant);
         let pool_spec = pool.map(|pool| admitted.spec.in_pool(pool));
         let effective_spec = pool_spec.as_ref().unwrap_or(&admitted.spec);
@@ -207,8 +207,8 @@ async fn plan(
         let has_queued_runs = state.queues().pools().next().is_some();
         Ok::<_, ApiError>((plan, waiting.tier, has_queued_runs))
     })?;
-    // Only the scheduler knows whether free devices go to this run or to another queued one. These futures are boxed
-    // to keep the submit handler's future small.
+    // Simulate scheduling to learn whether the free devices would go to this run or to another queued run. The futures
+    // are boxed to keep this handler's future small.
     if tier == WaitKind::NextPlan
         && has_queued_runs
         && let Some(start) = Box::pin(start_estimates::predict_start(app, submit.clone())).await?
@@ -274,7 +274,7 @@ pub struct ListQuery {
 struct RunFilter<'a> {
     query: &'a ListQuery,
     tag: Option<(&'a str, &'a str)>,
-    /// Runs whose scripts have set the tag.
+    /// Runs whose script, rather than their submission, set the tag being filtered on.
     tagged_by_script: BTreeSet<RunId>,
 }
 
@@ -342,7 +342,7 @@ pub async fn list(
     })
 }
 
-/// Returns the first `limit` runs. With `collapse`, an array replaces its elements and counts once.
+/// Returns the first `limit` runs. With `collapse`, each array is listed as a single item instead of its runs.
 fn page<'a>(
     state: &Replicated,
     identity: &Identity,
@@ -413,7 +413,7 @@ pub async fn explain(
     app.driver.read(|state| {
         let run = visible_run(state, &identity, id)?;
         let now_us = coordinator_driver::now_us();
-        // Use the wall clock: log time does not advance while the cluster is idle.
+        // Use the wall clock, because the Raft log's time advances only when an entry is written.
         let mut waiting = held(state, run, now_us)
             .unwrap_or_else(|| coordinator_scheduler::explain::explain(state, run));
         if let Some(estimate) = &estimate {

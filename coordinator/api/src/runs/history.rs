@@ -1,4 +1,4 @@
-//! Exports a period's runs and initial state for quota simulations, in pages to keep the state lock short.
+//! Exports a period's runs and initial state for quota simulations. Paging avoids holding the state lock for long.
 
 use super::convert::history;
 use crate::server::params::run_id;
@@ -79,8 +79,8 @@ pub struct FrameQuery {
     since_us: u64,
 }
 
-/// GET /v1/history/frame. Returns the state at the start of a period ([`Replicated::frame`]) as a snapshot: the client
-/// runs the same core, so that new settings need no conversion here.
+/// GET /v1/history/frame. Returns a snapshot of the state at the start of a period ([`Replicated::frame`]). The client
+/// loads it into the same state machine code, so new settings need no HTTP representation here.
 pub async fn frame(
     Call { app, identity }: Call,
     Query(query): Query<FrameQuery>,
@@ -95,11 +95,11 @@ pub async fn frame(
     Ok(OctetStream::new(bytes))
 }
 
-/// Reads the response of [`frame`].
+/// Decodes the state snapshot that [`frame`] returns.
 ///
 /// # Errors
 ///
-/// The bytes are from a version that this one cannot read.
+/// Fails if the snapshot was written by an incompatible version.
 pub fn read_frame(bytes: &[u8]) -> Result<Replicated, String> {
     coordinator_replica::read_snapshot(bytes)
         .map(|(_, frame)| frame)

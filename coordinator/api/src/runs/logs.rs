@@ -32,7 +32,7 @@ pub struct LogQuery {
     attach: Option<bool>,
 }
 
-/// GET /v1/runs/{run}/logs. Audited for another user's live run, or if `attach` is set.
+/// GET /v1/runs/{run}/logs. Writes an audit entry if the run is another user's live run, or if `attach` is set.
 pub async fn logs(
     Call { app, identity }: Call,
     Path(run): Path<String>,
@@ -101,8 +101,8 @@ pub async fn tail(call: Call, id: RunId, max_bytes: usize) -> Result<Vec<u8>, Ap
     Ok(tail)
 }
 
-/// Audits access to a running rank's output, first waiting for it to start if `wait` is set. Returns `false` if the
-/// rank is not running yet and the audit is still pending.
+/// Records access to a running rank's output in the audit log. With `wait`, first waits for the rank to start. Returns
+/// `false`, without recording anything, if the rank has not started yet.
 async fn audit_attach(
     app: &App,
     identity: &Identity,
@@ -175,7 +175,8 @@ impl LogStreamer<'_> {
                 if let Some(sha256) = self.stored_log_sha256(key).await? {
                     return self.send_stored(&sha256).await;
                 }
-                // Nodes drop a finished rank only after storing its log, unless the log is empty. So it was empty.
+                // The log must have been empty, because a node stores any non-empty log before it forgets a finished
+                // rank.
                 if ended && absent {
                     return Ok(());
                 }
@@ -202,7 +203,8 @@ impl LogStreamer<'_> {
         })
     }
 
-    /// Returns the rank's key, its node and whether it has ended. Pins the attempt on first success.
+    /// Returns the rank's key, its node and whether it has ended. Later calls stay with the attempt that was found
+    /// first.
     fn locate(&mut self) -> Result<Option<(RankKey, NodeName, bool)>, ApiError> {
         let found = self.app.driver.read(|state| {
             let run = state.runs().get(&self.id)?;
@@ -274,7 +276,7 @@ impl LogStreamer<'_> {
                     NodeReadOutcome::Unavailable(chunk.error)
                 };
             }
-            // A chunk at any other offset would repeat or skip bytes.
+            // Reject a chunk that does not start at the current offset, since it would repeat or skip bytes.
             if !chunk.content.is_empty() && chunk.offset != self.offset {
                 return NodeReadOutcome::Unavailable(format!(
                     "node {node} sent a log chunk at unexpected offset {}",

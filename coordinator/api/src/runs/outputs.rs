@@ -1,4 +1,4 @@
-//! Requests the outputs that a run left on its nodes because they exceeded the limit.
+//! Asks nodes to upload the output files that a run left on them because the files exceeded the size limit.
 
 use super::handlers::visible_run;
 use crate::server::params::run_id;
@@ -10,7 +10,7 @@ use platform_proto::agent::{UploadOutputs, coordinator_message};
 use platform_proto::http::{HeldOutputs, OutputReport};
 use platform_spec::{RankKey, Role, utc_text};
 
-/// POST /v1/runs/{run}/outputs. Nothing is recorded: the client repeats the request until nothing is uploading.
+/// POST /v1/runs/{run}/outputs. The request is not persisted, so the client repeats it until all uploads finish.
 pub async fn upload(
     Call { app, identity }: Call,
     Path(run): Path<String>,
@@ -45,7 +45,7 @@ pub async fn upload(
             .held_until_us
             .filter(|until_us| *until_us < coordinator_driver::now_us())
         {
-            Some(until_us) => Some(format!("they expired at {}", utc_text(until_us))),
+            Some(until_us) => Some(format!("the files expired at {}", utc_text(until_us))),
             None => request(report)
                 .is_none()
                 .then(|| "the node is not connected".to_owned()),

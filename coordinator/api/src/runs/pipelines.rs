@@ -24,7 +24,7 @@ use std::time::Duration;
 
 /// Long-poll timeout for finished steps. Must be below the Python SDK's 15-second request timeout.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Kept small, because the client downloads and checks the dependencies of each cache candidate.
+/// Maximum cached results offered for a step. It is small because the client must check each result's dependencies.
 const MAX_CANDIDATES: usize = 10;
 
 /// Parses a pipeline's run id and checks that the caller uses that run's token.
@@ -57,7 +57,7 @@ fn cost_micro(state: &State, run: &Run) -> u64 {
     rows.iter().map(LedgerRow::cost_micro).sum()
 }
 
-/// Builds a step's view relative to `pipeline`. Steps started by another pipeline are shown as cached.
+/// Builds a step's view as seen by `pipeline`. A step that another pipeline started is shown as cached.
 fn step_view(state: &State, pipeline: RunId, id: RunId, needs: &[RunId]) -> Option<StepView> {
     let (run, step) = (state.runs().get(&id)?, state.pipelines().steps.get(&id)?);
     let used = state
@@ -202,7 +202,7 @@ pub async fn cache_candidates(
         if !state.cluster().supports(INTEGRITY_LEVEL) {
             // Return 404, like an older coordinator without this route.
             return Err(ApiError::not_found(
-                "cache lookups need the new version on all coordinators",
+                "cache lookups are unavailable until all coordinators are upgraded",
             ));
         }
         let runs = state.cache_candidates(run, &query.key, query.image.as_deref());

@@ -8,7 +8,7 @@ use coordinator_scheduler::explain::{self, WaitKind};
 use platform_proto::http::{QueueSummary, QueuedRun};
 use platform_spec::RunId;
 
-/// Bounded because each explanation examines every node.
+/// Maximum queued runs whose wait is explained. Each explanation has to examine every node.
 const MAX_EXPLAINED: usize = 50;
 
 /// GET /v1/queue.
@@ -21,7 +21,7 @@ pub async fn show(Call { app, identity }: Call) -> Result<Json<QueueSummary>, Ap
         })
     });
     let now_us = coordinator_driver::now_us();
-    // Lock the state once per run, so that commands can be applied in between.
+    // Take the state lock separately for each run, so that state changes are not blocked for the whole list.
     let explain = |id: &RunId| {
         app.driver.read(|state| {
             let run = state.runs().get(id)?;
@@ -29,9 +29,10 @@ pub async fn show(Call { app, identity }: Call) -> Result<Json<QueueSummary>, Ap
             let waiting = waiting.unwrap_or_else(|| explain::explain(state, run));
             let summary = match waiting.tier {
                 WaitKind::NotWaiting => return None,
-                // Confirming the start would need a simulated scheduling pass, which is too slow for a list.
+                // Do not promise that the run will start: checking that takes a simulated scheduling pass, which is
+                // slow.
                 WaitKind::NextPlan => {
-                    "capacity is free, but runs ahead of it may take it".to_owned()
+                    "capacity is free, but may go to runs earlier in the queue".to_owned()
                 }
                 _ => waiting.summary,
             };

@@ -1,7 +1,7 @@
 //! Filters, sorts and counts all runs as one list.
 //!
-//! The replicated state has the submitted runs, and the database has what scripts recorded. Neither can answer a query
-//! such as "failed runs with a low loss, by cost", so they are joined here. Filter and order are those of tracked runs.
+//! The replicated state has the submitted runs, and the database has what scripts recorded. A query such as "failed
+//! runs with a low loss, by cost" needs both, so this module joins them. The query syntax is that of tracked runs.
 
 use super::arrays;
 use super::convert::run;
@@ -34,7 +34,7 @@ static ATTRIBUTES: LazyLock<Vec<(&str, &str, FieldType)>> = LazyLock::new(|| {
         .collect()
 });
 
-/// A run joined from the replicated state and the tracking database. It exists in at least one of them.
+/// A run's data from the replicated state and from the tracking database. At least one of the two is present.
 struct JoinedRun<'a> {
     id: &'a str,
     submitted: Option<&'a Run>,
@@ -155,7 +155,7 @@ impl Entity for JoinedRun<'_> {
                     end_us.saturating_sub(self.started_us?) as f64 / 1e6,
                 ))
             }
-            // A script can override a parameter of its sweep, but not a cost tag.
+            // A parameter logged by the script overrides the sweep's value. For tags, the submitted cost tag wins.
             Field::Param(_) => recorded().or_else(|| self.submitted_cell(field)),
             _ => self.submitted_cell(field).or_else(recorded),
         }
@@ -183,7 +183,7 @@ impl Entity for Hit {
 }
 
 struct Search {
-    /// The requested ids, which the database can look up.
+    /// Filter that restricts the database query to the requested run IDs.
     scope: Filter,
     array: Option<Range<RunId>>,
     filter: Filter,
@@ -203,7 +203,7 @@ impl Search {
             ..RUN_GRAMMAR
         };
         if let Some(ids) = request.runs.as_ref().filter(|ids| ids.len() > MAX_IDS) {
-            let error = ApiError::invalid(format!("{} run ids are too many", ids.len()));
+            let error = ApiError::invalid(format!("too many run ids ({})", ids.len()));
             return Err(error.allowed(format!("at most {MAX_IDS}")));
         }
         let array = match &request.array {
@@ -225,7 +225,7 @@ impl Search {
         let number = permissions::platform_run(run.id);
         let has_run = |array: &Range<RunId>| number.is_some_and(|id| array.contains(&id));
         let has_text = |name: &str| name.to_lowercase().contains(&self.text);
-        // Random ids contain almost any short string, so match only their prefix or suffix.
+        // Match only the start or end of a run ID, because a short query would often occur inside a random ID.
         let is_id = self.text.len() >= 4
             && (run.id.starts_with(&self.text) || run.id.ends_with(&self.text));
         let matches = self.array.as_ref().is_none_or(has_run)
@@ -287,7 +287,8 @@ impl Search {
                 }
             }
         });
-        // The runs of an array are created at the same time. Other ties stay in the order of `GET /v1/tracking`.
+        // Break ties in creation time, which all runs of an array share. Other ties keep the order of `GET
+        // /v1/tracking`.
         if self.order.field == Field::Attribute("created") {
             hits.sort_by_key(|hit| std::cmp::Reverse(hit.number));
         }
@@ -333,7 +334,7 @@ pub async fn find(
                 .remove(id)
                 .map(|run| handlers::with_inferred_end(&app, state, run)),
         });
-        // A run may have been deleted since the scan.
+        // Skip runs that were deleted after they matched the search.
         runs.filter(|one| one.run.is_some() || one.tracked.is_some())
             .collect()
     });

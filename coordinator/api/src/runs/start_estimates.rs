@@ -48,7 +48,7 @@ pub async fn predict_start(app: &App, submit: commands::Submit) -> Result<Option
 
 /// Queues a run on a copy of the state. The run must have been admitted, and must not be held.
 fn simulate_submit(copy: State, mut submit: commands::Submit) -> Option<(DryRun, RunId)> {
-    // The copy has neither secrets nor ended runs, and would reject references to them.
+    // Remove references to secrets and finished runs. The copied state has neither, so it would reject the run.
     submit.spec.secrets.clear();
     submit.spec.after.clear();
     let mut simulation = DryRun::new(copy, coordinator_driver::now_us());

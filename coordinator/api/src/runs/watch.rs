@@ -14,15 +14,15 @@ use serde::Deserialize;
 use std::time::Duration;
 use tokio::sync::broadcast;
 
-/// Minimum time between metric updates. A terminal gains nothing from a higher rate.
+/// Minimum time between metric updates. Faster updates would be of no use in a terminal.
 const METRICS_INTERVAL: Duration = Duration::from_millis(200);
-/// Poll interval for metrics that another coordinator writes to a shared database, which sends no notification.
+/// How often to poll for metrics. Writes by another coordinator to a shared database trigger no notification.
 const METRICS_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// How long to delay a finished run's update while its node is still uploading. Clients without `is_settling` support
-/// treat that update as final, so they get the longer delay.
+/// How long to wait for a finished run's uploads before telling an older client that the run has ended. Such clients do
+/// not know `is_settling` and treat that update as final, so the wait is longer than for current clients.
 const LEGACY_SETTLING_DELAY: Duration = Duration::from_secs(5);
 const SETTLING_DELAY: Duration = Duration::from_millis(300);
-/// Maximum updates buffered for a slow reader. When full, the watch pauses and then skips to the latest state.
+/// Maximum updates buffered for a slow client. When the buffer is full, intermediate updates are skipped.
 const MAX_BUFFERED_LINES: usize = 16;
 
 /// Client capabilities.
@@ -117,7 +117,7 @@ async fn add_metrics(app: &App, name: &str, line: &mut WatchLine) {
     }
 }
 
-/// Sends the final update once uploads finish, preceded by a provisional one if they take longer than `timeout`.
+/// Sends the final update once the run's uploads finish. If they exceed `timeout`, sends a provisional update first.
 async fn finish(
     app: &App,
     identity: &Identity,
@@ -166,7 +166,7 @@ async fn ended_line(
     Ok(line)
 }
 
-/// Compares two updates, ignoring the continuously growing cost.
+/// Returns whether two updates differ, ignoring the run's cost, which grows continuously.
 fn differs(last: &WatchLine, line: &WatchLine) -> bool {
     last.run.state != line.run.state
         || last.run.detail != line.run.detail

@@ -45,7 +45,7 @@ pub struct AppState {
     /// This coordinator's cluster identity, or `None` if it is standalone.
     pub member: Option<Arc<Member>>,
     pub traffic: Traffic,
-    /// Deduplicates rejections before they are recorded.
+    /// Recently rejected submissions, kept so that repeats are not recorded in the database again.
     pub recent_rejections: RecentRejections,
     /// One-time codes that start console sessions.
     pub session_codes: SessionCodes,
@@ -70,7 +70,7 @@ impl App {
         Self(Arc::new(parts))
     }
 
-    /// Proposes a command on behalf of a caller, and returns a rejection as an error.
+    /// Proposes a command on behalf of a caller. Returns an error if the state machine rejects the command.
     pub(crate) async fn propose(
         &self,
         identity: &Identity,

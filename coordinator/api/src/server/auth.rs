@@ -24,9 +24,9 @@ use std::io;
 use std::time::Duration;
 
 const INVALID_TOKEN: &str = "the token is unknown, expired or revoked";
-/// Minimum time between token checks during a request, since state changes come in bursts.
+/// Minimum time between rechecks of a long request's token. State changes trigger rechecks and come in bursts.
 const MIN_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum wait for a state change before rechecking a token, since expiry causes no state change.
+/// Maximum time between rechecks of a long request's token, because a token can expire without any state change.
 const EXPIRY_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Extractor for authenticated handlers: the shared state and the caller's identity.
@@ -50,7 +50,7 @@ impl FromRequestParts<App> for Call {
 
 /// Resolves a secret to an identity, if it is a valid access token or the token of a live run.
 pub fn identify(app: &App, secret: &str, now_us: u64) -> Option<Identity> {
-    // Older coordinators expect actor names without a tenant.
+    // Omit the tenant from actor names until all coordinators are upgraded, since older versions do not expect it.
     let actor_of = |state: &Replicated, user: &UserName, tenant: &TenantName| {
         if state.cluster().supports(ACTORS_LEVEL) {
             user_actor(user, tenant)
@@ -94,7 +94,7 @@ pub fn token_role(app: &App, token: &str) -> Option<Role> {
     token_scope(app, token).map(|(_, role)| role)
 }
 
-/// Returns a valid token's current tenant and role. For SSO tokens these follow the user's groups.
+/// Returns a valid token's current tenant and role. For an SSO token, both depend on the user's current groups.
 fn token_scope(app: &App, token: &str) -> Option<(TenantName, Role)> {
     let now_us = coordinator_driver::now_us();
     app.driver.read(|state| {
@@ -141,8 +141,8 @@ pub fn cookie_named<'a>(headers: &'a HeaderMap, wanted: &str) -> Option<&'a str>
     secret.filter(|secret| !secret.is_empty())
 }
 
-/// Middleware that marks a connection as authenticated once it presents a valid token, so that it is not evicted. Also
-/// applies to requests that are forwarded to the leader.
+/// Middleware that marks a connection as authenticated once it presents a valid token. The listener evicts only
+/// unauthenticated connections. Also applies to requests that are forwarded to the leader.
 pub async fn mark_authenticated(
     State(app): State<App>,
     caller: Option<Extension<ConnectInfo<Caller>>>,
@@ -179,7 +179,7 @@ pub async fn token_invalidated(app: App, identity: Identity) {
     }
 }
 
-/// Response extension for handlers that report token expiry in-band, so the middleware must not abort the body.
+/// Marks a response that reports token expiry in its own stream, so that the middleware does not abort the body.
 #[derive(Clone, Copy)]
 pub struct HandlesTokenExpiry;
 
@@ -224,7 +224,7 @@ pub async fn authenticate(
         tokio::select! {
             biased;
             response = next.run(request) => response,
-            // Cancel long polls only. Mutating requests must run to completion.
+            // Only reads, such as long polls, are cancelled when the token becomes invalid. Writes run to completion.
             () = &mut invalidated => return Err(unauthenticated(INVALID_TOKEN)),
         }
     } else {
@@ -237,7 +237,7 @@ pub async fn authenticate(
     Ok(response.map(|body| Body::from_stream(abort_when(body, invalidated))))
 }
 
-/// Fails `body` when `invalidated` completes. The client's retry then gets a proper 401.
+/// Aborts `body` with an error when `invalidated` completes. The client then retries and gets a 401 response.
 fn abort_when(
     body: Body,
     invalidated: impl Future<Output = ()> + Send + Unpin + 'static,

@@ -1,7 +1,7 @@
-//! Type-erased versions of the `axum::routing` method routers.
+//! Type-erased versions of the `axum::routing` method routers, which reduce compile time.
 //!
-//! axum wraps each handler in generic services, and the compiler proves that the handler's future is `Send` again for
-//! each of their functions. With over 200 handlers, that took more than half of this crate's compile time.
+//! axum wraps each handler in generic services, and for every method of those services the compiler rechecks that the
+//! handler's future is `Send`. With over 200 handlers, these checks took more than half of this crate's compile time.
 
 use super::app::App;
 use axum::extract::{Request, State};

@@ -48,7 +48,7 @@ static INDEX_HTML: LazyLock<String> = LazyLock::new(|| {
         .replace("/console/", &format!("/console/{}/", *VERSION))
 });
 
-/// Allows only same-origin scripts and requests, and forbids framing.
+/// Content Security Policy: allows only same-origin scripts and requests, and forbids embedding in a frame.
 const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data: blob:; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
@@ -106,7 +106,7 @@ fn file(path: &str, request_headers: &HeaderMap) -> Response {
     let is_version = |part: &str| part.len() == VERSION.len() && !part.contains('.');
     let (path, caching) = match path.split_once('/') {
         Some((version, path)) if version == *VERSION => (path, "max-age=31536000, immutable"),
-        // Serve the current assets to pages that were opened before an upgrade.
+        // A page opened before an upgrade requests the old version's URLs. Serve the current assets with `no-cache`.
         Some((version, path)) if is_version(version) => (path, "no-cache"),
         _ => (path, "no-cache"),
     };

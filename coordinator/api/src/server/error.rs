@@ -69,7 +69,7 @@ impl ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        // Read by the friction middleware, which counts rejected requests.
+        // Attach the error's cause to the response, so that middleware can count it for `platform friction`.
         let cause = FrictionCause::from_error(&self.body.code, &self.body.message);
         (self.status, Extension(cause), Json(self.body)).into_response()
     }
@@ -148,7 +148,7 @@ impl From<ProposeError> for ApiError {
         match error {
             ProposeError::NotSupported { .. } => {
                 Self::new(StatusCode::CONFLICT, "conflict", error.to_string()).hint(
-                    "upgrade every coordinator first; see which is behind with: platform cluster status",
+                    "upgrade every coordinator first; check their versions with: platform cluster status",
                 )
             }
             _ => Self::unavailable(error.to_string()).hint("try again with the same idempotency key"),

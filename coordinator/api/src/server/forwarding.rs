@@ -20,8 +20,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How long a request waits for a leader. Elections take a second, so after this the coordinator may be partitioned and
-/// the client should try another one.
+/// How long a request waits for a leader. An election takes about a second, so a longer wait suggests that this
+/// coordinator is cut off, and that the client should try another coordinator.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The connection to the leader is reopened if a ping gets no response within this time.
@@ -44,8 +44,9 @@ impl Forwarder {
         Self { driver, client }
     }
 
-    /// Gives each agent or exec session its own connection: they are long-lived, may have slow readers, and a
-    /// connection allows only 200 streams. All other requests share one connection.
+    /// Returns the client for forwarding `request`. Agent and exec sessions get their own connections, because they are
+    /// long-lived, may read slowly, and would use up a connection's 200 streams. All other requests share one
+    /// connection.
     fn client_for(&self, request: &Request) -> HttpClient<Body> {
         if is_agent_session(request) || is_exec_session(request) {
             self.client.with_new_pool()
@@ -59,7 +60,7 @@ fn is_agent_session(request: &Request) -> bool {
     is_grpc(request.headers()) && request.uri().path().ends_with("/Session")
 }
 
-/// Whether this is the client's or the agent's side of an exec session.
+/// Whether the request opens an exec session, from either the client or the agent.
 fn is_exec_session(request: &Request) -> bool {
     let path = request.uri().path();
     path.starts_with("/v1/runs/") && (path.ends_with("/exec") || path.ends_with("/enter"))
@@ -84,7 +85,7 @@ pub async fn route_to_leader(
     loop {
         let current = *role.borrow_and_update();
         let delay = match current {
-            // Reads must confirm leadership first. Writes confirm it by committing.
+            // Confirm leadership before serving a read. A write needs no check, since only the leader can commit it.
             Role::Leader if !is_read || forwarder.driver.linearize().await.is_ok() => {
                 return next.run(request).await;
             }
@@ -142,7 +143,7 @@ async fn leader_changed(role: &mut watch::Receiver<Role>, leader: u64) {
         Role::Leader => true,
         Role::Follower { leader: current } => current.is_some_and(|current| current != leader),
     };
-    // A stopped driver does not mean that the leader changed.
+    // An error means that this coordinator's Raft driver has stopped, which is not a leader change.
     if role.wait_for(has_new_leader).await.is_err() {
         std::future::pending().await
     }

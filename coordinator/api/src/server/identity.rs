@@ -15,7 +15,7 @@ pub struct Ownership<'a> {
     /// Display name, such as `run-17`.
     pub name: String,
     pub user: &'a UserName,
-    /// The owner's home tenant.
+    /// The tenant that the owner belongs to, which may differ from the resource's tenant.
     pub users_tenant: &'a TenantName,
     pub tenant: &'a TenantName,
 }
@@ -54,7 +54,8 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Whether the caller's name is unique across tenants, so that old records without a tenant must be theirs.
+    /// Whether no other tenant has a user with the caller's name. If so, old records with only that name are the
+    /// caller's.
     pub fn has_unique_name(&self, state: &Replicated) -> bool {
         let mut tokens = state.tokens().values();
         tokens.all(|token| token.user != self.user || token.tenant == self.tenant)
@@ -122,7 +123,7 @@ impl Identity {
             some => format!("an administrator of tenant {tenant}: {}", some.join(", ")),
         };
         Err(ApiError::forbidden(format!(
-            "{name} is {user}'s, and {} has the role {}",
+            "{name} belongs to {user}, and {} has the role {}",
             self.user,
             self.role.as_str()
         ))
@@ -149,7 +150,7 @@ impl Identity {
     }
 }
 
-/// Builds the synthetic id of a run token.
+/// Derives the ID of a run's token from the run ID and epoch.
 pub(crate) fn run_token_id(run: RunId, epoch: Epoch) -> String {
     format!("{run}/{}", epoch.0)
 }

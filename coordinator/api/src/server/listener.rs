@@ -31,7 +31,7 @@ const MAX_FRAME_BYTES: u32 = 2 << 20;
 /// HTTP/2 flow-control window that fits several upload chunks, so that senders can pipeline them.
 const WINDOW_BYTES: u32 = 4 << 20;
 
-/// A connection whose reads fail once it is evicted.
+/// A connection that the server can evict (close) until it authenticates. After eviction, its reads fail.
 struct Connection {
     stream: Stream,
     auth_state: Arc<PreAuthGuard>,
@@ -158,7 +158,8 @@ async fn accept(
                     let certificates = stream.get_ref().1.peer_certificates();
                     let certificate = certificates.and_then(<[_]>::first);
                     let subject = certificate.and_then(|der| Subject::from_certificate(der));
-                    // The cluster's CA signed this certificate. Handlers check for revocation.
+                    // A certificate from the cluster's CA authenticates the connection. Handlers check whether it is
+                    // revoked.
                     if subject.is_some() {
                         auth_state.mark_authenticated();
                     }

@@ -14,7 +14,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Maximum concurrent provider requests on behalf of anonymous callers.
+/// Maximum concurrent requests to the SSO provider on behalf of unauthenticated callers.
 const MAX_CONCURRENT_REQUESTS: usize = 32;
 
 /// The OAuth flow of a login.
@@ -91,7 +91,7 @@ impl Default for LoginLimiter {
     }
 }
 
-/// An exclusive claim on a ticket. Dropping it without calling `spend` allows a retry.
+/// An exclusive claim on a login ticket. If the claim is dropped without `spend`, the ticket can be used again.
 pub(crate) struct TicketClaim<'a> {
     logins: &'a LoginLimiter,
     state: Option<&'a str>,
@@ -117,17 +117,18 @@ impl LoginLimiter {
         self.used.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Acquires a permit for a provider request. Fails immediately at the limit.
+    /// Acquires a permit for one request to the SSO provider. Fails immediately if no permit is free.
     pub fn permit(&self) -> Result<SemaphorePermit<'_>, ApiError> {
         self.requests.try_acquire().map_err(|_| {
             ApiError::unavailable(format!(
-                "{MAX_CONCURRENT_REQUESTS} logins are waiting for the provider"
+                "{MAX_CONCURRENT_REQUESTS} logins are already waiting for the identity provider"
             ))
             .hint("try again in a moment")
         })
     }
 
-    /// Claims an unused ticket. The provider must not see a code twice, or it would revoke the first login.
+    /// Claims an unused login ticket. If an authorization code were sent twice, the provider would revoke the first
+    /// login.
     pub(crate) fn claim<'a>(
         &'a self,
         ticket: &'a Ticket,

@@ -1,8 +1,8 @@
 //! Paths that middleware treats specially.
 
-/// The route table of gateways. A gateway's token is valid for this path and those below it.
+/// Path from which gateways read the routing table. Gateway tokens are valid for this path and its subpaths.
 pub const ROUTES: &str = "/v1/routes";
-/// Traffic reports, the only other path for which a gateway's token is valid.
+/// Path to which gateways report traffic. Apart from [`ROUTES`], it is the only path that accepts gateway tokens.
 pub const TRAFFIC: &str = "/v1/traffic";
-/// The status of the cluster, which a coordinator also serves without a leader.
+/// Path of the cluster status, which coordinators serve even when there is no leader.
 pub const CLUSTER: &str = "/v1/cluster";

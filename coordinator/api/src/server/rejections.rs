@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-/// Identical rejections of the same actor are recorded once per window.
+/// Period within which identical rejections for the same actor are recorded only once.
 const DEDUP_WINDOW_US: u64 = 60 * 1_000_000;
-/// Capacity of the cache. Beyond it, the oldest entry is evicted and may be recorded again.
+/// Maximum rejections remembered. Beyond this, the oldest is forgotten, so a repeat of it is recorded again.
 const MAX_ENTRIES: usize = 1_024;
 
 /// The time at which each (actor, message) pair was last recorded.
@@ -13,7 +13,8 @@ const MAX_ENTRIES: usize = 1_024;
 pub struct RecentRejections(Mutex<BTreeMap<(String, String), u64>>);
 
 impl RecentRejections {
-    /// Returns `true`, and remembers the rejection, unless it was already recorded within the window.
+    /// Returns whether a rejection should be recorded, and if so remembers it. Repeats within the window return
+    /// `false`.
     pub(crate) fn should_record(&self, actor: &str, message: &str, now_us: u64) -> bool {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         last.retain(|_, at_us| at_us.saturating_add(DEDUP_WINDOW_US) > now_us);

@@ -83,7 +83,7 @@ impl<T: JsonSchema> Argument for Query<T> {
         let fields = schema["properties"].as_object().into_iter().flatten();
         types.parameters.extend(fields.map(|(name, field)| {
             let mut field = field.clone();
-            // Query parameters cannot be null.
+            // Remove `null` from an optional field's types, because a query parameter can be absent but never null.
             if let Value::Array(kinds) = &field["type"] {
                 field["type"] = kinds[0].clone();
             }
@@ -165,7 +165,7 @@ impl DescribeResponse for () {
     }
 }
 
-/// Only the blob upload handler returns a bare status code.
+/// Describes the responses of the blob upload handler, the only handler that returns a bare status code.
 impl DescribeResponse for StatusCode {
     fn describe(types: &mut OperationSchemas<'_>) {
         types.respond("201", "Stored.", Value::Null);

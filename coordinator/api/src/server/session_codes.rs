@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Long enough for a browser to open.
+/// Lifetime of a session code, long enough for a browser to start.
 pub(crate) const CODE_TTL: Duration = Duration::from_secs(60);
 
 /// Maps each code to its token and expiry. Not replicated: after a leader change, the user requests a new code.

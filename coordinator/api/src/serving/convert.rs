@@ -303,7 +303,7 @@ pub fn route_table(state: &State) -> RouteTable {
                     .filter(|run| state.is_replica_ready(**run))
                     .filter_map(|run| replica(state, *run))
                     .collect();
-                // Keep the route even without a ready replica, so that requests wait for one.
+                // Keep the route even if no replica is ready, so that requests wait for a replica instead of failing.
                 let is_served = matches!(
                     release.phase,
                     ReleasePhase::Staged | ReleasePhase::Promoting | ReleasePhase::Serving

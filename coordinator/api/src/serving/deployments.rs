@@ -31,7 +31,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// Packages that the model server needs: the extra `server` of the Python package.
+/// Packages that the model server needs. They match the `server` extra of the Python SDK.
 const SERVING_REQUIREMENTS: [&str; 4] = [
     "numpy>=1.21",
     "prometheus-client>=0.16,<1",
@@ -80,7 +80,7 @@ fn require_release_owner(
             users_tenant: home.as_ref().unwrap_or(&deployment.tenant),
             tenant: &deployment.tenant,
         };
-        // After a takeover, a schedule may still replace the releases it deployed for its previous owner.
+        // A schedule that has changed owner may still replace the releases that it deployed under its previous owner.
         match identity.run() {
             Some(run) if state.is_former_schedule_owner(run, owned.user, owned.users_tenant) => {
                 Ok(())
@@ -90,7 +90,7 @@ fn require_release_owner(
     })
 }
 
-/// Returns the versions affected by promoting `version`: its staged release, and all that target production.
+/// Returns the versions affected by promoting `version`: itself if staged, and every version aimed at production.
 fn replaced_versions(deployment: &Deployment, version: u64) -> Vec<u64> {
     let releases = deployment.releases.iter();
     let changed = releases.filter(|(one, release)| {
@@ -99,7 +99,7 @@ fn replaced_versions(deployment: &Deployment, version: u64) -> Vec<u64> {
     changed.map(|(version, _)| *version).collect()
 }
 
-/// Returns the version a rollback affects: the canary, else production, else the previous version to restore.
+/// Returns the version that a rollback affects: the canary if any, else the production version, else the previous one.
 fn rollback_target(deployment: &Deployment) -> Option<u64> {
     let mut releases = deployment.releases.iter();
     let canary = releases.find(|(_, release)| release.is_rolling_out());
@@ -326,7 +326,7 @@ pub fn owning_tenant(
     Err(
         ApiError::forbidden(format!("{} belongs to {tenant}", registered.name))
             .allowed("models of your own tenant")
-            .hint("register it under a name of your own"),
+            .hint("register your model under a different name"),
     )
 }
 
@@ -341,7 +341,7 @@ fn build_deploy_request(
     let overrides = overrides_from_http(request.overrides)?;
     let model = ModelName::new(&request.model)?;
     let (source_sha256, mut tags, threshold) = app.driver.read(|state| {
-        // A promotion inherits the overrides of the staged release, so it needs that metric's value.
+        // A promotion inherits the staged release's overrides, which may select another metric for the quality check.
         let deployment = state.deployments().get(&model);
         let staged = deployment
             .and_then(|deployment| deployment.releases.get(&version.version))
@@ -496,13 +496,13 @@ pub async fn change(
         "shadow" => Command::Shadow(commands::Shadow {
             version: request.version.ok_or_else(|| {
                 ApiError::invalid("the version to receive shadow traffic is required")
-                    .allowed("version: one that is staged")
+                    .allowed("a staged version")
             })?,
             percent: request.percent.unwrap_or(100),
             model,
         }),
         "pause" | "resume" => {
-            // The release that is being rolled out, not the one in production.
+            // Find the canary: the release that is being rolled out, rather than the release already in production.
             let canary = app.driver.read(|state| {
                 let releases = &state.deployments().get(&model)?.releases;
                 let mut rolling_out = releases.iter().rev().filter(|(_, release)| {

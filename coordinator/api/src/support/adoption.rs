@@ -21,12 +21,12 @@ pub struct AdoptionQuery {
     until_us: Option<u64>,
 }
 
-/// GET /v1/adoption. Covers whole hours, because agents report other processes by the hour.
+/// GET /v1/adoption. Covers whole hours, because agents report GPU use outside the platform by the hour.
 pub async fn adoption(
     Call { app, identity }: Call,
     Query(query): Query<AdoptionQuery>,
 ) -> Result<Json<ReportWithGaps<AdoptionReport>>, ApiError> {
-    // The report names users of every tenant.
+    // Only platform administrators may read the report, because it names users of every tenant.
     identity.require(Role::PlatformAdmin)?;
     let now_us = coordinator_driver::now_us();
     let (since_us, until_us) = window(query.since_us, query.until_us)?;

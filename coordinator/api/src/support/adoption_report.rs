@@ -52,7 +52,8 @@ pub async fn report(
     let period = match (&query.week, &query.quarter) {
         (Some(_), Some(_)) => {
             return Err(
-                ApiError::invalid("both a week and a quarter are given").allowed("one of them")
+                ApiError::invalid("cannot specify both a week and a quarter")
+                    .allowed("one of them"),
             );
         }
         (None, Some(quarter)) => {
@@ -62,7 +63,7 @@ pub async fn report(
         }
         (_, None) if query.deployment_cost_micro.is_some() => {
             return Err(ApiError::invalid(
-                "the cost of a deployment is given without a quarter",
+                "a deployment cost can only be specified for a quarterly report",
             ));
         }
         (week, None) => Period::week(week.as_deref().unwrap_or("last"), now_us, &zone)?,
@@ -81,7 +82,7 @@ pub async fn report(
     Ok(Json(report))
 }
 
-/// Returns the later of wall-clock time and log time, which is ahead after the clock steps back.
+/// Returns the wall-clock time, or the Raft log's time if that is later because the clock was set back.
 pub(crate) fn current_time_us(state: &State) -> u64 {
     coordinator_driver::now_us().max(state.time_us())
 }
@@ -152,7 +153,7 @@ fn due_week(state: &State, now_us: u64) -> Option<Period> {
         .tokens()
         .values()
         .any(|token| token.created_us < end_us);
-    // After an outage of the database, records of the week may still wait in the outbox.
+    // Wait until the week's records have reached the database. After a database outage, some may still be queued.
     let is_exported = state
         .outbox()
         .front()

@@ -36,7 +36,7 @@ pub async fn list(Call { app, identity }: Call) -> Json<BuddyList> {
     }))
 }
 
-/// Checks that the user has access, since a misspelt buddy would never be notified.
+/// Checks that `name` is a user with access to the platform. A buddy with a misspelt name would never be notified.
 fn existing_user(call: &Call, name: &str) -> Result<UserName, ApiError> {
     let user = UserName::new(name)?;
     match call
@@ -46,7 +46,7 @@ fn existing_user(call: &Call, name: &str) -> Result<UserName, ApiError> {
     {
         true => Ok(user),
         false => Err(
-            ApiError::not_found(format!("no user {user} has access to the platform"))
+            ApiError::not_found(format!("user {user} has no access to the platform"))
                 .hint("list users with: platform tokens list"),
         ),
     }

@@ -18,7 +18,7 @@ const DURATIONS_MS: std::ops::RangeInclusive<u64> = 60_000..=31 * 86_400_000;
 /// Document kind under which [`LastNotice`] is stored.
 const NOTICE_KIND: &str = "calendar-notice";
 
-/// The last announcement shown to a user, stored per display location.
+/// The last calendar announcement shown to a user. One is stored for each place that shows announcements.
 #[derive(Serialize, Deserialize)]
 struct LastNotice {
     event: u64,
@@ -78,12 +78,12 @@ fn validate_entry(mut entry: CalendarEntry, zone: &TimeZone) -> Result<CalendarE
                 .to_zoned_datetime(zone.clone())
                 .datetime(),
         ),
-        // A fixed format, because the general parser accepts an offset and ignores it.
+        // Parse with a fixed format, because the general parser would accept a UTC offset and silently ignore it.
         text => DateTime::strptime("%Y-%m-%dT%H:%M", text.replace(' ', "T")).ok(),
     };
     let start = start.filter(|start| start.year() >= 2000).ok_or_else(|| {
         ApiError::invalid(format!("{:?} is not a date with a time", entry.start)).allowed(format!(
-            "such as 2027-01-12T14:00, without a zone: it is read in {name}"
+            "such as 2027-01-12T14:00, without a time zone ({name} is assumed)"
         ))
     })?;
     entry.start = start.strftime("%Y-%m-%dT%H:%M").to_string();
@@ -101,7 +101,7 @@ fn validate_entry(mut entry: CalendarEntry, zone: &TimeZone) -> Result<CalendarE
             "the event starting {} ({name}) has no future occurrence",
             entry.start
         ))
-        .allowed("a start in the future, or a repetition whose last day is in the future")),
+        .allowed("a start in the future, or a recurring event that ends in the future")),
     }
 }
 

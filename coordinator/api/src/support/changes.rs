@@ -5,7 +5,7 @@ use coordinator_core::commands::{ChangeSupport, Command};
 use coordinator_core::state::Event;
 
 impl Call {
-    /// Proposes a change. Returns the number of the help request or calendar entry, or 0 if there is none.
+    /// Proposes a change. Returns the ID of the affected help request or calendar entry, or 0 for other changes.
     pub(super) async fn change_support(
         &self,
         idempotency_key: &IdempotencyKey,

@@ -21,7 +21,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Audit entries to scan for an action by the user rather than by their pipelines.
+/// Maximum audit entries to scan for a user's next action after an error, skipping actions by their pipelines.
 const MAX_SCANNED_ENTRIES: u32 = 20;
 
 /// POST /v1/friction.
@@ -71,8 +71,8 @@ impl App {
     }
 }
 
-/// Middleware that counts rejected requests from the console, the SDK and scripts. The CLI reports its own, because
-/// only it knows the command and which errors it handled.
+/// Middleware that counts rejected requests from the console, the SDK and scripts. The CLI reports its errors itself,
+/// because the server cannot tell which command was run or which errors the CLI recovered from.
 pub async fn count_rejections(State(app): State<App>, request: Request, next: Next) -> Response {
     let agent = request.headers().get(header::USER_AGENT);
     let is_command_line = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"platform/"));
@@ -88,7 +88,7 @@ pub async fn count_rejections(State(app): State<App>, request: Request, next: Ne
     };
     let method = request.method().clone();
     let response = next.run(request).await;
-    // These errors are expected: clients use 404 to test for existence, and 409 to find a journal's position.
+    // Do not count expected errors: clients use 404 to test for existence, and 409 to learn where to resume a journal.
     let is_probe = match response.status() {
         StatusCode::NOT_FOUND => matches!(method, Method::GET | Method::HEAD),
         StatusCode::CONFLICT => route.as_str().ends_with("/journal"),
@@ -178,7 +178,7 @@ fn actors(app: &App) -> BTreeMap<String, BTreeSet<String>> {
     })
 }
 
-/// The first change that one of these actors made in the week after an event.
+/// Returns what a user did next: the first audited change under their actor names in the week after an event.
 async fn next_step(
     app: &App,
     actors: &BTreeSet<String>,

@@ -20,7 +20,7 @@ const MAX_TEXT_CHARS: usize = 2_000;
 const MAX_OPEN_REQUESTS: usize = 10;
 const LOG_BYTES: usize = 8 * 1024;
 const LOG_LINES: usize = 50;
-/// After this timeout the request is opened without the log, since the node itself may be the problem.
+/// Timeout for fetching the run's log. The node may be down, so the help request is then opened without the log.
 const LOG_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn is_own(identity: &Identity, request: &HelpView) -> bool {
@@ -81,7 +81,7 @@ impl Call {
         })
     }
 
-    /// Sends a notification as the leader, so that it is not attributed to the caller as a second change.
+    /// Sends a notification with the leader as its actor, so that the caller is not recorded as making a second change.
     async fn notify_of_help(
         &self,
         key: String,
@@ -116,7 +116,7 @@ impl Call {
 
 fn last_lines(log: &[u8]) -> String {
     let log = String::from_utf8_lossy(log);
-    // A progress bar redraws its line: only its last state was visible.
+    // Progress bars redraw their line many times. Keep only the last version, as a terminal would.
     let lines = log.lines().map(|line| {
         line.trim_end_matches('\r')
             .rsplit('\r')
@@ -143,7 +143,7 @@ pub async fn ask(
         >= MAX_OPEN_REQUESTS
     {
         let message = format!(
-            "{} has {MAX_OPEN_REQUESTS} open requests already",
+            "{} already has {MAX_OPEN_REQUESTS} open help requests",
             identity.user
         );
         return Err(
@@ -192,7 +192,7 @@ pub async fn ask(
             FrictionCause::AskedTeam,
         );
     }
-    // Omit the log: it may contain secrets, and a chat channel has a wider audience.
+    // Leave the run's log out of the notification: it may contain secrets, and many people can read a chat channel.
     let run_summary = request.run.as_ref().map(|run| {
         format!(
             "{} {}: {}\n",
@@ -200,7 +200,7 @@ pub async fn ask(
         )
     });
     let text = format!(
-        "{}\n\n{}See it with: platform help show {}",
+        "{}\n\n{}View the request with: platform help show {}",
         request.question,
         run_summary.unwrap_or_default(),
         request.id
@@ -275,7 +275,7 @@ pub async fn close(
         .as_ref()
         .filter(|closed| closed.by != by || closed.answer != answer)
     {
-        let message = format!("request {id} was closed by {} already", other.by);
+        let message = format!("request {id} was already closed by {}", other.by);
         return Err(ApiError::new(StatusCode::CONFLICT, "conflict", message)
             .hint(format!("see the answer with: platform help show {id}")));
     }
@@ -284,7 +284,7 @@ pub async fn close(
             UserName::new(&request.user)?,
             TenantName::new(&request.tenant)?,
         );
-        let text = answer.unwrap_or_else(|| "It was closed without an answer.".to_owned());
+        let text = answer.unwrap_or_else(|| "The request was closed without an answer.".to_owned());
         call.notify_of_help(
             format!("help/{id}/closed"),
             to,

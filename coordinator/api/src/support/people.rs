@@ -27,7 +27,7 @@ use serde::Deserialize;
 fn parse_date(text: &str) -> Result<Date, ApiError> {
     text.parse().map_err(|_| {
         ApiError::invalid(format!("{text:?} is not a date"))
-            .allowed("year, month and day, as 2026-11-02")
+            .allowed("YYYY-MM-DD, such as 2026-11-02")
     })
 }
 
@@ -44,7 +44,7 @@ fn parse_person(row: PersonRow, zone: &TimeZone) -> Result<ListedPerson, ApiErro
         },
         stay: Tenure {
             since_us: joined.map_or(0, |day| start_us(day, zone)),
-            // HR systems use 9999-12-31 for "no end date", which has no following day.
+            // HR systems write "no end date" as 9999-12-31. That date has no next day, so the period stays open-ended.
             until_us: left
                 .and_then(|day| day.tomorrow().ok())
                 .map(|day| start_us(day, zone)),
@@ -163,9 +163,11 @@ pub async fn remove(
             .remove(&user)
             .ok_or_else(|| unknown_person(&user))?;
         if forget && entry.listed.is_none() {
-            let message = format!("{user} was never imported, and only has an SSO account");
+            let message = format!(
+                "{user} was never imported into the directory, and only has an SSO account"
+            );
             return Err(ApiError::not_found(message).hint(format!(
-                "to stop counting them: platform people remove {user}"
+                "to exclude this user from adoption reports: platform people remove {user}"
             )));
         }
         Ok(person_view(&user, entry, state))
@@ -197,16 +199,15 @@ pub async fn show(
 /// GET /v1/whoami/record.
 pub async fn show_own(Call { app, identity }: Call) -> Result<Json<PersonRecord>, ApiError> {
     let user = &identity.user;
-    // Reports identify people only by name, which two tenants may share. SSO account names are unique.
+    // Records are keyed by user name alone, so check that no other tenant has this name. SSO names are always unique.
     let is_unique = app
         .driver
         .read(|state| state.account(user).is_ok() || identity.has_unique_name(state));
     if !is_unique && !identity.role.includes(Role::PlatformAdmin) {
-        let message =
-            format!("several tenants have a user {user}, so the record may be somebody else's");
+        let message = format!("several tenants have a user {user}, so the name is ambiguous");
         return Err(
             ApiError::new(StatusCode::CONFLICT, "conflict", message).hint(format!(
-                "ask a platform administrator for: platform people show {user}"
+                "ask a platform administrator to run: platform people show {user}"
             )),
         );
     }
@@ -291,7 +292,7 @@ pub async fn add_note(
     let note = AdoptionNote {
         kind: request.kind,
         count: request.count,
-        // Noon, so that the note keeps its day if the platform moves to a nearby time zone.
+        // Store the date as noon, so that it stays the same day if the platform's time zone changes by a few hours.
         at_us: start_us(date, &zone) + 12 * HOUR_US,
         text: request.text,
         by: identity.user.clone(),

@@ -1,8 +1,8 @@
 //! Handlers for content-addressed blobs: packed folders, artifacts and weights.
 //!
-//! Knowing a blob's hash does not grant access. A tenant can read blobs that it uploaded or that its visible runs and
-//! models reference. It must therefore upload every blob it references, even if the store already has it; otherwise a
-//! reference would expose other tenants' blobs.
+//! Knowing a blob's hash does not grant access. A tenant can read the blobs that it uploaded, and the blobs of runs and
+//! models that it may see. A tenant must therefore upload a blob before referring to it, even if the blob is already
+//! stored. Otherwise, referring to a hash would be enough to read another tenant's blob.
 
 use super::permissions::may_see_unshared_run;
 use crate::server::streaming::OctetStream;
@@ -26,7 +26,7 @@ pub(crate) fn check_address(sha256: &str) -> Result<(), ApiError> {
         Ok(())
     } else {
         Err(
-            ApiError::invalid(format!("{sha256:?} is not a content address"))
+            ApiError::invalid(format!("{sha256:?} is not a valid SHA-256 digest"))
                 .allowed("a SHA-256 in lower-case hex"),
         )
     }
@@ -53,8 +53,8 @@ pub async fn get(
 ) -> Result<OctetStream, ApiError> {
     check_address(&sha256)?;
     let is_readable = if method == Method::HEAD {
-        // Clients send HEAD before uploading. If the database is down, report the blob as missing: they upload it
-        // again and can still submit runs.
+        // Clients send HEAD before uploading. If the database is down, report the blob as missing rather than fail, so
+        // that the client uploads the blob again and can still submit its run.
         app.may_read_blob(&identity, &sha256).await.unwrap_or(false)
             && app.blobs.exists(&sha256).await?
     } else {
@@ -110,7 +110,8 @@ impl App {
         Ok(sha256)
     }
 
-    /// Records a tenant's upload as an unforgeable receipt. The receipt is a blob, so it is replicated and backed up.
+    /// Stores an unforgeable receipt showing that `tenant` uploaded a blob. Receipts are replicated like any other
+    /// blob.
     async fn record_upload(&self, tenant: &TenantName, sha256: &str) -> Result<(), BlobError> {
         let receipt = self.cipher.receipt(tenant, sha256);
         let bytes =
@@ -125,7 +126,7 @@ impl App {
         Ok(self.blobs.exists(&receipt).await? && self.blobs.exists(sha256).await?)
     }
 
-    /// Whether the caller may submit this package: the tenant has uploaded it, or has run it before.
+    /// Whether the caller may submit this source package, which their tenant must have uploaded or run before.
     pub(crate) async fn may_submit(
         &self,
         identity: &Identity,
@@ -147,9 +148,10 @@ impl App {
         })
     }
 
-    /// Whether the caller may read a blob. Excludes source packages, which require a scan of all runs.
+    /// Whether the caller may read a blob. Does not consider the source packages of runs, which would take a full scan.
     async fn may_read_blob(&self, identity: &Identity, sha256: &str) -> Result<bool, ApiError> {
-        // Not `has_uploaded`, which copies to a majority: reads must work while other disks are full.
+        // Avoid `has_uploaded`: it replicates to a majority, and reads must work when other coordinators' disks are
+        // full.
         let receipt = address(&self.cipher.receipt(&identity.tenant, sha256));
         Ok(identity.role.includes(Role::PlatformAdmin)
             || self.blobs.size(&receipt).await?.is_some()

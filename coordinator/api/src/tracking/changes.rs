@@ -10,7 +10,7 @@ use coordinator_tracking::RunSummary;
 use platform_spec::tracking::Artifact;
 use platform_spec::{Role, TenantName, UserName};
 
-/// Longer texts are truncated in the audit log.
+/// Maximum length of a value in an audit entry. Longer values are truncated.
 const MAX_AUDITED_CHARS: usize = 1_024;
 
 /// Names and values for an audit entry. Values of tags and descriptions are left out, because they may hold secrets.
@@ -20,7 +20,7 @@ pub type Details<'a> = &'a [(&'a str, &'a str)];
 #[derive(Debug, Clone)]
 pub struct Resource {
     pub name: String,
-    /// The owner. Empty if an earlier release did not record one.
+    /// The owner's user name. Empty if the object was created by a platform version that did not record owners.
     pub user: String,
     /// The owner's tenant.
     pub users_tenant: String,
@@ -43,7 +43,8 @@ impl Call {
     /// Returns a tracked run's ownership. The owner is its submitter, or else the first user who logged to it.
     pub fn run_resource(&self, run: &RunSummary) -> Resource {
         self.submitted_resource(&run.run).unwrap_or_else(|| {
-            // The first release recorded no tenant.
+            // Runs from the platform's first version have no tenant. Match them by user name, if the caller's name is
+            // unique.
             let is_callers = run.tenant.is_empty()
                 && run.user == self.identity.user.as_str()
                 && self
@@ -113,12 +114,12 @@ impl Call {
         }
     }
 
-    /// [`require_owner`](Self::require_owner) for a tracked run.
+    /// Rejects a caller who neither owns the tracked run nor administers its tenant.
     pub fn require_own_run(&self, run: &RunSummary) -> Result<(), ApiError> {
         self.require_owner(&self.run_resource(run))
     }
 
-    /// Authorises logging to a run, logged model or trace, and audits it unless the caller is the owner.
+    /// Checks that the caller may log data to a run, logged model or trace. Logging by anyone but the owner is audited.
     pub async fn authorize_logging(&self, resource: &Resource) -> Result<(), ApiError> {
         self.require_owner(resource)?;
         if self.owns(resource) {
@@ -132,8 +133,8 @@ impl Call {
         .await
     }
 
-    /// Makes a change after its audit entry is durable, so that no crash leaves a change without an entry. If the change
-    /// fails, a second entry says so.
+    /// Commits an audit entry and then makes the change, so that a crash cannot leave a change unaudited. If the change
+    /// fails, a second audit entry records the failure.
     pub async fn audited<T, E: From<ApiError>>(
         &self,
         action: &str,
@@ -176,13 +177,13 @@ impl Call {
     ) -> Result<(), ApiError> {
         let command = audit_command(action, subject, details);
         if !self.app.supports(command.feature_level()) {
-            // Rejecting the change would fail training scripts during a rolling upgrade.
+            // During a rolling upgrade, allow the change without an audit entry, so that training scripts do not fail.
             let actor = self.identity.actor();
             tracing::warn!(
                 actor,
                 action,
                 subject,
-                "not audited until every coordinator is upgraded"
+                "change not written to the audit log: some coordinators are not upgraded yet"
             );
             return Ok(());
         }
@@ -192,7 +193,7 @@ impl Call {
 }
 
 fn audit_command(action: &str, subject: &str, details: Details<'_>) -> Command {
-    // PostgreSQL cannot store NUL, and an altered entry would break the hash chain.
+    // Sanitize the text before it is hashed: PostgreSQL cannot store NUL, and a later fix would break the hash chain.
     let printable = |text: &str| {
         let text: String = text.chars().take(MAX_AUDITED_CHARS).collect();
         text.replace(char::is_control, "\u{fffd}")

@@ -19,15 +19,15 @@ impl App {
     pub(crate) async fn with_gap_hint(&self, error: ApiError) -> ApiError {
         match self.missing_records(0).await {
             Ok(Some(missing)) if missing.other_coordinators => error.hint(
-                "it may be in the database of another coordinator: configure a shared one with --database",
+                "the record may be in the database of another coordinator: set a shared database with --database",
             ),
-            Ok(Some(_)) => error.hint("it may have been lost: the database lacks older records"),
+            Ok(Some(_)) => error.hint("the data may have been lost: the database lacks older records"),
             _ => error,
         }
     }
 
     async fn missing_records(&self, since_us: u64) -> Result<Option<MissingRecords>, ApiError> {
-        // Read the state first: every record that has left the outbox by then was already exported.
+        // Read the replicated state before the database, so that a record exported in between is not reported missing.
         let acknowledged = self.driver.read(|state| {
             let waiting = state.outbox().len() as u64;
             state.outbox_sequence().saturating_sub(waiting)

@@ -1,4 +1,4 @@
-//! Tracked runs, metrics and models: the SDK writes journals, users read the result.
+//! Handlers for tracked runs, metrics and models. The SDK sends their data as journals (append-only record logs).
 
 use super::pending_uploads;
 use super::permissions::{check_access, is_workload_writer, may_see_run, platform_run};
@@ -379,7 +379,7 @@ async fn model_view(
     model: store::RegisteredModel,
 ) -> Result<ModelView, ApiError> {
     let is_shown = if model.tenant.is_empty() {
-        // The tenant is not recorded for old models: use the run that registered it.
+        // Old models have no recorded tenant, so use the tenant of the run that registered the model's first version.
         let first = model.versions.first().map(|version| version.run.as_str());
         let training_run = app.tracking.run(first.unwrap_or_default()).await?;
         let sees = |run: store::TrackedRun| {

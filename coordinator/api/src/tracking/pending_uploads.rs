@@ -9,13 +9,13 @@ use platform_proto::http::UnsentView;
 use platform_spec::{NodeName, RankKey, RunId};
 use std::time::Duration;
 
-/// How long after a run ends to assume pending uploads if its node has not reported. Most take seconds.
+/// For this long after a run ends, a node that has not reported its upload status is assumed to be still uploading.
 const RECENT_WINDOW_US: u64 = 600 * 1_000_000;
-/// Poll interval for tracking store outages, which send no notification.
+/// How often to check whether the tracking store is down while waiting for uploads. An outage sends no notification.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns the nodes with pending uploads for a finished run's last attempt. For recent runs, this includes nodes that
-/// have not yet reported to a new leader. For lost nodes, the replicated state is used.
+/// Returns the nodes with pending uploads for a finished run's last attempt. If the run ended recently, includes nodes
+/// that have not yet reported to this leader. A lost node's upload status comes from the replicated state.
 fn uploading_nodes<'a>(
     app: &'a App,
     state: &'a State,

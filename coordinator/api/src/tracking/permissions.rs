@@ -21,7 +21,7 @@ pub fn check_tracked_name(tracked: &str) -> Result<(), ApiError> {
     }
 }
 
-/// Whether this is the writer id of an SDK process. Agents use all other ids.
+/// Whether a journal's writer ID belongs to an SDK process. All other writer IDs are reserved for agents.
 pub fn is_workload_writer(writer: &str) -> bool {
     writer.strip_prefix("w-").is_some_and(|rest| {
         rest.len() == 16
@@ -37,7 +37,7 @@ pub fn may_see_run(state: &Replicated, identity: &Identity, run: &store::RunSumm
     is_shared || may_see_unshared_run(state, identity, &run.run, &run.user, &run.tenant)
 }
 
-/// Like [`may_see_run`], but ignores sharing and takes the run's id, user and tenant.
+/// Whether the caller could see a tracked run even if it were not shared with its tenant. See [`may_see_run`].
 pub fn may_see_unshared_run(
     state: &Replicated,
     identity: &Identity,
@@ -71,7 +71,7 @@ pub async fn check_access(
             .hint("see the runs with: platform runs list")
     };
     let existing = app.tracking.run(tracked).await?;
-    // A run outside the platform belongs to the user who first records into it.
+    // A run tracked outside the platform belongs to the first user who logs data to it.
     let is_visible = app.driver.read(|state| match &existing {
         Some(run) => may_see_run(state, identity, &run.summary),
         None => {

@@ -15,9 +15,9 @@ pub async fn set(
     let found = check_access(&call.app, &call.identity, &run).await?;
     if platform_run(&run).is_some() {
         return Err(ApiError::invalid(format!(
-            "{run} was submitted to the platform, so its tenant always sees it"
+            "{run} was submitted to the platform, so it is always visible to its tenant"
         ))
-        .allowed("a run that was tracked elsewhere: local-ID or dev-ID"));
+        .allowed("a run that was tracked but not submitted: local-ID or dev-ID"));
     }
     let found = found.ok_or_else(|| {
         ApiError::not_found(format!("tracked run {run:?} does not exist"))

@@ -76,7 +76,7 @@ pub struct RevokeAccess {
 }
 
 impl RevokeAccess {
-    /// Whether `user` of `tenant` is the user being removed. SSO account names match in every tenant.
+    /// Whether `user` of `tenant` is the user being removed. For an SSO account, the tenant is ignored.
     pub fn applies_to(&self, state: &State, user: &UserName, tenant: &TenantName) -> bool {
         *user == self.user && (*tenant == self.tenant || state.account(user).is_ok())
     }
@@ -113,7 +113,8 @@ impl CommandHandler for RevokeAccess {
         for key in self.schedules(state) {
             let schedule = state.schedule_mut(&key)?;
             schedule.drop_pending("its owner was removed");
-            // A pause by the leader raises an alert, which asks the tenant to take the schedule over.
+            // Attribute the pause to the leader. That raises an alert asking the tenant to give the schedule a new
+            // owner.
             schedule.paused.get_or_insert_with(|| SchedulePause {
                 by: LEADER.to_owned(),
                 reason: Some(format!("its owner {} was removed", self.user)),
@@ -145,7 +146,7 @@ impl CommandHandler for RevokeAccess {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CreateToken {
-    /// BLAKE3 of the secret, hex.
+    /// Hex-encoded BLAKE3 hash of the token's secret.
     pub hash: String,
     /// The token's user, tenant, role and expiry.
     pub token: Token,
@@ -198,7 +199,7 @@ impl CommandHandler for RevokeToken {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AcceptInvitation {
     pub invitation: String,
-    /// BLAKE3 of the new secret, hex.
+    /// Hex-encoded BLAKE3 hash of the new token's secret.
     pub hash: String,
     /// The new token. Its tenant and role are those that the invitation offers.
     pub token: Token,
@@ -245,7 +246,7 @@ impl CommandHandler for NoteLogin {
     }
 }
 
-/// Store when tokens were last used. It changes nobody's rights, so it has no audit entry.
+/// Record when tokens were last used. This command changes no permissions, so it is not audited.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteTokenUses {
     /// Time of the last use, by id of the token.

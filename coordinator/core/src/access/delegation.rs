@@ -1,23 +1,24 @@
 //! Delegated tokens: invitations, and tokens not created by a platform administrator.
 //!
-//! A delegated token is valid only while its grantor has the required rights. Expiry is not a log entry, so this is
-//! checked on every use. Revocation also marks dependent tokens, so they stay invalid if the grantor returns.
+//! A delegated token is valid only while its grantor (the user who created it) has the required rights. Those rights
+//! can expire without a log entry, so they are checked on every use. Revoking a token also revokes the tokens that
+//! depend on it, so that they stay invalid if the grantor regains access.
 
 use super::types::{Grantor, Token};
 use crate::state::State;
 use coordinator_admission::{Rejection, RejectionKind, ensure};
 use platform_spec::{INTEGRITY_LEVEL, Role, UserName, tenant_of, without_tenant};
 
-/// Maximum length of a chain of delegated tokens. Every request walks its token's chain.
+/// Maximum length of a chain of tokens in which each created the next. The whole chain is checked on every request.
 const MAX_DEPTH: usize = 8;
-/// Maximum live tokens of one grantor.
+/// Maximum number of valid tokens that one user may have delegated.
 const MAX_DELEGATED: usize = 1_000;
 
 /// Selects tokens to treat as revoked.
 type RevokedFilter<'a> = &'a dyn Fn(&Token) -> bool;
 
 impl Token {
-    /// Returns the grantor. Invitations from earlier releases record it only in `created_by`.
+    /// Returns the user who delegated this token. Older invitations record that user only in `created_by`.
     pub fn granted_by(&self) -> Option<Grantor> {
         if self.grantor.is_some() || self.role != Role::Invitation {
             return self.grantor.as_deref().cloned();
@@ -31,7 +32,7 @@ impl Token {
         })
     }
 
-    /// The member or viewer who created this token under a service name.
+    /// If a member or viewer created this token for a service (under another user name), returns that creator.
     pub fn service_owner(&self) -> Option<&UserName> {
         let grantor = self.grantor.as_ref()?;
         (grantor.role < Role::TenantAdmin && grantor.user != self.user).then_some(&grantor.user)
@@ -65,7 +66,7 @@ impl State {
         let Some(grantor) = token.granted_by() else {
             return true;
         };
-        // The name may have been linked to an SSO account since the token was created.
+        // A token created for another user name becomes invalid once that name is linked to an SSO account.
         if token.role.is_user_role()
             && grantor.user != token.user
             && self.directory.has_name(&token.user)
@@ -80,7 +81,8 @@ impl State {
                     .filter(|one| self.is_backed(one, now_us, revoked))
                     .map(|one| one.role)
             }
-            // Delegated tokens do not count, or they would keep each other valid.
+            // Derive the grantor's role only from non-delegated tokens, so that delegated tokens cannot sustain each
+            // other.
             None => self.role_with_filter(&grantor.user, &grantor.tenant, now_us, &|one| {
                 one.grantor.is_none() && is_live(one)
             }),
@@ -98,7 +100,7 @@ impl State {
         })
     }
 
-    /// Actors who may have seen the secret of this token, or of one that could create it.
+    /// Returns the actors who created this token or any token that could have created it. They may know its secret.
     pub(crate) fn creators_of(&self, token: &Token) -> Vec<String> {
         let mut tokens: Vec<&Token> = self.token_chain(token).collect();
         if let Some(root) = tokens.last().copied().and_then(|one| one.grantor.as_ref()) {
@@ -111,7 +113,7 @@ impl State {
             .collect()
     }
 
-    /// Returns the ids of the `revoked` tokens, and of the tokens delegated by `user` that depend on them.
+    /// Returns the IDs of the tokens that match `revoked`, plus any tokens delegated by `user` that depend on those.
     pub fn tokens_revoked_with(
         &self,
         user: &UserName,
@@ -141,7 +143,7 @@ impl State {
         }
     }
 
-    /// Checks a new token. Logs of earlier releases have no grantors, so all of their tokens pass.
+    /// Checks the delegation rules for a new token. Tokens in older log entries have no grantor, and always pass.
     pub(super) fn check_delegation(&self, token: &Token) -> Result<(), Rejection> {
         if token.role.is_user_role() {
             self.check_user_name(token)?;
@@ -202,7 +204,7 @@ impl State {
         };
         let mut same_name = self.tokens_of(name);
         let is_free = if grantor.role == Role::TenantAdmin {
-            // Runs and schedules derive their rights from the user name.
+            // Forbid a platform administrator's name, because runs and schedules get their rights from the user name.
             same_name.all(|one| one.role != Role::PlatformAdmin)
         } else {
             let is_service = |one: &Token| {

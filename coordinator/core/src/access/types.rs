@@ -29,9 +29,9 @@ pub struct Token {
 pub struct Grantor {
     pub user: UserName,
     pub tenant: TenantName,
-    /// The role that the user must keep.
+    /// The role that the grantor must still have for the token to be valid.
     pub role: Role,
-    /// Hash of the token that the user called with, if that token is delegated too.
+    /// Hash of the token that was used to create this token, if that parent token is also delegated.
     pub parent: Option<String>,
 }
 

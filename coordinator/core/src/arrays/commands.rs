@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SubmitArray {
-    /// Spec shared by all elements, as submitted. Resolved in `apply`.
+    /// Spec shared by all of the array's runs, as submitted. `apply` fills in the defaults.
     pub spec: Box<WorkloadSpec>,
     /// Element indexes, parameters and concurrency limit.
     pub request: Box<ArrayRequest>,

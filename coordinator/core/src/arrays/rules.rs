@@ -1,7 +1,7 @@
 //! Concurrency limits and progress of arrays.
 //!
-//! Elements over the limit are held outside the queue, and one is queued each time another ends. Only queued runs can
-//! be placed, so no plan can exceed the limit. [`State::reindex`] rebuilds the progress from the runs.
+//! An array's runs (its elements) wait outside the queue until a concurrency slot is free. The scheduler sees only
+//! queued runs, so it cannot exceed the limit. [`State::reindex`] rebuilds each array's progress from its runs.
 
 use super::index::ArrayProgress;
 use super::types::Array;
@@ -125,7 +125,8 @@ impl State {
         released
     }
 
-    /// Whether the array has unmet dependencies. All elements share them, so only the first held one is checked.
+    /// Whether the array has unmet dependencies. All its runs have the same dependencies, so checking one run is
+    /// enough.
     pub fn array_awaits_dependencies(&self, array: &Array) -> bool {
         self.derived
             .array_progress
@@ -150,7 +151,7 @@ impl State {
             return (Vec::new(), None);
         };
         let had_failures = progress.has_failures();
-        // Held elements are not counted in `released`.
+        // If the element ended while still held, it was never counted in `released` (the queued or active elements).
         let none_is_held = if progress.held.remove(&id) {
             progress.held.is_empty()
         } else {
@@ -249,7 +250,7 @@ impl State {
         waiting.into_iter().map(Submission::Run).collect()
     }
 
-    /// Adds the ledger rows of a released rank to its array's totals.
+    /// Adds a finished rank's cost and GPU time to the totals of its run's array.
     pub(crate) fn count_element_cost(&mut self, id: RunId, rows: &[LedgerRow]) {
         let progress = self
             .runs
@@ -262,7 +263,7 @@ impl State {
         }
     }
 
-    /// Rebuilds array progress from the runs, and deduplicates the spec, which a snapshot stores per element.
+    /// Rebuilds each array's progress, and makes its runs share one spec again. A snapshot stores a copy for each run.
     pub(crate) fn reindex_arrays(&mut self) {
         self.derived.array_progress.clear();
         for array in self.arrays.values() {
@@ -303,8 +304,8 @@ impl State {
         }
     }
 
-    /// Checks I6: arrays respect their concurrency limits, hold no element needlessly, and have correct counts. `fresh`
-    /// is a reindexed copy of this state.
+    /// Checks invariant I6 (ARCHITECTURE.md): each array stays within its concurrency limit, holds back no run that
+    /// could be queued, and has correct counts. `fresh` is a copy of this state with rebuilt indexes.
     pub(crate) fn check_array_invariants(&self, fresh: &Self) -> Vec<String> {
         let mut violations = self.array_violations();
         if fresh.derived.array_progress != self.derived.array_progress {

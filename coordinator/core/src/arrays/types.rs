@@ -4,7 +4,7 @@ use crate::runs::Run;
 use platform_spec::{ArrayId, RunId, TenantName, UserName};
 use serde::{Deserialize, Serialize};
 
-/// An admitted array. The shared spec is stored in its elements.
+/// An admitted array. Its workload spec is stored in each of its runs, not here.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Array {
     pub id: ArrayId,
@@ -31,7 +31,7 @@ impl Array {
 }
 
 impl Run {
-    /// Program and arguments, with the parameters of its element filled in.
+    /// Returns the program and its arguments, with the run's sweep parameters substituted.
     pub fn command(&self) -> Vec<String> {
         self.spec.command_of(self.element.as_deref())
     }

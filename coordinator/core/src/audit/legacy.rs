@@ -15,7 +15,7 @@ use platform_spec::{
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-/// Longer details, such as large report batches, are truncated.
+/// Maximum size of an audit entry's detail text. Longer text, such as a large batch of agent reports, is truncated.
 const MAX_DETAIL_BYTES: usize = 2_000;
 
 fn submit_detail(
@@ -41,7 +41,8 @@ fn submit_detail(
                 .try_for_each(|dependency| write!(text, " after={dependency}"))
         })
         .and_then(|()| match (&spec.priority_class, role) {
-            // Entries that predate priority classes must keep the text they were hashed with.
+            // Add nothing to entries that predate priority classes, because changing their text would change their
+            // hash.
             (None, None) => Ok(()),
             (class, role) => write!(
                 text,
@@ -59,15 +60,15 @@ fn submit_detail(
         })
 }
 
-/// Formats the policy with `Debug`, omitting newer settings and trailing ones that have their defaults. A snapshot test
-/// pins the output, so a renamed setting needs its former name here.
+/// Formats the policy as `Debug` did in earlier releases: without newer settings, or trailing settings at their
+/// defaults. A snapshot test pins the output, so a renamed setting must be printed under its old name.
 fn policy_text(policy: &Policy) -> String {
     if let Some(image) = &policy.default_image {
         let others = Policy {
             default_image: None,
             ..policy.clone()
         };
-        // Goes first, because long details are truncated.
+        // Put the default image first, so that it survives if the text is truncated.
         return format!("default_image={image:?} {}", policy_text(&others));
     }
     let known = Policy {
@@ -75,7 +76,7 @@ fn policy_text(policy: &Policy) -> String {
         ..policy.clone()
     };
     let text = format!("{known:?}");
-    // Newer settings start at this field.
+    // Cut the text at `default_image`, the first field that earlier releases did not have.
     let later = text.find(", default_image: None, package_indexes: {}");
     let text = &text[..later.unwrap_or(text.len())];
     let health = format!(", health: {:?}", HealthPolicy::default());

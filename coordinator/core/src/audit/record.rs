@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Lists are truncated to this length, because a plan may place thousands of runs.
+/// Maximum items of a list in an audit entry. A single scheduling plan may place thousands of runs.
 const MAX_LIST_ITEMS: usize = 50;
 
 /// Builder for the JSON detail of an audit entry.

@@ -1,8 +1,8 @@
-//! Tracks budget spending on every grant and release.
+//! Updates budget spending whenever a run acquires or frees GPUs.
 //!
-//! Each budget stores a total and a rate, so admission and scheduling never scan runs. A full recount happens only when
-//! the budget is set, a tenant moves or the time zone changes. Timed events (warning, exhaustion, end of period) are
-//! indexed by due time and processed once.
+//! Each budget stores its total and its spending rate, so admission and scheduling never scan runs. Spending is
+//! recomputed only when the budget is set, a tenant changes parent or the time zone changes. Timed events (warning,
+//! exhaustion, end of period) are indexed by due time and processed once.
 
 use super::types::{Budget, BudgetAccount, BudgetEvent, BudgetMeter, BudgetScope, charge_micro};
 use super::validation;
@@ -13,7 +13,7 @@ use coordinator_admission::quotas::tenant_and_ancestors;
 use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{RankKey, RunId, TenantName, WorkloadSpec};
 
-/// Enough for every team and project of a large company.
+/// Maximum number of budgets, enough for every team and project of a large company.
 const MAX_BUDGETS: usize = 1_000;
 /// Audit actor for timed budget events.
 const ACTOR: &str = "budgets";
@@ -30,7 +30,7 @@ impl State {
             .ok_or_else(|| self.unknown_budget(name))
     }
 
-    /// Returns the budgets of the tenant, its ancestors and the run's cost tags. CPU-only runs are free and have none.
+    /// Returns the budgets of a run's tenant, the tenant's ancestors and the run's cost tags. Empty for CPU-only runs.
     pub fn budgets_of<'a>(
         &'a self,
         tenant: &'a TenantName,
@@ -63,7 +63,7 @@ impl State {
                 .any(BudgetAccount::blocks_runs)
     }
 
-    /// Whether an exhausted budget blocks the run from starting (I13).
+    /// Whether an exhausted budget blocks the run from starting (invariant I13 in ARCHITECTURE.md).
     pub fn is_budget_blocked(&self, tenant: &TenantName, spec: &WorkloadSpec) -> bool {
         self.budgets_of(tenant, spec)
             .any(BudgetAccount::blocks_runs)
@@ -115,7 +115,8 @@ impl State {
         }
     }
 
-    /// Refunds an interval during which a rank of the last attempt turned out not to hold its devices.
+    /// Refunds a run's budgets for a period in which one of its ranks was charged but did not actually hold its
+    /// devices.
     pub(crate) fn refund_budgets(&mut self, key: RankKey, from_us: u64, until_us: u64) {
         let Some(run) = self.runs.get(&key.run) else {
             return;
@@ -209,7 +210,7 @@ impl State {
         Ok(vec![Event::SettingsChanged])
     }
 
-    /// Recounts tenant budgets after a tenant moves, so that its spending counts for its new ancestors.
+    /// Recomputes tenant budgets after a tenant changes parent, so that its spending counts for its new ancestors.
     pub(crate) fn recount_tenant_budgets(&mut self) {
         self.recount_budgets(|budget| matches!(budget.scope, BudgetScope::Tenant(_)));
     }
@@ -284,7 +285,8 @@ impl State {
         if let Some(known) = self.budgets.accounts.get(&budget.name)
             && known.meter.period_start_us == meter.period_start_us
         {
-            // Do not notify again unless spending has dropped below the threshold.
+            // Keep the "already warned" flag while spending is still at or above the threshold, to avoid a second
+            // warning.
             meter.warned = known.meter.warned && spent >= budget.warning_charge();
             meter.reached = known.meter.reached && spent >= budget.amount_charge();
         }
@@ -295,7 +297,7 @@ impl State {
         }
     }
 
-    /// Scans the runs for a scope's spending since `since_us` and its current rate per microsecond, in charge units.
+    /// Scans the runs in `scope`. Returns their spending since `since_us` and per microsecond now, in charge units.
     pub(crate) fn charged_to(&self, scope: &BudgetScope, since_us: u64) -> (u128, u128) {
         let (mut spent, mut rate) = (0_u128, 0_u128);
         for run in self

@@ -4,8 +4,8 @@ use platform_spec::{DAY_US, Date, HOUR_US, TenantName, WHOLE_DEVICE_MILLI, Zone}
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Charge units per millionth of the currency. One unit is one milli-GPU for one microsecond at a price of one
-/// millionth per GPU-hour, so sums never need rounding.
+/// Number of charge units in a millionth of the currency. A charge is the product of thousandths of a GPU,
+/// microseconds, and the hourly price in millionths. That product is an integer, so sums never need rounding.
 pub const CHARGE_PER_MICRO: u128 = WHOLE_DEVICE_MILLI as u128 * HOUR_US as u128;
 
 /// A budget definition.
@@ -18,7 +18,7 @@ pub struct Budget {
     pub amount_micro: u64,
     pub period: BudgetPeriod,
     pub warn_at_percent: u32,
-    /// Whether to block new runs once exhausted. Active runs continue.
+    /// Whether new runs are blocked once the budget is exhausted. Active runs always continue.
     pub stop: bool,
     /// Creation time, which is the start of a one-off budget's period.
     pub created_us: u64,
@@ -112,7 +112,7 @@ pub struct BudgetMeter {
     pub period_start_us: u64,
     /// End of the period, if any.
     pub period_end_us: Option<u64>,
-    /// Spent in the period until `counted_us`, in charge units.
+    /// Amount spent from the start of the period until `counted_us`, in charge units (see [`CHARGE_PER_MICRO`]).
     spent: u128,
     /// Time of the last update of `spent`.
     counted_us: u64,
@@ -131,7 +131,7 @@ pub struct BudgetForecast {
     pub rate_micro_per_hour: u64,
     /// Projected spending at the end of the period. `None` if the period has no end.
     pub projected_micro: Option<u64>,
-    /// Projected exhaustion time, if in the future and within the period.
+    /// When the budget will run out. `None` if it already has, or will last until the end of the period.
     pub reached_us: Option<u64>,
 }
 
@@ -180,7 +180,7 @@ impl BudgetMeter {
             .saturating_sub(removed_rate);
     }
 
-    /// Subtracts `charge`, and re-arms the thresholds that are no longer reached.
+    /// Subtracts `charge` from the spending. Clears `warned` and `reached` if spending falls below their thresholds.
     pub fn refund(&mut self, budget: &Budget, now_us: u64, charge: u128) {
         self.spent = self.spent(now_us).saturating_sub(charge);
         self.counted_us = now_us;
@@ -237,7 +237,7 @@ impl BudgetMeter {
         }
     }
 
-    /// Starts the period containing `at_us`, which must not precede the end of the current one.
+    /// Starts a new period that contains `at_us`. The current period must have ended by then.
     pub fn begin_period(&mut self, budget: &Budget, zone: &Zone, at_us: u64) {
         *self = Self::new(budget, zone, at_us, 0, self.rate);
         self.counted_us = self.period_start_us;
@@ -273,7 +273,7 @@ pub fn format_money(micro: u64, currency: &str) -> String {
 pub struct BudgetAccount {
     pub budget: Budget,
     pub meter: BudgetMeter,
-    /// Time of the next event. Derived.
+    /// Time of the budget's next warning, exhaustion or period end. Computed from the other fields.
     #[serde(skip)]
     pub(crate) due_us: Option<u64>,
 }
@@ -283,7 +283,7 @@ impl BudgetAccount {
         self.budget.stop && self.meter.reached
     }
 
-    /// Marks the thresholds crossed by `at_us`. Used for previews, which process no events.
+    /// Sets `warned` and `reached` as of `at_us`. Needed for previews, in which no budget event sets these flags.
     pub fn with_thresholds_at(mut self, at_us: u64) -> Self {
         let spent = self.meter.spent(at_us);
         self.meter.warned |= spent >= self.budget.warning_charge();

@@ -8,7 +8,7 @@ use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{Policy, TenantName, Zone, is_name};
 use std::collections::BTreeMap;
 
-/// One billion currency units.
+/// Largest allowed budget: one billion in the platform's currency.
 const MAX_AMOUNT_MICRO: u64 = 1_000_000_000_000_000;
 const MAX_TAG_VALUE_BYTES: usize = 128;
 

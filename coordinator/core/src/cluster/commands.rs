@@ -35,7 +35,7 @@ impl CommandHandler for FoundCluster {
 /// Create a single-use join token for a coordinator or agent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CreateJoinToken {
-    /// BLAKE3 of the secret, hex.
+    /// Hex-encoded BLAKE3 hash of the join token's secret.
     pub hash: String,
     pub token: JoinToken,
 }
@@ -56,7 +56,7 @@ impl CommandHandler for CreateJoinToken {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Join {
-    /// BLAKE3 of the token's secret, hex.
+    /// Hex-encoded BLAKE3 hash of the join token's secret.
     pub hash: String,
     pub credential: String,
     /// Advertised address of a coordinator, `HOST:PORT`. `None` for an agent.
@@ -106,7 +106,7 @@ impl CommandHandler for SetCoordinator {
     }
 }
 
-/// Remove a coordinator that raft has already removed from its group.
+/// Delete the record of a coordinator that has already been removed from the Raft group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RemoveCoordinator {
     pub id: u64,
@@ -143,10 +143,10 @@ impl CommandHandler for RecoverCluster {
     }
 }
 
-/// Apply later entries under the rules of this feature level, which every coordinator supports.
+/// Switch the state machine to the behaviour of a feature level that every coordinator supports.
 ///
-/// A command's effect must not depend on the binary's version. Rule changes take effect at this entry, so they happen
-/// at the same log index on every coordinator and on replay.
+/// A command's effect must not depend on the binary's version. New behaviour therefore starts at this log entry, which
+/// has the same index on every coordinator and on replay.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AdoptRules {
     pub level: u32,

@@ -7,7 +7,7 @@ use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{Epoch, NodeName};
 
-/// A host name of 253 characters and a port.
+/// Maximum length of `HOST:PORT`, enough for a host name of 253 characters.
 const MAX_ADDRESS_BYTES: usize = 260;
 
 impl State {
@@ -25,7 +25,7 @@ impl State {
     /// Nodes and the ledger may still refer to run ids and epochs from the lost entries, so both counters skip ahead.
     /// No node gets new work until its agent reconnects.
     pub fn reset_after_restore(&mut self, now_us: u64) {
-        // The timestamp exceeds all earlier epochs, because no cluster issues a million per second.
+        // Use the time in microseconds as the next epoch. No cluster issues epochs fast enough to have reached it.
         self.next_epoch = self.next_epoch.max(now_us);
         self.next_run = next_run_after_restore(self.next_run);
         for node in self.nodes.values_mut() {
@@ -36,7 +36,8 @@ impl State {
 
     /// Advances the epoch counter past an epoch that an agent has seen.
     pub(crate) fn advance_epoch(&mut self, epoch: Epoch) -> ApplyResult {
-        // A bogus epoch could exhaust the counter. Allow the current timestamp, plus an hour of clock skew.
+        // Reject an implausibly high epoch, which could exhaust the counter. Epochs never exceed the time in
+        // microseconds, so allow that plus an hour of clock skew.
         let latest = self.time_us.saturating_add(3_600 * 1_000_000);
         if epoch.0 > latest {
             return Err(
@@ -186,13 +187,14 @@ impl State {
         Ok(vec![Event::ClusterChanged])
     }
 
-    /// Switches to the rules of `level`, starting with the next entry.
+    /// Switches the state machine to the behaviour of feature level `level`, starting with the next log entry.
     pub(super) fn adopt_rules(&mut self, level: u32) -> Vec<Event> {
         if level <= self.rules {
             return Vec::new();
         }
         self.rules = level;
-        // The rules determine when a queued run becomes overdue.
+        // Update every pool's queue, because the time at which a queued run becomes overdue depends on the feature
+        // level.
         for pool in self.pools.keys().cloned().collect::<Vec<_>>() {
             self.reorder_pool(&pool);
         }
@@ -204,7 +206,7 @@ impl State {
         self.rules
     }
 
-    /// Raises the level to that of the oldest coordinator. It never drops, because the log may depend on it.
+    /// Raises the feature level to the highest that all coordinators support. Never lowers it, as the log may need it.
     fn raise_feature_level(&mut self) {
         let coordinators = self.cluster.coordinators.values();
         let supported = coordinators.map(|one| one.feature_level).min().unwrap_or(0);
@@ -253,7 +255,7 @@ impl State {
     }
 }
 
-/// Skips run ids so that none is reused, even if the counter grew tenfold in the lost entries.
+/// Returns the first run ID after a restore. It is unused even if the counter grew tenfold in the lost log entries.
 fn next_run_after_restore(next_run: u64) -> u64 {
     const MIN_RUN_ID: u64 = 10_000;
     let power = next_run.checked_ilog10().unwrap_or(0) + 2;

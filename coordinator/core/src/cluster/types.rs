@@ -16,7 +16,7 @@ pub struct Cluster {
     pub coordinators: BTreeMap<u64, Coordinator>,
     /// Unused join tokens, by the BLAKE3 of their secret.
     pub join_tokens: BTreeMap<String, JoinToken>,
-    /// Holders by credential id. Unlisted credentials are revoked.
+    /// The coordinator or agent that holds each credential, by credential ID. A credential not listed here is revoked.
     pub credentials: BTreeMap<String, CredentialHolder>,
 }
 
@@ -39,7 +39,7 @@ pub struct JoinToken {
     pub expires_us: u64,
 }
 
-/// The party that a join token admits.
+/// Who may use a join token: a coordinator, or the agent of a specific node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Joiner {
@@ -47,7 +47,7 @@ pub enum Joiner {
     Agent { node: NodeName },
 }
 
-/// The party that a credential authenticates.
+/// The coordinator or agent that a credential authenticates.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CredentialHolder {

@@ -1,7 +1,7 @@
-//! The price history of a device grant.
+//! The price history of a grant, which is the allocation of a device to a run.
 //!
-//! A run pays the price in effect at each instant, so a grant records every price change and its ledger rows are split
-//! there. Price changes are never retroactive.
+//! A run pays the price in effect at each instant. A grant therefore records every price change, and gets one ledger
+//! row for each price. Price changes are never retroactive.
 
 use crate::runs::{DeviceGrant, GrantPriceChange};
 use platform_spec::gpu_milli_us;
@@ -45,7 +45,7 @@ impl DeviceGrant {
         }
     }
 
-    /// Moves the grant's start forward to `granted_us`, dropping superseded prices.
+    /// Moves the grant's start forward to `granted_us`, dropping prices that applied only before that time.
     pub fn shift_start(&mut self, granted_us: u64) {
         let prices = &mut self.later_prices;
         let before = prices.partition_point(|later| later.from_us <= granted_us);
@@ -65,8 +65,8 @@ impl DeviceGrant {
             .sum()
     }
 
-    /// Splits `start_us..end_us` into one or more contiguous intervals of constant price. Ignores later price changes,
-    /// which exist if the end was reported late.
+    /// Splits `start_us..end_us` into contiguous intervals of constant price. Ignores price changes after `end_us`,
+    /// which the grant can have if the node reported the end late.
     pub fn price_intervals(
         &self,
         start_us: u64,

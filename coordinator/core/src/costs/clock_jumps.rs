@@ -1,15 +1,15 @@
 //! Corrects the charges of active runs after the leader's clock jumps forward.
 //!
-//! Log time would bill the runs for the jump. Nodes measure the true duration with a monotonic clock.
+//! Billing follows the leader's clock, so runs would pay for the jump. Nodes' monotonic clocks give the true duration.
 
 use crate::state::State;
 use platform_spec::{NodeName, RankKey};
 
-/// A smaller difference may just be a delayed report, and costs little.
+/// Smallest clock jump that is corrected. A smaller difference may be just a delayed report, and costs little.
 const MIN_JUMP_US: u64 = 600 * 1_000_000;
 
 impl State {
-    /// Moves an attempt's start forward if log time far exceeds the node's `held_us`. Returns whether it did.
+    /// Moves an attempt's start forward if it was billed far longer than the node measured. Returns whether it moved.
     pub(crate) fn correct_clock_jump(
         &mut self,
         key: RankKey,
@@ -21,7 +21,7 @@ impl State {
         let Some(attempt) = attempt else {
             return false;
         };
-        // Skip gangs: their ranks are assigned at different times, and each measures only its own duration.
+        // Skip multi-node runs: their ranks are assigned at different times, and each measures only its own duration.
         let [member] = attempt.members.as_slice() else {
             return false;
         };

@@ -5,7 +5,7 @@ use crate::state::State;
 use platform_spec::{LedgerRow, PoolName};
 
 impl State {
-    /// Returns the ledger rows of all active ranks, as if released at `now_us`.
+    /// Returns the cost ledger rows of all active ranks, as if they freed their devices at `now_us`.
     pub fn open_ledger_rows(&self, now_us: u64) -> Vec<LedgerRow> {
         self.live
             .iter()
@@ -15,7 +15,7 @@ impl State {
     }
 }
 
-/// Returns the ledger rows of a run's active ranks, as if released at `now_us`.
+/// Returns the cost ledger rows of a run's active ranks, as if they freed their devices at `now_us`.
 fn run_open_rows(run: &Run, now_us: u64) -> Vec<LedgerRow> {
     run.last_attempt().map_or_else(Vec::new, |attempt| {
         rows_where(run, attempt, |member| member.released_us.is_none(), now_us)
@@ -34,7 +34,7 @@ pub(crate) fn last_attempt_cost_micro(run: &Run, since_us: u64, until_us: u64) -
         .sum()
 }
 
-/// Returns all ledger rows of a run, treating active ranks as released at `now_us`.
+/// Returns all cost ledger rows of a run. Devices still in use are charged up to `now_us`.
 pub fn run_ledger_rows(run: &Run, now_us: u64) -> Vec<LedgerRow> {
     run.attempts
         .iter()
@@ -70,7 +70,7 @@ fn rows_where(
         .collect()
 }
 
-/// Returns the ledger rows of one rank released at `end_us`.
+/// Returns the cost ledger rows of a rank that freed its devices at `end_us`.
 pub(crate) fn ledger_rows(
     run: &Run,
     attempt: &Attempt,

@@ -1,14 +1,14 @@
-//! Applies scheduled price changes to the policy and to active grants.
+//! Applies scheduled price changes to the policy and to the devices that runs currently hold.
 
 use crate::nodes::Node;
 use crate::state::State;
 use coordinator_admission::{Rejection, discount_percent};
 use platform_spec::{Policy, RankPhase, ScheduledPrice};
 
-/// Enough for a few changes a year to a few dozen GPU models.
+/// Maximum scheduled price changes, enough for a few changes a year to a few dozen GPU models.
 const MAX_SCHEDULED_PRICES: usize = 512;
 const MAX_GPU_MODEL_BYTES: usize = 128;
-/// Upper bound on the unbilled time before an outage.
+/// Maximum time between log entries while runs are active. After an outage, a lost run is billed up to the last entry.
 const BILLING_TICK_INTERVAL_US: u64 = 60 * 1_000_000;
 
 impl State {
@@ -22,15 +22,15 @@ impl State {
             .any(|due_us| due_us <= now_us)
     }
 
-    /// Whether runs are active but the log has no recent entry. After a full outage, runs on nodes that never return
-    /// are billed up to the last entry, so it must be recent.
+    /// Whether runs are active and the log has no recent entry, so that a tick is needed. If the whole cluster goes
+    /// down, runs on nodes that never return are billed only up to the last log entry.
     pub fn needs_billing_tick(&self, now_us: u64) -> bool {
         let is_busy = |node: &Node| !node.members.is_empty();
         now_us.saturating_sub(self.time_us) >= BILLING_TICK_INTERVAL_US
             && self.nodes.values().any(is_busy)
     }
 
-    /// Applies each due price from its scheduled time, so that a late log entry does not affect charges.
+    /// Applies the price changes that are due. Each takes effect at its scheduled time, even if this call comes later.
     pub(crate) fn apply_due_prices(&mut self) {
         let due = self
             .policy
@@ -40,7 +40,7 @@ impl State {
             return;
         }
         let due: Vec<ScheduledPrice> = self.policy.scheduled_prices.drain(..due).collect();
-        // Prevents a concurrent read-modify-write of the policy from restoring the old prices.
+        // Bump the version, so that a concurrent update based on the old policy cannot restore the old prices.
         self.policy.version += 1;
         for price in due {
             self.settle_budgets(price.from_us);
@@ -52,7 +52,7 @@ impl State {
         }
     }
 
-    /// Applies current prices to all active grants from `from_us`, which must not precede their last change.
+    /// Applies current prices to all allocated devices from `from_us`, which must not precede their last price change.
     pub(crate) fn reprice_live_grants(&mut self, from_us: u64) {
         let mut changed = Vec::new();
         for id in &self.derived.active {

@@ -6,7 +6,7 @@ use platform_spec::{NodeName, PEOPLE_LEVEL};
 use std::collections::BTreeMap;
 
 impl State {
-    /// Prices, devices and chargeback rules since the rules of [`PEOPLE_LEVEL`] were adopted.
+    /// Returns the history of prices, devices and chargeback rules since the cluster reached [`PEOPLE_LEVEL`].
     pub fn finance_history(&self) -> &FinanceHistory {
         &self.finance_history
     }
@@ -53,7 +53,8 @@ impl State {
         let known = &mut self.finance_history.rules;
         if known.values().next_back() != Some(&rules) {
             let month = self.policy.time_zone.date(self.time_us).month_text();
-            // A new time zone may have taken the calendar back into the previous month.
+            // Drop entries for later months, which exist if a time zone change moved the date back into the previous
+            // month.
             known.retain(|other, _| *other < month);
             known.insert(month, rules);
         }

@@ -12,7 +12,7 @@ pub struct FinanceHistory {
     pub prices: Vec<PriceList>,
     /// Device counts per node, oldest first.
     pub devices: BTreeMap<NodeName, Vec<NodeDevices>>,
-    /// Final rules of each month in which they changed, keyed like `2026-11`.
+    /// Chargeback rules at the end of each month in which they changed, keyed by month, such as `2026-11`.
     pub rules: BTreeMap<String, ChargebackRules>,
 }
 
@@ -32,7 +32,7 @@ pub struct PriceList {
     pub by_model_micro: BTreeMap<String, u64>,
     /// Price for unlisted device models.
     pub default_micro: u64,
-    /// As in [`FinancePolicy::discounts`].
+    /// Discount percentages, keyed as in [`FinancePolicy::discounts`].
     pub discounts: BTreeMap<String, u32>,
 }
 

@@ -4,11 +4,11 @@ use coordinator_admission::quotas::TenantTree;
 use coordinator_admission::{Rejection, Selector, ensure, list};
 use platform_spec::{Policy, SharedCost, TenantName, is_name};
 
-/// Discounts are scanned every time a run starts.
+/// Maximum number of discounts. All of them are scanned each time a run starts.
 const MAX_DISCOUNTS: usize = 200;
 const MAX_COST_CENTRE_RULES: usize = 2_000;
 const MAX_TEXT_BYTES: usize = 128;
-/// One billion currency units.
+/// Largest allowed monthly cost of the platform itself: one billion in its currency.
 const MAX_PLATFORM_COST_MICRO: u64 = 1_000_000_000_000_000;
 
 /// Rejects out-of-range values and rules that can never match.

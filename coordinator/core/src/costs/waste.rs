@@ -2,7 +2,7 @@
 
 use crate::runs::{Attempt, Run, StopReason};
 
-/// Idle periods stored for one attempt, so that a long run does not grow the replicated state without bound.
+/// Maximum idle periods stored per attempt, so that a long run does not grow the replicated state without bound.
 const MAX_IDLE_PERIODS: usize = 256;
 
 /// A kind of wasted GPU time. If several apply, the first variant wins.
@@ -19,7 +19,7 @@ pub enum Waste {
 }
 
 impl Attempt {
-    /// Adds the current idle period, if any, to the past ones.
+    /// Adds the current idle period, if any, to `past_idle_us`, with `until_us` as its end.
     pub(crate) fn record_idle_period(&mut self, until_us: u64) {
         let Some(idle) = self.idle.filter(|idle| idle.since_us < until_us) else {
             return;
@@ -27,7 +27,7 @@ impl Attempt {
         let periods = &mut self.past_idle_us;
         periods.push((idle.since_us, until_us));
         if periods.len() > MAX_IDLE_PERIODS {
-            // Merge the two closest periods, which preserves the total and shifts the least time.
+            // Too many periods: join the two with the smallest gap between them, keeping the total idle time the same.
             let gap = |at: &usize| periods[*at].0.saturating_sub(periods[at - 1].1);
             let at = (1..periods.len()).min_by_key(gap).unwrap_or(1);
             let (start_us, end_us) = periods.remove(at);
@@ -50,14 +50,15 @@ impl Run {
             )
     }
 
-    /// The wasted periods of an attempt whose last checkpoint was saved at `saved_us`. They do not overlap; one that lasts
-    /// to the attempt's end has `u64::MAX`.
+    /// Returns an attempt's wasted periods as non-overlapping `(kind, start, end)`. `saved_us` is the time of its last
+    /// checkpoint. An end of `u64::MAX` means that the period lasts until the attempt ends.
     pub fn waste(&self, attempt: &Attempt, saved_us: Option<u64>) -> Vec<(Waste, u64, u64)> {
         let mut periods = vec![(Waste::Starting, 0, attempt.started_us.unwrap_or(u64::MAX))];
         let idle_now = attempt.idle.map(|idle| (idle.since_us, u64::MAX));
         let idle = attempt.past_idle_us.iter().copied().chain(idle_now);
         periods.extend(idle.map(|(start_us, end_us)| (Waste::Idle, start_us, end_us)));
-        // An attempt that succeeded was silent, not stalled.
+        // Count stalled time only if the attempt did not succeed. Success shows that it was working, just without
+        // output.
         if !attempt
             .end
             .as_ref()

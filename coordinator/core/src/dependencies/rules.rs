@@ -1,7 +1,7 @@
 //! Holds runs and arrays outside the queue until their dependencies end.
 //!
-//! A dependency must already exist, so it has a smaller id and cycles are impossible. Dependents are indexed by
-//! dependency, so an ending run visits only its own. [`State::reindex`] rebuilds the index.
+//! A run can depend only on earlier submissions, so cycles are impossible. An index maps each dependency to its
+//! dependents, so no scan is needed when a run ends. [`State::reindex`] rebuilds the index.
 
 use crate::runs::{Cancellation, RunOutcome, RunPhase};
 use crate::state::{Event, State};
@@ -9,7 +9,7 @@ use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{Dependency, DependencyCondition, Submission, TenantName, WorkloadSpec};
 use std::sync::Arc;
 
-/// Maximum dependencies per run. All are rechecked whenever one ends.
+/// Maximum dependencies per run. Whenever a dependency ends, all of the run's dependencies are rechecked.
 pub const MAX_DEPENDENCIES: usize = 100;
 
 /// Actor that cancels runs whose dependencies can never be met.
@@ -21,7 +21,7 @@ enum DependencyStatus {
     Pending,
     /// An unfinished array with a failed or cancelled element.
     Failing,
-    /// Succeeded or no longer stored: a failure would already have cancelled its dependents.
+    /// Succeeded, or no longer stored. If a deleted run had failed, its dependents would already be cancelled.
     Succeeded,
     Failed,
 }
@@ -142,7 +142,7 @@ impl State {
         })
     }
 
-    /// Indexes a run or array under its unmet dependencies. Returns whether it has any.
+    /// Registers a run or array as waiting for each of its unmet dependencies. Returns whether any dependency is unmet.
     pub(crate) fn register_dependent(
         &mut self,
         dependent: Submission,
@@ -161,8 +161,8 @@ impl State {
         }
     }
 
-    /// Queues or cancels the dependents of submissions that have ended or can no longer succeed. Cancellation cascades
-    /// iteratively, because dependency chains are unbounded.
+    /// Queues or cancels the dependents of submissions that have ended or can no longer succeed. Uses a loop rather
+    /// than recursion, because a cancellation can cascade down a dependency chain of any length.
     pub(crate) fn resolve_dependents(&mut self, mut changed: Vec<Submission>) -> Vec<Event> {
         let mut events = Vec::new();
         while let Some(before) = changed.pop() {
@@ -247,8 +247,8 @@ impl State {
         }
     }
 
-    /// Checks I6: dependents are held and indexed exactly until their dependencies are met. `fresh` is a reindexed copy
-    /// of this state.
+    /// Checks invariant I6 (ARCHITECTURE.md): a dependent is held and indexed if and only if it has unmet dependencies.
+    /// `fresh` is a copy of this state with rebuilt indexes.
     pub(crate) fn check_dependency_invariants(&self, fresh: &Self) -> Vec<String> {
         let mut violations = self.dependency_violations();
         if fresh.derived.dependents != self.derived.dependents {
@@ -277,7 +277,8 @@ impl State {
                 let unsatisfiable = self
                     .dependency_status(dependency.before)
                     .never_meets(dependency.condition);
-                // A stopping element stays active during its grace period.
+                // Check only held and queued runs. An array element that is being stopped stays active during its
+                // grace period.
                 let is_waiting = matches!(run.phase, RunPhase::Held | RunPhase::Queued);
                 if unsatisfiable && is_waiting {
                     violations.push(format!(

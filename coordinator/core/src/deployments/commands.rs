@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 /// Deploy a model version, or promote a staged one to production.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Deploy {
-    /// The request as submitted. Resolved in `apply`.
+    /// The request as submitted. `apply` fills in the defaults.
     pub request: Box<DeployRequest>,
     /// Tenant that owns the deployment.
     pub tenant: TenantName,
@@ -110,11 +110,11 @@ impl CommandHandler for Consent {
 pub struct JudgeCanary {
     pub model: ModelName,
     pub version: u64,
-    /// Traffic share that was analysed. The command is ignored if the share has changed.
+    /// The canary's traffic share during the analysis. The command is ignored if the share has changed since.
     pub canary_percent: u32,
     /// Whether the canary performs as well as production.
     pub is_good: bool,
-    /// Summary of the observations.
+    /// Summary of what the canary analysis observed.
     pub seen: String,
 }
 
@@ -152,7 +152,7 @@ pub struct Scale {
     pub model: ModelName,
     pub version: u64,
     pub replicas: u32,
-    /// Justification for exceeding the default count.
+    /// Justification for exceeding the default number of replicas.
     pub reason: Option<String>,
 }
 

@@ -76,7 +76,7 @@ impl State {
 
     /// Reconciles each release once. Emits events only for actual changes, so that the caller's loop terminates.
     fn reconcile_deployment(&mut self, model: &ModelName) -> Vec<Event> {
-        // Removed temporarily, because creating and stopping runs borrows the rest of the state.
+        // Take the deployment out of the map for now, because creating and stopping runs borrows the whole state.
         let Some(mut deployment) = self.deployments.remove(model) else {
             return Vec::new();
         };
@@ -91,7 +91,7 @@ impl State {
             self.audit_steps(&before, &deployment);
         }
         self.deployments.insert(model.clone(), deployment);
-        // Updated unconditionally, because replica readiness is stored in the run, not in the deployment.
+        // Mark the routes as changed even if the deployment is not: replica readiness is stored in the runs.
         self.routes_index = self.index;
         if has_changed {
             events.push(changed(model));
@@ -207,7 +207,7 @@ impl State {
         }
     }
 
-    /// Records the memory used during validation. The first report wins.
+    /// Records how much memory the model used during validation. Reports after the first are ignored.
     pub(super) fn record_measured_memory(
         &mut self,
         model: &ModelName,
@@ -239,7 +239,7 @@ impl State {
         })
     }
 
-    /// Advances a canary to its next traffic share, or fails it.
+    /// Applies a canary analysis: raises the canary's share of traffic if it passed, or else fails the release.
     pub(super) fn apply_canary_result(
         &mut self,
         model: &ModelName,
@@ -279,7 +279,7 @@ impl State {
         vec![changed(model)]
     }
 
-    /// Starts missing replicas and stops surplus ones. Returns `None` if the release should have none.
+    /// Starts missing replicas and stops surplus replicas. Returns `None` if the release should have no replicas.
     fn reconcile_replicas(
         &mut self,
         tenant: &TenantName,
@@ -322,7 +322,8 @@ impl State {
                     events.push(event);
                 }
                 Err(reason) => {
-                    // Admission can fail later, for example after a cap is lowered or a budget runs out.
+                    // An admitted release can still have a new replica rejected, for example if a budget has run out
+                    // since.
                     if release.phase == ReleasePhase::Starting {
                         release.fail(reason, time_us);
                         return None;

@@ -1,6 +1,6 @@
-//! Applies deployment commands. Automatic progress is in [`super::rollout`].
+//! Applies users' deployment commands. [`super::rollout`] then advances the releases automatically.
 //!
-//! A release's spec is fixed at admission, so an approval covers exactly that spec and all replicas use it.
+//! A release's spec is fixed at admission, so an approval covers exactly the spec that all replicas use.
 
 use super::types::{
     AccuracyDrop, Approval, ApprovalDecision, Deployment, Release, ReleasePhase, ReleaseStep,
@@ -52,7 +52,7 @@ impl State {
         let mut request = request.clone();
         if let Some(staged) = release.filter(|release| !release.phase.is_ended()) {
             let before = &staged.spec.request;
-            // Approval to skip validation for staging does not extend to production.
+            // If the staged release skipped validation, keep that flag, so that production needs its own approval.
             request.bypass_pipeline |= before.bypass_pipeline;
             if request.overrides == Default::default() {
                 // Keep the staged release's overrides and their justification.
@@ -72,7 +72,8 @@ impl State {
             // Promote the image that was validated, even if the policy has changed since.
             admitted.spec.image.clone_from(&staged.spec.image);
         }
-        // The release's runs pass normal admission: cost tags, caps, quota and node fit.
+        // The validation run and the replicas must pass the same checks as any run: cost tags, caps, quota and node
+        // size.
         for spec in [admitted.spec.validation(), admitted.spec.replica()] {
             let run = self.admit(tenant, Some(role), spec)?;
             for warning in run.warnings {
@@ -117,7 +118,7 @@ impl State {
             .get_mut(&request.version)
             .filter(|release| !release.phase.is_ended());
         if let Some(release) = staged.filter(|_| !needs_approval) {
-            // Already validated, so keep the replicas. Production may need more than staging did.
+            // The staged release is already validated, so keep its replicas, and add more if production needs them.
             release.replicas = release.replicas.max(admitted.spec.replicas);
             release.least_replicas = release.least_replicas.max(admitted.spec.replicas);
             release.spec = Arc::new(admitted.spec);
@@ -356,7 +357,7 @@ impl State {
         Ok(vec![changed(model)])
     }
 
-    /// Sets the replica count, clamped between the requested minimum and the policy's maximum.
+    /// Sets the replica count, clamped between the minimum that the user requested and the policy's maximum.
     pub(super) fn autoscale(
         &mut self,
         model: &ModelName,

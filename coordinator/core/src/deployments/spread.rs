@@ -9,8 +9,8 @@ use platform_spec::{INTEGRITY_LEVEL, ModelName, RunId, ServingRole};
 use std::collections::BTreeSet;
 
 impl State {
-    /// The node of each other replica of this run's release, including `planned` ones. Empty for a run that
-    /// is not a replica. Replicas that are about to leave do not count.
+    /// Returns the nodes that host the other replicas of this run's release, including `planned` placements. Skips
+    /// replicas that are stopping or on a draining node. Empty if the run is not a replica.
     pub fn nodes_of_other_replicas(
         &self,
         run: &Run,
@@ -50,7 +50,7 @@ impl State {
     /// Ready replicas in the order in which scaling down stops them: from the node with the most replicas,
     /// then from the rack with the most, then the newest.
     pub(super) fn scale_down_order(&self, ready: &BTreeSet<RunId>) -> impl Iterator<Item = RunId> {
-        // Earlier rules ignored the nodes, and their logs must replay to the same state.
+        // At older feature levels, ignore which node a replica is on, so that old logs replay to the same state.
         let node = |id| {
             self.stable_replica_node(id)
                 .filter(|_| self.rules >= INTEGRITY_LEVEL)

@@ -15,7 +15,7 @@ pub struct Deployment {
     pub model: ModelName,
     /// Tenant that owns and pays for the deployment.
     pub tenant: TenantName,
-    /// Version that `/NAME` routes to.
+    /// Production version, which the gateway serves at `/NAME`.
     pub production: Option<u64>,
     /// Previous production version.
     pub previous: Option<u64>,
@@ -29,16 +29,16 @@ pub struct Release {
     pub spec: Arc<ReleaseSpec>,
     pub goal: Goal,
     pub phase: ReleasePhase,
-    /// Percentage of `/NAME` traffic received as a canary.
+    /// Percentage of production traffic that this release receives as a canary.
     pub canary_percent: u32,
-    /// Percentage of `/NAME` traffic mirrored to the release while it is staged.
+    /// Percentage of production traffic that is mirrored to this release while it is staged.
     pub shadow_percent: u32,
     pub is_paused: bool,
     /// Whether this is a rollback, which skips the canary steps.
     pub is_rollback: bool,
     /// Desired replica count.
     pub replicas: u32,
-    /// Requested replica count. Autoscaling goes below it only to scale to zero.
+    /// Replica count that the user requested. Autoscaling treats it as a minimum, except when scaling to zero.
     pub least_replicas: u32,
     pub validation: Option<RunId>,
     /// Replica runs that have not ended.
@@ -46,7 +46,7 @@ pub struct Release {
     /// Number of consecutive replicas that ended without becoming ready.
     pub unready_ends: u32,
     pub by: UserName,
-    /// Requester as a log actor. `None` for old entries whose actor has no tenant.
+    /// Who requested the release, such as `user:ana@nlp`. `None` for old log entries that did not name the tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub actor: Option<String>,
     /// Phase history, oldest first.
@@ -57,7 +57,7 @@ pub struct Release {
     /// Input and output columns that have drifted from the training data.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub drifted: BTreeSet<String>,
-    /// Set while accuracy on labelled rows is below the expected value.
+    /// Set while the model's live accuracy, measured on labelled rows, is below the expected accuracy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fallen: Option<AccuracyDrop>,
     /// Memory used during validation, in MiB. 0 if not measurable, `None` until reported.
@@ -82,7 +82,7 @@ pub enum ReleasePhase {
     Starting,
     /// Served at `/NAME/vN`.
     Staged,
-    /// Receiving a canary share of `/NAME` traffic.
+    /// Receiving a share of production traffic as a canary.
     Promoting,
     /// Serving `/NAME` as the production version.
     Serving,
@@ -135,7 +135,7 @@ pub struct ReleaseStep {
 pub struct Approval {
     /// Reasons why approval is required.
     pub needed_for: Vec<String>,
-    /// Hex BLAKE3 of the spec to approve. A decision must carry the same digest.
+    /// Hex-encoded BLAKE3 hash of the spec to approve. An approval or denial must include the same hash.
     pub digest: String,
     pub expires_us: u64,
     pub consent: Option<ApprovalDecision>,
@@ -161,7 +161,7 @@ impl Deployment {
         }
     }
 
-    /// Returns the percentage of `/NAME` traffic that a version receives.
+    /// Returns the percentage of production traffic that a version receives.
     pub fn weight_percent(&self, version: u64) -> u32 {
         let canary_weight = |release: &Release| match release.phase {
             ReleasePhase::Promoting => release.canary_percent,
@@ -208,7 +208,7 @@ impl Release {
         ))
     }
 
-    /// Returns the replica spec. Memory is sized from the measurement, unless overridden.
+    /// Returns a replica's spec. Its memory is based on the usage measured in validation, unless the user overrode it.
     pub fn replica(&self) -> WorkloadSpec {
         let replica = self.spec.replica();
         let measured_mib = self.measured_mib.filter(|mib| *mib > 0);

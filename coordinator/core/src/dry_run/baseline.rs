@@ -1,4 +1,4 @@
-//! The initial state for a replay: settings and nodes, without runs.
+//! The state from which a simulation replays past runs: the cluster's settings and nodes, without any runs.
 
 use super::types::{Charge, PastRun};
 use crate::costs::run_ledger_rows;
@@ -9,11 +9,11 @@ use platform_spec::{Policy, RunId, RunPolicy, TagMode};
 use std::sync::Arc;
 
 impl State {
-    /// Copies the pools, tenants, quotas, policy and nodes, with the time set to `at_us`. Omits runs, tokens and
-    /// budgets, whose totals are for the present.
+    /// Copies the pools, tenants, quotas, policy and nodes, with the time set to `at_us`. Omits runs and tokens, and
+    /// also budgets, because their spending totals are not those of `at_us`.
     ///
-    /// All nodes are ready and accept plain processes, as they may have then. A lost node is included only if it was in
-    /// use after `at_us`. Tag checks and run defaults are off, because the replayed runs were already admitted.
+    /// Every node is made ready and given the process runtime. A lost node is included only if it was in use after
+    /// `at_us`. Tag checks and run defaults are turned off, because the replayed runs were already admitted.
     pub fn replay_baseline(&self, at_us: u64) -> Self {
         let was_in_use = |node: &Node| {
             self.past_runs(at_us).any(|run| {
@@ -70,7 +70,7 @@ impl State {
             charge,
             ..PastRun::of(run)
         };
-        // A replay reports no checkpoints.
+        // Simulated runs save no checkpoints, so record explicitly whether the real run could be restarted.
         past.spec.launch.allow_restart = run.is_restartable();
         past
     }

@@ -16,9 +16,9 @@ pub struct DryRunRejection {
 }
 
 impl State {
-    /// Repeats admission under `policy` for the newest `max_runs` runs since `since_us` and all active releases.
-    /// Returns the number evaluated and the rejections. Roles are not checked, because runs do not store them.
-    /// Container runs must pass `check_container` first.
+    /// Rechecks all active releases, and the newest `max_runs` runs since `since_us`, against `policy`. Returns how
+    /// many were checked and which would be rejected. Runs in containers must also pass `check_container`. The
+    /// submitter's role is not checked, because runs do not store it.
     pub fn dry_run_policy(
         &self,
         policy: &Policy,
@@ -33,7 +33,7 @@ impl State {
         let mut rejected = Vec::new();
         let mut evaluated = 0;
         let recent = self.runs.values().rev();
-        // Serving runs are evaluated through their release.
+        // Skip the runs of deployments, whose releases are checked instead.
         let recent = recent
             .take_while(|run| run.submitted_us >= since_us)
             .filter(|run| run.spec.serving.is_none());

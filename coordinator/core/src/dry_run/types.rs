@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq)]
 pub struct PastRun {
     pub id: RunId,
-    /// Resolved spec without the command, environment and secrets, which are private and do not affect scheduling.
+    /// The run's spec with defaults applied. Omits the command, environment and secrets, which are private.
     pub spec: WorkloadSpec,
     /// Tenant that is charged.
     pub tenant: TenantName,
@@ -76,7 +76,7 @@ impl PastRun {
         }
     }
 
-    /// Returns the queue time up to `until_us`, after submission and preemptions. Waits after failures are excluded.
+    /// Returns the time spent queued until `until_us`. Counts waits after submission or preemption, not after failure.
     pub fn waited_us(&self, until_us: u64) -> u64 {
         let mut waited_us = 0_u64;
         let mut since_us = Some(self.submitted_us);

@@ -1,13 +1,13 @@
-//! Recent GPU use per tenant and pool, updated only when the allocation changes.
+//! Each tenant's moving average of GPU use per pool, updated only when the tenant's allocation changes.
 //!
-//! It is stored in snapshots, because it cannot be derived from active runs. A missing entry means no use.
+//! The averages are stored in snapshots, because they cannot be derived from active runs. A missing entry means 0.
 
 use super::types::{RecentUse, RecentUseByPool};
 use crate::state::State;
 use coordinator_admission::quotas::tenant_and_ancestors;
 use platform_spec::{PoolName, TenantName};
 
-/// Rounding tolerance between a parent and the sum of its children. Each update rounds by 2^-32 milli-GPUs.
+/// Rounding error allowed when comparing a tenant's average GPU use with the sum of its children's averages.
 const ROUNDING_MILLI: u64 = 1;
 
 impl State {
@@ -36,7 +36,8 @@ impl State {
         self.policy.fair_share_half_life_ms.saturating_mul(1000)
     }
 
-    /// Updates the averages of a tenant and its ancestors. Call before the allocation changes.
+    /// Brings the average GPU use of a tenant and its ancestors up to date. Call before the tenant's allocation
+    /// changes.
     pub(crate) fn update_recent_use(&mut self, tenant: &TenantName, pool: &PoolName) {
         if self.policy.fair_share_half_life_ms == 0 {
             return;
@@ -53,8 +54,8 @@ impl State {
         }
     }
 
-    /// Updates all averages before the half-life changes, so that the change is not retroactive. Disabling clears the
-    /// averages, and enabling starts them at zero.
+    /// Brings all averages up to date before the half-life changes, so that the change is not retroactive. A half-life
+    /// of 0 clears the averages, and they restart from zero when a half-life is set again.
     pub(crate) fn change_half_life(&mut self, half_life_ms: u64) {
         match (self.policy.fair_share_half_life_ms, half_life_ms) {
             (before, after) if before == after => {}
@@ -115,7 +116,7 @@ impl State {
         }
     }
 
-    /// Checks that each average belongs to an existing tenant, is not future-dated, and covers the children's sum.
+    /// Checks that each average has an existing tenant, no future timestamp, and is at least the sum of its children's.
     pub(crate) fn check_recent_use_invariants(&self) -> Vec<String> {
         let mut violations = Vec::new();
         for (pool, by_tenant) in &self.recent {

@@ -1,7 +1,7 @@
 //! An exponentially weighted moving average of GPU use.
 //!
-//! Use is a step function, so the average has a closed form and needs no periodic update. Fixed-point arithmetic gives
-//! the same result on every coordinator.
+//! GPU use is constant between allocation changes, so the average can be computed for any time without periodic
+//! updates. Fixed-point arithmetic gives the same result on every coordinator.
 
 use platform_spec::{PoolName, TenantName};
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// Fractional bits of the average. A million updates lose less than 0.001 milli-GPUs to rounding.
 const FRACTION_BITS: u32 = 32;
 const FACTOR_BITS: u32 = 63;
-/// Fractional bits of an exponent. One microsecond of a one-month half-life is 2^-41.
+/// Fractional bits of the exponent `elapsed / half_life`. One microsecond divided by one month needs 41 bits.
 const EXPONENT_BITS: u32 = 56;
 
 /// `2^-(2^-bit)` for each fractional bit of an exponent. Each is the square root of the previous one.
@@ -44,7 +44,7 @@ fn decay_factor(elapsed_us: u64, half_life_us: u64) -> u64 {
     u64::try_from(factor >> halvings).unwrap_or(u64::MAX)
 }
 
-/// The average as of the last allocation change.
+/// A tenant's moving average of GPU use, as of the last change to its allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RecentUse {
     /// Average in milli-GPUs, with [`FRACTION_BITS`] fractional bits.
@@ -61,7 +61,7 @@ impl RecentUse {
         }
     }
 
-    /// Returns the average at `now_us`, given `held_milli` since the last update. A half-life of 0 yields zero.
+    /// Returns the average at `now_us` if `held_milli` was in use since the last update. A half-life of 0 yields zero.
     pub fn at(self, now_us: u64, held_milli: u64, half_life_us: u64) -> Self {
         let now_us = now_us.max(self.at_us);
         if half_life_us == 0 {
@@ -77,7 +77,7 @@ impl RecentUse {
                 .unwrap_or(u64::MAX)
         };
         Self {
-            // The difference between the average and the current use decays.
+            // The average approaches the current use: the gap between the two halves with every half-life.
             fine: if self.fine > held {
                 held + scaled(self.fine - held)
             } else {
@@ -112,7 +112,7 @@ impl RecentUse {
     }
 }
 
-/// Recent use by pool and tenant, including descendants.
+/// Average GPU use by pool and tenant. A tenant's average includes its descendants' use.
 pub(crate) type RecentUseByPool = BTreeMap<PoolName, BTreeMap<TenantName, RecentUse>>;
 
 #[cfg(test)]

@@ -87,11 +87,11 @@ impl State {
         Ok(self.set_faults(name, faults))
     }
 
-    /// Returns all faults of a node that has or had `device`.
+    /// Returns all faults of a node, after checking that the node has or once had `device`.
     ///
     /// # Errors
     ///
-    /// The node or device does not exist.
+    /// Fails if the node or device does not exist.
     pub fn node_faults_for_device(
         &self,
         name: &NodeName,
@@ -118,7 +118,7 @@ impl State {
         Ok(node.faults.clone())
     }
 
-    /// Replaces a node's faults, and cordons, notifies or stops runs for the new ones.
+    /// Replaces a node's faults, and responds to each new fault by cordoning the node, notifying or stopping runs.
     fn set_faults(&mut self, name: &NodeName, faults: Vec<KnownFault>) -> Vec<Event> {
         let Some(node) = self.nodes.get_mut(name) else {
             return Vec::new();

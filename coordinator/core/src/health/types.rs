@@ -1,7 +1,7 @@
-//! Node and device faults, and the responses to them.
+//! Node and device faults, and the responses to them, such as quarantine.
 //!
-//! Agents only report faults. The policy chooses the response, so that it is the same on every node, survives agent
-//! restarts and is audited.
+//! Agents only report faults. The coordinator chooses the response from the policy, so that responses are the same on
+//! every node, survive agent restarts and are audited.
 
 use platform_spec::{DeviceId, Fault, FaultResponse, HealthPolicy};
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ pub struct KnownFault {
     /// The fault as first reported.
     pub fault: Fault,
     pub response: FaultResponse,
-    /// Boot in which the fault was seen, since a reboot may fix it. `None` for a manual quarantine, which persists.
+    /// The node's boot ID when the fault was seen, since a reboot may fix it. `None` for a manual quarantine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_id: Option<String>,
     /// Whether an operator released the device although the fault is still reported.
@@ -56,7 +56,7 @@ impl KnownFault {
 /// Maximum faults per node, enough for several per device.
 pub const MAX_FAULTS: usize = 1024;
 
-/// Merges an agent's report into the known faults. A fault whose message alone changed is left as is.
+/// Merges an agent's report into the known faults. Ignores changes that affect only a fault's message.
 pub fn merge_faults(
     known: &[KnownFault],
     seen: &[Fault],
@@ -69,7 +69,8 @@ pub fn merge_faults(
             (before.is_released && before.fault.since_us == fault.since_us)
                 || before.is_sticky(boot_id)
         });
-        // Track the latest occurrence, so that it does not look like a new fault after the device is released.
+        // Keep the time of a fault's latest occurrence. Otherwise it would look new after an operator releases the
+        // device.
         let newest = |before: &KnownFault| {
             let mut known = before.clone();
             if fault.needs_reset {
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn response_prefers_exact_rule_then_longest_prefix_then_notify() {
+    fn fault_response_uses_exact_rule_else_longest_prefix_else_notifies() {
         use platform_spec::FaultResponse::{Avoid, Cordon, Ignore, Notify, Quarantine};
         let mut policy = HealthPolicy::default();
         policy.responses.insert("xid-14*".to_owned(), Avoid);
@@ -162,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn only_quarantine_persists_until_reboot() {
+    fn unreported_fault_clears_but_quarantine_lasts_until_reboot() {
         let known = merge(&[], &[fault("xid-79", 5), fault("off-platform", 5)], BOOT);
         assert_eq!(known.len(), 2);
         assert!(known.iter().all(KnownFault::blocks_placement));
@@ -170,7 +171,7 @@ mod tests {
         assert_eq!(later.len(), 1, "{later:?}");
         assert_eq!(later[0].fault.name, "xid-79");
         assert_eq!(merge(&later, &[], "boot-2"), []);
-        // A reboot that does not fix the fault.
+        // If the fault recurs after a reboot, the device is quarantined again.
         let again = merge(&later, &[fault("xid-79", 9)], "boot-2");
         assert!(again[0].blocks_placement());
         assert_eq!(merge(&again, &[], "boot-2"), again);
@@ -188,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn one_release_clears_repeated_fault() {
+    fn releasing_device_once_clears_fault_that_occurred_twice() {
         let broken = |since_us| Fault {
             needs_reset: true,
             ..fault("xid-79", since_us)

@@ -1,4 +1,4 @@
-//! Commands that report idle and stalled runs, or justify idle GPUs.
+//! Commands that report idle and stalled runs, or exempt a run from being stopped for idle GPUs.
 
 use crate::audit::Record;
 use crate::state::{ApplyResult, CommandHandler, Event, State};
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// Record which runs leave their devices idle.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteUse {
-    /// Observations, each validated independently.
+    /// One utilization observation per attempt. An invalid observation does not affect the others.
     pub uses: Vec<DeviceUse>,
 }
 
@@ -41,7 +41,7 @@ pub struct NoteStall {
     pub run: RunId,
     /// Attempt number. The command is ignored if the attempt has ended.
     pub attempt: u32,
-    /// Time without activity on any of the attempt's nodes. `None` after recovery.
+    /// How long all of the attempt's nodes have shown no activity. `None` if the attempt is active again.
     pub quiet_us: Option<u64>,
 }
 
@@ -65,12 +65,12 @@ impl CommandHandler for NoteStall {
     }
 }
 
-/// Justify a run's idle GPUs, so that the idle policy does not stop it.
+/// Record a user's reason for keeping GPUs idle, which temporarily exempts the run from being stopped.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Justify {
     pub run: RunId,
     pub reason: String,
-    /// Duration from now, in milliseconds. Defaults to the policy's maximum.
+    /// How long the exemption lasts from now, in milliseconds. Defaults to the policy's maximum.
     pub for_ms: Option<u64>,
 }
 
@@ -100,7 +100,7 @@ pub struct DeviceUse {
     pub idle: Option<IdleInterval>,
 }
 
-/// A contiguous interval in which every sample was idle.
+/// A contiguous interval in which every utilization sample showed idle GPUs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdleInterval {
     /// Time of the first sample.

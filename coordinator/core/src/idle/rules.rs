@@ -1,7 +1,7 @@
-//! Warns about and stops runs with idle GPUs, unless they are justified.
+//! Warns about runs with idle GPUs and then stops them, unless a user exempts them with `platform runs justify`.
 //!
 //! The leader samples utilization and proposes a command only when idleness starts or ends, or a warning or stop is
-//! due. Only sampled time counts, so agent outages, leader outages and clock jumps never penalize a run.
+//! due. Only sampled time counts as idle, so agent outages, leader outages and clock jumps never penalize a run.
 
 use super::commands::DeviceUse;
 use crate::budgets::format_money;
@@ -16,9 +16,9 @@ use platform_spec::{
 
 const IDLE_POLICY_ACTOR: &str = "the policy of idle devices";
 const MAX_REASON_BYTES: usize = 500;
-/// 30 days. A longer timeout would amount to a permanent reservation.
+/// Longest idle timeout: 30 days. Anything longer would let an idle run reserve its GPUs almost permanently.
 const MAX_IDLE_MS: u64 = 30 * 24 * 3_600 * 1000;
-/// A shorter timeout would expire before three samples are taken.
+/// Shortest idle timeout. Anything shorter would expire before utilization has been sampled three times.
 const MIN_IDLE_MS: u64 = 1000;
 
 impl State {
@@ -129,7 +129,7 @@ impl State {
         })
     }
 
-    /// Returns the idle warning or stop notice for a run's log. The text is stable while the condition lasts.
+    /// Returns the idle warning or stop notice for a run's log. Repeated calls return the same text for the same event.
     pub fn idle_notice(&self, run: &Run) -> Option<String> {
         let idle = self.idleness(run)?;
         if run.last_attempt()?.stopping == Some(StopReason::Idle) {
@@ -143,7 +143,7 @@ impl State {
             utc_text(idle.since_us),
             format_money(self.idle_cost_micro(run, warned_us), &self.policy.currency)
         );
-        // Ignore justifications here: the response to `justify` reports the extended deadline.
+        // Show the stop time without any exemption. `platform runs justify` itself reports the extended deadline.
         if let Some(at_us) = self.policy.idle.stop_at_us(idle, None) {
             text.push_str(&format!(
                 "; the run will be stopped at {} unless it uses them, or you justify it with: platform runs \
@@ -155,7 +155,7 @@ impl State {
         Some(text)
     }
 
-    /// Validates a justification, and returns its duration in milliseconds.
+    /// Validates a request to exempt a run from the idle policy. Returns the exemption's duration in milliseconds.
     pub fn check_justification(
         &self,
         id: RunId,
@@ -217,7 +217,7 @@ impl State {
     }
 }
 
-/// Rejects out-of-range values, and a stop that would not follow a warning.
+/// Validates the idle policy: values must be in range, and runs must be warned before they are stopped.
 pub(crate) fn check_idle_policy(idle: &IdlePolicy) -> Result<(), Rejection> {
     let in_range = |ms: u64| (MIN_IDLE_MS..=MAX_IDLE_MS).contains(&ms);
     for (what, wait_ms) in [

@@ -1,7 +1,7 @@
 //! Allocates model version numbers.
 //!
-//! Version contents are in the tracking database, which may be local to a coordinator or get lost. Deployments refer to
-//! versions by number, so the counter is replicated to prevent reuse.
+//! Deployments refer to versions by number, so a number must never be reused. The counter is therefore replicated,
+//! unlike the versions themselves: the tracking database that holds them may be local to one coordinator, or get lost.
 
 use super::types::ModelVersionCounter;
 use crate::state::{ApplyResult, Event, State};

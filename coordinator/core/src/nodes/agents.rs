@@ -1,8 +1,8 @@
 //! Binds node names to agents.
 //!
-//! Two agents with one name would both receive the node's runs and secrets, so the first to register owns the name.
-//! Another agent can take it only after an operator allows that (by giving up the node or issuing a join token), and
-//! once the node has no grants, because the old agent may run them until its lease expires.
+//! Two agents with one name would both receive the node's runs and secrets, so the first to register owns the name. An
+//! operator can let another agent take the name, by giving up the node or issuing a join token. The takeover waits
+//! until the node has no allocations, because the old agent may keep its runs going until its lease expires.
 
 use super::types::{AgentIdentity, BoundAgent};
 use crate::state::{ApplyResult, Event, State};

@@ -18,14 +18,14 @@ impl State {
         }
     }
 
-    /// Updates the index after a node's grants or their expected end times change.
+    /// Updates the capacity index after a node's allocations, or their expected end times, change.
     pub(crate) fn reindex_grants(&mut self, name: &NodeName) {
         if let Some(node) = self.nodes.get(name) {
             self.derived.capacity.update_grants(node, self.index);
         }
     }
 
-    /// Marks a run's nodes as changed, because its expected end time may have moved.
+    /// Marks a run's nodes as changed in the capacity index. Call when the run's expected end time may have changed.
     pub(crate) fn mark_end_time_changed(&mut self, run: RunId) {
         let attempt = self.runs.get(&run).and_then(|run| run.last_attempt());
         let nodes: Vec<NodeName> = attempt
@@ -46,7 +46,7 @@ impl State {
         );
     }
 
-    /// Returns a pool's capacity in milli-GPUs. Includes unavailable nodes, so that quotas survive outages.
+    /// Returns a pool's capacity in milli-GPUs. Counts unavailable nodes too, so that an outage does not affect quotas.
     pub fn capacity_milli(&self, pool: &PoolName) -> u64 {
         self.derived
             .capacity

@@ -91,8 +91,8 @@ impl CommandHandler for RegisterNode {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LoseNode {
     pub node: NodeName,
-    /// Last platform activity before an outage, set if this leader never saw the node. Its runs are charged only up to
-    /// this time, because their true end is unknown.
+    /// If this leader never heard from the node, the time of the cluster's last activity before the outage. The node's
+    /// runs are charged only up to this time, because it is unknown when they really ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_since_us: Option<u64>,
 }
@@ -115,12 +115,12 @@ impl CommandHandler for LoseNode {
     }
 }
 
-/// Confirm that nothing is running on a lost node.
+/// Record an operator's confirmation that nothing is running on a lost node, so that its runs can start elsewhere.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GiveUp {
     pub node: NodeName,
     pub reason: String,
-    /// Time at which the node was lost. Runs pinned to it are charged up to this time.
+    /// When the node was lost. Runs that kept their allocation on the node are charged up to this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_since_us: Option<u64>,
 }

@@ -9,7 +9,8 @@ use platform_spec::{NodeName, OnDisconnect, RankKey, RunId};
 use std::collections::BTreeSet;
 
 impl Run {
-    /// Returns how long the run waits for its nodes after an attempt ends with `end`, if it waits at all.
+    /// Returns how long the run waits for its nodes to reconnect after an attempt ends with `end`. `None` means no
+    /// wait.
     pub fn reconnect_timeout_ms(&self, end: &EndKind) -> Option<u64> {
         match self.spec.on_disconnect {
             OnDisconnect::Wait { for_ms } if is_node_loss(end) => Some(for_ms),
@@ -17,7 +18,7 @@ impl Run {
         }
     }
 
-    /// Returns the lost or fenced nodes of the last attempt that the run waits for.
+    /// Returns the disconnected nodes that the run is waiting for, so that it can restart on them.
     pub fn awaited_nodes(&self) -> BTreeSet<&NodeName> {
         let waits = |end: &EndKind| self.reconnect_timeout_ms(end).is_some();
         let members = self.last_attempt().into_iter().flat_map(|a| &a.members);
@@ -54,7 +55,7 @@ impl State {
         self.is_held(run) && !run.awaited_nodes().is_empty()
     }
 
-    /// Restarts the runs that wait for this node on their previous devices.
+    /// Restarts the runs that were waiting for `node` to reconnect, each on the devices that it had before.
     pub(crate) fn restart_runs_awaiting(&mut self, node: &NodeName) -> Vec<Event> {
         let waiting: Vec<RunId> = self
             .held_runs()
@@ -67,8 +68,8 @@ impl State {
             .collect()
     }
 
-    /// Places a run on its previous devices once its nodes are back. This happens in the entry that restores the node,
-    /// so no plan can intervene. The run is queued instead if its devices or quota were taken.
+    /// Restarts a run on its previous devices once its nodes have reconnected, or queues it if the devices or quota are
+    /// taken. This happens in the same log entry as the reconnection, so the scheduler cannot place another run first.
     pub(crate) fn restart_in_place(&mut self, id: RunId) -> Vec<Event> {
         let Some(run) = self.runs.get(&id).filter(|run| self.awaits_reconnect(run)) else {
             return Vec::new();

@@ -9,7 +9,7 @@ use platform_spec::{RunId, WorkloadSpec};
 use std::sync::Arc;
 
 impl State {
-    /// Resolves pending default GPU counts if `node` is the first in its pool.
+    /// If `node` is the first in its pool, sets the default GPU count of the runs that were submitted before it joined.
     pub(super) fn resolve_default_gpus(&mut self, node: &NodeDescription) {
         let in_pool = self.node_types().get(&node.pool);
         if in_pool.is_none_or(|makes| makes.values().sum::<u32>() != 1) {
@@ -27,7 +27,7 @@ impl State {
             .filter(|run| is_unresolved(&run.spec))
             .map(|run| run.id)
             .collect();
-        // Keep array elements sharing one spec.
+        // Reuse the last updated spec, so that the runs of an array keep sharing one copy.
         let mut last: Option<[Arc<WorkloadSpec>; 2]> = None;
         for id in unresolved {
             let Some(run) = self.runs.get_mut(&id) else {

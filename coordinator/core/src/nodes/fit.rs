@@ -4,7 +4,7 @@ use super::types::Node;
 use coordinator_admission::runs::{Shortfall, fits};
 use platform_spec::RankDemand;
 
-/// Checks that the demand fits the node's free capacity. Ignores the node's condition.
+/// Checks that `demand` fits in the node's free capacity, regardless of whether the node is cordoned or lost.
 pub fn fits_now(node: &Node, demand: &RankDemand) -> Result<(), Shortfall> {
     fits(
         &node.description,

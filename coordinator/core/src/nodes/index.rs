@@ -13,7 +13,7 @@ pub(crate) struct Capacity {
     pub(super) totals: BTreeMap<PoolName, GpuTotals>,
     /// Each pool's nodes, ordered by idle milli-GPUs.
     pub(super) by_idle: BTreeMap<PoolName, BTreeSet<(u64, NodeName)>>,
-    /// Idle milli-GPUs per device model, for pools with per-model quotas.
+    /// Idle milli-GPUs per GPU model, only for pools that have quotas per GPU model.
     idle_by_model: BTreeMap<PoolName, BTreeMap<String, u64>>,
     /// All nodes, ordered by the log index of their last change.
     pub(super) changed: BTreeSet<(u64, NodeName)>,
@@ -23,20 +23,20 @@ pub(crate) struct Capacity {
 struct NodeContribution {
     node_type: Arc<NodeDescription>,
     pub(super) totals: GpuTotals,
-    /// Idle milli-GPUs per device model, if the pool tracks them.
+    /// Idle milli-GPUs per GPU model. Empty unless the pool has quotas per GPU model.
     idle_by_model: BTreeMap<String, u64>,
     changed_index: u64,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct GpuTotals {
-    /// Milli-GPUs on all nodes, regardless of condition.
+    /// Milli-GPUs on all nodes, including cordoned, draining and lost nodes.
     pub(super) capacity_milli: u64,
     /// Unallocated milli-GPUs on ready nodes.
     pub(super) idle_milli: u64,
 }
 
-/// Ignores change indexes, which snapshots do not preserve.
+/// Equality ignores when each node last changed, because snapshots do not store that.
 impl PartialEq for Capacity {
     fn eq(&self, other: &Self) -> bool {
         self.node_types == other.node_types
@@ -47,7 +47,7 @@ impl PartialEq for Capacity {
 }
 
 impl Capacity {
-    /// Indexes `nodes` as changed at `index`. Tracks device models for the pools in `by_model`.
+    /// Builds the index, with every node last changed at log `index`. Pools in `by_model` get counts per GPU model.
     pub(super) fn of<'a>(
         nodes: impl Iterator<Item = &'a Node>,
         index: u64,
@@ -100,7 +100,7 @@ impl Capacity {
         );
     }
 
-    /// Replaces a node's per-model idle counts and returns the new ones. Empty if the pool does not track models.
+    /// Recounts and returns a node's idle capacity per GPU model. Empty unless its pool has quotas per GPU model.
     fn count_models(
         &mut self,
         pool: &PoolName,
@@ -124,7 +124,7 @@ impl Capacity {
         own
     }
 
-    /// Returns the idle milli-GPUs of a device model, or 0 if the pool does not track models.
+    /// Returns the idle milli-GPUs of a GPU model, or 0 if the pool has no quotas per GPU model.
     pub(crate) fn idle_of_model(&self, pool: &PoolName, model: &str) -> u64 {
         let models = self.idle_by_model.get(pool);
         models
@@ -161,7 +161,7 @@ impl Capacity {
         }
     }
 
-    /// Updates a node whose grants changed, but not its description or condition.
+    /// Updates the index for a node on which only the allocations have changed.
     pub(super) fn update_grants(&mut self, node: &Node, index: u64) {
         let name = &node.description.name;
         let is_by_model = |contribution: &NodeContribution| {

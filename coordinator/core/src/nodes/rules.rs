@@ -110,7 +110,7 @@ impl State {
         Ok(events)
     }
 
-    /// Whether a rank uses a device that has disappeared or is now too small for its grants.
+    /// Whether a rank uses a device that has disappeared, or that is now too small for what is allocated on it.
     fn holds_device_not_in(
         &self,
         key: RankKey,

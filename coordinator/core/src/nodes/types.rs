@@ -1,4 +1,4 @@
-//! Nodes, the grants on their devices, and the identity of their agents.
+//! Nodes, the grants (allocations to runs) on their devices, and the identity of their agents.
 
 use crate::health::KnownFault;
 use coordinator_admission::NodeDescription;
@@ -10,11 +10,11 @@ use std::sync::Arc;
 /// A node in the replicated state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Node {
-    /// Latest description from the agent. Shared, because the scheduler clones nodes to simulate preemptions.
+    /// The hardware that the agent last reported. In an `Arc`, because the scheduler clones nodes to try preemptions.
     pub description: Arc<NodeDescription>,
     /// Grants on each device, in `description.devices` order.
     pub devices: Vec<DeviceGrants>,
-    /// Whether runs may be placed.
+    /// Whether the node is ready, cordoned, draining or lost.
     pub condition: NodeCondition,
     pub cpu_reserved_milli: u64,
     pub memory_reserved_mib: u64,
@@ -65,7 +65,7 @@ pub struct DeviceGrants {
     pub holders: BTreeMap<RankKey, Grant>,
     pub share_milli: u32,
     pub memory_mib: u64,
-    /// Whether a fault blocks new grants. Existing ones may continue.
+    /// Whether a fault blocks new allocations on this device. Runs that already use it may continue.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_withheld: bool,
 }
@@ -86,7 +86,7 @@ impl DeviceGrants {
         }
     }
 
-    /// Adds a holder. The caller has checked [`Self::fits`].
+    /// Allocates `grant` on this device to the rank `holder`. The caller must have checked [`Self::fits`].
     pub fn add(&mut self, holder: RankKey, grant: Grant) {
         self.share_milli += grant.share_milli;
         self.memory_mib += grant.memory_mib;
@@ -170,13 +170,14 @@ impl Node {
 pub struct AgentIdentity {
     /// Id of the agent's token or certificate credential. Several agents may share a token.
     pub credential: String,
-    /// Hex BLAKE3 of the key in the agent's data folder. `None` for older agents.
+    /// Hex-encoded BLAKE3 hash of the key in the agent's data folder. `None` for older agents, which have no key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_hash: Option<String>,
 }
 
 impl AgentIdentity {
-    /// Whether both identify the same agent. The key survives restarts, upgrades and token changes.
+    /// Whether both identities belong to the same agent. An agent keeps its key across restarts, upgrades and new
+    /// tokens.
     pub fn is_same(&self, other: &Self) -> bool {
         match (&self.key_hash, &other.key_hash) {
             (Some(own), Some(others)) => own == others,

@@ -1,4 +1,4 @@
-//! Tracks run data that lost nodes have not uploaded. Connected agents report this directly to the leader.
+//! Tracks run data that lost nodes have not uploaded. Connected nodes report their pending uploads to the leader.
 
 use crate::state::{ApplyResult, Event, State};
 use platform_spec::{NodeName, RankKey};

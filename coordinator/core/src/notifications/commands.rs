@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 const MAX_CHANNELS: usize = 1_000;
 const MAX_CHANNELS_PER_OWNER: usize = 10;
 const MAX_NETWORKS: usize = 100;
-/// Longer than a week, so that a weekly report is sent once.
+/// How long deduplication keys are kept. More than a week, so that a weekly report is not sent twice.
 const KEY_RETENTION_US: u64 = 8 * DAY_US;
 const MAX_KEYS: usize = 20_000;
 const MAX_KEY_BYTES: usize = 200;
@@ -35,12 +35,11 @@ fn channel_name(state: &State, id: u64) -> Option<String> {
     channel.map(|channel| channel.key.to_string())
 }
 
-/// Queue a notice for the channels of an audience that subscribe to its topic.
+/// Queue a notice on each of the audience's channels that subscribes to the notice's topic.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Notify {
     /// Deduplication key, valid for 8 days. Up to 200 bytes, and shown in the audit log.
     pub key: String,
-    /// Notice topic.
     pub topic: Topic,
     pub to: Audience,
     /// One-line title, truncated to 200 bytes.
@@ -265,7 +264,7 @@ impl CommandHandler for AllowNetwork {
     }
 }
 
-/// Freeze the content and key of a channel's next message before the first delivery attempt.
+/// Batch a channel's queued notices into its next message, so that every delivery attempt sends the same content.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ComposeMessage {
     pub channel: u64,
@@ -281,7 +280,7 @@ impl CommandHandler for ComposeMessage {
         let Some(channel) = state.notifications.channel_mut(self.channel) else {
             return Ok(Vec::new());
         };
-        // The log index alone would repeat in another cluster, and after a backup is restored.
+        // Hash more than the log index into the message's key: indexes repeat across clusters and after a restore.
         let mut hasher = blake3::Hasher::new();
         hasher.update(format!("{index} {now_us} ").as_bytes());
         let hash = hasher.update(&channel.target.sealed).finalize().to_hex();

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
-/// Queue limit per channel, about 15,000 run notices. On overflow the oldest are dropped and counted.
+/// Maximum queue size per channel, enough for about 15,000 notices. On overflow, the oldest notices are dropped.
 pub const MAX_QUEUE_BYTES: usize = 2 * 1024 * 1024;
 /// Size limit for the notices in one message. Slack truncates at 40,000 characters.
 const MAX_MESSAGE_BYTES: usize = 32_000;
@@ -104,7 +104,7 @@ impl fmt::Display for ChannelKey {
 pub struct ChannelTarget {
     /// `slack`, `webhook` or `email`.
     pub kind: String,
-    /// Non-secret part for display: the URL's host, or an e-mail address.
+    /// The part of the destination that is safe to display: the URL's host, or an e-mail address.
     pub shown: String,
     /// Full destination and signing secret, encrypted like tenant secrets.
     pub sealed: Vec<u8>,
@@ -207,7 +207,7 @@ impl ChannelQueue {
         Some(notice)
     }
 
-    /// Batches the oldest notices into a message. Returns `false` if one is in flight or the queue is empty.
+    /// Batches the oldest notices into a message. Returns `false` if the queue is empty or a message is being sent.
     pub(crate) fn compose(&mut self, key: String, at_us: u64) -> bool {
         if self.sending.is_some() || self.waiting.is_empty() {
             return false;
@@ -264,7 +264,7 @@ pub struct Notifications {
     pub mail: Option<MailSettings>,
     /// Private networks that webhooks may reach, in CIDR notation.
     pub allowed_networks: BTreeSet<String>,
-    /// First-use time of each recent [`commands::Notify`] key.
+    /// When each recent deduplication key of [`commands::Notify`] was first used.
     pub(super) taken_us: BTreeMap<String, u64>,
 }
 

@@ -4,7 +4,7 @@ use crate::state::{Event, State};
 use platform_spec::{AUDIT_RECORDS_LEVEL, AuditEntry, OutboxBody, OutboxRecord};
 
 impl State {
-    /// Whether audit entries hold a [`Record`](crate::audit::Record), and not the text of earlier releases.
+    /// Whether new audit entries use a JSON [`Record`](crate::audit::Record) instead of the legacy text format.
     pub(crate) fn uses_json_audit(&self) -> bool {
         self.rules >= AUDIT_RECORDS_LEVEL
     }

@@ -81,7 +81,7 @@ impl ListedPerson {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ImportPeople {
     pub people: Vec<ListedPerson>,
-    /// Whether to mark unlisted people as having left.
+    /// Whether people who are missing from the import are marked as having left.
     pub replace: bool,
 }
 

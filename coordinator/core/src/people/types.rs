@@ -23,7 +23,8 @@ impl Roster {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Person {
     pub details: PersonDetails,
-    /// Time from which `stays` decides whether the person counts. Before it, their SSO account does.
+    /// When the person joined the roster. From then on `stays`, not their SSO account, says if they count as an
+    /// engineer.
     pub listed_us: u64,
     /// Non-overlapping periods in which the person counts as an engineer, oldest first.
     pub stays: Vec<Tenure>,
@@ -55,7 +56,7 @@ impl Tenure {
 }
 
 impl Person {
-    /// Creates a person listed at `listed_us`, without any tenure.
+    /// Creates a person who was added to the roster at `listed_us` and has no periods as an engineer yet.
     pub fn new(listed_us: u64) -> Self {
         Self {
             details: PersonDetails::default(),

@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// Maximum steps per pipeline. Each is a run in the replicated state.
 const MAX_STEPS: usize = 100_000;
 const MAX_SOURCES: usize = 100;
-/// Maximum length of an address, hash or reason.
+/// Maximum length of a data source's address or hash, and of a reason text.
 const MAX_TEXT_BYTES: usize = 1_024;
 /// Maximum model deployments per pipeline.
 const MAX_DECISIONS: usize = 1_000;
@@ -24,7 +24,7 @@ const MAX_DECISIONS: usize = 1_000;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SubmitStep {
     pub pipeline: RunId,
-    /// Name of the pipeline, for a run that was not submitted as one.
+    /// Name to give the pipeline if its run was submitted as an ordinary run.
     pub pipeline_name: String,
     pub function: String,
     pub name: String,
@@ -32,12 +32,12 @@ pub struct SubmitStep {
     pub key: String,
     /// Hash of the code only.
     pub code: String,
-    /// Exclusive lower bound on the id of a reused run.
+    /// If set, only runs with a higher ID may be reused.
     pub newer_than: Option<RunId>,
-    /// Client's reason for the cache hit or miss. If `None`, the newest candidate is reused unchecked.
+    /// The client's explanation of the cache hit or miss. If `None`, the newest run with the same key is reused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache_reason: Option<String>,
-    /// With `cache_reason`: the only run of another pipeline that the client accepts.
+    /// The run from another pipeline that the client has chosen to reuse. Applies only if `cache_reason` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reuse: Option<RunId>,
     pub command: Vec<String>,
@@ -209,7 +209,7 @@ impl CommandHandler for SubmitStep {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DecideModel {
     pub pipeline: RunId,
-    /// Name of the pipeline, for a run that was not submitted as one.
+    /// Name to give the pipeline if its run was submitted as an ordinary run.
     pub pipeline_name: String,
     pub model: ModelName,
     pub version: u64,
@@ -218,7 +218,7 @@ pub struct DecideModel {
 }
 
 impl DecideModel {
-    /// The outcome is read from the release, so that no client can claim that a model is served.
+    /// Derives the deployment's outcome from the release, so that a client cannot falsely claim that a model is served.
     fn decision(&self, state: &State) -> ModelDecision {
         let tenant = state.runs.get(&self.pipeline).map(|run| &run.tenant);
         let deployment = state.deployments.get(&self.model);

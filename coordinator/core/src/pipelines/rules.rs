@@ -1,7 +1,7 @@
 //! Looks up cached steps, and cancels steps when their pipeline ends.
 //!
-//! A step's cache candidates are the tenant's runs with the same key. The pipeline checks their inputs and picks one. A
-//! run that the pipeline has used before always wins, so that it can resume after a crash.
+//! A step can reuse any of the tenant's runs with the same cache key. The pipeline checks those runs' inputs and picks
+//! one. If the pipeline has already used one of them, it gets the same run again, which lets it resume after a crash.
 
 use super::types::{Pipelines, can_succeed, full_key};
 use crate::runs::{Run, RunPhase};
@@ -27,7 +27,7 @@ impl State {
         })
     }
 
-    /// The tenant's runs with a full key that have succeeded or still may, newest first.
+    /// Returns the tenant's successful or unfinished runs with this cache key (from `full_key`), newest first.
     fn runs_with_key<'a>(
         &'a self,
         tenant: &'a TenantName,
@@ -39,7 +39,7 @@ impl State {
             .map(|run| run.id)
     }
 
-    /// The runs that a pipeline may reuse for a step with the client's `key` and its own `image`, newest first.
+    /// Returns the runs that a pipeline may reuse for a step with this cache `key` and container `image`, newest first.
     pub fn cache_candidates<'a>(
         &'a self,
         pipeline: &'a Run,
@@ -49,7 +49,7 @@ impl State {
         self.runs_with_key(&pipeline.tenant, &full_key(key, image, &pipeline.spec))
     }
 
-    /// The run for a full key: the one that the pipeline has used before, else the newest that it accepts.
+    /// Finds a run to reuse for a step: the run that this pipeline used before, or else the newest acceptable run.
     pub(super) fn find_cached_step(
         &self,
         pipeline: RunId,
@@ -71,7 +71,7 @@ impl State {
         if self.pipelines.is_empty() && self.schedules.is_empty() {
             return;
         }
-        // Cancelled steps add events of their own.
+        // Iterate by index, because cancelling a step appends more events.
         let mut next = 0;
         while let Some(event) = events.get(next) {
             next += 1;
@@ -102,7 +102,7 @@ impl State {
         orphans.into_iter().flat_map(cancel).flatten().collect()
     }
 
-    /// Checks I6: every live step belongs to a live pipeline or has been cancelled.
+    /// Checks invariant I6 (ARCHITECTURE.md): every live step belongs to a live pipeline or has been cancelled.
     pub(crate) fn check_pipeline_invariants(&self, fresh: &Self) -> Vec<String> {
         let pipelines = self
             .live

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Pipeline {
     /// Name of the Python function.
     pub name: String,
-    /// Triggering schedule and cause, if any.
+    /// The schedule that started this pipeline and why it fired. `None` if no schedule started the pipeline.
     pub started_by: Option<(ScheduleName, String)>,
     /// Steps, including those reused from other pipelines.
     pub steps: BTreeMap<RunId, StepUse>,
@@ -33,10 +33,10 @@ pub struct StepUse {
 pub struct Step {
     /// The pipeline that started and pays for the step.
     pub pipeline: RunId,
-    /// Hash of its code, inputs and environment. Steps of one tenant with equal keys are candidates for reuse.
+    /// Cache key: a hash of the step's code, inputs and environment. A tenant's steps with equal keys may be reused.
     pub key: String,
     pub function: String,
-    /// Hash of that function and the project's code that it uses.
+    /// Hash of the step's function and of the project code that the function uses.
     pub code: String,
     pub data: Vec<DataSource>,
 }
@@ -46,7 +46,7 @@ pub struct Step {
 pub struct ModelDecision {
     pub model: ModelName,
     pub version: u64,
-    /// `production`, `staging`, `awaiting-approval`, or `kept` for one that is not served.
+    /// `production`, `staging`, `awaiting-approval`, or `kept` if the model version is not served.
     pub outcome: String,
     /// Reason why the version is not served.
     pub reason: Option<String>,
@@ -57,7 +57,7 @@ pub struct ModelDecision {
 pub struct Pipelines {
     pub runs: BTreeMap<RunId, Pipeline>,
     pub steps: BTreeMap<RunId, Step>,
-    /// Derived: the runs of each key, oldest first.
+    /// Index of the runs with each cache key, oldest first. Rebuilt from the steps.
     #[serde(skip)]
     pub(super) by_key: BTreeMap<String, Vec<RunId>>,
 }

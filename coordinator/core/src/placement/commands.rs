@@ -6,7 +6,7 @@ use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::TIME_SHARING_LEVEL;
 use serde::{Deserialize, Serialize};
 
-/// Apply the placements of a plan that are still valid.
+/// Start the runs that the scheduler has placed, skipping placements that are no longer valid.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Place {
     /// Placements, each validated independently.
@@ -37,7 +37,7 @@ impl CommandHandler for Place {
     }
 }
 
-/// Apply the preemptions of a plan that are still valid.
+/// Preempt the runs that the scheduler has chosen, skipping preemptions that are no longer valid.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Preempt {
     /// Preemptions, each validated independently.

@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 /// Maximum images that a node may report. Agents cache about twenty, and users may pull more.
 pub const MAX_IMAGES: usize = 256;
-/// Bounds the scan per run when many nodes have the image.
+/// Maximum nodes examined per run, among the nodes that have the run's image cached.
 const MAX_SCANNED_NODES: usize = 256;
-/// Maximum nodes to return that have the image and free capacity.
+/// Maximum nodes returned per run, among the nodes that have the run's image cached and have free capacity.
 const MAX_WARM_NODES: usize = 32;
 /// Maximum length of an image name, including registry, tag and digest.
 pub const MAX_IMAGE_NAME_BYTES: usize = 512;
@@ -33,7 +33,7 @@ fn normalize_image(image: &str) -> String {
         Some((named, digest)) => (named, Some(digest)),
         None => (name, None),
     };
-    // A colon in front of a slash is a registry's port.
+    // The last colon starts the tag, unless a slash follows it, as with the port in `registry:5000/image`.
     let tag = named.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
     match (tag, digest) {
         (Some((repository, _)), Some(digest)) => format!("{repository}@{digest}"),
@@ -54,8 +54,8 @@ fn has_room(node: &Node, spec: &WorkloadSpec) -> bool {
 }
 
 impl State {
-    /// Returns the nodes likely to have the run's image or code cached: its own previous nodes, then those of the last
-    /// run with the same content, then others that report the image.
+    /// Returns the nodes likely to have the run's image or code cached. In order: the run's previous nodes, the nodes
+    /// of the last run with the same image or code, and other nodes that report having the image.
     pub fn warm_nodes(&self, run: &Run) -> Vec<NodeName> {
         let spec = &run.spec;
         let image = spec.image.as_deref().map(normalize_image);

@@ -1,4 +1,4 @@
-//! Revalidates and applies planned preemptions: the preemptor's entitlement and the victim's minimum run time.
+//! Applies planned preemptions, after rechecking that each is allowed and that its victim has run long enough.
 
 use super::types::Preemption;
 use crate::nodes::fits_now;
@@ -95,8 +95,8 @@ impl State {
         })
     }
 
-    /// Whether `victim` may be migrated to make room for `preemptor` in a time-sharing pool. It must be a single-node
-    /// run smaller than one rank of the preemptor, so two runs cannot keep displacing each other.
+    /// Whether `victim` may be migrated to make room for `preemptor` in a time-sharing pool. The victim must be a
+    /// single-node run smaller than one rank of the preemptor, so that two runs cannot keep displacing each other.
     pub fn may_move_for(&self, preemptor: &Run, victim: &Run) -> bool {
         let (preemptor_spec, victim_spec) = (&preemptor.spec, &victim.spec);
         let shares_time = |pool| self.shares_time_across_tenants(pool);
@@ -116,7 +116,8 @@ impl State {
             && preemptor_spec.pool.as_ref().is_some_and(shares_time)
     }
 
-    /// Time slicing and migration only improve efficiency, which does not justify losing all of a run's work.
+    /// Whether a run may be stopped for time slicing or migration. It must be restartable, or it would lose all its
+    /// work.
     fn may_time_slice(&self, run: &Run) -> bool {
         self.rules < CHECKPOINTS_LEVEL || run.is_restartable()
     }
@@ -147,9 +148,9 @@ impl State {
         })
     }
 
-    /// Returns the grounds on which `preemptor` may preempt `victim`, if any. Within a tenant: higher priority, or a
-    /// lower attained-service level in a time-sharing pool. Across tenants: quota reclaim or fair share. In a
-    /// time-sharing pool, levels take precedence over fair share.
+    /// Returns why `preemptor` may preempt `victim`, or `None` if it may not. Within a tenant, the preemptor needs a
+    /// higher priority. Across tenants, it must be reclaiming quota or below its fair share. In a time-sharing pool,
+    /// having had less service (a lower attained-service level) also qualifies, and takes precedence over fair share.
     pub fn preemption_reason(&self, preemptor: &Run, victim: &Run) -> Option<StopReason> {
         self.demand_variants(&preemptor.spec)
             .iter()
@@ -159,8 +160,8 @@ impl State {
             })
     }
 
-    /// Like [`Self::preemption_reason`], for one demand at `now_us`, given the milli-GPUs that the plan has already
-    /// freed and reserved per tenant.
+    /// Like [`Self::preemption_reason`], but for use while a plan is being built. `freed_milli` and `reserved_milli`
+    /// give the milli-GPUs that the plan has already freed and reserved for each tenant.
     pub fn preemption_reason_with(
         &self,
         (preemptor, demand): (&Run, &RankDemand),
@@ -209,7 +210,8 @@ impl State {
                 spare.above_share_milli,
                 StopReason::FairShare { claimant: id },
             ),
-            // The victim has the lower level, so it would immediately preempt in return.
+            // The victim has had less service than the preemptor, so it would immediately preempt the preemptor in
+            // turn.
             Ordering::Greater => return None,
         };
         (victim.held_milli() <= max_milli?).then_some(reason)

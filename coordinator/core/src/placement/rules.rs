@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 /// Limits on the run data that a rank may still upload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordingRight {
-    /// Cutoff time for records, if any.
+    /// Records made after this time are rejected. `None` means no cutoff.
     pub until_us: Option<u64>,
     /// Whether a later attempt has started.
     pub is_superseded: bool,
@@ -163,7 +163,7 @@ impl State {
         }
         let address = |member: &Rank| self.nodes.get(&member.node)?.description.gang_address;
         let addresses: Option<Vec<_>> = members.iter().map(address).collect();
-        // Nodes that share a machine, as in test setups, would conflict.
+        // Nodes that share a machine, as in test setups, would conflict in the gang's private network.
         addresses
             .filter(|all| all.iter().collect::<BTreeSet<_>>().len() == all.len())
             .unwrap_or_default()

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Placement {
     pub run: RunId,
-    /// Expected attempt number. The placement is rejected if it is stale.
+    /// Expected number of the run's next attempt. The placement is rejected if the number is out of date.
     pub attempt: u32,
     /// Placements in rank order.
     pub members: Vec<RankPlacement>,
@@ -23,13 +23,13 @@ pub struct RankPlacement {
 /// A run to be stopped and queued again, so that another can start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Preemption {
-    /// The victim.
+    /// The run to stop.
     pub run: RunId,
-    /// The victim's attempt number. The preemption is rejected if it is stale.
+    /// Attempt of `run` to stop. The preemption is rejected if that attempt is no longer current.
     pub attempt: u32,
-    /// The preemptor.
+    /// The queued run that needs the devices.
     pub claimant: RunId,
-    /// For a migration, a node with room for the victim.
+    /// For a migration, a node with room for the stopped run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moves_to: Option<NodeName>,
 }

@@ -1,11 +1,11 @@
-//! Starvation protection for pools that are not FIFO.
+//! Starvation protection for non-FIFO pools: a run that has waited for the "age bound" is overdue and goes first.
 //!
-//! If one long wait protected a run permanently, long runs would fill a busy pool and block short ones. So in a
-//! time-sharing pool each age bound of waiting earns one protected time slice, and only the last is unlimited.
+//! In a time-sharing pool, each such wait protects the run from time slicing for only one slice. Protection becomes
+//! permanent only after many waits, because long runs would otherwise fill a busy pool and block short runs.
 
 use crate::runs::Run;
 
-/// Age bounds of waiting after which a run is no longer time-sliced. Tuned on the Philly trace (docs/performance.md).
+/// A run that has waited this many age bounds is no longer time-sliced. Tuned on the Philly cluster trace.
 const BOUNDS_UNTIL_PERMANENT: u64 = 12;
 
 /// A time slice is the age bound divided by this: one hour for the default bound of one day.
@@ -15,16 +15,16 @@ const SLICES_PER_BOUND: u64 = 24;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AgeBound {
     length_us: u64,
-    /// Number of bounds after which a run stays overdue permanently.
+    /// A run that has waited this many times the bound's length stays overdue permanently.
     until_permanent: u64,
 }
 
 /// Time that a run has spent without devices since submission.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct WaitTime {
-    /// Wait before the most recently ended attempt.
+    /// Total time waited before the most recently ended attempt was placed.
     pub earlier_us: u64,
-    /// Total wait, up to the active attempt.
+    /// Total time waited so far, or until the active attempt was placed.
     pub total_us: u64,
 }
 
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn each_bound_earns_one_slice_and_twelfth_is_unlimited() {
+    fn each_wait_earns_one_time_slice_and_twelfth_slice_is_unlimited() {
         let bound = AgeBound::time_sliced(DAY_MS);
         for (earlier, total, due_after, slice_us) in [
             (0, 23, 24, 0),
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn single_bound_protects_run_permanently() {
+    fn overdue_run_stays_protected_without_time_slicing() {
         let bound = AgeBound::once(DAY_MS);
         assert_eq!(bound.slice_us(waited(0, 23)), 0);
         assert_eq!(bound.slice_us(waited(25, 26)), u64::MAX);

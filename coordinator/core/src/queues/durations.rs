@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// Window size of the median.
+/// Number of recent runs from which the median duration is computed.
 const RECENT_RUNS: usize = 16;
 const MIN_RUNS: usize = 3;
 

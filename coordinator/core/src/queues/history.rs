@@ -9,14 +9,14 @@ use platform_spec::{UserName, WorkloadSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Allows a few groups each for hundreds of users, in under 1 MiB of snapshot.
+/// Maximum groups of similar runs to remember. Enough for hundreds of users, and under 1 MiB in a snapshot.
 const MAX_GROUPS: usize = 2_048;
 
 /// Key of a group of similar runs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct RunGroup {
     user: UserName,
-    /// Model, or else run name. `None` matches all of the user's runs.
+    /// The run's ML model, or its name if it has no model. `None` matches all of the user's runs.
     called: Option<String>,
     /// Size in milli-GPUs. `None` matches any size.
     gpu_milli: Option<u64>,
@@ -64,7 +64,7 @@ impl RunHistory {
         self.groups.is_empty()
     }
 
-    /// Predicts a run's duration from similar runs. The time limit is both the cap and the fallback.
+    /// Predicts a run's duration from similar runs, up to its time limit. Without enough history, returns the limit.
     pub fn predict_ms(&self, user: &UserName, spec: &WorkloadSpec) -> Option<u64> {
         let known = groups(user, spec)
             .iter()
@@ -111,7 +111,7 @@ impl RunHistory {
     }
 }
 
-/// The groups of a run, narrowest first.
+/// Returns the groups of similar runs to which a run belongs, most specific first.
 fn groups(user: &UserName, spec: &WorkloadSpec) -> [RunGroup; 3] {
     let called = spec.model.as_ref().unwrap_or(&spec.name);
     let group = |called: Option<&String>, gpu_milli| RunGroup {

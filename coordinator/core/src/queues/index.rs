@@ -27,9 +27,9 @@ pub struct Shape {
     pub nodes: u32,
     /// Whether the run may borrow quota.
     pub preemptible: bool,
-    /// Whether the run never preempts within its tenant. Such a run must not block one that may.
+    /// Whether the run never preempts its own tenant's runs. Queued separately so as not to block runs that can.
     pub never_preempts: bool,
-    /// Model whose memory cap applies.
+    /// ML model whose GPU memory cap applies to the run.
     pub model: Option<String>,
     /// Time limit, which decides whether the run can be backfilled.
     pub time_limit_ms: Option<u64>,
@@ -55,9 +55,9 @@ type QueuesByPool = BTreeMap<PoolName, BTreeMap<TenantName, ShapeQueues>>;
 
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Queues {
-    /// Queues by pool preference, where 0 is the first choice.
+    /// Queues keyed by the pool's index in each run's list of pools. 0 is the first choice.
     choices: BTreeMap<usize, QueuesByPool>,
-    /// Entries by run and pool preference.
+    /// Entries keyed by run and by the pool's index in that run's list of pools.
     entries: BTreeMap<(RunId, usize), QueueEntry>,
     /// Runs ordered by when they become overdue.
     due: BTreeSet<(u64, RunId)>,
@@ -123,7 +123,7 @@ impl Queues {
         self.choices.get(&0).into_iter().flatten()
     }
 
-    /// Returns the fallback queues by pool and tenant, in order of preference.
+    /// Returns the queues of runs for which the pool is a second or later choice, in order of preference.
     pub fn fallbacks(
         &self,
     ) -> impl Iterator<Item = (usize, &PoolName, &BTreeMap<TenantName, ShapeQueues>)> {
@@ -203,7 +203,7 @@ impl Queues {
         Some(self.ahead_of(run.spec.pool.as_ref()?, &run.tenant, position))
     }
 
-    /// Counts the tenant's first-choice runs ahead of `position` in `pool`.
+    /// Counts the tenant's runs that are ahead of `position` and have `pool` as their first choice.
     pub fn ahead_of(&self, pool: &PoolName, tenant: &TenantName, position: QueuePosition) -> u64 {
         self.queues(pool, tenant)
             .into_iter()

@@ -12,15 +12,15 @@ pub const OVERDUE: u32 = 0;
 /// Highest level. Regular levels start at 1.
 pub const LAST_LEVEL: u32 = 7;
 
-/// Threshold of level 2, in milli-GPU microseconds. Tuned on the Philly trace (docs/performance.md).
+/// GPU time at which a run enters level 2, in milli-GPU microseconds. Tuned on the Philly cluster trace.
 const SECOND_LEVEL: u128 = 3_200 * 1_000 * 1_000_000;
 
-/// Returns the threshold of a level of 2 or more. Each is four times the previous one.
+/// Returns the GPU time at which a run enters `level` (2 or more). The threshold quadruples with each level.
 fn level_threshold(level: u32) -> u128 {
     SECOND_LEVEL << (2 * (level - 2))
 }
 
-/// Returns the level for an attained service in milli-GPU microseconds.
+/// Returns the level of a run that has used `attained` milli-GPU microseconds.
 pub fn level_of(attained: u128) -> u32 {
     (2..=LAST_LEVEL)
         .take_while(|level| level_threshold(*level) <= attained)
@@ -50,7 +50,7 @@ impl LevelSchedule {
         for (level, at_us) in (2..).zip(&mut enters_us[1..]) {
             let after_us = match (level_threshold(level).saturating_sub(attained), held_milli) {
                 (0, _) => 0,
-                // CPU-only runs accrue no service.
+                // CPU-only runs use no GPU time, so they never reach the next level.
                 (_, 0) => u128::MAX,
                 (missing, rate) => missing.div_ceil(u128::from(rate)),
             };

@@ -38,8 +38,8 @@ impl State {
         }
     }
 
-    /// Returns the age bound of a least-attained-service pool, or `None` for other orders. Such a pool shares time: a
-    /// run is preempted for one at a lower level, and resumes later.
+    /// Returns the pool's age bound if it orders runs by least GPU time used, otherwise `None`. Such a pool is
+    /// time-sharing: a run is preempted in favor of a run at a lower usage level, and resumes later.
     pub fn time_sharing_bound(&self, pool: &PoolName) -> Option<AgeBound> {
         let pool = self.pools.get(pool)?;
         (pool.order == PoolOrder::LeastAttained).then(|| age_bound(pool, self.rules))
@@ -55,7 +55,7 @@ impl State {
         age_bound(pool, self.rules).due_after_us(WaitTime::of(run, self.time_us)) / 1000
     }
 
-    /// Compares the levels of a queued and an active run. `None` unless the pool shares time.
+    /// Compares the GPU usage levels of a queued and an active run. `None` unless the pool is time-sharing.
     pub(crate) fn compare_levels(
         &self,
         waiting: &Run,
@@ -67,7 +67,7 @@ impl State {
         Some(level.cmp(&LevelSchedule::of(live)?.level(now_us, age_bound)))
     }
 
-    /// Counts the tenant's runs that would be ahead of a resolved spec submitted now.
+    /// Counts the tenant's queued runs that would be ahead of a run submitted now with this resolved spec.
     pub fn runs_ahead_if_submitted(
         &self,
         spec: &WorkloadSpec,

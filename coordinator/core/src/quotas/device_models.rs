@@ -1,6 +1,6 @@
-//! Usage tracking and quota checks for pools with per-model quotas.
+//! Usage tracking and quota checks for pools that have separate quotas per GPU model.
 //!
-//! Usage is derived from the model name in each grant, so releases balance even if a device's model is renamed.
+//! Usage is counted under the model name stored in each grant, so it stays correct if a device's model is renamed.
 
 use super::index::ModelCounts;
 use crate::runs::{DeviceGrant, Run};
@@ -57,7 +57,7 @@ fn adjust_counts(
 }
 
 impl State {
-    /// Returns the milli-GPUs that a tenant and its descendants use in a quota dimension.
+    /// Returns the milli-GPUs that a tenant and its descendants use in a dimension (a pool, or one GPU model in it).
     pub fn used_on<'m>(
         &self,
         tenant: &TenantName,
@@ -127,7 +127,7 @@ impl State {
             .collect()
     }
 
-    /// Returns the per-rank demands to try: one per device model if the pool has per-model quotas, otherwise one.
+    /// Returns the per-rank demands to try. The demand is split by GPU model if the pool has quotas per GPU model.
     pub fn demand_variants(&self, spec: &WorkloadSpec) -> Vec<RankDemand> {
         let demand = self.policy.demand(spec);
         match &spec.pool {
@@ -152,7 +152,7 @@ impl State {
         std::iter::once(QuotaDimension::from(pool)).chain(of_model)
     }
 
-    /// Checks the grants against per-model quotas, and returns the borrowed milli-GPUs.
+    /// Checks the grants against the quotas per GPU model, and returns the borrowed milli-GPUs.
     pub(crate) fn check_model_quotas(
         &self,
         tenant: &TenantName,
@@ -177,7 +177,7 @@ impl State {
         }
     }
 
-    /// Sets or removes a quota. Reindexes if the pool gains its first per-model quota or loses its last.
+    /// Sets or removes a quota. Reindexes if the pool gains its first GPU model quota or loses its last.
     pub(super) fn store_quota(
         &mut self,
         tenant: &TenantName,
@@ -192,7 +192,7 @@ impl State {
         }
     }
 
-    /// Adds or subtracts grants in the per-model usage of a tenant and its ancestors.
+    /// Adds the grants to, or subtracts them from, the usage per GPU model of a tenant and its ancestors.
     pub(crate) fn count_models<'a>(
         &mut self,
         tenant: &TenantName,
@@ -230,7 +230,7 @@ impl State {
         }
     }
 
-    /// Returns the tenant with its ancestors, and the milli-GPUs per model. `None` without per-model quotas.
+    /// Returns the tenant and its ancestors, and the milli-GPUs per GPU model. `None` if no GPU model has a quota.
     fn model_use_delta<'a>(
         &self,
         tenant: &TenantName,
@@ -252,7 +252,7 @@ impl State {
         self.can_reclaim_with(preemptor, demand, (borrower, true), |_, _| 0, |_, _| 0)
     }
 
-    /// Returns a tenant's usage plus the capacity reserved for pending preemptors in its subtree.
+    /// Returns a tenant's usage plus the capacity reserved for its and its sub-tenants' queued preempting runs.
     fn committed_on(
         &self,
         name: &TenantName,
@@ -262,7 +262,7 @@ impl State {
         self.used_on(name, dimension).saturating_add(reserved_milli)
     }
 
-    /// Returns a tenant's usage, excluding stopping runs and planned victims.
+    /// Returns a tenant's usage, excluding runs that are stopping or that the plan will preempt.
     fn remaining_on(
         &self,
         name: &TenantName,
@@ -274,8 +274,8 @@ impl State {
             .saturating_sub(freed_milli)
     }
 
-    /// Returns how much `borrower` can yield to the preemptor: the minimum over all quota dimensions. A per-model
-    /// dimension yields nothing unless the victim uses that model (`holds_model`).
+    /// Returns how much the preempting run may take from `borrower`: the minimum over all quotas that apply. Under a
+    /// GPU model's quota, nothing can be taken unless the run to be stopped uses that model (`holds_model`).
     pub fn spare_for(
         &self,
         preemptor: &Run,
@@ -309,8 +309,8 @@ impl State {
         min.unwrap_or_default()
     }
 
-    /// Whether the preemptor may reclaim from `borrower` in one dimension while staying within quota in the others.
-    /// Reclaiming in a per-model dimension requires that the victim uses that model (`holds_model`).
+    /// Whether the preempting run may reclaim one quota from `borrower` without exceeding its other quotas. A GPU
+    /// model's quota can be reclaimed only if the run to be stopped uses that model (`holds_model`).
     pub fn can_reclaim_with(
         &self,
         preemptor: &Run,
@@ -355,7 +355,7 @@ impl State {
     }
 }
 
-/// Narrows the demand to each model that it accepts. If there is none, returns it unchanged: no node will fit.
+/// Splits a demand into one per acceptable GPU model. If no model is acceptable, returns the demand unchanged.
 pub fn demands_per_model(models: &BTreeSet<&str>, demand: RankDemand) -> Vec<RankDemand> {
     let demand_variants: Vec<RankDemand> = models
         .iter()

@@ -11,5 +11,5 @@ pub(crate) struct ModelUse {
     pub(super) stopping: ModelCounts,
 }
 
-/// Milli-GPUs by pool, model and tenant, including descendants.
+/// Milli-GPUs by pool, GPU model and tenant. A tenant's count includes its descendants.
 pub(super) type ModelCounts = BTreeMap<PoolName, BTreeMap<String, BTreeMap<TenantName, u64>>>;

@@ -1,4 +1,4 @@
-//! Tracks the total GPU memory of each model's active runs against the policy's aggregate caps.
+//! Tracks the total GPU memory used by each ML model's active runs, where the policy caps that total.
 
 use crate::runs::Rank;
 use crate::state::State;
@@ -16,7 +16,7 @@ impl State {
             .unwrap_or(0)
     }
 
-    /// Describes the first aggregate cap that the request would exceed, including planned placements (I13).
+    /// Describes the first total GPU memory cap that the request plus planned placements would exceed (invariant I13).
     pub fn exceeded_memory_cap(
         &self,
         spec: &WorkloadSpec,
@@ -58,7 +58,7 @@ impl State {
         }
     }
 
-    /// Recomputes the totals, for example after the caps change.
+    /// Recomputes the GPU memory in use under each cap, for example after the caps change.
     pub(crate) fn recount_memory(&mut self) {
         self.derived.memory_sums_mib = BTreeMap::new();
         let held: Vec<_> = self

@@ -174,7 +174,7 @@ impl State {
         .hint(format!("raise the quota of {above} first")))
     }
 
-    /// Sums the topmost quotas under `above` (or in the entire tree), excluding the subtree `without`.
+    /// Sums the topmost quotas below tenant `above` (or in the whole tenant tree), skipping the subtree of `without`.
     pub(crate) fn guaranteed_below(
         &self,
         above: Option<&TenantName>,
@@ -221,8 +221,8 @@ impl State {
         )
     }
 
-    /// Checks that a tenant's per-model quotas fit its pool-wide quota. If the pool has pool-wide quotas, the tenant
-    /// must be covered by one, or its per-model guarantee would count as borrowed.
+    /// Checks that a tenant's quotas per GPU model fit its pool-wide quota. In a pool with pool-wide quotas, the tenant
+    /// or an ancestor must have such a quota, or GPUs guaranteed per model would count as borrowed.
     fn check_models_within(
         &self,
         tenant: &TenantName,
@@ -303,7 +303,7 @@ impl State {
                 .used_on(tenant, dimension)
                 .saturating_sub(entry.quota_milli),
             None => match quotas::nearest_quota(&self.tenants, tenant, dimension) {
-                // The tenant shares its ancestor's quota, and therefore its borrowing.
+                // The tenant shares its ancestor's quota, so it is borrowing whenever that ancestor is.
                 Some((above, entry)) => self
                     .used_on(&above.name, dimension)
                     .saturating_sub(entry.quota_milli)
@@ -314,7 +314,7 @@ impl State {
                 None => 0,
             },
         };
-        // Unused quota that is not idle is lent. Devices have no owner, so attribute it proportionally.
+        // Unused quota beyond the idle GPUs is on loan. GPUs have no owner, so split the loan proportionally.
         let lendable: u64 = self
             .tenants
             .values()

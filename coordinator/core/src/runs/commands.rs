@@ -169,7 +169,7 @@ pub struct RankReport {
     pub detail: Option<String>,
     /// Exit status, set in phase `Ended`.
     pub end: Option<RankEnd>,
-    /// How caps are enforced.
+    /// Mechanism by which the node enforces the rank's resource limits.
     pub enforcement: Option<String>,
     /// Time of the last checkpoint, by the node's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -177,7 +177,7 @@ pub struct RankReport {
     /// Serving address, while the replica is ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
-    /// Allocation time so far, by the node's monotonic clock. `None` for older agents or if not measured.
+    /// How long the rank has held its resources, by the node's monotonic clock. `None` if the agent did not measure it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_us: Option<u64>,
 }

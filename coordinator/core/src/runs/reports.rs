@@ -6,9 +6,9 @@ use crate::nodes::NodeCondition;
 use crate::state::{Event, State};
 use platform_spec::{NodeName, RankPhase};
 
-/// Consecutive node-caused launch failures that trigger a cordon, so that one bad node cannot fail the queue.
+/// A node is cordoned after causing this many launch failures in a row, so that it cannot fail every queued run.
 const MAX_LAUNCH_FAILURES: u32 = 3;
-/// Substring that identifies the reason of an automatic cordon.
+/// Text in a cordon's reason that marks the cordon as caused by launch failures.
 const LAUNCH_FAILURE_MARKER: &str = "launches in a row failed by the node's own fault";
 
 /// Formats the reason for cordoning a node after repeated launch failures.
@@ -61,7 +61,7 @@ impl State {
             member.enforcement.clone_from(&report.enforcement);
             changed = true;
         }
-        // Clamp to log time, so that a fast node clock cannot mark future work as saved.
+        // Cap the checkpoint time at the log entry's time, so that a fast node clock cannot mark future work as saved.
         let checkpointed_us = report.checkpointed_us.map(|at_us| at_us.min(time_us));
         if checkpointed_us > attempt.checkpointed_us {
             attempt.checkpointed_us = checkpointed_us;

@@ -15,8 +15,8 @@ use std::sync::Arc;
 /// Maximum attempts lost to infrastructure failures before the run fails.
 const MAX_LOSSES: u32 = 10;
 
-/// Returns the submitter's tenant if another one is charged. Always `None` for old entries whose actor has no tenant,
-/// so that they replay unchanged.
+/// Returns the submitter's tenant if the run is charged to a different tenant. Always `None` for old log entries whose
+/// actor has no tenant, so that they replay unchanged.
 pub(crate) fn home_tenant(
     actor: &str,
     own: &TenantName,
@@ -135,7 +135,7 @@ impl State {
         self.live.remove(&id);
     }
 
-    /// Queues the next element of the run's array, and resolves the dependents of both.
+    /// Queues the next element of the run's array, and updates the runs that depend on the run or its array.
     pub(crate) fn on_run_ended(&mut self, id: RunId) -> Vec<Event> {
         let (mut events, array) = self.on_element_ended(id);
         let mut ended = vec![Submission::Run(id)];
@@ -196,7 +196,7 @@ impl State {
         }
     }
 
-    /// Marks the last attempt as stopping. The first reason wins, except that cancellation overrides it.
+    /// Marks the last attempt as stopping. If it is already stopping, only a cancellation replaces the stop reason.
     pub(crate) fn stop_attempt(&mut self, id: RunId, reason: StopReason) -> Vec<Event> {
         let Some(attempt) = self
             .runs
@@ -245,7 +245,7 @@ impl State {
         } else if end.kind.is_success() {
             Some(RunOutcome::Succeeded)
         } else if matches!(stopping, Some(StopReason::Quarantined { .. })) {
-            // Retry immediately, but count a loss, so that a program that breaks devices cannot break them all.
+            // Retry at once, but count toward `MAX_LOSSES`, so that a program cannot break every GPU in turn.
             run.losses += 1;
             (run.losses > MAX_LOSSES).then_some(RunOutcome::Failed)
         } else if stopping == Some(StopReason::Stalled) {
@@ -295,9 +295,9 @@ impl State {
     }
 }
 
-/// Picks an attempt's exit status from its ranks. A loss comes first, because surviving ranks fail on broken
-/// connections, often before it is detected. Next is a workload failure, which explains why the others were stopped,
-/// then a stop, then success. Ties go to the earliest end, or under older rules to the lowest rank.
+/// Picks an attempt's exit status from its ranks. Precedence: an infrastructure failure (it breaks the other ranks'
+/// connections, often before it is detected), a workload failure (the reason the other ranks were stopped), a stop,
+/// then success. Ties go to the rank that ended first if `is_by_time`, otherwise to the lowest rank.
 fn attempt_end(attempt: &Attempt, is_by_time: bool) -> RankEnd {
     let mut members: Vec<_> = attempt.members.iter().collect();
     if is_by_time {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// Maximum time that a preempted run gets to checkpoint, since another run is waiting for its devices.
 const MAX_STOP_WARNING_MS: u64 = 300_000;
 
-/// One execution, from queue to end.
+/// One execution of a workload, from submission to its end.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Run {
     pub id: RunId,
@@ -30,7 +30,7 @@ pub struct Run {
     pub losses: u32,
     /// Cancellation request, if any.
     pub cancelled: Option<Cancellation>,
-    /// Whether runs were preempted for this one. If so, it is scheduled first until placed.
+    /// Whether other runs were preempted to make room for this run. If so, the scheduler tries this run first.
     #[serde(default)]
     pub has_claim: bool,
     /// Earliest time for the next placement after a failed attempt.
@@ -42,7 +42,7 @@ pub struct Run {
     /// Array index and parameters, if the run is an array element.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub element: Option<Box<ArrayElement>>,
-    /// Latest justification for idle devices.
+    /// The user's latest explanation of why the run's GPUs are idle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub justification: Option<Box<Justification>>,
     /// Submitter's tenant, if different from the charged tenant.
@@ -54,7 +54,6 @@ pub struct Run {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Cancellation {
     pub by: String,
-    /// Reason, if given.
     pub reason: Option<String>,
 }
 
@@ -137,22 +136,22 @@ pub enum StopReason {
     },
     /// Preempted by a higher-priority run of the same tenant.
     Preempted {
-        /// The preemptor.
+        /// The run that needs the devices.
         claimant: RunId,
     },
     /// Preempted because the owner reclaimed borrowed quota.
     Reclaimed {
-        /// The owner's run.
+        /// The quota owner's run that needs the devices.
         claimant: RunId,
     },
     /// Preempted because the tenant borrowed more than its fair share.
     FairShare {
-        /// The preemptor.
+        /// The run that needs the devices.
         claimant: RunId,
     },
-    /// Preempted by a run with less attained GPU time, in a time-sharing pool.
+    /// Preempted by a run that has used less GPU time, in a time-sharing pool.
     TimeSlice {
-        /// The preemptor.
+        /// The run that needs the devices.
         claimant: RunId,
     },
     /// Migrated within a time-sharing pool to make room for a larger run.
@@ -199,10 +198,10 @@ pub struct Rank {
     pub phase: RankPhase,
     /// Progress message during preparation.
     pub detail: Option<String>,
-    /// Cap enforcement mechanism, as reported by the node.
+    /// Mechanism by which the node enforces the rank's resource limits.
     pub enforcement: Option<String>,
     pub end: Option<RankEnd>,
-    /// End of the charged allocation.
+    /// Time until which the rank is charged.
     pub released_us: Option<u64>,
     /// When the coordinator learned of the end and freed the resources, if later than `released_us`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -294,13 +293,12 @@ impl Run {
         self.home.as_ref().unwrap_or(&self.tenant)
     }
 
-    /// The last attempt, if any was made.
     pub fn last_attempt(&self) -> Option<&Attempt> {
         self.attempts.last()
     }
 
-    /// Returns the time that a stopping run gets to checkpoint. 0 unless it requested a warning and will resume. Also 0
-    /// for a quota reclaim, or once any rank has ended.
+    /// Returns how long a stopping run gets to save a checkpoint. This is 0 if the run did not ask for a warning, will
+    /// not resume, is giving back borrowed quota, or has a rank that has already ended.
     pub fn stop_warning_ms(&self) -> u64 {
         let mut members = self.last_attempt().into_iter().flat_map(|one| &one.members);
         match self.spec.warning {

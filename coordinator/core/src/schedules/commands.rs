@@ -54,7 +54,8 @@ impl SetSchedule {
         })?;
         let mut schedule = Schedule {
             spec: WorkloadSpec {
-                // Pin the tenant, so that a takeover from another tenant does not change who is charged.
+                // Fix the run's tenant, so that it is still charged if a user of another tenant takes over the
+                // schedule.
                 tenant: Some(self.key.tenant.clone()),
                 ..(*self.spec).clone()
             },
@@ -222,8 +223,8 @@ impl CommandHandler for SetSchedule {
 pub enum ScheduleChange {
     /// Stops starting new runs. The current run continues.
     Pause { reason: Option<String> },
-    /// Pauses with the reason from [`State::auto_pause_reason`]. Rejected if there no longer is one, for example
-    /// because the schedule was resumed or taken over after the leader checked.
+    /// Pauses the schedule if [`State::auto_pause_reason`] still returns a reason. Otherwise the change is rejected,
+    /// for example because the schedule was resumed or taken over after the leader checked.
     PauseIfUnable,
     /// Resumes the schedule. Cron times that passed during the pause are skipped.
     Resume,
@@ -368,7 +369,7 @@ impl CommandHandler for ChangeSchedule {
 const MISSED: &str = "missed time";
 const DURING_CATCH_UP: &str = "cron time during catch-up";
 
-/// Returns whether the current run or a queued start is part of the backlog from an outage.
+/// Returns whether the current run or a queued start is making up for cron times missed during an outage.
 fn is_catching_up(schedule: &Schedule) -> bool {
     let current = schedule
         .history
@@ -458,7 +459,7 @@ pub struct StartScheduled {
 }
 
 impl State {
-    /// Returns the start that can proceed now. While a run is in progress, only a start that replaces it can.
+    /// Returns the queued start that can proceed now. A run in progress blocks every start that does not replace it.
     pub fn next_start<'a>(&self, schedule: &'a Schedule) -> Option<&'a ScheduledStart> {
         let current = schedule.current.and_then(|run| self.runs.get(&run));
         let replaces = schedule.triggers.overlap == Overlap::Replace

@@ -18,7 +18,7 @@ pub struct SetPool {
     /// Wait time after which a run moves to the front regardless of the order. `None` leaves it unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub age_bound_ms: Option<u64>,
-    /// `Some(true)`: must exist already; `Some(false)`: must not.
+    /// `Some(true)` requires that the pool already exists, and `Some(false)` that it does not.
     pub must_exist: Option<bool>,
 }
 
@@ -70,7 +70,7 @@ impl CommandHandler for SetPolicy {
     }
 
     fn record(&self, state: &State) -> Record {
-        // A time zone has hundreds of offsets, so audit only its name and their count.
+        // A time zone has hundreds of UTC offsets, so audit only the zone's name and the number of offsets.
         let [before, after] = [state.policy(), &*self.policy].map(|policy| {
             let mut policy = policy.clone();
             let offsets = std::mem::take(&mut policy.time_zone.offsets);

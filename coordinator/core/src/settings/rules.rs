@@ -10,7 +10,7 @@ use platform_spec::{Policy, Pool, ScheduledPrice, is_name};
 use std::collections::BTreeMap;
 
 const MAX_DESCRIPTION_BYTES: usize = 500;
-/// Longer protection from preemption would make borrowed GPUs effectively unreclaimable.
+/// Upper limit on the minimum run time before preemption, so that borrowed GPUs can still be reclaimed.
 const MAX_MINIMUM_RUN_MS: u64 = 24 * 3_600 * 1000;
 const MAX_RESERVATION_AFTER_MS: u64 = 30 * 24 * 3_600 * 1000;
 const MAX_HALF_LIFE_MS: u64 = 365 * 24 * 3_600 * 1000;
@@ -185,7 +185,7 @@ impl State {
         Ok(scheduled_prices)
     }
 
-    /// Checks that the reserve is at most half of the smallest device. The current value is always accepted.
+    /// Checks that the memory reserved per shared GPU is unchanged, or at most half of the smallest GPU's memory.
     fn check_gpu_memory_reserve(&self, reserve_mib: u64) -> Result<(), Rejection> {
         let node_types = self.node_types().values().flat_map(BTreeMap::keys);
         let smallest_mib = node_types

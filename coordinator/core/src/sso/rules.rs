@@ -20,7 +20,7 @@ const UNCONFIRMED_TTL_US: u64 = 90 * DAY_US;
 /// Maximum SSO sessions per user. A further login evicts the oldest.
 const MAX_SESSIONS: usize = 50;
 const MAX_GROUP_RULES: usize = 1_000;
-/// The OpenID Connect limit for subjects. Also sufficient for group and claim names.
+/// Maximum length of a subject, group or claim name. This is the OpenID Connect limit for subjects.
 const MAX_NAME_BYTES: usize = 255;
 const MIN_TOKEN_TTL_MS: u64 = 2_000;
 const MAX_TOKEN_TTL_MS: u64 = 24 * 3_600 * 1000;
@@ -84,7 +84,7 @@ impl State {
         self.directory.sealed_secret.as_deref()
     }
 
-    /// Returns the last use of the token with this id that was recorded in the log.
+    /// Returns when the token with this id was last used, according to the replicated log.
     pub fn last_use_us(&self, token: &str) -> Option<u64> {
         self.token_uses.get(token).copied()
     }
@@ -108,7 +108,7 @@ impl State {
             let in_tenant = account.tenant == *tenant || account.role == Role::PlatformAdmin;
             return (account.active && is_current && in_tenant).then_some(account.role);
         }
-        // A platform administrator acts in every tenant, except one that has or had its own user of the same name.
+        // A platform administrator can act in any tenant, unless the tenant has or had a user of the same name.
         let is_member = self.has_user(user, tenant);
         let tokens = self.tokens_of(user).filter(|token| match is_member {
             true => token.tenant == *tenant,
@@ -132,7 +132,7 @@ impl State {
     /// Rejects a token for an SSO user that grants more than the user's groups do.
     pub(crate) fn check_account_token(&self, token: &Token) -> Result<(), Rejection> {
         let user = &token.user;
-        // The token in the coordinator's data folder never expires. It provides access when SSO is broken.
+        // Exempt the non-expiring token in the coordinator's data folder, which gives access when SSO is broken.
         if !token.role.is_user_role() || token.expires_us.is_none() {
             return Ok(());
         }

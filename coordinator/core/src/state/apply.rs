@@ -10,7 +10,7 @@ use platform_spec::without_tenant;
 pub const IDEMPOTENCY_WINDOW_US: u64 = 24 * 3_600 * 1_000_000;
 
 impl State {
-    /// Applies the log entry at `index`. Pure and total.
+    /// Applies the log entry at `index`. Deterministic, does no I/O, and handles every possible entry.
     pub fn apply(&mut self, index: u64, entry: &Entry) -> Vec<Event> {
         self.index = index;
         self.time_us = self.time_us.max(entry.stamp_us);
@@ -24,7 +24,7 @@ impl State {
             Some(format!("{actor}\n{key}"))
         };
         let key = key_of(&entry.actor);
-        // Responses cached before actors included their tenant are keyed by the actor without it.
+        // Older versions cached responses under the actor's name without its tenant, so try both keys.
         let mut keys = [key.clone(), key_of(without_tenant(&entry.actor))]
             .into_iter()
             .flatten();

@@ -65,7 +65,7 @@ pub(crate) struct DerivedIndexes {
     pub model_use: ModelUse,
     /// Runs that wait for dependencies.
     pub dependents: Dependents,
-    /// Total GPU memory allocated to each model's runs, where the policy caps that total.
+    /// Total GPU memory allocated to each ML model's runs, where the policy caps that total.
     pub memory_sums_mib: BTreeMap<String, u64>,
     /// Elements of each array, grouped by phase.
     pub array_progress: BTreeMap<ArrayId, ArrayProgress>,

@@ -42,7 +42,7 @@ pub enum Event {
     ModelDecided {
         pipeline: RunId,
     },
-    /// Buddies, the calendar or a request for help have changed.
+    /// Onboarding buddies, the support calendar or a help request changed.
     SupportChanged {
         /// Number of the calendar entry or request; 0 for other changes.
         number: u64,
@@ -88,7 +88,7 @@ pub enum Event {
     RunEntered {
         run: RunId,
     },
-    /// A user justified a run's idle GPUs.
+    /// A user explained why a run's GPUs are idle.
     RunJustified {
         run: RunId,
     },

@@ -70,8 +70,8 @@ impl State {
                     violations.push(violation("I1", detail));
                 }
             }
-            // Not compared with capacity: a node may re-register with less than is allocated on it. It then accepts no
-            // new runs until resources are released.
+            // Reserved CPU and memory may exceed capacity, because a node can re-register with less than is allocated.
+            // The node then accepts no new runs until resources are released.
             let reserved = node
                 .members
                 .iter()
@@ -252,7 +252,7 @@ impl State {
         violations
     }
 
-    /// I13: no run holds memory above its model's cap.
+    /// I13: no run holds more GPU memory than the cap for its ML model.
     fn verify_memory_caps(&self) -> Vec<Violation> {
         let mut violations = Vec::new();
         for id in &self.live {

@@ -1,4 +1,4 @@
-//! User support: buddies, the calendar and help requests.
+//! User support: onboarding buddies (volunteers who help new users), the calendar and help requests.
 
 pub(crate) mod commands;
 mod types;

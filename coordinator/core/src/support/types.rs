@@ -1,4 +1,4 @@
-//! Buddies and the support calendar.
+//! Onboarding buddies (volunteers who help new users) and the support calendar.
 
 use platform_spec::{Buddy, CalendarEntry, UserName};
 use serde::{Deserialize, Serialize};

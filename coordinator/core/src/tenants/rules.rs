@@ -1,4 +1,4 @@
-//! Creates and moves tenants, and sets their container exceptions.
+//! Creates and moves tenants, and grants them exceptions to the container restrictions.
 
 use super::commands::ParentChange;
 use crate::state::{ApplyResult, Event, State};
@@ -132,7 +132,8 @@ impl State {
             + 1
     }
 
-    /// Grants a container exception, or revokes it if `reason` is `None`. Running containers are unaffected.
+    /// Exempts a tenant from a container restriction, or undoes that if `reason` is `None`. Affects only new
+    /// containers.
     pub(super) fn set_exception(
         &mut self,
         name: &TenantName,

@@ -1,5 +1,5 @@
-//! Property tests over random sequences of valid and invalid commands: the invariants hold, the ledger equals the
-//! integral of allocation, replay is deterministic, and every run terminates.
+//! Property tests over random sequences of valid and invalid commands: the invariants hold, the ledger matches the GPU
+//! time allocated, replay is deterministic, and every run terminates.
 
 mod steps;
 
@@ -33,7 +33,7 @@ const TENANTS: [&str; 3] = ["default", "nlp", "vision"];
 /// The state under test, with an independent model of its accounting.
 struct History {
     world: World,
-    /// Expected integral of allocation, in milli-GPU microseconds.
+    /// Expected total of allocated GPU time, in milli-GPU microseconds.
     integral: u128,
     /// `integral` weighted by the price at each point in time.
     charged: u128,
@@ -150,8 +150,8 @@ impl History {
         events
     }
 
-    /// Asserts that the driver reserve is free on each device that the run was just given a share of. Other devices may
-    /// have been shared before the reserve was raised.
+    /// Asserts that the memory reserved for the GPU driver is free on each GPU that the run just got a share of. Other
+    /// GPUs are not checked, because they may have been shared before the reserve was raised.
     fn assert_reserve_free(&self, run: RunId) {
         let state = &self.world.state;
         for member in &self.world.attempt(run).members {
@@ -265,7 +265,7 @@ impl History {
         members.get(position).copied()
     }
 
-    /// Plans, and asserts that the reused planner matches a new one even if its earlier plans were not applied.
+    /// Makes a plan, and asserts that the reused planner agrees with a new planner, even after unapplied plans.
     fn plan(&mut self) -> Plan {
         let reused = self.planner.plan(&self.world.state, self.world.now_us);
         let fresh = plan(&self.world.state, self.world.now_us);
@@ -542,7 +542,7 @@ impl History {
         }
         let mut policy = self.world.state.policy().clone();
         policy.gpu_memory_cap_sums_mib.clear();
-        // A reserve raised after a run was admitted may leave no device large enough for the run.
+        // If the GPU memory reserve was raised after a run was admitted, the run may no longer fit on any GPU.
         policy.gpu_memory_reserve_mib = 0;
         self.apply(Command::SetPolicy(commands::SetPolicy {
             policy: Box::new(policy),
@@ -688,8 +688,8 @@ proptest! {
             prop_assert_eq!(&state, &history.world.state, "derived indexes differ");
         }
 
-        // After healing, every run terminates (invariant I6). Each round ends all placed runs, so the number of rounds
-        // is bounded by the number of runs plus one retry each.
+        // Once nothing blocks them, all runs terminate (invariant I6). Each round ends all placed runs, so each run
+        // needs at most one round, plus one for a retry.
         history.heal();
         let max_rounds = 2 * history.world.state.runs().len() + 2;
         for _ in 0..max_rounds {

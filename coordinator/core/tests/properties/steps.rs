@@ -13,7 +13,7 @@ pub enum Step {
     /// Spec, size, concurrency limit and dependencies. The size and the limit may be zero.
     Array(Box<WorkloadSpec>, u8, Option<u8>, Vec<(u8, bool)>),
     CancelArray(u8),
-    /// Spec and dependencies. The flag selects the `any` condition instead of `ok`.
+    /// Spec and dependencies. A dependency whose flag is set may end in any way; the others must succeed.
     SubmitAfter(Box<WorkloadSpec>, Vec<(u8, bool)>),
     Plan,
     PlaceAnywhere(u8, u8, u8),
@@ -36,7 +36,7 @@ pub enum Step {
     /// Tenant and its new parent, or `None` for the top level.
     Parent(u8, Option<u8>),
     Cap(Option<u32>),
-    /// Driver reserve on shared devices, in MiB.
+    /// Memory reserved for the GPU driver on shared GPUs, in MiB.
     Reserve(u16),
     /// GPU model, price, and an optional delay in microseconds before the price takes effect.
     Price(bool, u32, Option<u16>),

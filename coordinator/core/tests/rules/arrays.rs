@@ -82,7 +82,7 @@ fn enforces_array_concurrency_limit() {
     );
     world.end(runs[1], 0, DONE);
     assert_eq!(world.plan_and_place(), [runs[3]]);
-    // A failed element frees its slot; a retried element does not.
+    // An element that fails stops counting toward the concurrency limit, unless it is retried.
     world.end(runs[0], 0, EndKind::Exited { code: 1 });
     world.end(runs[2], 0, EndKind::Lost);
     assert_eq!(phases(&world, array), (2, 2, 1, 2));

@@ -112,7 +112,7 @@ fn exhausted_budget_blocks_new_runs_until_next_period() {
 }
 
 #[test]
-fn threshold_is_audited_once_per_period_and_warns_submitters() {
+fn crossing_budget_threshold_warns_submitters_and_is_audited_once_per_period() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     set(
         &mut world,
@@ -155,7 +155,7 @@ fn threshold_is_audited_once_per_period_and_warns_submitters() {
 }
 
 #[test]
-fn run_is_charged_to_tag_and_ancestor_budgets() {
+fn run_is_charged_to_budgets_of_its_tag_and_ancestor_tenants() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     for tenant in ["lab", "nlp"] {
         world.tenant(tenant);

@@ -237,7 +237,7 @@ fn ids_and_epochs_are_not_reused_after_log_loss() {
 }
 
 #[test]
-fn epoch_advances_past_those_seen_by_agents() {
+fn new_epochs_exceed_all_epochs_seen_by_agents() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let advance = |epoch| {
         Command::PassEpoch(commands::PassEpoch {

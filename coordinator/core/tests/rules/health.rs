@@ -175,7 +175,7 @@ fn reboot_clears_fault_but_not_manual_quarantine() {
         let devices = world.state.nodes()["node-1"].devices.iter();
         devices.map(|grants| grants.is_withheld).collect()
     };
-    // Both devices stay withheld until the agent's first health report.
+    // Both devices stay unschedulable until the agent's first health report.
     assert_eq!(withheld(&world), [true, true]);
     report_faults(&mut world, &[]);
     assert_eq!(withheld(&world), [false, true]);

@@ -1,4 +1,4 @@
-//! Warnings, justifications and stops for runs with idle GPUs.
+//! Runs with idle GPUs are warned and then stopped, unless a user gives a justification.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command, DeviceUse, IdleInterval};
@@ -114,7 +114,7 @@ fn gpu_activity_clears_idle_warning() {
 }
 
 #[test]
-fn justification_defers_idle_stop_until_expiry() {
+fn idle_run_is_not_stopped_until_its_justification_expires() {
     let (mut world, run) = world();
     let since_us = world.now_us;
     let at = |minutes: u64| since_us + minutes * MINUTE_US;
@@ -147,7 +147,7 @@ fn justification_defers_idle_stop_until_expiry() {
 }
 
 #[test]
-fn rejects_justification_outside_policy() {
+fn rejects_idle_gpu_justification_that_violates_policy() {
     let (mut world, run) = world();
     let day_ms = 24 * 3_600 * 1000;
     let rejection = world.reject(justify(run, "for long", Some(2 * day_ms)));

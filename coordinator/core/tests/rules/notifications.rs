@@ -157,12 +157,12 @@ fn array_and_pipeline_notify_once_each() {
 }
 
 #[test]
-fn budget_notifies_readers_once_per_threshold() {
+fn users_who_can_see_budget_are_notified_once_per_threshold() {
     let mut world = world();
     let budget = Box::new(Budget {
         name: "all".to_owned(),
         scope: BudgetScope::Tenant(tenant_name("company")),
-        // Two hours of one A100.
+        // The cost of one A100 for two hours.
         amount_micro: 5_000_000,
         period: BudgetPeriod::Month,
         warn_at_percent: 50,

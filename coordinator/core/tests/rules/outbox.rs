@@ -570,7 +570,7 @@ fn tracks_audit_head_of_exported_records() {
         count += usize::from(is_audit);
         let head = world.state.audit_head_through(through);
         assert_eq!(head, (count as u64, chain[count - 1].hash.as_str()));
-        // After acknowledgement, the hash comes from the next entry or from the chain head.
+        // Acknowledged entries leave the outbox, so their hash must come from the next entry or the chain head.
         world.accept(Command::AcknowledgeOutbox(commands::AcknowledgeOutbox {
             through,
         }));

@@ -98,7 +98,7 @@ fn step_has_own_resources_and_inherits_cost_tags() {
 }
 
 #[test]
-fn step_cache_respects_tenant_environment_and_freshness() {
+fn cached_step_is_reused_only_if_recent_with_same_tenant_and_environment() {
     let mut world = world();
     world.tenant("vision");
     let first = nightly(&mut world);
@@ -137,7 +137,7 @@ fn step_cache_respects_tenant_environment_and_freshness() {
 }
 
 #[test]
-fn pipeline_reuses_only_verified_cache_candidate() {
+fn pipeline_reuses_only_cached_step_that_it_selected() {
     let mut world = world();
     world.tenant("vision");
     let checked = |pipeline, reuse| SubmitStep {
@@ -176,7 +176,7 @@ fn failed_step_is_not_cached() {
 }
 
 #[test]
-fn steps_survive_killed_pipeline_but_not_failed_one() {
+fn steps_continue_if_pipeline_is_killed_but_stop_if_it_fails() {
     let mut world = world();
     let pipeline = nightly(&mut world);
     let running = submit_step(&mut world, step(pipeline, "a"));

@@ -91,7 +91,7 @@ fn change(change: ScheduleChange) -> Command {
     })
 }
 
-/// Advances past cron times and proposes them twice, as two leaders might.
+/// Advances the clock past cron times and reports them as due twice, as two successive leaders might.
 fn advance(world: &mut World, missed: u64, on_time: bool) {
     let after_us = nightly(world).handled_us;
     let missed_us = (1..=missed)
@@ -125,7 +125,7 @@ fn start(world: &mut World) -> Option<RunId> {
 }
 
 #[test]
-fn missed_times_follow_catch_up_policy() {
+fn missed_cron_times_follow_catch_up_policy() {
     for (missed, on_time, starts) in [
         (Missed::Skip, false, 0),
         (Missed::Skip, true, 1),
@@ -151,7 +151,7 @@ fn missed_times_follow_catch_up_policy() {
 }
 
 #[test]
-fn runs_times_that_become_due_during_catch_up() {
+fn cron_times_due_during_catch_up_still_start_runs() {
     for overlap in [Overlap::Refuse, Overlap::Queue, Overlap::Replace] {
         let mut world = world(|triggers| {
             triggers.cron.as_mut().unwrap().missed = Missed::All;
@@ -163,7 +163,8 @@ fn runs_times_that_become_due_during_catch_up() {
         advance(&mut world, 2, false);
         let mut finished = 0;
         while let Some(run) = start(&mut world) {
-            // A cron time becomes due during the last catch-up run, and another during the run that it delayed.
+            // One cron time becomes due during the last catch-up run, and a second during the delayed run that
+            // follows.
             if [1, 2].contains(&finished) {
                 advance(&mut world, 0, true);
                 assert_eq!(start(&mut world), Some(run), "{overlap:?}");
@@ -356,7 +357,7 @@ fn pipeline_success_triggers_schedules_and_cycles_are_rejected() {
 }
 
 #[test]
-fn alert_triggers_only_when_first_raised() {
+fn alert_triggers_schedule_only_when_first_raised() {
     let mut world = world(|_| {});
     let on_alert = || {
         set("nightly", |triggers| {

@@ -162,7 +162,7 @@ fn audit_log_has_secret_names_but_no_values() {
 }
 
 #[test]
-fn exception_requires_meaningful_reason_and_is_audited() {
+fn container_exception_requires_meaningful_reason_and_is_audited() {
     let mut world = World::new();
     let root = Exception::WritableRoot;
     for no_reason in ["", "because", "  "] {

@@ -132,7 +132,7 @@ fn anas_role(world: &World, tenant: &str) -> Option<Role> {
 }
 
 #[test]
-fn channel_moves_with_owner_and_survives_token_expiry() {
+fn notification_channel_follows_owner_to_new_tenant_and_survives_token_expiry() {
     let mut world = world();
     world.accept(log_in("t1", "s-1", "ana", &["nlp"]));
     let [before, after] =
@@ -150,7 +150,7 @@ fn channel_moves_with_owner_and_survives_token_expiry() {
 }
 
 #[test]
-fn highest_role_wins_and_first_rule_breaks_ties() {
+fn group_mapping_picks_highest_role_then_first_rule() {
     let mut world = world();
     world.accept(log_in("a", "1", "ana", &["vision", "nlp"]));
     world.accept(log_in("b", "2", "bob", &["vision", "leads"]));
@@ -232,7 +232,7 @@ fn stale_refresh_failure_does_not_end_newer_login() {
 }
 
 #[test]
-fn existing_user_name_requires_admin_link() {
+fn login_under_existing_user_name_requires_admin_to_link_account() {
     let mut world = world();
     world.accept(log_in("a", "1", "ana", &["nlp"]));
     world.accept(create("old", "bob", "vision", Role::Member));
@@ -350,7 +350,7 @@ fn delegated_token_survives_logout_but_not_tenant_change() {
 }
 
 #[test]
-fn expired_grantor_suspends_delegated_tokens_and_invitations() {
+fn delegated_tokens_and_invitations_are_suspended_when_issuer_access_expires() {
     let mut world = world();
     let renew = |expires_us| {
         Command::RenewToken(RenewToken {
@@ -359,7 +359,7 @@ fn expired_grantor_suspends_delegated_tokens_and_invitations() {
         })
     };
     world.accept(create("own", "ana", "nlp", Role::TenantAdmin));
-    // Earlier releases stored invitations without a grantor.
+    // Earlier releases did not store who granted an invitation.
     world.accept(create("link", "invitation", "nlp", Role::Invitation));
     world.accept(delegate("script", "ana"));
     world.accept(renew(DAY_US));

@@ -23,17 +23,17 @@ use tonic::transport::{Channel, Endpoint};
 /// Per-peer queue size. Raft has at most 256 appends in flight per peer, and resends dropped messages.
 const MAX_QUEUED_MESSAGES: usize = 1024;
 const MAX_BATCHES_IN_FLIGHT: usize = 16;
-/// Bounds how long a vote or heartbeat waits behind a batch. A single message may exceed it.
+/// Batch size limit, so that votes and heartbeats never wait long. A single larger message is still sent.
 const MAX_BATCH_BYTES: usize = 4 * 1024 * 1024;
 /// Delay between connection attempts. The election timeout is five to ten times as long.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Delay between candidates. It covers one election: two disk writes and two messages.
+/// Delay between followers starting elections. Long enough for one election: two disk writes and two messages.
 const ELECTION_STAGGER: Duration = Duration::from_millis(60);
-/// A reachable host refuses a connection within one round trip.
+/// Timeout for checking whether a peer is down. A reachable host refuses a connection within one round trip.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 /// Ping interval, and the time after which an unanswered ping causes a reconnect.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
-/// A failure after this long without one counts as a new outage.
+/// Connection failures that are at least this far apart count as separate outages.
 const MIN_OUTAGE_GAP: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
@@ -177,7 +177,7 @@ async fn send_loop(shared: Arc<Shared>, peer: u64, mut receiver: mpsc::Receiver<
         match run_stream(&shared, peer, &mut receiver).await {
             Ok(()) => return,
             Err(status) => {
-                // Warn once per outage, so that a long one does not flood the log.
+                // Warn once per outage, so that a long outage does not flood the log.
                 let previous = last_failure.replace(Instant::now());
                 if previous.is_none_or(|time| time.elapsed() >= MIN_OUTAGE_GAP) {
                     tracing::warn!(peer, code = ?status.code(), message = status.message(), "failed to reach peer coordinator");

@@ -7,7 +7,7 @@ use platform_proto::peer::{BlobList, DiskUsage, ListBlobsRequest};
 use tonic::Status;
 use tonic::transport::Channel;
 
-/// Amounts to 1 MiB, well below the gRPC message size limit.
+/// Blob ids per message. They take 1 MiB, well below the gRPC message size limit.
 const IDS_PER_MESSAGE: usize = 32_768;
 
 pub(super) fn encode(

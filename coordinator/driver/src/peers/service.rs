@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tonic::{Request, Response, Status, Streaming};
 
-/// Bounds how long a removed coordinator can keep sending on an open stream.
+/// How often an open stream is re-authorized, so that a removed coordinator cannot keep sending.
 const AUTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The gRPC service for requests from other coordinators.

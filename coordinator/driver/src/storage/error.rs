@@ -4,7 +4,6 @@ use coordinator_replica::CodecError;
 use std::io;
 use std::path::Path;
 
-/// An error from the Raft store.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The disk is full. Nothing was written, and the write can be retried.

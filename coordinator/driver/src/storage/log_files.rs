@@ -307,7 +307,7 @@ impl Seek for Cursor {
         self.position = base.checked_add_signed(offset).ok_or_else(|| {
             Error::new(
                 ErrorKind::InvalidInput,
-                "seek before the start of a log file",
+                "cannot seek before the start of a log file",
             )
         })?;
         Ok(self.position)

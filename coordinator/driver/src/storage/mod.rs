@@ -26,10 +26,10 @@ use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, R
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// raft-engine supports many Raft groups, but only one is used.
+/// Id of the only Raft group. raft-engine requires an id because it supports many groups.
 const GROUP: u64 = 1;
 const HARD_STATE_KEY: &[u8] = b"hard_state";
-/// Small files allow disk space to be reclaimed soon after a snapshot.
+/// Size of each log file. Kept small so that disk space is reclaimed soon after a snapshot.
 const LOG_FILE_BYTES: u64 = 16 * 1024 * 1024;
 const REPLAY_CHUNK_ENTRIES: u64 = 1024;
 
@@ -213,7 +213,7 @@ impl Store {
         if let Some(snapshot) = &effects.snapshot {
             let folder = self.directory.join("snapshots");
             let index = snapshot.get_metadata().index;
-            // `None` on a retry after a full disk, because the first call already installed the file.
+            // `received` is `None` when retrying after a full disk, because the first try installed the snapshot.
             if let Some(received) = received {
                 snapshots::install(&folder, index, &received)?;
             }
@@ -360,7 +360,7 @@ fn engine_config(log_folder: &Path) -> Config {
         recovery_threads: 2,
         target_file_size: ReadableSize(LOG_FILE_BYTES),
         purge_threshold: ReadableSize(2 * LOG_FILE_BYTES),
-        // Recycled files would end in stale records instead of zeros.
+        // Do not reuse old log files: they would end in stale records instead of zeros.
         enable_log_recycle: false,
         ..Config::default()
     }

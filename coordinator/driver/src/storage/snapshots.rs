@@ -15,7 +15,7 @@ use std::sync::Arc;
 const CHECKSUM_BYTES: u64 = 32;
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// Freeing this much stalls log syncs for only a few milliseconds.
+/// Bytes freed per step when deleting a large file. Each step stalls log syncs for only a few milliseconds.
 const TRUNCATE_STEP_BYTES: u64 = 4 * 1024 * 1024;
 
 pub(super) fn newest(folder: &Path) -> Result<Option<(u64, PathBuf)>, StoreError> {
@@ -58,7 +58,7 @@ pub(super) fn remove_older(folder: &Path, index: u64) -> Result<(), StoreError> 
 /// Deletes a file by truncating it in steps. Freeing 1 GB at once blocks all fsyncs for about half a second.
 fn remove_in_steps(path: &Path) -> std::io::Result<()> {
     let file = File::options().write(true).open(path)?;
-    // Readers hold a shared lock. In that case only unlink the file, so that they can finish.
+    // Truncate only if no reader holds a shared lock. Otherwise just unlink the file, so that readers can finish.
     if file.try_lock().is_ok() {
         let mut length = file.metadata()?.len();
         while let Some(shorter) = length.checked_sub(TRUNCATE_STEP_BYTES) {
@@ -86,7 +86,7 @@ fn remove_with_extension(folder: &Path, extension: &str) -> Result<(), StoreErro
     Ok(())
 }
 
-/// Limits dirty data, because the log's fdatasync waits for all pending write-back on the file system.
+/// Bytes written between syncs. Kept small because the log's fdatasync waits for all unsynced data on the disk.
 const MAX_UNSYNCED_BYTES: usize = 4 * 1024 * 1024;
 
 /// A file writer that syncs periodically, so that a large file does not stall other syncs.
@@ -207,13 +207,13 @@ fn save_with(
         Ok(bytes)
     })();
     if result.is_err() {
-        // Best effort: the next start removes it otherwise.
+        // Ignore errors: a leftover temporary file is removed at the next start.
         let _ = std::fs::remove_file(&temp_path);
     }
     result
 }
 
-/// Opens a snapshot so that it stays readable even if a newer one replaces it.
+/// Opens a snapshot file, which stays readable even if a newer snapshot replaces it.
 pub(super) fn open(path: &Path) -> std::io::Result<File> {
     let file = File::open(path)?;
     // Locking fails if the snapshot has been superseded and is being deleted.

@@ -226,7 +226,7 @@ async fn restores_same_state_from_snapshot_and_log_tail() {
         propose(&handle, &format!("t{number}")).await;
     }
     let digest = handle.read(|state| state.digest());
-    // Dropping joins the event loop. A snapshot in progress finishes in the background.
+    // Dropping `thread` waits for the event loop to exit. A snapshot in progress finishes in the background.
     drop(thread);
     let snapshots = || {
         std::fs::read_dir(folder.path().join("snapshots"))
@@ -255,7 +255,7 @@ async fn restores_same_state_from_snapshot_and_log_tail() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn truncates_torn_tail_but_refuses_to_start_on_corruption() {
+async fn discards_partial_last_write_but_refuses_to_start_on_corruption() {
     let folder = tempfile::tempdir().expect("create folder");
     let (handle, _thread) = open(folder.path());
     for number in 0..20 {
@@ -357,7 +357,7 @@ async fn log_time_stays_monotonic_when_clock_steps_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn subscribers_receive_in_order_and_slow_ones_get_lagged() {
+async fn subscribers_receive_events_in_order_or_get_lag_error() {
     let folder = tempfile::tempdir().expect("create folder");
     let mut config = DriverConfig::new(folder.path());
     config.event_buffer = 64;

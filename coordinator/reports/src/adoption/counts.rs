@@ -146,7 +146,7 @@ fn median(sorted: &[u64]) -> Option<u64> {
     Some(upper.midpoint(sorted[(sorted.len() - 1) / 2]))
 }
 
-/// Counts unlogged off-platform experiments. GPU use during which the user logged a run already counts as logged.
+/// Counts unlogged experiments outside the platform. GPU use counts as logged if its user logged a run meanwhile.
 fn outside_experiments(facts: &ReportInput, range: &Range<u64>) -> u64 {
     let owners = facts.owners();
     let mut logged: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();

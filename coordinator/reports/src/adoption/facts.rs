@@ -11,7 +11,7 @@ pub struct ReportInput {
     pub now_us: u64,
     /// The engineer directory, including people who have left.
     pub engineers: Vec<Engineer>,
-    /// User actions. Includes all logins and deployments, and each user's latest use, regardless of age.
+    /// User actions. Even if they predate the report, includes all logins and deployments and each user's latest use.
     pub activity: Vec<Activity>,
     /// Experiments that the platform ran or recorded.
     pub experiments: Vec<Experiment>,
@@ -30,9 +30,7 @@ pub struct ReportInput {
 /// An entry of the engineer directory.
 #[derive(Debug, Clone, Default)]
 pub struct Engineer {
-    /// User name on the platform.
     pub user: String,
-    /// Full name.
     pub name: Option<String>,
     pub team: Option<String>,
     /// OS user names on the GPU nodes, in addition to `user`.
@@ -56,20 +54,17 @@ pub struct Activity {
     pub user: String,
     /// Time of the action, in Unix microseconds.
     pub at_us: u64,
-    /// Kind of action.
     pub action: Action,
 }
 
 /// The kind of a user action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// Logged in.
     Login,
     /// Submitted a run, or had a schedule submit it.
     Run,
     /// Logged an experiment that the platform did not start.
     Log,
-    /// Requested a deployment.
     Deploy,
     /// A model version that the user deployed started serving requests.
     Deployed,
@@ -87,7 +82,6 @@ impl Action {
 pub struct Experiment {
     /// Start time, in Unix microseconds.
     pub at_us: u64,
-    /// Whether the experiment was tracked.
     pub is_logged: bool,
 }
 
@@ -96,7 +90,6 @@ pub struct Experiment {
 pub struct ManualEntry {
     /// Time of the events, in Unix microseconds.
     pub at_us: u64,
-    /// Number of events.
     pub count: u64,
 }
 

@@ -71,7 +71,7 @@ impl AdoptionFigure {
         matches!(self, Self::Users | Self::Deployments | Self::Experiments)
     }
 
-    /// Returns the numeric target, or `None` if the target is a trend.
+    /// Returns the numeric target, or `None` if the target is only a direction of change.
     pub(super) fn target_value(self) -> Option<f64> {
         match self {
             Self::Users => Some(USERS_TARGET_PERCENT),

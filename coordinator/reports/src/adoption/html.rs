@@ -6,7 +6,7 @@ use super::follow_up::FollowUp;
 use super::report::PeriodReport;
 
 const STYLE: &str = include_str!("page.css");
-/// Edges of the plot within a chart of 340 by 76.
+/// Edges of the plot area within the 340 by 76 SVG view box.
 const LEFT: f64 = 38.0;
 const RIGHT: f64 = 334.0;
 const TOP: f64 = 7.0;
@@ -25,7 +25,6 @@ fn list<'a>(items: impl IntoIterator<Item = (&'a str, String)>) -> String {
     format!("<ul>\n{items}</ul>\n")
 }
 
-/// Renders the report as HTML.
 pub fn html(report: &PeriodReport) -> String {
     let (title, subtitle) = (escape(&report.title()), escape(&report.subtitle()));
     let figures = || report.figures.iter();

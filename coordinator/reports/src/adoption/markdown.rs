@@ -30,7 +30,6 @@ fn section(heading: &str, lines: impl IntoIterator<Item = String>) -> String {
     format!("\n### {heading}\n\n{}\n", lines.join("\n"))
 }
 
-/// Renders the report as Markdown.
 pub fn markdown(report: &PeriodReport) -> String {
     let mut text = format!("## {}\n\n{}\n", report.title(), report.subtitle());
     let figures = || report.figures.iter();

@@ -7,7 +7,7 @@ use super::{HOUR_US, MINUTE_US};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Minimum session length for a service. Longer than a training job that runs over a weekend.
+/// A GPU session of this many hours counts as a deployed service. Longer than a weekend training job.
 pub(super) const SERVICE_HOURS: u64 = 72;
 /// Minimum GPU minutes for a session to count as an experiment.
 pub(super) const EXPERIMENT_MINUTES: u64 = 10;
@@ -15,7 +15,6 @@ pub(super) const EXPERIMENT_MINUTES: u64 = 10;
 /// Consecutive hours in which one user ran one command on the GPUs of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GpuSession {
-    /// Operating-system user.
     pub os_user: String,
     /// Start of the first hour.
     since_us: u64,
@@ -51,13 +50,13 @@ impl GpuSession {
         within.map(|(_, gpu_us)| gpu_us).sum()
     }
 
-    /// Returns the range from the hour in which the session qualified as a service to its end.
+    /// If the session is long enough to be a service, returns the time from reaching that length to its end.
     pub(super) fn as_service(&self) -> Option<Range<u64>> {
         let range = self.since_us + (SERVICE_HOURS - 1) * HOUR_US..self.range().end;
         (!range.is_empty()).then_some(range)
     }
 
-    /// Returns the start of the last hour if the session is an experiment, which is known one hour after it ends.
+    /// If the session is an experiment, returns the start of its last hour. `None` until an hour after it ends.
     pub(super) fn as_experiment(&self, now_us: u64) -> Option<u64> {
         let range = self.range();
         let has_ended = range.end + HOUR_US <= now_us;

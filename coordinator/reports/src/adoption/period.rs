@@ -7,7 +7,6 @@ use std::ops::Range;
 
 /// A person counts as active if they used the platform within this many weeks.
 const RECENT_WEEKS: i64 = 4;
-/// Weeks in the trend of a weekly report.
 const TREND_WEEKS: i64 = 12;
 /// Earliest year of a report, which keeps all arithmetic on dates in range.
 const MIN_YEAR: i16 = 2000;
@@ -36,7 +35,6 @@ fn monday_of(day: Date) -> Date {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeriodError {
     pub message: String,
-    /// Description of the accepted values.
     pub allowed: &'static str,
 }
 
@@ -44,7 +42,7 @@ pub struct PeriodError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Period {
     first: Date,
-    /// The day after the last one. A quarter in progress ends with the current week.
+    /// The day after the period's last day. A quarter in progress ends with the current week.
     end: Date,
     is_quarter: bool,
     zone: TimeZone,
@@ -133,7 +131,6 @@ impl Period {
         (period.first <= today).then_some(period)
     }
 
-    /// Returns the previous week or quarter.
     pub fn previous(&self) -> Self {
         let day = self.first.saturating_sub(1.day());
         match self.is_quarter {
@@ -173,7 +170,6 @@ impl Period {
         self.since(self.end.saturating_sub(1.week()))
     }
 
-    /// Returns the weeks that overlap the period.
     pub(super) fn weeks(&self) -> Vec<Self> {
         self.weeks_since(self.first)
     }

@@ -44,7 +44,7 @@ pub struct PeriodReport {
 pub fn input_since_us(period: &Period) -> u64 {
     let periods = period.trend().into_iter().chain([period.previous()]);
     let starts = periods.map(|one| one.range().start.min(one.recent().start));
-    // Go back far enough that a truncated session still qualifies as a service before the first reported week.
+    // Load enough earlier data to recognize GPU sessions that already were services before the first week.
     let start_us = starts.min().unwrap_or(0);
     start_us.saturating_sub(SERVICE_HOURS * HOUR_US)
 }

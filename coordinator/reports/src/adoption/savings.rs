@@ -37,7 +37,7 @@ impl CostAvoided {
     /// Returns the name of each kind of saving, and a text with its amount and method.
     pub(super) fn parts(&self) -> [(&'static str, String); 2] {
         let sharing = format!(
-            "{}. Runs that held a fraction of a GPU left {:.1} GPU hours to others, valued at the prices that \
+            "{}. Runs that held a fraction of a GPU freed {:.1} GPU hours for other runs, valued at the prices that \
              those runs were charged. This assumes that each would have held a whole GPU for the same time.",
             self.money(self.sharing_micro),
             hours(self.shared_gpu_us),

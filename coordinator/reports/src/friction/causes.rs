@@ -1,4 +1,4 @@
-//! The fixed list of friction causes, and the mapping from errors to causes.
+//! The fixed list of problems that users run into ("friction causes"), and the mapping from errors to causes.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

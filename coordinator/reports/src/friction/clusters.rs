@@ -1,4 +1,4 @@
-//! Groups friction events by cause, with each user's next action.
+//! Groups the problems that users ran into by cause, and reports what each user did next.
 
 use super::{FrictionCause, FrictionEvent};
 use schemars::JsonSchema;
@@ -56,7 +56,6 @@ pub struct FrictionCount {
 /// The first change that a user made after an event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NextStep {
-    /// Action name in the audit log.
     pub action: String,
     /// Time from the event to the action, in microseconds.
     pub after_us: u64,
@@ -137,7 +136,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn ranks_causes_by_users_and_times_from_first_event() {
+    fn ranks_causes_by_affected_users_and_measures_delay_from_first_event() {
         let mut events = vec![
             ("ana", 30, "platform run", TeamTag),
             ("ana", 10, "platform run", TeamTag),

@@ -1,4 +1,4 @@
-//! Friction events and their retention limits.
+//! Records of problems that users ran into ("friction events"), and how long they are kept.
 
 use super::FrictionCause;
 use schemars::JsonSchema;
@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 /// Event retention time, long enough to compare a quarter with the previous one.
 pub const RETENTION_US: u64 = 190 * 86_400 * 1_000_000;
-/// Maximum number of stored events per user.
 pub const MAX_EVENTS_PER_USER: usize = 500;
 
 /// One occurrence of a problem that a user ran into.

@@ -17,13 +17,13 @@ use coordinator_core::state::State;
 use platform_spec::{NodeName, PoolName, RankDemand, TenantName};
 use std::cmp::Reverse;
 
-/// Maximum milli-GPUs moved for one run. Moving more would lose more work than the earlier start gains.
+/// Maximum milli-GPUs moved to make room for one run. Moving more would lose more work than an earlier start gains.
 const MAX_MOVED_MILLI: u64 = 8_000;
-/// Maximum extra nodes considered per run, emptiest first. Fuller nodes rarely succeed where these fail.
+/// Maximum extra nodes examined per waiting run. The emptiest are tried first, since fuller nodes rarely do better.
 const MAX_NODES: usize = 64;
 
-/// Returns whether a plan may move runs in this pool. Moves wait for earlier moves, which could target the same
-/// devices, and for runs that are stopping without a preemptor, which may free enough capacity.
+/// Returns whether a plan may move runs in this pool. It may not while earlier moves are in progress (they could target
+/// the same devices), or while runs are stopping for reasons other than preemption (they may free enough).
 pub fn is_allowed(state: &State, pool: &PoolName) -> bool {
     let blocks_moves = |run: &Run| {
         let is_moving = matches!(run.stop_reason(), Some(StopReason::Moved { .. }));
@@ -92,7 +92,7 @@ impl<'a> MoveSearch<'a> {
         from_us <= self.now_us
     }
 
-    /// Returns whether a per-model GPU memory cap could block the run despite free capacity.
+    /// Returns whether a GPU memory cap on the run's ML model could block the run despite free capacity.
     fn is_capped(&self, run: &Run) -> bool {
         let mut caps = total_memory_caps(self.state.policy(), &run.spec);
         caps.next().is_some()

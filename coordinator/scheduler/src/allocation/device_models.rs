@@ -1,4 +1,4 @@
-//! Tracks planned usage per device model. Empty in pools without per-model quotas.
+//! Tracks planned usage per GPU model, in pools that have quotas per GPU model.
 
 use super::fair_share::PlannedUsage;
 use coordinator_admission::quotas::QuotaDimension;
@@ -8,7 +8,7 @@ use coordinator_core::state::State;
 use platform_spec::{PoolName, RankDemand, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A pool's device models, with tenant usage for those that have a quota.
+/// A pool's GPU models, with each tenant's usage of the models that have a quota.
 #[derive(Default)]
 pub struct ModelQuotas<'a> {
     present: BTreeSet<&'a str>,
@@ -43,7 +43,7 @@ impl<'a> ModelQuotas<'a> {
         }
     }
 
-    /// Returns whether the pool has any per-model quota.
+    /// Returns whether the pool has a quota for any specific GPU model.
     pub fn has_quotas(&self) -> bool {
         !self.usage.is_empty()
     }
@@ -57,7 +57,7 @@ impl<'a> ModelQuotas<'a> {
         }
     }
 
-    /// Returns the quota dimension, usage and planned milli-GPUs of the demand's model, if that model has a quota.
+    /// Returns the quota dimension, usage and planned milli-GPUs of the requested GPU model, if it has a quota.
     pub fn dimension_of(
         &self,
         demand: &RankDemand,
@@ -66,7 +66,6 @@ impl<'a> ModelQuotas<'a> {
         Some((usage.dimension, &usage.planned, usage.planned_milli))
     }
 
-    /// Records a proposed placement.
     pub fn add(&mut self, tenant: &TenantName, demand: &RankDemand, milli: u64) {
         let model = demand.only_model.as_deref();
         if let Some(usage) = model.and_then(|model| self.usage.get_mut(model)) {
@@ -75,7 +74,7 @@ impl<'a> ModelQuotas<'a> {
         }
     }
 
-    /// Counts a nominated run against its device model, or against every model it accepts if none is chosen yet.
+    /// Counts a run that is waiting for preempted runs against its GPU model, or all acceptable models if undecided.
     pub fn add_nominated(&mut self, run: &Run, demand: &RankDemand) {
         for (model, usage) in &mut self.usage {
             if demand.accepts(model) {

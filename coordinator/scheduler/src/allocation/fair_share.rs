@@ -1,5 +1,5 @@
 //! Hierarchical fair share: orders tenants by current and recent usage relative to their entitlement. Comparison starts
-//! at the root, so a department gains nothing from having more teams.
+//! at the root of the tenant tree, so a department gains nothing from having more teams.
 //!
 //! Past usage decays with a half-life, as in Kay and Lauder's fair share scheduler (Communications of the ACM, 1988).
 //! Within its quota, a tenant is ordered by current usage only.
@@ -11,13 +11,13 @@ use coordinator_core::state::State;
 use platform_spec::TenantName;
 use std::collections::BTreeMap;
 
-/// Weight of recent usage relative to current usage. Current usage comes in whole devices, so with 4 devices and tenant
-/// weights 2, 2 and 1, the last tenant would permanently exceed its share. Counting recent usage evens this out to
-/// within `1 / RECENT_USAGE_WEIGHT` of a device.
+/// Weight of recent usage relative to current usage. Current usage alone is too coarse: if tenants with weights 2, 2
+/// and 1 share 4 GPUs, the third always holds more than its share. Counting recent usage reduces the average error to
+/// `1 / RECENT_USAGE_WEIGHT` of a GPU.
 const RECENT_USAGE_WEIGHT: u64 = 8;
 
-/// Tenant usage in one quota dimension, including the plan's proposals so far. Every decision queries it several times,
-/// so each tenant is loaded once and cached.
+/// Tenants' usage of a pool or of one GPU model, including the placements planned so far. Every scheduling decision
+/// queries this several times, so each tenant is loaded once and cached.
 pub struct PlannedUsage<'a> {
     state: &'a State,
     dimension: QuotaDimension<'a>,
@@ -28,17 +28,17 @@ pub struct PlannedUsage<'a> {
 struct TenantUsage<'a> {
     tenant: &'a Tenant,
     parent: Option<usize>,
-    /// Milli-GPUs used by the tenant's subtree, including proposed and nominated runs.
+    /// Milli-GPUs used by the tenant and its descendants, including planned placements and `nominated_milli`.
     used_milli: u64,
-    /// The part of `used_milli` requested by preemptors that have not started yet.
+    /// The part of `used_milli` requested by runs that are waiting for the runs they preempted to exit.
     nominated_milli: u64,
     /// Decayed recent usage of the tenant's subtree.
     recent_milli: u64,
     quota_milli: u64,
 }
 
-/// A tenant's fair-share sort key; smaller goes first. Each element is the usage ratio at one tree level, root first,
-/// in millionths plus one. Unused levels are zero.
+/// A tenant's fair-share sort key; smaller goes first. Has one element per level of the tenant tree, root first: usage
+/// divided by entitlement, in millionths, plus one so that zero can mark unused levels.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ShareKey([u64; MAX_TENANT_DEPTH]);
 
@@ -93,7 +93,7 @@ impl<'a> PlannedUsage<'a> {
         parent
     }
 
-    /// Returns the usage of a tenant's subtree, including proposed and nominated runs.
+    /// Returns the usage of a tenant and its descendants, including planned placements and waiting preemptors.
     pub fn used_milli(&self, tenant: &TenantName) -> u64 {
         match self.positions.get(tenant) {
             Some(position) => self.cached[*position].used_milli,
@@ -111,7 +111,7 @@ impl<'a> PlannedUsage<'a> {
         }
     }
 
-    /// Adds a nominated run, which counts towards fair share although it holds no devices yet.
+    /// Adds a run that is waiting for preempted runs to exit. It counts towards fair share before it holds devices.
     pub fn add_nominated(&mut self, tenant: &TenantName, milli: u64) {
         self.add(tenant, milli);
         let mut next = self.load(tenant);
@@ -122,7 +122,7 @@ impl<'a> PlannedUsage<'a> {
         }
     }
 
-    /// Returns the usage of a tenant's subtree once the plan is applied, excluding nominated runs.
+    /// Returns the usage of a tenant and its descendants once the plan is applied, excluding waiting preemptors.
     pub fn granted_milli(&self, tenant: &TenantName) -> u64 {
         let nominated = self
             .positions
@@ -145,12 +145,10 @@ impl<'a> PlannedUsage<'a> {
         key
     }
 
-    /// Returns the number of cached tenants.
     pub fn tenant_count(&self) -> usize {
         self.cached.len()
     }
 
-    /// Returns the index of a cached tenant's parent.
     pub fn parent(&self, position: usize) -> Option<usize> {
         self.cached[position].parent
     }
@@ -162,11 +160,11 @@ impl<'a> PlannedUsage<'a> {
 }
 
 impl ShareKey {
-    /// Prepends the usage ratio of the parent level.
+    /// Prepends the parent tenant's usage ratio to the key.
     pub fn prepend(self, usage_ratio: u64) -> Self {
         let mut key = [0; MAX_TENANT_DEPTH];
         key[0] = usage_ratio.saturating_add(1);
-        // The tree depth is limited, so the dropped last element is unused.
+        // Shifting drops the last element, which is unused because the tenant tree's depth is limited.
         key[1..].copy_from_slice(&self.0[..MAX_TENANT_DEPTH - 1]);
         Self(key)
     }

@@ -1,8 +1,8 @@
-//! Nominates the nodes on which preemptors will start once their victims have exited.
+//! Sets aside ("nominates") the nodes on which preempting runs will start once their victims have exited.
 //!
-//! Preemptors choose in order. An earlier one may take the only node that fits a later one, whose victims would then
-//! have been preempted for nothing. A preemptor that finds no node therefore retries ahead of all others, and the new
-//! assignment is used if all of them still fit.
+//! Preemptors choose in order, so one may take the only node that fits a later preemptor, whose victims were then
+//! stopped for nothing. A preemptor that finds no node therefore tries again, choosing before all the others. The new
+//! assignment is used if they all still fit.
 
 use crate::placement::{Gang, Inventory};
 use coordinator_core::placement::RankPlacement;
@@ -11,7 +11,7 @@ use platform_spec::{RankDemand, RunId};
 
 /// The placement that a preemptor will get once its victims have exited.
 pub struct Nomination {
-    /// The demand variant that was nominated.
+    /// The run's per-rank demand, narrowed to one GPU model if quotas require that.
     pub demand: RankDemand,
     /// The nominated nodes and devices. Empty if the freed capacity is no longer usable.
     pub ranks: Vec<RankPlacement>,
@@ -25,7 +25,7 @@ pub struct Preemptor<'a> {
 
 /// The nominations of one pool. Each is subtracted from the caller's inventory.
 pub struct Nominations<'a> {
-    /// Runs that are stopping without a preemptor.
+    /// Runs that are stopping for a reason other than preemption.
     leaving: Vec<&'a Run>,
     taken: Vec<(Preemptor<'a>, Nomination)>,
 }
@@ -38,7 +38,7 @@ impl<'a> Nominations<'a> {
         }
     }
 
-    /// Nominates a placement for the first demand variant that fits, and returns that variant.
+    /// Sets aside a placement for the first of the run's alternative demands that fits, and returns that demand.
     pub fn nominate(
         &mut self,
         inventory: &mut Inventory,
@@ -82,7 +82,7 @@ impl<'a> Nominations<'a> {
                 let demand = variant.clone();
                 Some(Nomination { demand, ranks })
             });
-            // The stopping runs still hold their resources.
+            // Undo the simulated release, because the stopping runs still hold their resources.
             ranks().for_each(|rank| inventory.undo_release(rank));
             nominated
         })?;
@@ -90,7 +90,7 @@ impl<'a> Nominations<'a> {
         Some(nominated)
     }
 
-    /// Retries with this run choosing first. Rolls back unless all previously nominated runs still fit.
+    /// Redoes the nominations with this run choosing first. Rolls back unless all the other runs still fit.
     fn take_first(
         &mut self,
         inventory: &mut Inventory,
@@ -103,7 +103,7 @@ impl<'a> Nominations<'a> {
         for (_, nominated) in &self.taken {
             inventory.deallocate(&nominated.demand, &nominated.ranks);
         }
-        // The other runs keep their demand variants, which are already counted against quotas.
+        // The other runs keep their chosen GPU models, which are already counted against quotas.
         let others = self
             .taken
             .iter()

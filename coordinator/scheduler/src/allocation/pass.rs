@@ -1,9 +1,9 @@
 //! One scheduling pass over a pool: places waiting runs on free capacity in fair-share order.
 //!
-//! During a pass, capacity only shrinks and usage only grows. Once a run does not fit or hits a limit, the identical
-//! runs queued behind it are skipped. Available capacity depends on which reservations a run may backfill, so failures
-//! are cached per number of such reservations. `MAX_BLOCKED_QUEUES` bounds the pass. It counts queues of identical runs
-//! per tenant, so one tenant's backlog cannot hide another tenant's run that fits.
+//! During a pass, capacity only shrinks and usage only grows. So once a run does not fit or hits a limit, the identical
+//! runs queued behind it are skipped. A shorter run may still fit on reserved devices (backfill), so failures are
+//! cached by how many reservations the run could use. `MAX_BLOCKED_QUEUES` limits the blocked queues examined for each
+//! tenant separately, so one tenant's backlog cannot hide another tenant's run that fits.
 
 use super::defragmentation::{self, MoveSearch};
 use super::device_models::ModelQuotas;
@@ -34,7 +34,7 @@ pub struct Pass<'a> {
     planned: PlannedUsage<'a>,
     /// Usage per device model, if the pool has per-model quotas.
     models: ModelQuotas<'a>,
-    /// Smallest gang size that did not fit, per demand. Indexed by the number of reservations open to backfill.
+    /// Smallest gang size that did not fit, per demand. Indexed by how many reservations the run could backfill.
     blocked: [BTreeMap<RankDemand, u32>; MAX_RESERVATIONS + 1],
     /// Preemptors waiting for their victims to exit. Their capacity is already set aside.
     nominated: BTreeMap<RunId, Nomination>,
@@ -45,15 +45,15 @@ pub struct Pass<'a> {
     /// The queue heads blocked only by capacity, with the phase in which each was tried.
     without_room: Vec<(RunId, Phase)>,
     planned_milli: u64,
-    /// GPU memory placed so far in MiB, by the model name or `prefix*` of each aggregate cap.
+    /// MiB of GPU memory placed so far under each total memory cap, keyed by the cap's ML model name or `prefix*`.
     planned_sums_mib: Option<BTreeMap<String, u64>>,
     placed: BTreeSet<RunId>,
     searches: usize,
-    /// Disables reservations while preemptors are placed, because they would hide capacity from nomination.
+    /// Set while placing preemptors. No reservations are made then, since they could take the capacity being freed.
     is_placing_preemptors: bool,
     /// Number of runs checked for reclaimable quota so far.
     reclaim_checks: usize,
-    /// Set while placing runs that fall back to this pool. They reserve and preempt only in their first pool.
+    /// Set while placing runs whose first choice is another pool. Such runs neither reserve nor preempt here.
     is_placing_fallbacks: bool,
 }
 
@@ -126,16 +126,15 @@ impl<'a> Pass<'a> {
         &self.nominated
     }
 
-    /// Returns the reservations made in this pass.
     pub fn reservations(&self) -> &[Reservation] {
         &self.reserved
     }
 
-    /// Moves small runs for the first blocked run that then fits. Call only if the pass placed nothing.
+    /// Moves small runs to make room for the first blocked run that this helps. Call only if the pass placed nothing.
     ///
-    /// `plan.preemptions[first..]` are this pool's fair-share and time-slice preemptions, which take precedence over
-    /// moves. However, a move for a run within quota replaces them if any benefits a borrower, because the borrower
-    /// could take the node that the move frees.
+    /// `plan.preemptions[first..]` are this pool's fair-share and time-slice preemptions, which normally win over
+    /// moves. But if the blocked run is within quota and one of those preemptions is for a borrowing run, the moves
+    /// replace them, because the borrowing run could take the freed node.
     pub fn defragment(&mut self, first: usize, plan: &mut Plan) {
         let mut waiting = std::mem::take(&mut self.without_room);
         let preemptions = &plan.preemptions[first..];
@@ -187,11 +186,11 @@ impl<'a> Pass<'a> {
         moves
     }
 
-    /// Places preemptors before all other runs. While their victims are still stopping, the nominated nodes are closed
-    /// to other runs, which lasts at most a grace period.
+    /// Places runs that have preempted others before all other runs. While their victims are stopping (at most one
+    /// grace period), no other run may use the nodes set aside for them.
     pub fn place_preemptors(&mut self, plan: &mut Plan) {
         let mut stopping: BTreeMap<RunId, Vec<&Run>> = BTreeMap::new();
-        // Cancelled and evicted runs also free capacity, which victim selection has counted on.
+        // Include cancelled and evicted runs: the victims were chosen assuming that these free their capacity too.
         let mut leaving: Vec<&Run> = Vec::new();
         for run in self.state.stopping_runs() {
             let reason = run.stop_reason();
@@ -218,7 +217,7 @@ impl<'a> Pass<'a> {
             }
         }
         self.is_placing_preemptors = false;
-        // Clear the failure cache so that demands are retried after nomination.
+        // Forget which demands did not fit, so that they are retried once the preemptors have their nodes.
         self.blocked = Default::default();
         self.nominate(waiting, leaving);
         for rank in self.nominated.values().flat_map(|later| &later.ranks) {
@@ -239,8 +238,8 @@ impl<'a> Pass<'a> {
             } else {
                 nominations.nominate(self.inventory, preemptor, &variants)
             };
-            // Skip a preemptor with neither victims nor a nomination, or it would use up its tenant's quota while it
-            // waits.
+            // Skip a preemptor that has no victims left and no nodes set aside. Counting it would use up its tenant's
+            // quota while it waits.
             let Some(demand) = nominated_as.or(has_victims.then_some(demand)) else {
                 continue;
             };
@@ -352,13 +351,13 @@ impl<'a> Pass<'a> {
         plan: &mut Plan,
     ) {
         self.is_placing_fallbacks = true;
-        // The cached totals are stale, because other pools have been scheduled since.
+        // Discard the cached GPU memory totals, because the plan has placed runs in other pools since.
         self.planned_sums_mib = None;
         self.place_waiting(tenants, plan);
         self.is_placing_fallbacks = false;
     }
 
-    /// Returns whether the run is unplaced and, in a fallback pool, is not waiting for victims in its first pool.
+    /// Returns whether to try the run here: it is not placed yet, and is not waiting for preemptions in another pool.
     fn is_eligible(&self, run: &Run, plan: &Plan) -> bool {
         if !self.is_placing_fallbacks {
             return !self.placed.contains(&run.id);
@@ -492,8 +491,8 @@ impl<'a> Pass<'a> {
                     if phase == Phase::Guaranteed {
                         continue;
                     }
-                    // Match `apply`: a nominated run does not yet reduce the quota that its tenant withholds from
-                    // lending.
+                    // Ignore waiting preemptors when computing how much idle quota a tenant refuses to lend, because
+                    // `apply` ignores them too.
                     let granted = |name: &TenantName| planned.granted_milli(name);
                     let idle_milli = || self.state.idle_on(dimension).saturating_sub(planned_milli);
                     if !can_borrow(planned.tenants(), dimension, run, granted, idle_milli) {
@@ -528,7 +527,7 @@ impl<'a> Pass<'a> {
         Some(Outcome::Placed)
     }
 
-    /// Counts the run against its aggregate GPU memory caps. Returns `false` if it would exceed one.
+    /// Counts the run against the total GPU memory caps for its ML model. Returns `false` if a cap would be exceeded.
     fn charge_memory_caps(
         &mut self,
         run: &Run,
@@ -592,8 +591,8 @@ impl<'a> Pass<'a> {
         taken
     }
 
-    /// Reserves devices for a run that has waited too long or can reclaim quota. A pool has few reservations, and a
-    /// tenant gets at most one, because its later runs wait behind the first anyway.
+    /// Reserves devices for a run that has waited too long or can reclaim quota. Each tenant gets at most one of the
+    /// pool's few reservations, because the tenant's other runs wait behind that run anyway.
     fn maybe_reserve(&mut self, run: &Run, demand: &RankDemand, guaranteed: bool, plan: &Plan) {
         let is_full = self.reserved.len() >= MAX_RESERVATIONS;
         let is_disabled = self.is_placing_preemptors || self.is_placing_fallbacks;
@@ -647,7 +646,7 @@ impl<'a> Pass<'a> {
                 .any(|reserved| is_of_tenant(&reserved.run))
     }
 
-    /// Removes a reservation's devices from the inventory, or returns them.
+    /// Removes a reservation's devices from the inventory, or puts them back if `is_reserved` is false.
     fn set_reserved(&mut self, index: usize, is_reserved: bool) {
         let reservation = &self.reserved[index];
         let Some(run) = self.state.runs().get(&reservation.run) else {
@@ -707,7 +706,7 @@ fn planned_sums_mib(state: &State, plan: &Plan) -> BTreeMap<String, u64> {
 }
 
 impl<'a> TenantCursor<'a> {
-    /// If the tenant's budget is exhausted, includes only the queues of runs without GPUs, which cost nothing.
+    /// Creates a cursor over a tenant's queues. If its budget is exhausted, keeps only CPU-only runs, which are free.
     fn new(tenant: usize, queues: &'a ShapeQueues, is_stopped: bool) -> Self {
         let mut heads = BinaryHeap::new();
         let queues = queues

@@ -13,8 +13,8 @@ use coordinator_core::state::State;
 use platform_spec::{NodeName, PoolName, RankDemand};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Size of the LRU cache of node orders. Each takes about 150 bytes per node. Users request a few dozen shapes, but
-/// only a few have reservations at once.
+/// Maximum number of demands whose node order is cached, at about 150 bytes per node each. Users request a few dozen
+/// distinct demands, but only a few of these have reservations at the same time.
 const MAX_CACHED_ORDERS: usize = 16;
 
 /// Cached node availability for one pool.
@@ -23,13 +23,12 @@ pub struct AvailabilityCache {
     pool: PoolName,
     /// Log index of the last refresh, if any.
     index: Option<u64>,
-    /// Allocations on each ready node.
     allocations: BTreeMap<NodeName, Vec<Allocation>>,
     /// LRU cache, most recently used last.
     orders: Vec<NodeOrder>,
 }
 
-/// The nodes that could fit a demand when empty, ordered by when they become available.
+/// The nodes that are large enough for a demand, ordered by when they will have room for it.
 #[derive(Debug)]
 pub struct NodeOrder {
     demand: RankDemand,
@@ -136,7 +135,7 @@ impl NodeOrder {
         }
     }
 
-    /// Returns the number of nodes that could fit the demand when empty.
+    /// Returns the number of nodes that are large enough for the demand.
     pub fn len(&self) -> usize {
         self.entries.len()
     }

@@ -15,14 +15,14 @@ pub const UNKNOWN_US: u64 = u64::MAX;
 /// End times from this value on count as unknown. The sum of two smaller values stays below [`UNKNOWN_US`].
 const HORIZON_US: u64 = 1 << 61;
 
-/// An absolute time, or a time relative to the query.
+/// An absolute time, or a time relative to whenever the value is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Moment {
-    /// The time of the query.
+    /// The current time, whenever the value is read.
     Now,
     /// Unix time in microseconds.
     At(u64),
-    /// Microseconds after the time of the query.
+    /// Microseconds after the current time, whenever the value is read.
     After(u64),
 }
 
@@ -47,7 +47,6 @@ pub enum EndTime {
 pub struct Allocation {
     /// Latest end time.
     pub end: EndTime,
-    /// Total milli-GPUs.
     pub milli: u64,
     /// Placement time, in Unix microseconds.
     pub placed_us: u64,
@@ -80,7 +79,7 @@ impl EndTime {
         }
     }
 
-    /// Returns when the result of [`Self::moment`] next changes through the passage of time.
+    /// Returns the next time at which [`Self::moment`] will return a different value.
     pub fn next_change_us(self, now_us: u64) -> Option<u64> {
         match self {
             Self::NotStarted { by_us, .. } if now_us <= by_us => Some(by_us + 1),

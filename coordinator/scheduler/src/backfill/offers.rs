@@ -79,7 +79,7 @@ pub fn earliest_slot<'a>(
     allocations.sort_by_key(|(end_us, _, allocation)| (*end_us, allocation.milli));
     let (mut moment, mut blocking_milli) = (Moment::Now, 0_u64);
     let mut leaving = allocations.into_iter();
-    // Check the count first, because `fits` compares the model of every device.
+    // Check the device count first: `fits` is slower, because it compares every device's GPU model.
     while free.len() < demand.devices as usize
         || fits(
             &node.description,
@@ -112,7 +112,7 @@ pub fn earliest_slot<'a>(
     })
 }
 
-/// Returns when a node's slot may next change through the passage of time, or `None` if it never does.
+/// Returns when a node's slot must be recomputed even if its allocations stay the same, or `None` for never.
 pub fn next_change_us(slot: &Slot, allocations: &[Allocation], now_us: u64) -> Option<u64> {
     let mut soonest: Option<u64> = None;
     let mut may_change = |at_us: u64| {
@@ -120,7 +120,7 @@ pub fn next_change_us(slot: &Slot, allocations: &[Allocation], now_us: u64) -> O
             soonest = Some(at_us);
         }
     };
-    // The slot's start time is reached.
+    // The slot changes when its start time is reached.
     if let Moment::At(at_us) = slot.moment
         && at_us != UNKNOWN_US
     {
@@ -130,7 +130,7 @@ pub fn next_change_us(slot: &Slot, allocations: &[Allocation], now_us: u64) -> O
         if let Some(at_us) = allocation.end.next_change_us(now_us) {
             may_change(at_us);
         }
-        // A relative end time first equals and then overtakes an absolute one, which changes their order.
+        // A relative end time moves with the clock, so the order changes when it reaches or passes a fixed end time.
         let Moment::After(after_us) = allocation.end.moment(now_us) else {
             continue;
         };

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 type ReclaimSlot<'a> = (u64, u64, &'a NodeName, Vec<usize>);
 
 impl Reserver<'_> {
-    /// Reserves the devices that preempting borrowers frees soonest. Returns `None` if not all ranks would fit.
+    /// Reserves the devices that can be freed soonest by preempting borrowers. `None` if not all ranks would fit.
     pub fn reserve_for_reclaim(
         &mut self,
         run: &Run,
@@ -51,7 +51,7 @@ impl Reserver<'_> {
             if other.tenant == run.tenant {
                 return other.spec.priority < run.spec.priority && has_right();
             }
-            // Reclaim rights differ between one tenant's runs only under per-model quotas.
+            // Checking the tenant is enough, unless GPU model quotas make only some of its runs reclaimable.
             borrowers.contains(&other.tenant)
                 && other.can_be_preempted()
                 && (demand.only_model.is_none() || has_right())

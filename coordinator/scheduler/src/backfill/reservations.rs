@@ -15,9 +15,8 @@ pub const MAX_RESERVATIONS: usize = 4;
 /// Devices reserved for a waiting run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Reservation {
-    /// The waiting run.
     pub run: RunId,
-    /// Whether the run is within quota. If so, the reservation blocks all later runs; otherwise only borrowers.
+    /// Whether the run is within quota. If not, the reservation keeps out only runs that also borrow.
     pub guaranteed: bool,
     /// The chosen device model, if the pool has per-model quotas.
     pub model: Option<String>,
@@ -46,7 +45,7 @@ impl Reservation {
                 .is_some_and(|start_us| start_us <= grace_end_us)
     }
 
-    /// Returns the longest time limit that allows backfill, in milliseconds.
+    /// Returns the longest time limit, in milliseconds, with which another run may use the reserved devices.
     pub fn max_backfill_ms(&self, now_us: u64) -> Option<u64> {
         self.backfill_until_us
             .checked_sub(now_us.saturating_add(LIMIT_OVERHEAD_US))
@@ -66,8 +65,8 @@ pub struct Reserver<'a> {
     counted: (usize, usize),
 }
 
-/// Returns when a blocked run becomes eligible for a reservation. In a time-sharing pool, runs past the first level are
-/// not eligible: others should overtake them until the age bound, so reserved devices would sit idle.
+/// Returns when a blocked run may get a reservation. In a time-sharing pool, a run above the first GPU usage level gets
+/// none until it is overdue: other runs are meant to overtake it, so the reserved devices would sit idle.
 pub fn due_us(state: &State, run: &Run) -> u64 {
     let place = state.queues().position(run.id);
     if place.is_some_and(|place| place.level() > 1) {
@@ -78,7 +77,6 @@ pub fn due_us(state: &State, run: &Run) -> u64 {
 }
 
 impl<'a> Reserver<'a> {
-    /// Creates a reserver for an empty plan.
     pub fn new(state: &'a State, now_us: u64, availability: &'a mut AvailabilityCache) -> Self {
         Self {
             state,
@@ -126,7 +124,7 @@ impl<'a> Reserver<'a> {
                 self.record_ranks(run, &placement.members, end_us);
             }
         }
-        // An earlier reservation blocks later ones on its devices until its run ends.
+        // Reserved devices count as busy until the run that reserved them would end.
         for reserved in reserved.iter().skip(reserved_before) {
             if let Some(run) = self.state.runs().get(&reserved.run) {
                 let end_us = reserved
@@ -160,7 +158,7 @@ impl<'a> Reserver<'a> {
             return None;
         }
         let mut cached = order.soonest().peekable();
-        // The plan can only delay a node, so re-evaluate changed nodes lazily when the cached order reaches them.
+        // The plan can only make a node available later, so recheck a changed node only when its turn comes.
         let mut changed: BTreeSet<Candidate<'_>> = BTreeSet::new();
         let mut chosen = Vec::with_capacity(ranks);
         while chosen.len() < ranks {
@@ -215,8 +213,8 @@ impl<'a> Reserver<'a> {
         }
     }
 
-    /// Returns the backfill deadline, considering only runs placed before the reservation became due. If one of them
-    /// has no time limit, the deadline is `reservation_after_ms` from now.
+    /// Returns the time by which a run must end to use the reserved devices. Considers only runs placed before the
+    /// reservation became due. If any of those has no time limit, returns `reservation_after_ms` from now.
     fn backfill_until_us(&self, run: &Run, demand: &RankDemand, chosen: &[Candidate<'_>]) -> u64 {
         let due_us = due_us(self.state, run);
         let mut until_us = self.now_us;

@@ -38,7 +38,7 @@ fn explain_array_limit(state: &State, array: &Array, run: &Run) -> Option<WaitRe
         summary: format!("array concurrency limit: {alive} of {max} running"),
         reasons,
         hint: Some(format!(
-            "see them with: platform runs list --array {}",
+            "list the array's runs with: platform runs list --array {}",
             array.id
         )),
     })

@@ -89,7 +89,7 @@ fn explain_unreachable(state: &State, run: &Run) -> Option<(String, String)> {
 pub fn held(state: &State, run: &Run, now_us: u64) -> Option<WaitReason> {
     let reason = run.describe_hold(now_us).filter(|_| state.is_held(run))?;
     let hint = match run.awaited_nodes().first() {
-        Some(node) => format!("to start it elsewhere now: platform nodes give-up {node}"),
+        Some(node) => format!("to start the run elsewhere now: platform nodes give-up {node}"),
         None => format!(
             "check its logs: platform logs {}; or cancel it: platform stop {}",
             run.id, run.id
@@ -129,7 +129,7 @@ fn describe_victims(state: &State, run: &Run) -> Option<String> {
     ))
 }
 
-/// Returns the demand variants that quotas allow now, or the quota that blocks the first if none is allowed.
+/// Returns the run's demands (one per GPU model) that quotas allow. If none, explains what blocks the first.
 fn allowed_variants(
     state: &State,
     spec: &WorkloadSpec,
@@ -198,7 +198,7 @@ fn quota_wait(
                 "the run would borrow {} GPUs {dimension}, but non-preemptible runs cannot borrow",
                 gpus(milli)
             ),
-            "wait for runs of your tenant to end, or submit it without --no-preempt".to_owned(),
+            "wait for runs of your tenant to end, or resubmit without --no-preempt".to_owned(),
         ),
         QuotaStatus::Borrows { milli, .. } => {
             let reserved = quotas::withheld_milli(state.tenants(), dimension, tenant, used);
@@ -230,7 +230,7 @@ fn quota_wait(
     })
 }
 
-/// Increments `fitting` for each demand variant that fits the node. If none fits, returns the closest shortfall.
+/// Increments `fitting` for each alternative demand that fits the node. If none fits, returns what is lacking.
 fn fits_any_variant(
     node: &Node,
     variants: &[RankDemand],
@@ -313,7 +313,8 @@ fn explain_in_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> W
             summary,
             reasons: Vec::new(),
             hint: Some(
-                "wait for runs of the model to end, or ask for less with --gpu-memory".to_owned(),
+                "wait for runs of the same model to end, or request less with --gpu-memory"
+                    .to_owned(),
             ),
         };
     }
@@ -356,7 +357,7 @@ fn explain_in_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> W
     let withheld = pool_nodes.filter(|node| node.devices.iter().any(|grants| grants.is_withheld));
     if let Some(node) = withheld.clone().next().filter(|_| demand.devices > 0) {
         reasons.push(format!(
-            "{} nodes have quarantined GPUs; see the first with: platform nodes show {}",
+            "{} nodes have quarantined GPUs; inspect the first node with: platform nodes show {}",
             withheld.count(),
             node.description.name
         ));
@@ -382,7 +383,7 @@ fn explain_in_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> W
             WaitKind::WaitingForCapacity,
             match demand.gpu_milli() {
                 _ if not_ready == total => format!("no node of pool {pool} is ready"),
-                0 => format!("no node of pool {pool} has room for it now"),
+                0 => format!("no node of pool {pool} has room for this run now"),
                 1000 => format!("no node of pool {pool} has room for 1 GPU now"),
                 milli => format!(
                     "no node of pool {pool} has room for {} GPUs now",
@@ -399,7 +400,7 @@ fn explain_in_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> W
         && spec.image.is_none()
         && spec.serving.is_none()
     {
-        // The nodes still accepted plain processes when the run was admitted.
+        // This happens if the nodes became container-only after the run was admitted.
         format!("nodes of pool {pool} now run only containers: resubmit with --image IMAGE")
     } else {
         format!(

@@ -7,10 +7,9 @@ use coordinator_core::nodes::fits_now;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 
-/// Maximum node names listed in one message.
 const MAX_LISTED: usize = 5;
 
-/// Adds the run's own reservation, or one that blocks it, to the explanation.
+/// Adds the run's own reservation, or another run's reservation that blocks it, to the explanation.
 pub fn explain(state: &State, run: &Run, mut waiting: WaitReason) -> WaitReason {
     if !matches!(
         waiting.tier,
@@ -67,7 +66,7 @@ pub fn explain(state: &State, run: &Run, mut waiting: WaitReason) -> WaitReason 
                 limit_ms / 1000
             ),
             None => format!(
-                "it starts after {}: platform runs explain {}",
+                "this run starts after {}; for details: platform runs explain {}",
                 reserved.run, reserved.run
             ),
         });

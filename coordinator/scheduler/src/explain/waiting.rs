@@ -13,9 +13,8 @@ pub enum WaitKind {
     OverLimit,
     /// A budget that applies to the run is exhausted and blocks new runs.
     OverBudget,
-    /// The run's model has reached its aggregate GPU memory cap.
+    /// Runs of the same ML model have reached the cap on their total GPU memory.
     OverCap,
-    /// Other runs are being preempted for this run.
     WaitingForPreempted,
     /// No node has joined yet, or none could fit the run even when empty.
     WaitingForNodes,
@@ -30,7 +29,6 @@ pub enum WaitKind {
 }
 
 impl WaitKind {
-    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::NotWaiting => "not-waiting",
@@ -52,18 +50,15 @@ impl WaitKind {
 /// An explanation of why a run is waiting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WaitReason {
-    /// Category of the wait.
     pub tier: WaitKind,
-    /// One-sentence summary.
     pub summary: String,
     /// Details, such as `3 of 4 nodes: model mismatch`.
     pub reasons: Vec<String>,
-    /// Suggested next step.
     pub hint: Option<String>,
 }
 
 impl WaitReason {
-    /// Adjusts the explanation for a run that the next plans are known not to place.
+    /// Corrects the explanation for a run that fits now, but whose capacity will go to runs ahead of it.
     pub(crate) fn unplaced(mut self) -> Self {
         if self.tier == WaitKind::NextPlan {
             self.tier = WaitKind::WaitingForCapacity;

@@ -20,14 +20,15 @@ pub enum EndBound {
         at_us: u64,
     },
     /// The run has not started, so its time limit is not counting yet.
-    AfterStart { limit_us: u64 },
-    /// The run has no time limit.
+    AfterStart {
+        limit_us: u64,
+    },
     NoLimit,
 }
 
 /// The resource that a waiting run is blocked on.
 enum Bottleneck<'a> {
-    /// Acceptable devices, held by any tenant.
+    /// Devices that the run could use, whichever tenant holds them.
     Devices,
     /// The quota or limit of this tenant's subtree, optionally for one device model.
     Quota(&'a TenantName, Option<&'a str>),
@@ -39,7 +40,7 @@ pub fn of(state: &State, run: &Run) -> (Vec<BlockingRun>, u64) {
         return (Vec::new(), 0);
     };
     let variants = state.demand_variants(&run.spec);
-    // If quotas allow any demand variant, the run is blocked on devices.
+    // If quotas allow the run on any GPU model, it is waiting for devices rather than for quota.
     let mut limits = variants.iter().map(|variant| {
         state
             .dimensions(pool, variant)

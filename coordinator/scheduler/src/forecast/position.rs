@@ -67,7 +67,7 @@ impl QuotaTier {
     }
 }
 
-/// Explains why tenant `first` precedes `own`: by quota status, or by usage where their tree paths diverge.
+/// Explains why tenant `first` goes before `own`: by quota status, or by usage of their tenant tree branches.
 fn explain_order(
     state: &State,
     pool: &PoolName,
@@ -150,7 +150,7 @@ fn order_key(
             QuotaStatus::OverLimit { .. } => QuotaTier::OverLimit,
         }
     };
-    // Take the most restrictive quota of each demand variant, then the best variant.
+    // For each acceptable GPU model, find the most restrictive quota. Then use the least restricted model.
     let variants = state.demand_variants(spec);
     let statuses = variants
         .iter()

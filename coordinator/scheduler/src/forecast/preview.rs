@@ -8,7 +8,7 @@ use coordinator_core::runs::{EndKind, RunPhase};
 use coordinator_core::state::{Event, State};
 use platform_spec::{PoolName, RunId};
 
-/// Maximum plans simulated per preview, which covers only near-term effects. Each preemption round takes two.
+/// Maximum plans simulated per preview, enough for near-term effects. Each round of preemption takes two plans.
 const MAX_PLANS: usize = 64;
 
 /// The predicted outcome for a queued run.
@@ -16,7 +16,6 @@ const MAX_PLANS: usize = 64;
 pub enum Start {
     /// The run starts in this pool.
     Now(PoolName),
-    /// The run keeps waiting.
     Later(WaitReason),
 }
 
@@ -77,5 +76,5 @@ fn settle(mut dry_run: DryRun) -> Vec<Preemption> {
     stopped
 }
 
-/// Maximum plans applied to establish the baseline before a change is evaluated.
+/// Maximum plans applied before evaluating a change, to place the runs that can start without it.
 pub(super) const MAX_BASELINE_PLANS: usize = 8;

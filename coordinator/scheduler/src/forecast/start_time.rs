@@ -1,8 +1,8 @@
 //! Estimates when a waiting run will start by simulating real plans, using time limits and the durations of similar
 //! past runs. Gives no estimate without such data.
 //!
-//! Two scenarios bound the interval: every run ends at the 10th percentile of similar runs, or at the 90th. Reality
-//! mixes both, so the interval tends to be wide. Its coverage is unmeasured, so no probability is reported.
+//! The estimate is a range, usually wide: from every run being short (10th percentile of similar runs) to every run
+//! being long (90th). How often the real start falls in this range is unmeasured, so no probability is reported.
 
 use super::holders::{EndBound, end_bound};
 use crate::dry_run::DryRun;
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum recent finished runs sampled. Covers weeks of a team's work and is cheap to scan.
 const MAX_SAMPLED_RUNS: usize = 4096;
 const MIN_SAMPLES: usize = 3;
-/// Maximum plans per scenario. Run completions are batched to stay within this limit.
+/// Maximum plans per simulated scenario. If needed, several runs are ended per plan to stay within this limit.
 const MAX_PLANS: usize = 24;
 const STOP_GRACE_US: u64 = 30_000_000;
 
@@ -33,7 +33,7 @@ enum Scenario {
 }
 
 impl Durations {
-    /// Samples the most recent finished runs. Requires the full state, because a live copy omits them.
+    /// Samples the most recent finished runs. Requires the full state, because [`State::live_copy`] omits them.
     pub fn of(state: &State) -> Self {
         let mut durations = Self::default();
         let ended = state.runs().values().rev().filter(|run| run.is_ended());
@@ -158,7 +158,7 @@ fn simulate_start(
         if !plan.is_empty() {
             continue;
         }
-        // Spread the remaining completions over the remaining plans, so that the last plan sees all of them.
+        // End enough runs before each remaining plan that all of them have ended by the last plan.
         let batch_size = ends.len().div_ceil((MAX_PLANS - 1 - plans_made).max(1));
         let replan_us = plan.replan_at_us.filter(|at_us| *at_us > dry_run.now_us());
         match (ends.first(), replan_us) {

@@ -1,7 +1,7 @@
 //! Suggests the smallest changes to a run's request that would let it start now.
 //!
-//! Each kind of change proposes its smallest step that passes a capacity check. A real plan, with the run at its
-//! current queue position, then confirms it. Suggestions are ordered by how much of the request they give up.
+//! For each setting, finds the smallest change that fits the free capacity, then confirms it by planning with the run
+//! at its current queue position. Suggestions are ordered by how much of the request they give up.
 
 use crate::backfill::Reservation;
 use crate::dry_run::DryRun;
@@ -27,14 +27,14 @@ const MAX_PRIORITY: i32 = 100;
 struct Candidate {
     /// Fraction of the original request given up, in thousandths.
     lost_milli: u64,
-    /// At most one change of each kind is suggested.
+    /// The setting that is changed. At most one change per setting is suggested.
     kind: Kind,
     flags: String,
     description: String,
     spec: WorkloadSpec,
 }
 
-/// Declaration order breaks ties between changes of equal cost.
+/// The setting that a suggestion changes. Declaration order breaks ties between equally small changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Borrow,
@@ -50,8 +50,8 @@ enum Kind {
     Priority,
 }
 
-/// Returns the changes that would start the run now, smallest first. `dry_run` must already contain the baseline
-/// placements, and is returned unchanged.
+/// Returns the changes that would start the run now, smallest first. All runs that can start without a change must
+/// already be placed in `dry_run`, which is returned unchanged.
 pub fn suggest(mut dry_run: DryRun, run: &Run, reserved: &[Reservation]) -> (DryRun, Vec<Change>) {
     let mut candidates = candidates(dry_run.state(), run);
     candidates.extend(time_limits(dry_run.now_us(), run, reserved));
@@ -132,7 +132,7 @@ fn time_limits(now_us: u64, run: &Run, reserved: &[Reservation]) -> Vec<Candidat
                     .is_none_or(|requested_ms| limit_s * 1000 < requested_ms)
         })
         .map(|(other, limit_s)| Candidate {
-            // The run's real duration is unknown, so assume a minimal cost.
+            // The run's real duration is unknown, so assume that a shorter time limit gives up almost nothing.
             lost_milli: 1,
             kind: Kind::TimeLimit,
             flags: format!("--time-limit {limit_s}s"),
@@ -263,7 +263,7 @@ impl Suggester<'_> {
         }
     }
 
-    /// Proposes the largest amount of each resource that fits, and half of that in case other runs are ahead.
+    /// Proposes the largest amount of each resource that fits, and half of that in case earlier runs take some.
     fn reductions(&self, candidates: &mut Vec<Candidate>) {
         let spec = &self.run.spec;
         let devices = spec

@@ -14,7 +14,7 @@ use coordinator_core::state::State;
 use platform_spec::RunId;
 use platform_spec::estimates::{PlannedPreemption, StartEstimate};
 
-/// Maximum replan times followed when searching for future victims.
+/// Maximum number of future plans simulated to find the runs that will be preempted.
 const MAX_REPLANS: usize = 3;
 
 /// Computes the start estimate, or `None` if the run is not queued or no node has joined. Consumes a copy of the state,

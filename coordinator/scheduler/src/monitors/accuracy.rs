@@ -4,11 +4,11 @@ use coordinator_admission::releases::Score;
 use coordinator_admission::releases::scores::is_accuracy;
 use coordinator_core::deployments::AccuracyDrop;
 
-/// With fewer labelled rows, a difference of ten points can be chance.
+/// Minimum labelled rows needed to judge accuracy. With fewer, a drop of ten percentage points can be chance.
 const MIN_ROWS: f64 = 100.0;
-/// A smaller accuracy drop does not justify retraining, even if it is statistically significant.
+/// Smallest accuracy drop that is reported. Less does not justify retraining, even if statistically significant.
 const MIN_DROP: f64 = 0.05;
-/// Significance threshold. The test is repeated for every batch of labels, so the usual 2 would raise false alerts.
+/// Standard errors by which accuracy must drop. The usual 2 would raise false alerts, since every batch is tested.
 const STANDARD_ERRORS: f64 = 3.0;
 
 /// The accuracy that one replica has measured.
@@ -16,7 +16,6 @@ const STANDARD_ERRORS: f64 = 3.0;
 pub struct AccuracySample {
     /// Fraction of rows predicted correctly.
     pub accuracy: f64,
-    /// Number of labelled rows.
     pub rows: f64,
 }
 

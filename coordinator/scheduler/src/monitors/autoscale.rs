@@ -10,9 +10,9 @@ use std::collections::VecDeque;
 const SECOND_US: u64 = 1_000_000;
 /// Averaging window for load samples, which are noisy.
 const AVERAGE_WINDOW_US: u64 = 15 * SECOND_US;
-/// Stabilization window for scaling up.
+/// How long the load must stay high before replicas are added.
 const UP_AFTER_US: u64 = 30 * SECOND_US;
-/// Stabilization window for scaling down. It is long because load may return and models are slow to load.
+/// How long the load must stay low before replicas are removed. Long, because load may return and models load slowly.
 const DOWN_AFTER_US: u64 = 300 * SECOND_US;
 /// Deviation from the target utilization that is ignored, in percent of the target.
 const TOLERANCE_PERCENT: f64 = 10.0;
@@ -20,11 +20,9 @@ const TOLERANCE_PERCENT: f64 = 10.0;
 /// One load sample of a release.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Load {
-    /// Number of ready replicas.
     pub ready: u32,
     /// In-flight requests across all replicas, including those waiting for a cold start.
     pub in_flight: u64,
-    /// Cumulative number of completed requests.
     pub completed: u64,
     /// Mean GPU utilization in percent, or `None` if unknown or the replicas have no GPUs.
     pub gpu_percent: Option<f64>,
@@ -35,7 +33,6 @@ pub struct Load {
 pub struct Bounds {
     /// Minimum replicas, as requested by the user.
     pub min: u32,
-    /// Maximum replicas allowed by the policy.
     pub max: u32,
     /// Target utilization, in percent.
     pub target_percent: u32,
@@ -81,7 +78,7 @@ impl Scaler {
             return Some(0);
         }
         if load.ready == 0 {
-            // The backlog that builds up while replicas start does not reflect steady-state load.
+            // Discard the samples: requests that queue up while replicas start do not reflect the steady load.
             self.samples.clear();
             self.gpus.clear();
             return None;

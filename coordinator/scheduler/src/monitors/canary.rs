@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 /// Minimum requests per version for a comparison. With fewer, the p99 is just the slowest request.
 pub const MIN_REQUESTS: u64 = 100;
-/// Timeout without user traffic. The gateway then probes both versions with any examples, which takes seconds.
+/// How long to wait if users send no requests. Enough for the gateway to probe both versions with example inputs.
 pub const NO_TRAFFIC_TIMEOUT_S: u64 = 30;
-/// Timeout with too little user traffic for a comparison, which could otherwise take hours.
+/// How long to wait if users send too few requests for a comparison. Collecting enough could take hours.
 pub const MAX_DURATION_S: u64 = 15 * 60;
-/// Minimum requests to fail a canary for latency, so that one host pause is not blamed on the model.
+/// Minimum requests before a canary can fail for latency, so that a brief host stall is not blamed on the model.
 const MIN_LATENCY_SAMPLES: u64 = 300;
 const TOLERATED_ERRORS: u64 = 2;
 /// Amount by which the canary's error rate may exceed that of production.
@@ -18,13 +18,12 @@ const ERROR_RATE_MARGIN: f64 = 0.01;
 /// A request is slow if it takes longer than the production p99 times this ratio, plus `LATENCY_MARGIN_MS`.
 const LATENCY_RATIO: f64 = 1.5;
 const LATENCY_MARGIN_MS: f64 = 20.0;
-/// Slow requests allowed per thousand. Ten exceed the p99 by definition, and a host pause delays all in flight.
+/// Slow requests allowed per thousand. Well above the 10 that always exceed the p99, to tolerate brief host stalls.
 const SLOW_PERMILLE: u64 = 50;
 
 /// Request statistics of one version since the current traffic split began.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct RequestStats {
-    /// Total number of requests.
     pub requests: u64,
     /// Requests that failed because of the model.
     pub errors: u64,
@@ -39,7 +38,7 @@ pub struct RequestStats {
 pub struct CanaryVerdict {
     /// Whether the canary may receive more traffic.
     pub passed: bool,
-    /// Supporting figures, phrased to follow "with 10 % of the requests".
+    /// Figures behind the verdict. In messages, this text follows a phrase such as "with 10 % of the requests".
     pub evidence: String,
 }
 
@@ -62,7 +61,6 @@ impl RequestStats {
         0.0
     }
 
-    /// Returns the difference from an earlier snapshot.
     pub fn since(&self, before: &Self) -> Self {
         let latencies = self.latencies_us.iter().map(|(end_us, count)| {
             let earlier = before.latencies_us.get(end_us).copied().unwrap_or(0);

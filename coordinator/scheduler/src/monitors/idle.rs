@@ -70,7 +70,6 @@ enum Observation {
 }
 
 impl IdleMonitor {
-    /// Records a device's latest reading.
     pub fn record(&mut self, device: DeviceId, reading: Reading) {
         self.readings.insert(device, reading);
     }
@@ -170,7 +169,7 @@ impl SampleWindow {
         let busiest = self.max_mean_percent();
         match &mut self.idle {
             Some(_) if busiest >= 2.0 * threshold => self.reset(),
-            // Only an idle reading extends the period, so a busy reading never triggers an action.
+            // Only an idle reading extends the idle period, so a busy reading never causes a warning or a stop.
             Some(idle) if is_idle_now => idle.until_us = now_us,
             Some(_) => {}
             None => {
@@ -187,7 +186,6 @@ impl SampleWindow {
         }
     }
 
-    /// Returns the mean utilization of the busiest device.
     fn max_mean_percent(&self) -> f64 {
         let devices = self
             .samples

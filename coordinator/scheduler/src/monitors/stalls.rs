@@ -1,25 +1,24 @@
-//! Decides from the activity that nodes report whether a run has stalled. A hung collective keeps its GPUs at 100 %, so the
-//! idle rule cannot see it.
+//! Detects stalled runs from the activity that nodes report. Idle detection misses them, because a hung collective
+//! operation (such as an all-reduce) keeps its GPUs at 100 %.
 //!
-//! Often only rank 0 logs, so a run is quiet only if all its nodes are. A node that does not report is never taken as quiet.
+//! Often only rank 0 logs, so a run counts as inactive only if every one of its nodes reports it as inactive.
 
 use coordinator_core::commands::NoteStall;
 use coordinator_core::runs::Run;
 use platform_spec::{RankKey, RankPhase};
 
-/// A run is stalled after this multiple of its longest pause.
+/// A run counts as stalled once it has been inactive for this many times its longest earlier pause.
 const PACE_FACTOR: u64 = 10;
-/// Pairs of active polls and the quiet time required for a stall. Runs with little history get more time.
+/// Pairs of (polls that saw activity, minimum inactive time for a stall). Runs with little history get more time.
 const MIN_QUIET_US: [(u32, u64); 2] = [(10, 120_000_000), (3, 600_000_000)];
 
-/// When a run last logged, reported or saved on one node.
+/// A run's recent activity on one node, such as logging or saving its work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Activity {
     /// Time since the last activity, in microseconds.
     pub quiet_us: u64,
     /// Longest pause that was followed by activity.
     pub longest_pause_us: u64,
-    /// Number of polls that found activity.
     pub active_polls: u32,
 }
 
@@ -42,7 +41,7 @@ pub fn check(run: &Run, activity: impl Fn(RankKey) -> Option<Activity>) -> Optio
         .collect::<Option<_>>()?;
     let quiet_us = reports.iter().map(|report| report.quiet_us).min()?;
     let busiest = reports.iter().max_by_key(|report| report.active_polls)?;
-    // A pipeline is quiet while it waits for its steps.
+    // Pipelines never count as stalled, because they are inactive while they wait for their steps.
     let is_stalled = run.spec.launch.pipeline.is_none()
         && quiet_us >= busiest.longest_pause_us.saturating_mul(PACE_FACTOR)
         && MIN_QUIET_US
@@ -58,7 +57,7 @@ pub fn check(run: &Run, activity: impl Fn(RankKey) -> Option<Activity>) -> Optio
     match attempt.stalled_since_us {
         _ if run.exceeds_stall_timeout(quiet_us) => note(Some(quiet_us)),
         None if is_stalled => note(Some(quiet_us)),
-        // A restarted agent resets its quiet time, so recovery also requires a poll that found activity.
+        // An agent restart resets `quiet_us`, so a stall ends only once a poll has also seen activity.
         Some(_)
             if !is_stalled
                 && reports

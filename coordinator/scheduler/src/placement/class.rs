@@ -37,7 +37,7 @@ pub(super) struct NodeState {
     pub layout: LayoutId,
     pub cpu_milli: i64,
     pub memory_mib: i64,
-    /// Sorted so that slot order does not affect equality.
+    /// Free capacity of each device, sorted so that the devices' order in the node does not affect equality.
     pub devices: Vec<FreeDevice>,
     /// The devices with their topology groups, sorted. Empty if the topology is unknown.
     pub topology: Vec<(FreeDevice, Location)>,

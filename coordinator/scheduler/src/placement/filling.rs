@@ -1,4 +1,4 @@
-//! Values a node's free capacity for a known workload mix.
+//! Scores a node's free capacity by how useful it is for the expected mix of resource requests.
 
 use super::class::{Catalogue, FreeDevice, Layout, LayoutId, NodeState};
 use super::mix::Mix;
@@ -6,10 +6,10 @@ use super::prices::{TEMPERATURE_MILLI, rounded, solve_prices, solver_params, wei
 use super::table::{Grid, PricedShape, Table, parts_free};
 use std::collections::BTreeMap;
 
-/// Layouts whose CPU and memory agree in this many leading bits share a value table.
+/// Node layouts share a value table if their CPU and memory are equal when rounded to this many significant bits.
 const SIGNIFICANT_BITS: u32 = 5;
 
-/// Values a node by how much of the workload mix still fits it, at cluster-wide shadow prices.
+/// Scores a node by the expected requests that still fit it, weighted by their prices (see `prices.rs`).
 pub struct MixValues {
     shapes: Vec<PricedShape>,
     grids: Vec<(Grid, Table)>,
@@ -18,7 +18,7 @@ pub struct MixValues {
 }
 
 impl MixValues {
-    /// Computes prices from the node count of each layout. Takes up to about 0.5 s, so keep it off the planning path.
+    /// Prices each request shape, given the number of nodes per layout. Takes up to 0.5 s, so do not call per plan.
     pub(super) fn compute(
         mix: &Mix,
         nodes: &BTreeMap<LayoutId, usize>,

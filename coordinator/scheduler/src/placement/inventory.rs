@@ -1,4 +1,4 @@
-//! The free capacity of a pool, with nodes in equal state grouped into classes.
+//! The free capacity of a pool. Nodes with identical free capacity are grouped into classes.
 
 use super::class::{
     Catalogue, DeviceKind, FreeDevice, Layout, LayoutId, Location, NodeState, signed,
@@ -18,7 +18,7 @@ use platform_spec::{DeviceId, NodeName, PoolName, WHOLE_DEVICE_MILLI};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Compaction starts when the classes or `populated` entries exceed twice the node count by this much.
+/// Empty node classes are dropped once the classes or `populated` entries exceed twice the node count plus this.
 const COMPACTION_SLACK: usize = 4_096;
 /// Gap between the sort keys of adjacent nodes. Insertions halve the gap until all nodes must be renumbered.
 const ORDER_STEP: u64 = 1 << 32;
@@ -37,7 +37,7 @@ pub struct Inventory {
     vacant: Vec<u32>,
     pub(super) classes: Vec<NodeClass>,
     class_ids: BTreeMap<Arc<NodeState>, ClassId>,
-    /// Log of classes that became non-empty. Rankings consume it incrementally.
+    /// Node classes in the order in which they became non-empty. Each ranking reads only the entries new to it.
     pub(super) populated: Vec<ClassId>,
     /// Classes whose nodes changed since their tie-breakers were last updated.
     dirty: Vec<ClassId>,
@@ -75,9 +75,9 @@ pub(crate) struct NodeClass {
     pub(super) value: i64,
     /// Sort key and index of each node.
     pub(super) nodes: BTreeSet<(u64, u32)>,
-    /// Tie-breaker between classes of equal loss, based on the class's last node. Nodes are taken from the front, so
-    /// this gives one fixed order in which partly used nodes precede untouched ones. Other rules, such as fullest or
-    /// oldest first, add a bias that costs percentage points of cluster utilization.
+    /// Tie-breaker between equally scored classes, based on the class's last node. Nodes are taken from the front, so
+    /// this gives one fixed order in which partly used nodes precede unused nodes. Other rules, such as fullest or
+    /// oldest first, lower cluster utilization by whole percentage points.
     pub(super) tie: TieBreaker,
     is_dirty: bool,
 }
@@ -203,7 +203,6 @@ impl Inventory {
         self.touched.take().unwrap_or_default()
     }
 
-    /// Allocates a sort key for a new node.
     fn order_of(&mut self, name: &NodeName) -> u64 {
         let order = |(_, position): (&NodeName, &u32)| self.nodes[*position as usize].order;
         let before = self
@@ -260,7 +259,6 @@ impl Inventory {
         }
     }
 
-    /// Returns whether the node is available for placement.
     pub fn contains(&self, name: &NodeName) -> bool {
         self.positions.contains_key(name)
     }
@@ -354,7 +352,7 @@ impl Inventory {
         }
     }
 
-    /// Adds `sign` times the ranking's shape to the free capacity of a node and the given devices.
+    /// Frees (`sign` = 1) or allocates (`sign` = -1) the ranking's requested resources on a node and its devices.
     fn change(&mut self, position: u32, ranking: usize, devices: &[usize], sign: i64) {
         self.leave_class(position);
         if let Some(touched) = &mut self.touched {
@@ -392,7 +390,7 @@ impl Inventory {
     fn enter_class(&mut self, position: u32) {
         if self.classes.len().max(self.populated.len()) > 2 * self.nodes.len() + COMPACTION_SLACK {
             self.compact();
-            // The result of a dry run must not depend on when compaction happens.
+            // Never compact during a dry run, so that its result does not depend on when compaction happens.
             if self.touched.is_none() {
                 self.update_ties();
             }

@@ -1,4 +1,4 @@
-//! The workload mix: the frequency of each request shape, learned from a trace or from arrivals.
+//! The workload mix: how often each shape (a rank's resource request) occurs in a trace or among submitted runs.
 
 use super::shape::Shape;
 use std::collections::BTreeMap;
@@ -13,7 +13,6 @@ pub struct Mix {
 }
 
 impl Mix {
-    /// Creates an empty mix.
     pub fn new() -> Self {
         Self::default()
     }
@@ -68,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn cpu_only_mix_is_empty() {
+    fn mix_without_gpu_requests_counts_as_empty() {
         let mut mix = Mix::new();
         assert!(mix.is_empty());
         let mut cpu_only = share_of(1_000, 1_000);

@@ -13,16 +13,16 @@ use super::shape::Shape;
 use super::table::{Grid, PricedShape, SolverParams};
 use std::collections::BTreeMap;
 
-/// Softmax temperature, in milli-GPUs. Like the other constants, tuned on the openb traces and variants of them (see
-/// docs/performance.md). Lower values gain a few tenths of a percentage point on large clusters. Higher values let
-/// small clusters accept large requests for longer.
+/// Softmax temperature, in milli-GPUs. Like the other constants, tuned on the openb cluster traces (see
+/// docs/performance.md). Lower values pack large clusters a few tenths of a percentage point more tightly. Higher
+/// values let small clusters accept large requests for longer.
 pub(super) const TEMPERATURE_MILLI: f64 = 17.0;
-/// Annealing from a higher temperature speeds up convergence.
+/// Softmax temperature of the first round. Starting high and cooling down makes the prices converge faster.
 const INITIAL_TEMPERATURE_MILLI: f64 = 100.0;
-/// Maximum scaling rounds. Tripling them changes the results by less than 0.1 percentage points.
+/// Maximum rounds of price adjustment. Tripling them changes the results by less than 0.1 percentage points.
 const MAX_ROUNDS: u64 = 100;
 const MIN_ROUNDS: u64 = 25;
-/// Multiplication budget for all rounds, which takes under a second on one core.
+/// Budget of multiplications for all rounds together. This many take under a second on one core.
 const MAX_WORK: u64 = 3_000_000_000;
 /// Fraction of the rounds that run at the final temperature.
 const FINAL_FRACTION: f64 = 0.2;
@@ -44,7 +44,7 @@ pub(super) fn weights(shapes: &[PricedShape], params: SolverParams) -> Vec<f64> 
         .collect()
 }
 
-/// Combines the temperature with the mean price per core of CPU-only shapes.
+/// Builds the solver's parameters: the softmax temperature and the mean price per core of CPU-only requests.
 pub(super) fn solver_params(shapes: &[PricedShape], temperature_milli: f64) -> SolverParams {
     let (mut paid_milli, mut cores) = (0.0, 0.0);
     for priced in shapes.iter().filter(|priced| priced.shape.devices == 0) {
@@ -113,7 +113,7 @@ fn capacity_milli(layouts: &[(&Layout, usize)]) -> f64 {
         .sum()
 }
 
-/// Assigns each shape a starting price. With too many shapes, rounds CPU and memory, then drops the rarest.
+/// Gives each request shape a starting price. If there are too many, merges similar shapes and drops the rarest.
 fn initial_prices(mix: &Mix) -> Vec<PricedShape> {
     let mut counts: BTreeMap<Shape, f64> = BTreeMap::new();
     for bits in [u32::MAX, 5, 4, 3] {

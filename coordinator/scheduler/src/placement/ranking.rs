@@ -1,4 +1,4 @@
-//! Ranks the node classes that fit a shape by loss.
+//! Ranks the classes of nodes that fit a request by loss: how much placing the request lowers a node's value.
 
 use super::class::{Catalogue, signed};
 use super::shape::Shape;
@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 /// Index of a node class within one inventory.
 pub(super) type ClassId = u32;
 
-/// Tie-breaker between classes of equal loss: a node's sort key, then the class's position in the `populated` log. The
-/// sort key comes first so that the order does not depend on the inventory's history.
+/// Tie-breaker between equally scored node classes: a node's sort key, then the class's position in
+/// `Inventory::populated`. The sort key comes first so that the order does not depend on the inventory's history.
 pub(super) type TieBreaker = (u64, usize);
 
-/// Extra NVLink islands spanned, loss, tie-breaker and class.
+/// Sort key of a node class: extra NVLink islands spanned, loss of node value, tie-breaker and class id.
 pub(super) type RankingEntry = (u8, i64, TieBreaker, ClassId);
 
 /// The classes that fit a shape, ordered by topology, loss and tie-breaker. An entry is stale if its class has since

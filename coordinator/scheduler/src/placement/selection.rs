@@ -32,7 +32,7 @@ impl Inventory {
         )
     }
 
-    /// Picks a node and devices for each rank, lowest loss first.
+    /// Picks a node and devices for each rank, preferring the nodes that lose the least value.
     pub(super) fn pick(
         &mut self,
         ranking: usize,
@@ -40,8 +40,8 @@ impl Inventory {
     ) -> Option<Vec<(u32, Vec<usize>)>> {
         self.catch_up(ranking);
         let ranks = gang.ranks;
-        // Rack selection needs all fitting nodes; otherwise the best few suffice. Stale entries in `racks` are
-        // harmless.
+        // Choosing racks needs every node that fits; otherwise the best few nodes suffice. `racks` may still list
+        // racks that have no nodes, which is harmless.
         let across_racks = ranks > 1 && !self.racks.is_empty();
         let is_replica = ranks == 1 && !gang.apart_from.is_empty();
         let candidates = if across_racks || is_replica {
@@ -94,7 +94,7 @@ impl Inventory {
         Some(picked)
     }
 
-    /// Returns the first candidate with the fewest of `others` on its node, then in its rack.
+    /// Returns the candidate that shares its node, and then its rack, with the fewest of `others`. The first wins ties.
     fn farthest_from(
         &self,
         others: &[&NodeDescription],
@@ -161,7 +161,7 @@ impl Inventory {
         self.rankings.len() - 1
     }
 
-    /// Ranks the classes populated since this ranking was last used.
+    /// Adds the node classes that have become non-empty since this ranking was last used.
     fn catch_up(&mut self, ranking: usize) {
         let ranking = &mut self.rankings[ranking];
         ranking.needs(&self.catalogue);
@@ -189,7 +189,7 @@ impl Inventory {
 }
 
 impl NodeEntry {
-    /// Returns the indices of devices that match `states`, or of other fitting devices that span fewer islands.
+    /// Returns the indices of devices with the free capacity in `states`, or of others on fewer NVLink islands.
     fn closest(&self, states: &[FreeDevice], fits: impl Fn(&FreeDevice) -> bool) -> Vec<usize> {
         topology::on_fewest_islands(&self.devices, &self.locations, states, fits)
     }
@@ -205,7 +205,7 @@ impl NodeEntry {
     }
 }
 
-/// Returns how many islands beyond the first the shape would span on a node in `state`.
+/// Returns how many NVLink islands beyond the first the request would span on a node in `state`.
 fn extra_islands(shape: &Shape, needs: &MemoryNeeds, state: &NodeState) -> u8 {
     topology::extra_islands(
         &state.topology,

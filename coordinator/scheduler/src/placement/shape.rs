@@ -90,7 +90,7 @@ impl Shape {
         u64::from(self.devices) * u64::from(self.share_milli)
     }
 
-    /// Returns the MiB needed on such a device, or `None` if it is the wrong model or too small.
+    /// Returns the MiB needed on a GPU of the given model and size, or `None` if that GPU is unsuitable.
     pub(super) fn required_mib(&self, model: &str, memory_mib: u64) -> Option<u64> {
         let demand = self.demand();
         let need_mib = demand.memory_on(memory_mib);

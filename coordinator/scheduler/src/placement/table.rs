@@ -12,16 +12,16 @@ use super::class::{Catalogue, KindId, Layout};
 use super::shape::Shape;
 use std::collections::BTreeMap;
 
-/// Grid resolution per device.
+/// Number of equal parts into which the grid divides each GPU.
 const DEVICE_PARTS: usize = 100;
 /// Milli-GPUs per grid part.
 const PART_MILLI: f64 = 10.0;
-/// Grid resolution for a node's CPU. Halving it makes no difference on the openb traces, but loses up to two percentage
-/// points on CPU-bound clusters. Doubling it gains nothing.
+/// Number of steps into which the grid divides a node's CPU. Half as many make no difference on the openb traces, but
+/// pack CPU-bound clusters up to two percentage points worse. Twice as many gain nothing.
 const CPU_STEPS: f64 = 128.0;
 /// Minimum CPU step in millicores, which keeps the tables of small nodes short.
 const MIN_STEP_MILLI: f64 = 250.0;
-/// Fraction of a step that is rounded down. Always rounding up would reject shapes that exactly fill a node.
+/// A request at most this fraction above a CPU step is rounded down, so that requests can exactly fill a node.
 const STEP_SLACK: f64 = 0.2;
 /// Maximum cached device states. The cache is cleared when full.
 const MAX_CACHED_STATES: usize = 16_384;
@@ -62,7 +62,7 @@ pub(super) struct SolverParams {
     pub core_milli: f64,
 }
 
-/// A grid's partition sums for one set of weights.
+/// The summed weights of all packings that fit a grid, for each amount of free capacity.
 pub(super) struct Table {
     params: SolverParams,
     /// Scale factor applied to the sums per CPU step.
@@ -76,7 +76,7 @@ pub(super) struct Table {
     cache: BTreeMap<Vec<(KindId, u8)>, Vec<f64>>,
 }
 
-/// Returns a device's free grid parts, limited by both share and memory.
+/// Returns how many hundredths of a GPU are free, limited by both its free compute share and its free memory.
 pub(super) fn parts_free(share_milli: i32, memory_mib: i64, total_mib: u64) -> usize {
     let share = f64::from(share_milli.max(0));
     let memory = if total_mib == 0 {
@@ -207,7 +207,7 @@ impl Grid {
         cells * DEVICE_PARTS as u64 * length + 3 * self.devices.len() as u64 * length * length
     }
 
-    /// Computes the partition sums over all packings for the given shape weights.
+    /// Sums the weights of all packings that fit, given the weight of each request shape.
     pub fn solve(&self, weights: &[f64], params: SolverParams) -> Table {
         let length = self.steps + 1;
         let decay = (-self.step_milli(params) / params.temperature_milli).exp();

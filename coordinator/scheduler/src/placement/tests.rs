@@ -11,7 +11,6 @@ use proptest::prelude::*;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Returns a shape that requests a fraction of one device.
 pub(super) fn share_of(share_milli: u32, cpu_milli: u64) -> Shape {
     Shape {
         devices: 1,
@@ -117,8 +116,8 @@ fn refresh_picks_up_new_rack_label() {
 }
 
 #[test]
-fn cpu_only_request_prefers_spare_cpu_with_known_mix() {
-    // Both nodes have two GPUs; only one has more CPU than the mix's GPU demand can use.
+fn cpu_only_request_prefers_node_with_cpu_that_gpu_runs_do_not_need() {
+    // Both nodes have two GPUs, but only one node has more CPU than the expected GPU requests can use.
     let nodes = [
         node("node-1", "2xA100-80G", 24_000),
         node("node-2", "2xA100-80G", 96_000),
@@ -133,8 +132,8 @@ fn cpu_only_request_prefers_spare_cpu_with_known_mix() {
 }
 
 #[test]
-fn fractional_request_leaves_remainder_that_mix_can_fill() {
-    // With 700 and 600 free, placing 300 leaves 400 or 300. The mix has only 300s, so 400 would strand 100.
+fn fractional_request_leaves_gpu_share_that_expected_requests_can_fill() {
+    // Taking 300 from GPUs with 700 or 600 milli-GPUs free leaves 400 or 300. More 300s can fill only the latter.
     let nodes = [node("node-1", "2xA100-80G", 64_000)];
     let mut inventory = inventory_with_mix(&nodes, &[(share_of(300, 1_000), 10)]);
     let devices = |ids: &[u32]| RankPlacement {
@@ -156,7 +155,7 @@ fn fractional_request_leaves_remainder_that_mix_can_fill() {
 }
 
 #[test]
-fn unconstrained_request_avoids_scarce_device_model() {
+fn request_for_any_gpu_avoids_scarce_gpu_model() {
     let nodes = [
         node("node-1", "2xT4-16G", 64_000),
         node("node-2", "2xA100-80G", 64_000),
@@ -347,7 +346,7 @@ fn any_nodes() -> impl Strategy<Value = Vec<Node>> {
 }
 
 #[test]
-fn places_requests_when_mix_values_overflow() {
+fn places_requests_when_node_scores_overflow() {
     let nodes = [node("node-0", "1xT4-16G,2xA100-80G", 64_000)];
     let whole = |devices: u32, cpu_milli: u64, memory_mib: u64| Shape {
         devices,
@@ -379,7 +378,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn placement_is_complete_reversible_and_never_overcommits(
+    fn placement_finds_any_fit_can_be_undone_and_never_overcommits(
         nodes in any_nodes(),
         requested in prop::collection::vec((any_shape(), 1_usize..4, any::<bool>()), 1..60),
         has_mix in any::<bool>(),

@@ -47,7 +47,7 @@ impl From<usize> for Gang<'static> {
     }
 }
 
-/// Returns how many groups beyond the first `wanted` devices must span at the fastest known level, or 0 if unknown.
+/// Returns how many extra groups (such as NVLink islands) `wanted` devices must span. 0 if the topology is unknown.
 pub(super) fn extra_islands(
     free: &[(FreeDevice, Location)],
     fits: impl Fn(&FreeDevice) -> bool,
@@ -130,8 +130,8 @@ fn closest(devices: &[FreeDevice], locations: &[Location], states: &[FreeDevice]
     find(devices, &groups.concat(), states)
 }
 
-/// Like [`closest`], but prefers other fitting devices on one island if the result would span several. On a node with
-/// mixed models, best fit may otherwise pick one device of each.
+/// Like [`closest`], but if those devices span several NVLink islands, prefers suitable devices on a single island. On
+/// a node with several GPU models, best fit could otherwise pick one device of each model.
 pub(super) fn on_fewest_islands(
     devices: &[FreeDevice],
     locations: &[Location],
@@ -145,7 +145,7 @@ pub(super) fn on_fewest_islands(
     on_one_island(devices, locations, fits, found.len()).unwrap_or(found)
 }
 
-/// Returns `wanted` devices from the best-fitting group at the fastest known level, if any group has enough.
+/// Returns `wanted` devices that share the fastest known interconnect, from the best-fitting group that has enough.
 fn on_one_island(
     devices: &[FreeDevice],
     locations: &[Location],
@@ -165,7 +165,7 @@ fn on_one_island(
     Some(smallest)
 }
 
-/// Counts the groups that `devices` span at the fastest known level.
+/// Counts the groups of the fastest known interconnect (NVLink, PCIe or NUMA) that `devices` span.
 fn islands(locations: &[Location], devices: &[usize]) -> usize {
     let Some(level) = fastest_known(locations.iter()) else {
         return 1;
@@ -179,7 +179,7 @@ fn count_unused(devices: &[FreeDevice], group: &[usize]) -> usize {
     group.iter().filter(is_unused).count()
 }
 
-/// Matches each state to the first unused device in `among` that has it.
+/// For each entry of `states`, picks the first device in `among` with that free capacity that is not yet picked.
 fn find(devices: &[FreeDevice], among: &[usize], states: &[FreeDevice]) -> Vec<usize> {
     let mut found: Vec<usize> = Vec::with_capacity(states.len());
     for state in states {

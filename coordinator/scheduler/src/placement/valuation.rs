@@ -5,8 +5,8 @@ use super::filling::MixValues;
 use super::shape::Shape;
 use platform_spec::WHOLE_DEVICE_MILLI;
 
-/// Granularity of losses, in milli-GPUs. Exact values would scatter runs because of noise, whereas ties favour partly
-/// used nodes. Weng et al. (USENIX ATC 2023) also round their scores.
+/// Placement scores are rounded to this many milli-GPUs. Tiny differences would scatter runs across nodes, whereas ties
+/// favour partly used nodes. Weng et al. (USENIX ATC 2023) also round their scores.
 const LOSS_STEP_MILLI: i64 = 5;
 
 /// The strategy for scoring nodes.
@@ -28,7 +28,8 @@ impl Valuation {
         }
     }
 
-    /// Returns the minimum loss of placing `shape` on the node and the devices to use, or `None` if it does not fit.
+    /// Returns the least value that the node loses by taking `shape`, and the devices to use. `None` if it does not
+    /// fit.
     pub(super) fn assess(
         &mut self,
         catalogue: &Catalogue,
@@ -84,7 +85,7 @@ impl Valuation {
                     take(&mut after, taken, shape, needs);
                     let rest =
                         values.value_of(catalogue, state.layout, cpu_milli, memory_mib, &after);
-                    // Both values can saturate for extreme mixes.
+                    // With an extreme workload mix, both node values can be at the limits of `i64`.
                     value.saturating_sub(rest)
                 };
                 let (loss, taken) = if wanted == 1 {
@@ -103,7 +104,7 @@ impl Valuation {
     }
 }
 
-/// Returns whether the device has enough free share and memory, including the driver's reserve.
+/// Returns whether the GPU has enough free share and memory, leaving room for the memory reserved for its driver.
 pub(super) fn can_take(device: &FreeDevice, shape: &Shape, needs: &MemoryNeeds) -> bool {
     required_mib(needs, device.kind).is_some_and(|need_mib| {
         let reserve_mib = signed(shape.gpu_memory_reserve_mib);

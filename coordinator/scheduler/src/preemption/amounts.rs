@@ -25,7 +25,7 @@ impl TenantTotals {
             .unwrap_or(0)
     }
 
-    /// Adds `milli` and its per-model breakdown to a tenant and its ancestors.
+    /// Adds `milli` and its breakdown by GPU model to the totals of a tenant and its ancestors.
     pub fn add<'m>(
         &mut self,
         state: &State,
@@ -81,7 +81,6 @@ fn held(run: &Run) -> impl Iterator<Item = (&str, u64)> {
         .map(|grant| (grant.model.as_str(), u64::from(grant.share_milli)))
 }
 
-/// Returns whether the run holds a device of this model.
 pub fn holds_model(run: &Run, model: &str) -> bool {
     held(run).any(|(held, _)| held == model)
 }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A pool's current allocations and the preemptions planned so far.
 pub(super) struct PreemptionContext<'a> {
-    /// Refreshed lazily, by the first search that has potential victims.
+    /// Cache for choosing the runs to preempt. Refreshed by the first search that has potential victims.
     pub(super) occupancy: RefCell<Occupancy>,
     /// Tenants that have preemptible runs and may be over quota.
     pub(crate) borrowers: Vec<&'a TenantName>,
@@ -27,9 +27,9 @@ pub(super) struct PreemptionContext<'a> {
     pub(super) reserved: BTreeMap<&'a NodeName, RunId>,
     /// Victims already chosen in this plan.
     pub(super) stopped: BTreeSet<RunId>,
-    /// Ranks nominated to each node.
+    /// Ranks that will start on each node once the runs preempted for them have exited.
     pub(super) nominated: BTreeMap<&'a NodeName, Vec<NominatedRank<'a>>>,
-    /// The largest borrowers. Set only in the fair-share round, which runs if quota and priority preempted nothing.
+    /// The tenants that borrow most. Set only for fair-share preemption, tried if quota and priority preempt nothing.
     pub(super) fair_share: Option<MaxBorrowed<'a>>,
     /// Number of fair-share searches that found no victims.
     pub(super) failed_searches: usize,
@@ -71,7 +71,7 @@ impl<'a> PreemptionContext<'a> {
         !self.nodes_taken.contains(node) && owner.is_none_or(|owner| *owner == run.id)
     }
 
-    /// Returns the node with its nominated ranks counted as allocated.
+    /// Returns the node as if the ranks that are waiting for preemptions on it were already allocated.
     pub(crate) fn with_nominations<'n>(&self, node: &'n Node) -> Cow<'n, Node> {
         let Some(nominated) = self.nominated.get(&node.description.name) else {
             return Cow::Borrowed(node);

@@ -1,8 +1,8 @@
 //! Selects preemption victims. A run is preempted only if that helps a waiting run start.
 //!
 //! Blocked runs are tried in order, first for quota and priority. Only if that preempts nothing are they tried for fair
-//! share and time slices. [`shortlist`] finds candidate nodes, and [`victims`] chooses among them. A tenant's losses
-//! are summed over all preemptors of the plan.
+//! share and time slices. [`shortlist`] finds candidate nodes, and [`victims`] chooses among them. The GPUs that a
+//! tenant loses are summed over all preemptions in the plan.
 
 mod amounts;
 mod holders;

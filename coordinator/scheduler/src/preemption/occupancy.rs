@@ -44,7 +44,7 @@ pub struct Occupant {
 }
 
 impl Occupancy {
-    /// Reads the nodes that have changed since the last call.
+    /// Reloads the rows of the nodes that have changed since the last call.
     pub fn refresh(&mut self, state: &State, pool: &PoolName) {
         let Some(index) = self.index.replace(state.index()) else {
             for node in state.nodes().values() {
@@ -52,7 +52,7 @@ impl Occupancy {
             }
             return;
         };
-        // When one rank exits, its gang's total changes, so also reload the gang's other nodes.
+        // A rank's exit changes the GPU total of its multi-node run, so also reload that run's other nodes.
         let mut gangs = BTreeSet::new();
         let mut changed = BTreeSet::new();
         for node in state.nodes_changed_after(index) {
@@ -137,7 +137,6 @@ impl Occupancy {
         self.tenant_index.get(tenant).copied()
     }
 
-    /// Returns the number of indexed tenants.
     pub fn tenant_count(&self) -> usize {
         self.rows_of_tenant.len()
     }

@@ -12,7 +12,7 @@ use coordinator_core::state::State;
 use platform_spec::{PoolName, RunId, TenantName};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Maximum preemptors tried per round. Each may scan the entire pool, so the rest wait for the next plan.
+/// Maximum blocked runs to seek victims for per round, because each search may scan the entire pool.
 const MAX_PREEMPTORS: usize = 32;
 
 /// Proposes victims for the blocked runs, in order. Nominated capacity and guaranteed reservations are off limits.
@@ -34,7 +34,7 @@ pub fn propose<'a>(
         let Some(run) = state.runs().get(id) else {
             continue;
         };
-        // The device model is not final yet, so count the run against every model that it accepts.
+        // The GPU model is not chosen yet, so count the run against every GPU model that it accepts.
         let requested = run.spec.gpu_milli();
         let open = state
             .tenants()
@@ -98,7 +98,7 @@ fn run_round<'a>(
         };
         let variants = state.demand_variants(&run.spec);
         let search_for = |demand| VictimSearch::new((state, pool), run, demand, context, now_us);
-        // With per-model quotas, use the first device model for which victims are found.
+        // If quotas are set per GPU model, use the first GPU model for which victims are found.
         let mut tried_fair_share = false;
         let found = variants.iter().find_map(|demand| {
             let mut search = search_for(demand);
@@ -110,11 +110,11 @@ fn run_round<'a>(
             let (victims, nodes) = victims.filter(|(victims, _)| !victims.is_empty())?;
             Some((victims, nodes, search.freed, demand))
         });
-        // Earlier preemptions may already free enough capacity on another acceptable model.
+        // Earlier preemptions may already free enough GPUs of another type that the run accepts.
         let has_room = |demand| search_for(demand).has_room();
         let found = found.filter(|_| variants.len() == 1 || !variants.iter().any(has_room));
         let Some((victims, nodes, freed, demand)) = found else {
-            // Drop the queue, because the search would also fail for its identical runs.
+            // Skip the rest of this queue: its runs are identical, so their searches would also fail.
             context.failed_searches += usize::from(tried_fair_share);
             continue;
         };

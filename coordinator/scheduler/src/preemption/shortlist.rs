@@ -21,14 +21,14 @@ pub struct Loss {
 /// Orders potential victims by the pool's scheduling policy at one point in time.
 #[derive(Debug, Clone, Copy)]
 pub struct VictimOrder {
-    /// Set if the pool schedules by least attained service.
+    /// Set if the pool favors the runs that have used the least GPU time (least attained service).
     pub age_bound: Option<AgeBound>,
     pub now_us: u64,
 }
 
 impl VictimOrder {
-    /// Returns the run's tier; lower is preempted first. It is 0 except in time-sharing pools, where it falls with
-    /// level.
+    /// Returns the run's preemption tier; lower tiers are preempted first. In time-sharing pools, runs that have used
+    /// more GPU time get a lower tier. In other pools the tier is always 0.
     pub fn tier(self, run: &LevelSchedule) -> u32 {
         self.age_bound
             .map_or(0, |bound| LAST_LEVEL - run.level(self.now_us, bound))
@@ -46,7 +46,8 @@ pub enum VictimRule {
     Own { priority: i32, level: Option<u32> },
     /// Any run, until the tenant stops borrowing.
     Reclaim { borrowed_milli: u64 },
-    /// Usage above the fair share. With `level`, earlier levels are exempt and later ones may lose all borrowed GPUs.
+    /// Runs that exceed the tenant's fair share. With an attained-service `level`, runs at lower levels are exempt, and
+    /// runs at higher levels may lose all borrowed GPUs.
     FairShare { spare: Surplus, level: Option<u32> },
 }
 
@@ -72,7 +73,7 @@ impl VictimRule {
     fn max_milli(self, largest_milli: u64) -> u64 {
         match self {
             Self::Own { .. } => u64::MAX,
-            // The last victim may be only partly borrowed.
+            // The last victim may hold more GPUs than the tenant still borrows.
             Self::Reclaim { borrowed_milli } => borrowed_milli.saturating_add(largest_milli),
             Self::FairShare { spare, level: None } => spare.above_share_milli.unwrap_or(0),
             Self::FairShare { spare, .. } => spare.borrowed_milli.unwrap_or(0),
@@ -92,11 +93,11 @@ pub struct NodeSearch<'a> {
     pub replan_at_us: Option<u64>,
 }
 
-/// Lower bounds on the loss and the victim count needed to fit a rank, and the node.
+/// A candidate node: (minimum loss, minimum number of victims needed to fit one rank, node name).
 pub type ShortlistEntry<'a> = (Loss, usize, &'a NodeName);
 
 impl NodeSearch<'_> {
-    /// Evaluates `nodes` and every node with runs of a tenant that has a rule.
+    /// Returns the candidates among `nodes` and among the nodes used by tenants that have a `VictimRule`.
     pub fn shortlist<'o, 'n>(
         &mut self,
         occupancy: &'o Occupancy,

@@ -1,4 +1,4 @@
-//! Selects the cheapest victims that let one run start, validating them in order exactly as `apply` will.
+//! Selects the cheapest runs to preempt so that one waiting run can start, using the state machine's own checks.
 
 use super::amounts::{TenantTotals, holds_model};
 use super::holders::PreemptionContext;
@@ -15,7 +15,7 @@ use platform_spec::{NodeName, PoolName, RankDemand, RunId, TenantName, WHOLE_DEV
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-/// Maximum failed fair-share searches per plan, as each scans many nodes. Later runs get their share as others end.
+/// Maximum failed searches for fair-share victims per plan, because each search scans many nodes.
 const MAX_FAILED_SEARCHES: usize = 4;
 
 type Victim = (Loss, RunId);
@@ -24,7 +24,7 @@ type Victim = (Loss, RunId);
 /// first two are lower bounds.
 type NodeOption<'a> = (Loss, usize, &'a NodeName, Option<Vec<Victim>>);
 
-/// A victim search for one demand variant of a waiting run.
+/// A search for runs to preempt so that one waiting run gets the resources in `demand`.
 pub struct VictimSearch<'a> {
     state: &'a State,
     pool: &'a PoolName,
@@ -92,8 +92,8 @@ impl<'a> VictimSearch<'a> {
                     nodes.insert(name.clone());
                     continue;
                 };
-                // Victims chosen since have used up this tenant's preemptible share. Roll back and re-evaluate the
-                // node.
+                // Victims chosen after this node was evaluated used up what the tenant may lose. Roll back and
+                // evaluate the node again.
                 self.freed = before.0;
                 chosen.truncate(before.1);
                 banned.insert((name, rejected));
@@ -131,7 +131,7 @@ impl<'a> VictimSearch<'a> {
         let shares_time = self.context.fair_share.is_some() && self.order.age_bound.is_some();
         let place = shares_time.then(|| state.queues().position(self.run.id));
         let level = place.flatten().map(|place| place.level());
-        // No run is past the last level.
+        // A run at the last attained-service level has no higher level to preempt.
         let passable = level.filter(|level| *level < LAST_LEVEL);
         let mut rules = BTreeMap::from_iter(self.own_rule(passable).map(|rules| (own, rules)));
         let level = level.filter(|_| state.shares_time_across_tenants(self.pool));
@@ -150,7 +150,8 @@ impl<'a> VictimSearch<'a> {
             let any = (*tenant, true);
             let spare = || state.spare_for(self.run, self.demand, any, freed, promised);
             if may_reclaim && state.can_reclaim_with(self.run, self.demand, any, freed, promised) {
-                // With per-model quotas, borrowing in one dimension does not bound what can be reclaimed in another.
+                // With quotas per GPU model, the amount borrowed under one quota does not limit reclaims under
+                // another.
                 let known = self.demand.only_model.is_none().then(spare);
                 let borrowed_milli = known.and_then(|spare| spare.borrowed_milli);
                 let borrowed_milli = borrowed_milli.unwrap_or(u64::MAX);
@@ -364,7 +365,7 @@ impl<'a> VictimSearch<'a> {
             })
     }
 
-    /// Returns the unchosen preemptible runs in a tenant's subtree, cheapest last.
+    /// Returns the preemptible runs of a tenant and its descendants that are not yet victims, cheapest last.
     fn candidates_below(
         &mut self,
         tenant: &TenantName,
@@ -475,8 +476,8 @@ impl<'a> VictimSearch<'a> {
         let reserved = quotas::withheld_milli(tenants, dimension, &self.run.tenant, |name| {
             self.used_after(dimension, name)
         });
-        // A nominated run counts against every model it accepts, which can hide its tenant's unlent quota for one
-        // model. In that case continue, and subtract the nominated amount from the idle capacity instead.
+        // A run awaiting its victims counts against every GPU model it accepts, which can hide quota that its tenant
+        // does not lend. So with lending limits, go on and subtract such runs from the idle capacity.
         if reserved == 0 && (dimension.model.is_none() || !tenants.has_lend_limits(dimension)) {
             return true;
         }

@@ -317,7 +317,7 @@ struct Arrival {
     tenant: usize,
     devices: u32,
     limit_s: u64,
-    /// Setup time. The run then lasts `runs_percent` of its limit; above 100 it uses part of the grace period.
+    /// Setup time. The run then lasts `runs_percent` of its time limit; over 100 reaches into the grace period.
     install_s: u64,
     runs_percent: u64,
 }
@@ -418,8 +418,8 @@ fn gang_wait_us(nodes: u32, arrivals: &[Arrival], gang_after: usize) -> Option<u
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
-    /// Time-limited small runs cannot starve a pool-sized gang at the head of the queue whose tenant has no usage. It
-    /// starts within the reservation delay plus the longest time limit and the setup and stop overhead.
+    /// Small runs with time limits cannot starve a gang that needs the whole pool. If first in the queue and from an
+    /// idle tenant, the gang waits at most: reservation delay + longest time limit + setup and stop overhead.
     #[test]
     fn pool_sized_gang_has_bounded_wait(
         nodes in 1_u32..5,

@@ -82,7 +82,7 @@ fn quota_blocked_preemptor_does_not_block_its_tenant() {
 }
 
 #[test]
-fn nomination_on_cancelled_runs_devices_counts_against_quota() {
+fn preemptor_waiting_for_gpus_of_cancelled_run_counts_against_quota() {
     let nodes = ["node-1", "node-2", "node-3"].map(|name| (name, "A100-80G"));
     let mut world = World::with_nodes(&nodes);
     world.quota("nlp", 1, None, None);
@@ -91,7 +91,7 @@ fn nomination_on_cancelled_runs_devices_counts_against_quota() {
     world.now_us += MINUTE_US;
     let first = world.submit_for("nlp", gpus(1));
     assert_eq!(world.plan_and_preempt(), guests[..1]);
-    // The nominated node becomes unusable, and a run on another node is cancelled.
+    // The node reserved for the preemptor becomes unusable, and a run on another node is cancelled.
     cordon(&mut world, "node-1");
     world.end(guests[0], 0, EndKind::Stopped);
     cancel(&mut world, guests[1]);
@@ -127,7 +127,7 @@ fn does_not_preempt_for_capacity_nominated_to_another_run() {
     let first = world.submit_for("nlp", of_model("A100", gpus(2)));
     let stopped = world.plan_and_preempt();
     assert_eq!(stopped, guests[..1]);
-    // Preempting the other guest would free only one GPU, because the idle one is already nominated.
+    // Preempting the other guest run would yield only one GPU, because the idle GPU is reserved for `first`.
     let second = world.submit_for("vision", of_model("A100", gpus(2)));
     assert!(plan(&world.state, world.now_us).is_empty());
     world.end(guests[0], 0, EndKind::Stopped);
@@ -225,7 +225,7 @@ fn unneeded_victim_capacity_passes_to_next_preemptor() {
     let first = world.submit_for("nlp", busy(gpus(1)));
     let second = world.submit_for("nlp", gpus(2));
     assert_eq!(world.plan_and_preempt(), [guests[0], guests[3]]);
-    // The second preemptor's node becomes unusable. The first fits elsewhere before its victim exits.
+    // The second preemptor's node becomes unusable. The first preemptor fits elsewhere before its victim exits.
     cordon(&mut world, "node-3");
     world.end(guests[3], 0, EndKind::Exited { code: 0 });
     world.end(guests[1], 0, EndKind::Exited { code: 0 });
@@ -237,7 +237,7 @@ fn unneeded_victim_capacity_passes_to_next_preemptor() {
 }
 
 #[test]
-fn lending_limit_holds_while_owner_is_nominated_on_another_model() {
+fn lending_limit_holds_while_owner_waits_for_another_gpu_model() {
     let mut world = World::with_nodes(&[("node-s", "3xA100-40G"), ("node-l", "4xA100-80G")]);
     let guests = [3, 4].map(|count| world.submit_for("guests", gpus(count)));
     world.plan_and_place();
@@ -247,14 +247,14 @@ fn lending_limit_holds_while_owner_is_nominated_on_another_model() {
         model: Some("A100-80G".to_owned()),
         ..quota("nlp", 3, None, Some(0))
     }));
-    // The run accepts either model and is nominated on the smaller one.
+    // The run accepts either GPU model, and capacity is reserved for it on the smaller model.
     world.submit_for("nlp", gpus(3));
     assert_eq!(world.plan_and_preempt(), guests[..1]);
     let urgent = WorkloadSpec {
         priority: 10,
         ..gpus(2)
     };
-    // Preemption would free four GPUs, but three are not lent, so the run could not start.
+    // Preemption would free four GPUs, but a lending limit withholds three, so the run could not start.
     world.submit_for("guests", urgent);
     assert!(plan(&world.state, world.now_us).is_empty());
 }

@@ -115,7 +115,7 @@ fn records_wait_only_when_reason_changes() {
         "{first:#?}"
     );
     assert_eq!(replay_decision(&world.state, None, first), Ok(()));
-    // One more idle device changes the counts but not the reason.
+    // One more idle device changes the counts in the explanation, but not the reason for waiting.
     world.end(next, 0, EndKind::Exited { code: 0 });
     assert_eq!(tracker.poll(&world.state, world.now_us, "1"), []);
     world.quota("nlp", 4, None, Some(0));

@@ -1,4 +1,4 @@
-//! Tests scheduling with per-model quotas, mostly on one node with four A100s and one with four T4s.
+//! Tests scheduling with quotas per GPU model, mostly on one node with four A100s and one with four T4s.
 
 use coordinator_admission::quotas::QuotaDimension;
 use coordinator_core::commands::{self, Command, QuotaChange};
@@ -75,7 +75,7 @@ fn prefers_device_model_within_quota() {
 }
 
 #[test]
-fn per_model_limit_blocks_only_that_model() {
+fn limit_on_one_gpu_model_does_not_block_other_gpu_models() {
     let mut world = two_models();
     set(&mut world, "nlp", "A100-80G", 1, Some(2));
     let runs: Vec<RunId> = (0..3)
@@ -181,7 +181,7 @@ fn unconstrained_run_reclaims_its_guaranteed_device_model() {
 }
 
 #[test]
-fn does_not_reclaim_model_quota_beyond_pool_quota() {
+fn does_not_reclaim_gpu_model_quota_beyond_pool_quota() {
     let mut world = two_models();
     world.quota("nlp", 2, None, None);
     world.quota("vision", 6, None, None);
@@ -219,7 +219,7 @@ fn gang_uses_one_device_model_under_per_model_quotas() {
 }
 
 #[test]
-fn apply_rejects_plan_that_exceeds_limit_or_mixes_models() {
+fn apply_rejects_plan_that_exceeds_limit_or_mixes_gpu_models() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G,2xT4-16G")]);
     world.tenant("nlp");
     let mixed = world.submit_for("nlp", gpus(2));
@@ -240,7 +240,7 @@ fn apply_rejects_plan_that_exceeds_limit_or_mixes_models() {
 }
 
 #[test]
-fn renamed_device_model_orphans_its_quota() {
+fn quota_does_not_follow_renamed_gpu_model() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     world.tenant("nlp");
     world.accept(Command::SetQuota(model_quota(
@@ -252,7 +252,7 @@ fn renamed_device_model_orphans_its_quota() {
     )));
     let before = world.submit_for("nlp", gpus(2));
     assert_eq!(world.plan_and_place(), [before]);
-    // The driver now reports a different model name.
+    // The GPU driver now reports a different name for the same GPU model.
     let mut renamed = describe("node-1", "default", "4xA100-80G");
     for device in &mut renamed.devices {
         device.model = "A100-SXM4-80G".to_owned();
@@ -263,7 +263,7 @@ fn renamed_device_model_orphans_its_quota() {
     let pool = pool_name("default");
     let old = QuotaDimension::for_model(&pool, "A100-80G");
     assert_eq!(world.state.used_on(&tenant_name("nlp"), old), 2_000);
-    // A model without quotas is open to all tenants. Existing grants still count under the old name.
+    // The new GPU model name has no quotas, so any tenant may use it. Running work counts under the old name.
     let after = world.submit_for("guests", gpus(2));
     assert_eq!(world.plan_and_place(), [after]);
     assert_eq!(models(&world, after), ["A100-SXM4-80G"; 2]);
@@ -291,7 +291,7 @@ fn renamed_device_model_orphans_its_quota() {
 }
 
 #[test]
-fn rejects_unsatisfiable_per_model_quotas() {
+fn rejects_unsatisfiable_gpu_model_quotas() {
     let mut world = two_models();
     world.quota("nlp", 3, None, None);
     world.tenant("guests");

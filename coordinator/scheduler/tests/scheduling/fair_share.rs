@@ -43,7 +43,7 @@ fn first_scheduled(world: &mut World, a: &str, b: &str) -> TenantName {
 }
 
 #[test]
-fn sibling_with_more_recent_usage_goes_second() {
+fn tenant_with_higher_recent_usage_is_scheduled_after_its_sibling() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     use_one_gpu(&mut world, "ads", 3);
     // Moving average after 3 hours with a 24-hour half-life: 1 - 2^(-3/24).
@@ -331,8 +331,8 @@ proptest! {
         ..ProptestConfig::default()
     })]
 
-    /// Holds for any run durations and any initial burst. A wait is bounded by the time for exclusive usage to decay to
-    /// the team's share, plus two of the longest runs.
+    /// GPU shares converge to the weights for any run durations and initial burst. A team waits at most until the usage
+    /// from holding every GPU has decayed to the team's share, plus twice the longest run.
     #[test]
     fn shares_converge_to_weights_without_starvation(
         weights in prop::collection::vec(1..5_u32, 2..4),

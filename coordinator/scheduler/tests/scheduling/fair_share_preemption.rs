@@ -6,10 +6,10 @@ use coordinator_fixtures::*;
 use platform_spec::{PoolOrder, RunId, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
-/// Longer than a one-GPU run stays in the first attained-service level.
+/// Long enough for a one-GPU run to leave the first attained-service level.
 const HOUR_US: u64 = 3_600_000_000;
 
-/// Eight GPUs, of which `nlp` is guaranteed two; `guests` hold them all.
+/// Builds a pool of eight GPUs, all held by tenant `guests`. Tenant `nlp` has a quota of two.
 fn lent_to_guests() -> (World, Vec<RunId>) {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     world.quota("nlp", 2, None, None);
@@ -140,7 +140,7 @@ fn least_attained_pool_time_slices_runs() {
     assert_eq!(reason, Some(StopReason::TimeSlice { claimant: short }));
     world.end(long, 0, EndKind::Stopped);
     assert_eq!(world.plan_and_place(), [short]);
-    // `long` has more attained service, so it waits until `short` also leaves the first level.
+    // `long` has used more GPU time, so it waits until `short` also leaves the first attained-service level.
     world.now_us += HOUR_US / 2;
     assert_eq!(world.plan_and_preempt(), []);
     world.end(short, 0, EndKind::Exited { code: 0 });

@@ -138,7 +138,7 @@ fn run_reclaims_only_in_primary_pool_and_waits_for_victims() {
     world.now_us += MINUTE_US;
     let owner = world.submit_for("nlp", in_pools(&["t4", "a100"], gpus(2)));
     assert_eq!(world.plan_and_preempt(), [in_t4]);
-    // The fallback pool frees up during the victim's grace period. Using it would waste the preemption.
+    // The fallback pool frees up during the victim's grace period. Starting there would waste the preemption.
     world.end(in_a100, 0, EndKind::Exited { code: 0 });
     assert_eq!(world.plan_and_place(), []);
     let waiting = explain(&world.state, world.run(owner));

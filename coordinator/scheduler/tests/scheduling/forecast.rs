@@ -180,7 +180,7 @@ fn suggests_same_size_alternative_before_smaller_request() {
 }
 
 #[test]
-fn every_suggestion_starts_the_run() {
+fn following_any_suggestion_lets_the_run_start() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G"), ("node-2", "4xA100-80G")]);
     world.join(describe("node-3", "other", "4xA100-80G"));
     world.accept(Command::SetPool(commands::SetPool {
@@ -291,7 +291,7 @@ fn reports_victims_and_earliest_preemption_time() {
 }
 
 #[test]
-fn priority_suggestion_lists_its_victims() {
+fn suggestion_to_raise_priority_lists_runs_it_would_preempt() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.set_policy(|policy| policy.minimum_run_ms = 0);
     let holder = world.submit(gpus(1));

@@ -100,7 +100,7 @@ fn gang_is_placed_on_distinct_nodes_or_not_at_all() {
 }
 
 #[test]
-fn fractions_pack_onto_fullest_device_that_fits() {
+fn fractional_gpu_runs_pack_onto_fullest_device_that_fits() {
     let mut world = World::with_nodes(&[("node-1", "3xA100-80G")]);
     let (third, half) = (world.submit(share(300)), world.submit(share(600)));
     world.place_on(third, &[("node-1", &[1])]);
@@ -224,7 +224,7 @@ fn runs_over_limit_cost_no_placement_searches() {
 }
 
 #[test]
-fn pass_skips_tenant_after_max_failed_shapes() {
+fn pass_skips_tenant_after_too_many_distinct_requests_do_not_fit() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.submit(gpus(1));
     world.plan_and_place();

@@ -51,7 +51,7 @@ fn plan_searches_once_per_shape_regardless_of_queue_length() {
     let [Event::RunQueued { run: modest, .. }] = events[..] else {
         panic!("{events:?}");
     };
-    // The cluster is full, so each shape is tried once.
+    // The cluster is full, so each distinct resource request (shape) is tried once.
     let mut planner = Planner::default();
     let (plan, searches) = planner.plan_counted(&state, 1_000_000);
     assert!(plan.is_empty());

@@ -116,7 +116,7 @@ fn node_is_reserved_for_owner_during_borrowers_minimum_run_time() {
     let owner = world.submit_for("nlp", gpus(4));
     world.now_us += MINUTE_US / 6;
     world.end(short, 0, EndKind::Exited { code: 0 });
-    // Both nodes have capacity, but on node-1 the guest's minimum run time would delay the owner.
+    // Both nodes have room, but a guest run on node-1 would delay the quota owner by its minimum run time.
     let guest = world.submit_for("guests", gpus(1));
     let late = world.submit_for(
         "guests",
@@ -198,7 +198,7 @@ fn no_preemption_when_run_would_still_not_fit() {
     let borrower = world.submit_for("guests", gpus(1));
     world.plan_and_place();
     world.now_us += MINUTE_US;
-    // The node would have to be empty, and nlp's own run stays.
+    // The new run needs the whole node, but tenant `nlp` cannot preempt its own run there.
     world.submit_for("nlp", gpus(2));
     assert!(plan(&world.state, world.now_us).is_empty());
     for run in [mine, borrower] {
@@ -233,7 +233,7 @@ fn gang_reclaims_only_as_many_nodes_as_needed() {
 }
 
 #[test]
-fn reclaims_from_sibling_before_other_branch() {
+fn reclaims_from_sibling_tenant_before_more_distant_tenants() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     for tenant in ["research", "nlp", "vision", "products"] {
         world.tenant(tenant);
@@ -426,7 +426,7 @@ fn unlendable_quota_stays_reserved_while_owner_awaits_victims() {
         },
     );
     assert_eq!(world.plan_and_preempt(), [borrower]);
-    // The owner uses nothing yet, so both idle GPUs are unlendable and a new plan must not assign them.
+    // The quota owner uses nothing yet, so its lending limit withholds both idle GPUs from other tenants.
     let other = world.submit_for("guests", gpus(1));
     assert!(plan(&world.state, world.now_us).is_empty());
     stop(&mut world, &[borrower]);
@@ -525,7 +525,7 @@ fn preempts_only_necessary_victims_at_tenant_limit() {
 }
 
 #[test]
-fn many_distinct_shapes_do_not_block_other_tenants() {
+fn many_distinct_resource_requests_do_not_block_other_tenants() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G,T4-16G")]);
     world.submit_for("modest", gpus(1));
     world.plan_and_place();

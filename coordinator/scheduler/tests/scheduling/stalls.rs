@@ -1,4 +1,4 @@
-//! Stalled runs, and the waste that is accounted for an attempt.
+//! Tests detection of stalled runs, and accounting of the time that an attempt wasted.
 
 use coordinator_core::commands::{self, Command, DeviceUse, IdleInterval};
 use coordinator_core::costs::Waste;

@@ -25,7 +25,7 @@ fn reason(world: &World, run: RunId) -> Option<StopReason> {
     world.run(run).stop_reason().cloned()
 }
 
-/// Three GPUs: one is the quota of `nlp`, which uses it; `ads` and `vision` borrow one each.
+/// Builds a pool of three GPUs: tenant `nlp` uses its quota of one, and `ads` and `vision` borrow one each.
 fn lent_evenly(level: u32) -> (World, RunId) {
     let mut world = least_attained_world(&[("node-1", "3xA100-80G")], level);
     world.quota("nlp", 1, None, None);
@@ -65,7 +65,7 @@ fn cross_tenant_time_slicing_requires_feature_level() {
 }
 
 #[test]
-fn highest_service_level_is_preempted_first() {
+fn run_with_most_attained_service_is_preempted_first() {
     let mut world = least_attained_world(&[("node-1", "2xA100-80G")], TIME_SHARING_LEVEL);
     let oldest = world.submit(gpus(1));
     world.plan_and_place();
@@ -77,7 +77,7 @@ fn highest_service_level_is_preempted_first() {
     assert_eq!(world.plan_and_preempt(), [oldest]);
 }
 
-/// One GPU, just given to a long run that has waited a day, and a new run in the queue.
+/// Builds a one-GPU pool in which a long run has just started after waiting a day, and a new run is queued.
 fn with_aged_run(level: u32) -> (World, RunId) {
     let mut world = least_attained_world(&[("node-1", "1xA100-80G")], level);
     let long = world.submit(gpus(1));
@@ -115,7 +115,7 @@ fn one_day_wait_earns_one_hour_time_slice() {
 }
 
 #[test]
-fn aged_time_slice_is_unbounded_before_feature_level() {
+fn long_waiting_run_gets_unlimited_time_slice_at_older_feature_level() {
     let (mut world, long) = with_aged_run(TIME_SHARING_LEVEL - 1);
     world.now_us += 2 * HOUR_US;
     assert_eq!(world.plan_and_preempt(), []);

@@ -55,7 +55,7 @@ fn prefers_single_nvlink_island_over_fuller_node() {
             world.place_on(run, &[(node, &[device])]);
         }
     }
-    // Best fit would pick node-1 (5 GPUs free, against 6), where no island has 4 free.
+    // Best fit would pick node-1 (5 free GPUs rather than 6), but none of its NVLink islands has 4 free.
     let four = world.submit(gpus(4));
     world.plan_and_place();
     assert_eq!(nodes_of(&world, four), ["node-2"]);
@@ -67,7 +67,7 @@ fn prefers_single_nvlink_island_over_fuller_node() {
 }
 
 #[test]
-fn prefers_single_nvlink_island_over_tighter_mixed_model_fit() {
+fn prefers_single_nvlink_island_over_tighter_fit_on_mixed_gpu_models() {
     let mut world = World::new();
     let mut description = describe("node-1", "default", "2xH100-80G,1xA100-80G");
     for device in &mut description.devices {

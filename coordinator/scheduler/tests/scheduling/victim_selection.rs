@@ -54,7 +54,7 @@ fn victim_chosen_for_limit_also_frees_capacity() {
 }
 
 #[test]
-fn no_preemption_when_cancelled_run_frees_limit() {
+fn no_preemption_when_cancelled_run_brings_tenant_under_its_limit() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     world.quota("nlp", 2, Some(4), None);
     let cancelled = world.submit_for("nlp", gpus(2));
@@ -89,7 +89,7 @@ fn combined_sibling_reclaims_stay_within_parent_quota() {
     world.quota("nlp", 2, None, None);
     world.quota("audio", 2, None, None);
     world.quota("products", 4, None, None);
-    // `vision` borrows 2 GPUs within `research`, which can therefore reclaim only 2 from other tenants.
+    // `vision` borrows 2 GPUs of its parent `research`, so `research` can reclaim only 2 from other tenants.
     let sibling = world.submit_for("vision", gpus(2));
     world.place_on(sibling, &[("node-3", &[0, 1])]);
     let unrelated: Vec<RunId> = [
@@ -137,7 +137,7 @@ fn gpus_freed_on_cordoned_node_are_not_lendable() {
         reason: "a fan".to_owned(),
     }));
     world.now_us += MINUTE_US;
-    // Preempting all runs of `products` leaves 2 idle GPUs on ready nodes, and `nlp` lends neither.
+    // Preempting all runs of `products` leaves 2 idle GPUs on ready nodes, but both are quota that `nlp` withholds.
     world.submit_for("products", priority(9, gpus(2)));
     assert!(plan(&world.state, world.now_us).is_empty());
 }

@@ -14,13 +14,12 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Keeps a fault's message and name together within the state's length limit.
+/// Limit on a fault's message, chosen so that message and fault name fit the replicated state's length limit.
 const MAX_FAULT_MESSAGE_BYTES: usize = 800;
 
 /// Time between the stop signal and SIGKILL. Matches the default of Kubernetes and batch schedulers.
 pub const STOP_GRACE: Duration = Duration::from_secs(30);
 
-/// Converts a rank key to its protobuf form.
 pub fn key_to_proto(key: RankKey) -> proto::MemberKey {
     proto::MemberKey {
         run: key.run.0,
@@ -29,7 +28,6 @@ pub fn key_to_proto(key: RankKey) -> proto::MemberKey {
     }
 }
 
-/// Converts a rank key from its protobuf form.
 pub fn key_from_proto(key: &proto::MemberKey) -> RankKey {
     RankKey {
         run: RunId(key.run),
@@ -148,8 +146,8 @@ fn environment(state: &State, run: &Run) -> BTreeMap<String, String> {
     variables
 }
 
-/// Returns a replica's thread count: one per reserved core, or its share of a node too small for reservations. By
-/// default, ML libraries start one thread per machine core, so replicas would contend.
+/// Returns a replica's thread count: one per reserved core or, on a node too small to reserve cores, the replica's
+/// share of them. Without this limit, ML libraries start a thread per machine core and replicas contend.
 fn replica_threads(state: &State, run: &Run) -> Option<u64> {
     run.spec.serving.as_ref()?;
     let share_milli = run.spec.cpu_milli.or_else(|| {
@@ -205,7 +203,7 @@ pub fn assignment(state: &State, key: RankKey) -> Option<proto::Assignment> {
                     None => "its GPUs were idle".to_owned(),
                 },
                 (StopReason::Stalled, _) => {
-                    "it stalled for longer than its --stall-timeout".to_owned()
+                    "the run stalled for longer than its --stall-timeout".to_owned()
                 }
                 (StopReason::Evicted, _) => "its node is being drained".to_owned(),
                 (StopReason::Quarantined { why }, _) => {
@@ -260,7 +258,7 @@ pub fn assignment(state: &State, key: RankKey) -> Option<proto::Assignment> {
                 .is_some_and(|serving| serving.part == ServingRole::Replica),
             secrets: spec.secrets.clone(),
             exceptions: exceptions(state, run),
-            // Filled in by `AgentSessions::send_desired`, which has the key.
+            // Filled in by `AgentSessions::send_desired`, which has the key that signs run tokens.
             token: String::new(),
             launch: spec.launch.to_wire(),
             outputs_limit_bytes: outputs_limit_bytes(state, run),

@@ -22,7 +22,7 @@ use tonic::Status;
 pub const MESSAGES_IN_FLIGHT: usize = 1_024;
 /// Queue capacity per log reader, in 64 KiB chunks.
 const CHUNKS_IN_FLIGHT: usize = 16;
-/// Drained ranks to remember. Exceeds the number that can end within any caller's timeout.
+/// How many drained (fully uploaded) ranks to remember. More than can end while any caller is still waiting.
 const MAX_DRAINED_RANKS: usize = 16_384;
 
 /// Sending half of an agent's session.
@@ -73,7 +73,7 @@ struct Inner {
     /// Ended ranks with data still to upload, for each node that has reported them.
     unsent: HashMap<NodeName, BTreeSet<RankKey>>,
     drained: HashSet<RankKey>,
-    /// The last report of each node, and when it arrived.
+    /// Each node's last activity report, and when it arrived.
     activity: HashMap<NodeName, (Instant, Vec<MemberActivity>)>,
     drained_order: VecDeque<RankKey>,
     next_id: u64,
@@ -191,7 +191,7 @@ impl AgentSessions {
         inner.heartbeats.clear();
         inner.pending_loss.clear();
         inner.readers.clear();
-        // These go stale while agents report to another leader.
+        // These records would go stale while agents report to another leader.
         inner.opened_by.clear();
         inner.unsent.clear();
     }
@@ -201,8 +201,8 @@ impl AgentSessions {
         self.inner().sessions.remove(node);
     }
 
-    /// Disconnects a node if its lease has expired, and returns whether it has. Hellos are then rejected until
-    /// [`Self::clear_pending_loss`], or the node could be sent a run just as that run is reassigned.
+    /// Disconnects a node whose lease has expired, and returns whether it did. The node cannot reconnect until
+    /// [`Self::clear_pending_loss`]; otherwise it could be sent a run just as that run is reassigned.
     pub fn disconnect_if_expired(
         &self,
         node: &NodeName,
@@ -217,12 +217,12 @@ impl AgentSessions {
         is_lost
     }
 
-    /// Accepts hellos from a node again. Its reports now follow the `LoseNode` entry, if that was committed.
+    /// Lets a node reconnect. From now on, its reports are logged after any committed `LoseNode` entry.
     pub fn clear_pending_loss(&self, node: &NodeName) {
         self.inner().pending_loss.remove(node);
     }
 
-    /// Marks a node as alive on hello. Returns `false` if the node is being declared lost.
+    /// Marks a node as alive when its agent connects. Returns `false` if the node is being declared lost.
     pub fn accept_hello(&self, node: &NodeName) -> bool {
         if self.inner().pending_loss.contains(node) {
             return false;

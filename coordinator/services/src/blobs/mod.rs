@@ -43,7 +43,7 @@ type Content = BoxStream<'static, Result<Bytes, BlobError>>;
 
 enum FetchOutcome {
     Stored,
-    /// The local disk has no space for it, so it is read from a peer.
+    /// The local disk has no space for the blob, so the blob is read from a peer.
     Remote {
         size_bytes: u64,
         content: Content,
@@ -270,7 +270,7 @@ impl Blobs {
                 // The peer's copy is damaged, or the peer has stopped.
                 Err(error @ (BlobError::Source(_) | BlobError::Mismatch { .. })) => {
                     outcome = Err(BlobError::Unavailable(format!(
-                        "copying from coordinator {peer}: {error}"
+                        "failed to copy from coordinator {peer}: {error}"
                     )));
                 }
                 Err(error) => return Err(error),

@@ -15,10 +15,10 @@ use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout};
 
-/// A round lists every file, so the pause between rounds grows with their number.
+/// Shortest pause between repair rounds. Each round lists every file, so larger stores pause longer.
 const MIN_PAUSE: Duration = Duration::from_secs(3);
 const PAUSE_PER_FILE: Duration = Duration::from_micros(500);
-/// Without peers a round only updates the metrics.
+/// Pause between repair rounds on a standalone coordinator, where a round only updates the metrics.
 const STANDALONE_PAUSE: Duration = Duration::from_secs(60);
 const MEMBERSHIP_POLL: Duration = Duration::from_millis(250);
 const REFERENCES_INTERVAL: Duration = Duration::from_secs(3600);
@@ -46,7 +46,7 @@ pub struct Replication {
     blobs: Blobs,
     driver: DriverHandle,
     tracking: Tracking,
-    /// Every file that was seen or referenced since the start. It reveals files that only an unreachable peer has.
+    /// Every file seen or referenced since startup. Used to detect files that only an unreachable peer has.
     expected: Mutex<BTreeSet<FileId>>,
     report: Mutex<Option<Report>>,
     removal: Mutex<()>,
@@ -66,7 +66,7 @@ impl Replication {
         }
     }
 
-    /// Returns all coordinator ids, or `None` if one is too old to list its files or this one is not a member.
+    /// Returns all coordinator ids. `None` if any is too old to list its files, or this coordinator is no member.
     pub fn members(&self) -> Option<BTreeSet<u64>> {
         if self.blobs.peers.is_none() {
             return Some([self.own_id].into());
@@ -78,7 +78,7 @@ impl Replication {
         })
     }
 
-    /// Serializes removals of coordinators: two at once could each rely on the other's copy.
+    /// Serializes removals of coordinators. Two leaving at once could each count on the other to keep a file.
     pub async fn lock_removal(&self) -> MutexGuard<'_, ()> {
         self.removal.lock().await
     }
@@ -107,7 +107,7 @@ impl Replication {
         members: &BTreeSet<u64>,
         reachable: &BTreeSet<u64>,
     ) -> (FileLocations, BTreeMap<u64, DiskSpace>) {
-        // Read this before listing, or a file uploaded in between would count as lost.
+        // Read the expected files before listing the stores, or a file uploaded in between would count as lost.
         let mut expected = self.expected.lock().await.clone();
         let mut requests = Vec::new();
         for (peer, client) in self.blobs.clients() {
@@ -140,7 +140,7 @@ impl Replication {
         (survey, disks)
     }
 
-    /// Returns a cached summary of a survey, or `None` if [`Self::members`] does.
+    /// Returns a cached summary of [`Self::survey`], or `None` if [`Self::members`] returns `None`.
     pub async fn report(&self, reachable: BTreeSet<u64>) -> Option<Report> {
         let members = self.members()?;
         let requested = Instant::now();
@@ -180,7 +180,7 @@ impl Replication {
 
     async fn references_loop(&self) {
         loop {
-            // The database logs its own outages.
+            // The error is not logged here, because the database layer logs its own outages.
             let is_loaded = self.load_references().await.is_ok();
             sleep(if is_loaded {
                 REFERENCES_INTERVAL
@@ -251,7 +251,7 @@ impl Replication {
                 Some(Err(error)) => last_error = Some(error),
                 None => break,
             }
-            // A source that fails during a long round would delay every remaining file, even after its removal.
+            // Recheck the members, or a failed peer would delay every remaining file even after leaving the cluster.
             let members = self.members().unwrap_or_default();
             clients.retain(|id, _| members.contains(id));
         }

@@ -92,7 +92,7 @@ pub fn key_material(member: Option<&Member>, data_folder: &Path) -> Result<Strin
     Ok(material.trim().to_owned())
 }
 
-/// The encoding is unambiguous because neither name can contain a newline.
+/// Builds the data that binds a ciphertext to its tenant and secret name. Neither can contain the newline separator.
 fn associated_data(tenant: &TenantName, name: &str) -> Aad<Vec<u8>> {
     Aad::from(format!("{tenant}\n{name}").into_bytes())
 }

@@ -242,7 +242,7 @@ pub async fn maintain(member: Arc<Member>, driver: DriverHandle, shutdown: Cance
     }
 }
 
-/// Sends the announcement to this coordinator's own API, which forwards it to the leader.
+/// Announces this coordinator's address and feature level through its own API, which forwards to the leader.
 async fn announce(member: &Member) -> Result<(), MemberError> {
     let announcement = CoordinatorAnnouncement {
         address: member.info.address.clone(),

@@ -99,7 +99,7 @@ mod tests {
                 "2027-03-24T00:00Z",
                 "Tue 2027-04-06 14:00 Europe/Berlin",
             ),
-            // The fourth Tuesday, and the last one.
+            // Monthly events on the fourth Tuesday and on the last Tuesday.
             (
                 "2027-03-23T14:00",
                 Some(Monthly),

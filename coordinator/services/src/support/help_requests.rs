@@ -1,4 +1,4 @@
-//! Requests for help in the tracking store. They hold users' text and logs, which do not belong in the replicated log.
+//! Stores help requests in the tracking store, because users' text and logs do not belong in the replicated log.
 
 use coordinator_tracking::{Edits, Selector, Tracking, TrackingError};
 use platform_proto::http::{HelpClosed, HelpView};
@@ -6,7 +6,7 @@ use platform_proto::http::{HelpClosed, HelpView};
 const KIND: &str = "help-request";
 /// All documents have one scope, so that one query reads them.
 const SCOPE: &str = "";
-/// Over a year, so that a week can be compared with the same week of the previous year.
+/// How long help requests are kept: over a year, so that a week can be compared with the same week last year.
 const RETENTION_US: u64 = 400 * 86_400 * 1_000_000;
 
 /// Returns all help requests, oldest first.
@@ -25,7 +25,7 @@ pub async fn get(tracking: &Tracking, id: u64) -> Result<Option<HelpView>, Track
         .transpose()
 }
 
-/// Inserts a request unless its id exists, applies `closed` if it is still open, and returns the stored request.
+/// Stores a help request unless its id exists, and returns the stored request. `closed` closes an open request.
 pub async fn store(
     tracking: &Tracking,
     request: HelpView,

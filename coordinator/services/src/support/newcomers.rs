@@ -72,7 +72,7 @@ pub fn without_buddy<'a>(
         .collect()
 }
 
-/// Picks the volunteer with the fewest recent newcomers, preferring one in `tenant`, who can see their runs.
+/// Picks the volunteer with the fewest recent newcomers. Prefers `tenant`, whose members see the newcomer's runs.
 pub fn choose_buddy<'a>(
     support: &'a Support,
     people: &BTreeMap<UserName, Person>,

@@ -1,4 +1,4 @@
-//! Scores start estimates against actual start times, grouped by lead time.
+//! Compares estimated with actual start times of runs, grouped by how far ahead the estimate looked (lead time).
 
 use coordinator_core::state::State;
 use platform_spec::RunId;
@@ -27,7 +27,7 @@ pub(super) struct EstimateSample {
 pub struct Calibration {
     /// Queued runs that got no estimate.
     pub unknown: usize,
-    /// Estimates whose interval was still open when the period ended.
+    /// Estimates whose predicted interval extends past the end of the replayed period.
     pub open: usize,
     /// Scored estimates, grouped by the time until the interval's midpoint.
     pub leads: Vec<LeadTimeBucket>,

@@ -47,7 +47,7 @@ pub struct Comparison {
     pub tenants: Vec<TenantComparison>,
 }
 
-/// Actual or simulated results. `runs` is indexed like the history.
+/// Actual or simulated results. `runs` has the same order as `History::runs`.
 struct Scenario<'a> {
     runs: Vec<Option<&'a PastRun>>,
     charges: BTreeMap<TenantName, Charge>,

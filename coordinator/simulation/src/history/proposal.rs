@@ -25,7 +25,7 @@ pub struct ProposedChanges {
 pub struct PoolChange {
     pub pool: PoolName,
     pub order: Option<PoolOrder>,
-    /// Wait time after which a run goes first regardless of the order.
+    /// Wait time after which a run moves to the front of the queue, regardless of the pool's ordering.
     pub age_bound_ms: Option<u64>,
 }
 

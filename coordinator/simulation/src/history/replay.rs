@@ -1,5 +1,5 @@
-//! Discrete-event replay: submits runs at their recorded times, ends them after their recorded durations, and plans to
-//! a fixed point after each event.
+//! Discrete-event replay: submits runs at their recorded times and ends them after their recorded durations. After each
+//! event, the planner runs until nothing changes.
 
 use super::History;
 use super::calibration::{Calibration, EstimateSample};
@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// signal, and the agent waits at most 30 s.
 const STOP_DELAY_US: u64 = 1_000_000;
 const MAX_OUTBOX_RECORDS: usize = 4_096;
-/// Each estimate runs two simulations. A few hundred measure the hit rate to within a few percent.
+/// Maximum start estimates per replay. Each costs two simulations, and a few hundred suffice to measure accuracy.
 const MAX_ESTIMATES: usize = 300;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,8 +50,8 @@ enum ReplayEvent {
     Stopped { run: RunId, attempt: u32 },
     /// The run at this history index is cancelled.
     Cancel { run: usize },
-    /// The run at this history index, or the array that it starts, is submitted. Runs that were running at the start of
-    /// the period sort before queued ones.
+    /// Submits the run at this history index, or its whole array if the run is the first element. Runs that were
+    /// running at the start of the period sort before queued runs.
     Submit { is_queued: bool, run: usize },
 }
 
@@ -403,7 +403,7 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Adds the outbox's ledger rows to the charges once it has more than `threshold` records.
+    /// Once the outbox has more than `threshold` records, adds its ledger rows to the tenants' charges.
     fn drain_outbox(&mut self, threshold: usize) {
         let state = self.sim.state();
         if state.outbox().len() <= threshold {
@@ -458,7 +458,7 @@ fn was_running_at(run: &PastRun, since_us: u64) -> bool {
     })
 }
 
-/// Returns when a run that never started was cancelled. Ignores start deadlines, which the replay enforces.
+/// Returns when a run was cancelled in the queue. Ignores missed start deadlines: the replay enforces them itself.
 fn cancelled_in_queue_us(run: &PastRun) -> Option<u64> {
     let (RunOutcome::Cancelled, at_us) = run.end.as_ref()? else {
         return None;
@@ -471,9 +471,9 @@ fn cancelled_in_queue_us(run: &PastRun) -> Option<u64> {
     (run.attempts.is_empty() && !by_deadline).then_some(*at_us)
 }
 
-/// Returns the duration of the run's last attempt, excluding time before the period. After a preemption the run starts
-/// over, because its checkpoints are unknown. A run that never started uses its time limit. `None` means that it runs
-/// to the end of the period.
+/// Returns how long a simulated attempt lasts: as long as the last recorded attempt, excluding time before the period.
+/// A preempted run starts over, because its checkpoints are unknown. A run that never started lasts for its time limit.
+/// `None` means that the attempt lasts to the end of the period.
 fn duration_us(run: &PastRun, since_us: u64, attempt: u32) -> Option<u64> {
     let Some(last) = run.attempts.last() else {
         return run

@@ -132,7 +132,7 @@ fn play(history: &History, initial_state: State) -> ReplayResult {
     replay(history, initial_state, false, &mut |_| {})
 }
 
-/// Each run's starts, in seconds after the period began.
+/// Returns the start times of each run's attempts, in seconds since the period began.
 fn starts(replayed: &ReplayResult) -> Vec<Vec<u64>> {
     replayed
         .runs

@@ -75,7 +75,6 @@ impl Replay {
         }
     }
 
-    /// Returns the counts so far.
     pub fn stats(&self) -> PlacementStats {
         self.stats
     }

@@ -1,4 +1,4 @@
-//! Tests of a sample of the openb trace, the line protocol, and trace validation.
+//! Tests placement on a sample of the public openb GPU trace, the line protocol, and trace validation.
 
 use super::{Pods, Replay, TraceError, read_nodes, read_pods};
 use std::fmt::Write as _;
@@ -63,7 +63,7 @@ const FOUR_PODS: &str = "name,cpu_milli,memory_mib,num_gpu,gpu_milli,gpu_spec\n\
                          bound,1000,100,1,1000,V100\n";
 
 #[test]
-fn replies_to_each_arrival_and_rejects_with_comma() {
+fn replies_to_each_pod_with_placement_or_lone_comma_if_rejected() {
     let mut output = Vec::new();
     replay(TWO_NODES, FOUR_PODS)
         .serve(

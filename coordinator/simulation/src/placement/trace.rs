@@ -33,7 +33,6 @@ pub enum TraceError {
         given: String,
         allowed: String,
     },
-    /// Two rows have the same name.
     #[error("line {line} of {file}: duplicate name {name:?}")]
     DuplicateName {
         file: &'static str,
@@ -41,7 +40,6 @@ pub enum TraceError {
         line: u64,
         name: String,
     },
-    /// A file without rows.
     #[error("{file} has no rows")]
     Empty { file: &'static str },
     #[error("pod {name:?} not found in the pod list")]
@@ -76,16 +74,16 @@ impl TraceError {
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Column { present, .. } => Some(format!("its columns are {}", present.join(", "))),
-            Self::UnknownPod { .. } => {
-                Some("pass the pod list that the order was generated from with --pods".to_owned())
-            }
+            Self::UnknownPod { .. } => Some(
+                "set --pods to the pod list that was used to generate the arrivals file".to_owned(),
+            ),
             _ => None,
         }
     }
 }
 
-/// The nodes of a trace. Names and GPU models are replaced by numbers, because traces follow neither the core's name
-/// syntax nor its model families.
+/// The nodes of a trace. Node names and GPU models are replaced by numbers, because a trace does not follow the
+/// platform's rules for names or for matching GPU models.
 pub struct Nodes {
     nodes: Vec<Node>,
     names: Vec<String>,
@@ -227,7 +225,7 @@ pub fn read_pods(input: impl Read, nodes: &Nodes) -> Result<Pods, TraceError> {
             .into_iter()
             .flatten()
             .filter(|model| !model.is_empty())
-            // Map an unknown model to a number that matches no node.
+            // Map an unknown GPU model to a number that matches no node.
             .map(|model| model_name(nodes.models.get(model).copied().unwrap_or(usize::MAX)))
             .collect();
         gpu_models.sort();

@@ -17,7 +17,6 @@ pub enum Mode {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cluster {
-    /// How nodes are divided between tenants.
     pub mode: Mode,
     pub nodes: Vec<ClusterNode>,
     /// Quota by tenant, in thousandths of GPUs.
@@ -168,7 +167,7 @@ impl Cluster {
     }
 }
 
-/// Returns the default overheads: the checkpoint costs used by the published simulators.
+/// Returns the default overheads per preemption: the checkpoint costs that published simulators assume.
 fn published_overheads() -> BTreeMap<String, f64> {
     [("1", 7.0), ("8", 30.0), ("inf", 60.0)]
         .map(|(limit, seconds)| (limit.to_owned(), seconds))

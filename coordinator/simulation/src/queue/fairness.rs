@@ -53,7 +53,7 @@ impl DemandTracker {
     }
 }
 
-/// A tenant's cumulative usage and entitlement.
+/// A tenant's GPU usage over time, and the usage that its quota entitled it to.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct QuotaAccount {
     quota_milli: u64,
@@ -62,14 +62,14 @@ pub(super) struct QuotaAccount {
     entitled_gpu_milli_us: u128,
     /// Integral of `min(quota, usage)`.
     satisfied_gpu_milli_us: u128,
-    /// Time with any demand.
+    /// Time during which the tenant had running or queued runs.
     active_us: u64,
-    /// Time in which a run within its quota waited while another tenant was over its own.
+    /// Time during which a run within this tenant's quota waited while another tenant was over quota.
     violated_us: u64,
 }
 
 impl QuotaAccount {
-    /// Returns the fraction of its entitlement that the tenant received, or 1 if it had none.
+    /// Returns the fraction of its entitled GPU time that the tenant received, or 1 if it was entitled to none.
     pub(super) fn satisfaction(&self) -> f64 {
         if self.entitled_gpu_milli_us == 0 {
             1.0
@@ -112,7 +112,7 @@ impl Fairness {
         self.now_us
     }
 
-    /// Integrates up to `now_us`, assuming constant demand since the previous call.
+    /// Updates every tenant's totals up to `now_us`, assuming constant demand since the previous call.
     pub(super) fn advance(&mut self, now_us: u64, demand_of: &dyn Fn(usize) -> TenantDemand) {
         let elapsed_us = now_us.saturating_sub(std::mem::replace(&mut self.now_us, now_us));
         if elapsed_us == 0 {

@@ -1,6 +1,6 @@
 //! Queueing simulation: measures wait times of a trace under the production planner.
 //!
-//! The model has non-fractional GPUs, consolidated gangs and a fixed preemption cost. Like a real coordinator, the
+//! Runs use whole GPUs on as few nodes as possible, and a preemption has a fixed cost. Like a real coordinator, the
 //! planner learns a run's duration only when the run ends.
 
 mod cluster;

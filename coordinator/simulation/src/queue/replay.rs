@@ -22,10 +22,10 @@ use platform_spec::{
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-/// Total padding that is exempt from quota. Any more counts against the tenants.
+/// Maximum GPUs added by rounding gangs up to full nodes that do not count against the tenants' quotas.
 const MAX_PADDING_GPUS: u32 = 1_024;
 const GPU_MODEL: &str = "GPU";
-/// Gap between the history and the trace, long enough for fair-share usage to decay to zero.
+/// Time between the runs that train the duration predictor and the trace. Lets fair-share usage decay to zero.
 const HISTORY_GAP_US: u64 = 100 * 24 * 3_600 * 1_000_000;
 /// Outbox size at which the records, which the simulation never reads, are discarded.
 const MAX_OUTBOX_RECORDS: usize = 4_096;
@@ -40,9 +40,9 @@ pub struct Progress {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PoolSettings {
     pub order: PoolOrder,
-    /// Total wait after which a run goes first regardless of the order. `None` uses the pool default.
+    /// Total wait after which a run moves to the front of the queue. `None` uses the pool default.
     pub age_bound_ms: Option<u64>,
-    /// Enables cross-tenant time slicing, migration and time slices for aged runs, as in current releases.
+    /// Enables time slicing across tenants, migration, and time slices for runs that have waited long.
     pub shares_time_across_tenants: bool,
 }
 
@@ -354,7 +354,7 @@ impl Replay<'_> {
                     "run {:?} requests {} GPUs and was rejected: {}",
                     run.name, run.gpus, rejection.message
                 ),
-                // The original text refers to CLI flags, which do not apply to a trace.
+                // Drop the rejection's own advice, because it names CLI flags that do not apply to a trace.
                 allowed: None,
                 hint: Some("remove the run from the trace, or enlarge the cluster".to_owned()),
                 ..rejection
@@ -391,7 +391,7 @@ impl Replay<'_> {
         })
     }
 
-    /// Executes the history's runs one at a time in completion order, so that the state learns their durations.
+    /// Executes the runs in `history` one at a time, in completion order, so that the predictor learns durations.
     fn train_predictor(&mut self, history: &Trace) -> Result<(), Rejection> {
         let mut ended: Vec<&TraceRun> = history.runs.iter().collect();
         ended.sort_by_key(|run| run.submitted_us.saturating_add_unsigned(run.duration_us));
@@ -603,7 +603,7 @@ impl Replay<'_> {
             if self.raised_gpus[tenant] != extra_gpus[tenant] {
                 let name = tenant_name(tenant).map_err(invalid_name)?;
                 let raised_milli = quota_milli + extra_gpus[tenant] * 1_000;
-                // Rejected if the padding exceeds the spare node, in which case it counts against the tenant.
+                // This fails if the padding exceeds the dummy node's GPUs. The padding then counts against the tenant.
                 self.sim.apply(quota(name, raised_milli)?);
             }
         }

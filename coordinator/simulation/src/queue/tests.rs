@@ -1,4 +1,4 @@
-//! Tests of a small golden trace, the absence of lookahead, and input validation.
+//! Tests the results for a small trace, that the planner cannot see future durations, and input validation.
 
 use super::*;
 use platform_spec::PoolOrder;
@@ -147,7 +147,7 @@ fn padded_gang_is_charged_only_for_requested_gpus() {
         r#"{"mode": "shared", "nodes": [{"prefix": "n", "count": 3, "gpus": 8}],
             "tenants": {"x": {"quota": 16}, "y": {"quota": 8}}}"#,
     );
-    // Both runs of x are within its quota of 16, so y cannot reclaim anything.
+    // Both runs of tenant `x` are within its quota of 16 GPUs, so tenant `y` cannot reclaim anything.
     let trace = trace(&format!("{HEADER}1,0,x,12,100\n2,0,x,4,100\n3,1,y,8,10\n"));
     insta::assert_snapshot!(schedule(&trace, &cluster), @r"
     job_id,segment,start,end,nodes
@@ -207,7 +207,7 @@ fn preemption_adds_exact_overhead() {
 }
 
 #[test]
-fn history_trains_shortest_predicted_order() {
+fn shortest_predicted_order_uses_durations_learned_from_history() {
     let cluster = cluster(
         r#"{"mode": "shared", "nodes": [{"id": "a", "gpus": 1}], "tenants": {"x": {"quota": 1}}}"#,
     );
@@ -234,7 +234,7 @@ fn history_trains_shortest_predicted_order() {
 }
 
 #[test]
-fn pred_column_orders_the_queue() {
+fn predicted_duration_column_orders_the_queue() {
     let cluster = cluster(
         r#"{"mode": "shared", "nodes": [{"id": "a", "gpus": 1}], "tenants": {"x": {"quota": 1}}}"#,
     );

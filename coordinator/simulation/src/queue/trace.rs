@@ -13,7 +13,7 @@ const HINT: &str =
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TraceRun {
     pub name: String,
-    /// Submission time relative to the start of the trace; negative in a history.
+    /// Submission time relative to the start of the trace. Negative for runs read by `Trace::read_history`.
     pub submitted_us: i64,
     pub tenant: String,
     /// Total GPUs across all nodes.
@@ -22,7 +22,7 @@ pub struct TraceRun {
     pub duration_us: u64,
     /// User and job name, if present. The duration predictor groups runs by this key.
     pub kind: Option<String>,
-    /// The column `pred`: a predicted duration that replaces the platform's own.
+    /// Predicted duration from the `pred` column. Overrides the platform's own prediction.
     pub predicted_us: Option<u64>,
 }
 
@@ -64,7 +64,7 @@ fn read(mut reader: impl BufRead, name: &str, earliest_us: i64) -> Result<Trace,
         .from_reader(plain);
     let csv_error = |error: csv::Error| {
         Rejection::invalid(format!("cannot read {name}: {error}"))
-            .allowed("CSV with a header, in UTF-8, gzipped or not")
+            .allowed("a UTF-8 CSV file with a header, optionally gzipped")
             .hint(HINT)
     };
     let columns: BTreeMap<String, usize> = table
@@ -85,7 +85,7 @@ fn read(mut reader: impl BufRead, name: &str, earliest_us: i64) -> Result<Trace,
             .filter(|column| !column.is_empty())
             .collect();
         let found = if present.is_empty() {
-            "it is empty".to_owned()
+            "the file is empty".to_owned()
         } else {
             format!("it has {}", present.join(", "))
         };

@@ -76,7 +76,7 @@ fn has_message(channel: &Channel, now_us: u64) -> bool {
         })
 }
 
-/// Returns the command that records an attempt's result. Skips repeated errors, which would flood the logs.
+/// Returns the command that records a delivery's result, or `None` for a repeated error, to keep the log small.
 fn record(channel: &Channel, key: String, error: Option<String>) -> Option<Command> {
     let known = channel.queue.failure.as_ref().map(|failure| &failure.error);
     let has_changed = error.is_none() || error.as_ref() != known;

@@ -22,7 +22,7 @@ struct Simulation {
     pacing: Pacing,
     now_s: u64,
     text: String,
-    /// Channel, second and message of each request.
+    /// Each delivery request, as (channel id, time in seconds, message).
     requests: Vec<(u64, u64, ChannelMessage)>,
 }
 

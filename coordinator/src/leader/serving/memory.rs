@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Metrics normally arrive within two seconds of the end of a run.
+/// How long to wait for the memory metric after validation ends. It normally arrives within two seconds.
 const METRIC_TIMEOUT: Duration = Duration::from_secs(10);
 /// Must match `server/check.py` in the SDK.
 const MEMORY_METRIC: &str = "memory_mib";

@@ -1,4 +1,4 @@
-//! Evaluates canaries on the traffic since their current step began, and proposes the core's verdict.
+//! Evaluates each canary on the requests since its traffic share last changed, and proposes the verdict to the log.
 
 use crate::leader::context::{Leader, every};
 use coordinator_core::commands::{self, Command};
@@ -9,7 +9,7 @@ use platform_spec::ModelName;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Gateways report every second.
+/// Shorter than the one-second interval at which gateways report traffic.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A canary at one traffic percentage, and the production version that it is compared with.

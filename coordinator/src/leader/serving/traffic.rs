@@ -8,7 +8,7 @@ use std::time::Duration;
 const MINUTE: Duration = Duration::from_secs(60);
 
 pub async fn run(leader: &Leader) {
-    // The totals include this coordinator's earlier terms as leader.
+    // Start from the current totals, which include traffic from this coordinator's earlier terms as leader.
     let mut previous = leader.traffic.all_totals();
     let mut from_us = coordinator_driver::now_us();
     let mut minutes = every(MINUTE);

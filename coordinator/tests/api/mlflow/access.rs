@@ -63,7 +63,7 @@ async fn routes_are_authorized_and_audited_per_table() {
             if caller.name == "admin" && !row.colleague && is_logging {
                 expected.push("tracking.write".to_owned());
             }
-            // An outsider's request finds no trace to delete.
+            // A caller from another tenant finds no trace to delete, so that request is not audited.
             let audited = row.audited.filter(|_| !is_outsider || row.colleague);
             expected.extend(audited.map(str::to_owned));
         }
@@ -158,7 +158,7 @@ async fn mlflow_and_native_apis_enforce_same_permissions() {
         )
         .await;
 
-    // The SDK registered this model. It stays Ada's when only Bob's version is left.
+    // Ada registered this model with the SDK. She still owns it when only Bob's version is left.
     let body = r#"{"name": "fraud", "version": 1}"#;
     for (status, caller, route) in [
         (200, &bob, "POST model-versions/create"),

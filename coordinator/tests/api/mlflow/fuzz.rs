@@ -1,7 +1,7 @@
-//! Generated requests for every MLflow route, on both databases: no input causes a server error or unreadable data.
+//! Sends generated requests to every MLflow route, on both databases. None may cause a server error or corrupt data.
 //!
-//! Each request is a valid one from the table with one field or path segment replaced. Every field gets all boundary values
-//! of numbers, or a seeded sample of the other values. `MLFLOW_ALL_INPUTS=1` sends them all.
+//! Each request is a valid request from `table.txt` with one field or path segment replaced. Numeric boundary values
+//! are always tried, other values only in a seeded sample. `MLFLOW_ALL_INPUTS=1` tries every value.
 
 use super::table::{Fixture, rows};
 use crate::harness::Platform;

@@ -5,7 +5,7 @@ use crate::error::TrackingError;
 use crate::store::Tracking;
 use platform_spec::{Decision, OutboxRecord, RunId, TenantName, Verdict};
 
-/// One billing period. At one grant per second, that is at most about ten million rows of 0.5 KB.
+/// Decisions are kept for one billing period: at most about ten million 0.5 KB rows at one placement per second.
 const RETENTION_US: u64 = 31 * 24 * 3_600 * 1_000_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -13,10 +13,10 @@ use platform_spec::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 
-/// Stores the records above the watermark and advances it.
+/// Stores the records above the watermark (the last stored sequence number), and advances the watermark.
 ///
-/// Records already dropped from the outbox cannot be resent. A local or empty database records the gap and continues. A
-/// non-empty shared database probably belongs to another cluster, so it fails until an operator steps in.
+/// If records are missing in between, they cannot be resent. A local or empty database notes the gap and continues. A
+/// non-empty shared database probably belongs to another cluster, so the export fails until an operator steps in.
 pub(crate) async fn store(
     transaction: &mut Transaction<'_>,
     records: &[OutboxRecord],
@@ -131,7 +131,7 @@ async fn first_conflict(
         .fetch_all()
         .await?;
     let stored: BTreeMap<i64, i64> = stored.into_iter().collect();
-    // A record without a row is an expired decision, not a conflict.
+    // A resent record with no stored row is a scheduling decision that has expired, not a conflict.
     Ok(resent
         .map(|record| (record.sequence, column(record.at_us)))
         .find(|&(sequence, at_us)| {

@@ -45,7 +45,7 @@ pub(crate) async fn store(
         .await
 }
 
-/// Returns the time of the newest audit entry. Every change produces one.
+/// Returns the time of the newest audit entry. Every state change produces an audit entry.
 async fn newest_us(transaction: &mut Transaction<'_>) -> Result<i64, sqlx::Error> {
     let newest: Option<(i64,)> = transaction
         .query("SELECT at_us FROM audit ORDER BY at_us DESC, entry_sequence DESC LIMIT 1")
@@ -77,7 +77,7 @@ impl Tracking {
                 until_us: gap.until_us as u64,
             })
             .collect();
-        // A trailing gap is only stored with the next export, which may be much later.
+        // Also check for a gap after the last stored record. Only the next export would record that gap.
         let stored = watermark(&mut snapshot).await?;
         if stored < acknowledged {
             gaps.push(AccountingGap {

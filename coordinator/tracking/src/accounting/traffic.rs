@@ -1,4 +1,4 @@
-//! Stores request statistics of deployed models for a quarter.
+//! Stores request statistics of deployed models for three months.
 
 use crate::database::{Transaction, column};
 use crate::error::TrackingError;

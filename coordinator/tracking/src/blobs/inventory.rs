@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-/// A SHA-256 in binary form, for long lists.
+/// A SHA-256 in binary form, which takes less memory than hex in long lists.
 pub type BlobId = [u8; 32];
 
 pub fn blob_id(sha256: &str) -> Option<BlobId> {

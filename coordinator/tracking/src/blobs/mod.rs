@@ -31,11 +31,10 @@ const READ_BYTES: u64 = 256 << 10;
 /// Folder of uploads in flight.
 const INCOMING: &str = "incoming";
 
-/// An error from the blob store.
 #[derive(Debug, thiserror::Error)]
 pub enum BlobError {
     /// The name is not a valid SHA-256.
-    #[error("{0:?} is not 64 lower-case hexadecimal digits")]
+    #[error("SHA-256 digest {0:?} is not 64 lower-case hexadecimal digits")]
     Name(String),
     /// The content does not match its SHA-256. Nothing was stored.
     #[error("SHA-256 mismatch: expected {expected}, got {found}; upload the file again")]
@@ -48,7 +47,7 @@ pub enum BlobError {
     /// The blob exceeds the size limit. Nothing was stored.
     #[error("the blob exceeds the limit of {limit_bytes} bytes")]
     TooLarge { limit_bytes: u64 },
-    /// The disk is full, or only the reserve for the log is left. Nothing was stored.
+    /// The disk is full, or only the space reserved for the Raft log is left. Nothing was stored.
     #[error(
         "the disk of the artifact store is full; free some space and retry (`platform cluster status` shows \
          free and reserved space)"
@@ -115,7 +114,7 @@ pub struct PutOutcome {
 #[derive(Debug, Clone)]
 pub struct BlobStore {
     store: Arc<dyn ObjectStore>,
-    /// Held shared to publish a blob and exclusively to quarantine one, so that a fresh upload is never quarantined.
+    /// Read-locked to publish a blob and write-locked to quarantine it, so that a fresh upload is never quarantined.
     rename_lock: Arc<RwLock<()>>,
     folder: Arc<Path>,
     reserve: Option<Arc<DiskReserve>>,
@@ -130,7 +129,7 @@ impl BlobStore {
             remove_unfinished(&folder)?;
             let store = LocalFileSystem::new_with_prefix(&folder)
                 .map_err(io::Error::other)?
-                // A blob's sender deletes its own copy once the blob is acknowledged.
+                // Sync to disk, because the sender deletes its own copy once the blob is acknowledged.
                 .with_fsync(true);
             Ok(Self {
                 store: Arc::new(store),
@@ -143,7 +142,7 @@ impl BlobStore {
         .map_err(|error| BlobError::Unavailable(error.to_string()))?
     }
 
-    /// Rejects writes that would use the reserve.
+    /// Makes the store reject writes that would use the disk space reserved for the Raft log.
     pub fn with_reserve(mut self, reserve: DiskReserve) -> Self {
         self.reserve = Some(Arc::new(reserve));
         self

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tempfile::NamedTempFile;
 use tokio::task::{JoinHandle, spawn_blocking};
 
-/// Large enough for few thread switches, small enough for many concurrent uploads.
+/// Write buffer size: large enough to keep thread switches rare, small enough for many concurrent uploads.
 const WRITE_BYTES: usize = 1 << 20;
 /// Bytes between background syncs. The kernel would delay write-back for 30 s and leave it all to the final sync.
 const SYNC_BYTES: usize = 16 << 20;
@@ -105,7 +105,7 @@ impl StagedFile {
     }
 
     async fn start_sync(&mut self) -> io::Result<()> {
-        // Linux reports a write-back error to one sync only, so no result may be dropped.
+        // Check the result of every sync, because Linux reports a write-back error only once.
         join(&mut self.sync).await?;
         let file = Arc::clone(&self.file);
         self.unsynced_bytes = 0;

@@ -17,11 +17,11 @@ impl SupersededPoints {
         let rollback =
             |resume: &ResumeView| Some((resume.checkpoint.as_ref()?.saved_us..resume.at_us, None));
         let rollbacks: Vec<_> = resumes.iter().filter_map(rollback).collect();
-        // The steps of system metrics count samples, not training.
+        // System metrics are never superseded, because their steps count samples instead of training steps.
         (!rollbacks.is_empty() && !key.starts_with("system/")).then_some(Self { rollbacks })
     }
 
-    /// Must see every point before [`Self::contains`] is called.
+    /// Records a point. Call this for every point of the metric before calling [`Self::contains`].
     pub fn observe(&mut self, point: Point) {
         for (lost, lowest) in &mut self.rollbacks {
             if point.time_us >= lost.end {

@@ -26,7 +26,7 @@ pub(crate) async fn add(
     run: &str,
     shard: Shard,
 ) -> Result<(), sqlx::Error> {
-    // A nested run gets a new id in each attempt, so its checkpoints belong to the platform's run.
+    // A nested run gets a new id in each attempt, so store its checkpoints under the top-level run.
     let run = run.split_once('.').map_or(run, |(root, _)| root);
     let mut catalog = load(transaction, run).await?;
     catalog.add(shard);

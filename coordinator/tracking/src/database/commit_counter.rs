@@ -26,7 +26,8 @@ impl CommitCounter {
     /// Records that transaction `number` has committed.
     pub(crate) fn record(&self, number: i32) {
         if let Some(file) = &self.0 {
-            // A fixed-width overwrite needs no space on a full disk and cannot be torn by a kill.
+            // Overwrite in place at a fixed width: that works on a full disk, and a killed process leaves no partial
+            // value.
             let _ = file.write_all_at(format!("{number:011}\n").as_bytes(), 0);
         }
     }

@@ -1,4 +1,4 @@
-//! Schema migrations for SQLite and PostgreSQL. Never change a released one: databases verify its checksum.
+//! Schema migrations for SQLite and PostgreSQL. Never edit a released migration: databases verify its checksum.
 
 use sqlx::SqlSafeStr as _;
 use sqlx::migrate::{Migration, MigrationType, Migrator};

@@ -37,9 +37,9 @@ const SQLITE_FILE: &str = "tracking.sqlite";
 const MAX_READERS: u32 = 4;
 /// Timeout for acquiring a read connection or connecting to PostgreSQL.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A migration may have to rewrite years of accounting data.
+/// Generous, because a migration may have to rewrite years of accounting data.
 const MIGRATION_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Allowed URL parameters. sqlx only logs unknown ones, with their values, so a mistyped `sslmode` would disable TLS.
+/// Allowed URL parameters. sqlx would log and ignore any other, so a mistyped `sslmode` could disable TLS.
 const URL_PARAMETERS: &[&str] = &[
     "sslmode",
     "sslrootcert",
@@ -70,7 +70,7 @@ impl Database {
         Self(Backend::Sqlite(folder.to_owned()))
     }
 
-    /// Parses a URL such as `postgres://USER:PASSWORD@HOST/NAME`. Errors never echo it, as it may contain a password.
+    /// Parses a URL such as `postgres://USER:PASSWORD@HOST/NAME`. Errors omit the URL, which may contain a password.
     pub fn postgres(url: &str) -> Result<Self, TrackingError> {
         let invalid = |reason: String| {
             TrackingError::Invalid(format!(
@@ -343,8 +343,8 @@ impl Transaction<'_> {
         }
     }
 
-    /// Returns placeholders for `rows` rows of `values` columns, for a statement with no others. SQLite's are
-    /// unnumbered, because it looks up numbered ones linearly, which makes binding quadratic.
+    /// Returns placeholders for `rows` rows of `values` columns. The statement must have no other placeholders. On
+    /// SQLite they are unnumbered, because binding numbered placeholders takes quadratic time.
     pub(crate) fn rows(&self, rows: usize, values: usize) -> String {
         match self {
             Self::Sqlite(_) => vec![format!("({})", vec!["?"; values].join(", ")); rows].join(", "),

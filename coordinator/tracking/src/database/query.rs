@@ -157,7 +157,7 @@ pub(crate) fn column(amount: u64) -> i64 {
     i64::try_from(amount).unwrap_or(i64::MAX)
 }
 
-/// Replaces NUL, which PostgreSQL rejects in text. Otherwise a traceback with one would block all later records.
+/// Replaces NUL characters, which PostgreSQL rejects. Otherwise a NUL in a traceback would block all later records.
 fn without_nul(text: Cow<'_, str>) -> Cow<'_, str> {
     if text.contains('\0') {
         text.replace('\0', "\u{fffd}").into()

@@ -7,8 +7,8 @@ use std::time::Duration;
 /// coordinator's transaction takes at most a second.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Bounds the wait for PostgreSQL. The driver's futures are large, and an unoptimised build copies a future into the stack
-/// frame of every caller, so they are boxed here.
+/// Applies `QUERY_TIMEOUT` to a PostgreSQL call. Boxes the future, because sqlx's futures are large and an unoptimised
+/// build copies them into the stack frame of every caller.
 pub(crate) fn with_timeout<T>(
     future: impl Future<Output = Result<T, sqlx::Error>>,
 ) -> impl Future<Output = Result<T, sqlx::Error>> {

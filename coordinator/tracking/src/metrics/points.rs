@@ -10,7 +10,7 @@ use platform_spec::tracking::Point;
 use sha2::{Digest as _, Sha256};
 
 pub const CHUNK_POINTS: u64 = 4096;
-/// Number of points in a small chunk (3 KiB). Small chunks are not rewritten until they add up to a full one.
+/// Number of points in a small chunk (3 KiB). Small chunks are merged only once they add up to a full-size chunk.
 pub(crate) const SMALL_POINTS: u64 = 256;
 /// Each append rewrites the last chunk until it has this many points. The limit is low, because MLflow clients append
 /// one point at a time.

@@ -17,7 +17,7 @@ pub(crate) struct StoredSeries {
     id: i64,
     points: u64,
     pub latest: Point,
-    /// The open chunk, if it has room.
+    /// The series' last chunk, if it has room for more points.
     open: Option<PackedChunk>,
 }
 
@@ -90,7 +90,7 @@ pub(crate) async fn find(
             query = query.bind(*name);
         }
         let mut rows: Vec<SeriesRow> = query.fetch_all().await?;
-        // A corrupt chunk may be followed by a second short chunk. Sort so that the last one wins.
+        // After corruption, a series may have two partly filled chunks. Sort so that the later chunk is appended to.
         rows.sort_by_key(|row| row.6);
         for (name, id, points, step, time_us, bits, first, packed) in rows {
             let stored = StoredSeries {

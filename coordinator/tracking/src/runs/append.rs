@@ -1,4 +1,4 @@
-//! Stores a batch of journal records, skipping those at or below the writer's watermark.
+//! Stores a batch of journal records, skipping those up to the writer's watermark (last stored sequence number).
 
 use super::{details, outputs, visibility};
 use crate::database::{Transaction, column};
@@ -159,7 +159,7 @@ impl Appender<'_, '_> {
             if through <= position {
                 continue;
             }
-            // Only a `lost` record can straddle the watermark. Use the part above it.
+            // A `lost` record covers a range of sequence numbers, which may be partly stored. Use only the new part.
             let sequence = sequence.max(position + 1);
             position = through;
             let body = match self.until_us {
@@ -183,7 +183,7 @@ impl Appender<'_, '_> {
         series::append(self.transaction, self.run_id, buffer.open).await
     }
 
-    /// Returns whether a stored record was late. Records without a timestamp inherit this from their predecessor.
+    /// Returns whether a stored record was marked `LATE`. A following record without a timestamp is then late too.
     async fn was_late(&mut self, sequence: u64) -> Result<bool, sqlx::Error> {
         let result: Option<(String,)> = self
             .transaction

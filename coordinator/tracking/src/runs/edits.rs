@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 const RUN_NAME_TAG: &str = "mlflow.runName";
 const PARENT_RUN_TAG: &str = "mlflow.parentRunId";
 
-/// Number of stored points checked for duplicates when new points arrive out of order. Takes a few milliseconds.
+/// How many stored points to check for duplicates when new points arrive out of order. The check takes a few ms.
 const DEDUP_WINDOW_POINTS: u64 = 100_000;
 
 /// A request to create a run.
@@ -131,7 +131,7 @@ impl WritableRun {
         statement.bind(self.id).bind(value).execute().await
     }
 
-    /// Returns the parameters that are not stored yet. Fails if one is already set to a different value.
+    /// Returns the parameters that are not stored yet. Fails if any parameter already has a different value.
     async fn new_params(
         &self,
         transaction: &mut Transaction<'_>,

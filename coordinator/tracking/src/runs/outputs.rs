@@ -1,4 +1,4 @@
-//! Adds a run's output files to its artifacts, without overwriting any.
+//! Adds a run's output files to its artifacts, without overwriting an existing artifact.
 //!
 //! On a path conflict, an explicitly logged artifact wins, then the output of the latest attempt. The other file is
 //! stored under `attempt-N/`.

@@ -1,4 +1,4 @@
-//! Stores whether a run that was tracked outside the platform is shared with its tenant. The API enforces it.
+//! Stores whether a run tracked outside the platform is private or shared with its tenant. The API checks access.
 
 use super::reads::{PRIVATE, TENANT};
 use crate::database::Transaction;
@@ -19,7 +19,7 @@ pub(crate) async fn set(
     statement.bind(id).bind(value).execute().await
 }
 
-/// Shares a new run, unless it is nested in a private one.
+/// Shares a new run with its tenant, unless its parent run is private.
 pub(crate) async fn set_default(
     transaction: &mut Transaction<'_>,
     id: i64,

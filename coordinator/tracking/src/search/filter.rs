@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-/// SQLite limits the depth of an expression to 1,000.
+/// Keeps a filter's SQL below SQLite's maximum expression depth of 1,000.
 const MAX_COMPARISONS: usize = 500;
 /// Bounds the cost of `LIKE`, which is O(pattern length × text length).
 const MAX_PATTERN_BYTES: usize = 1_000;
@@ -111,7 +111,7 @@ impl Operator {
     }
 }
 
-/// A number that is stored as text. The integer separates values above 2^53, such as seeds, that round to one float.
+/// A number parsed from text. The `i128` tells apart integers above 2^53, such as seeds, that are equal as `f64`.
 #[derive(Debug, Clone, Copy, PartialEq, PartialOrd)]
 pub(super) struct NumericText(f64, i128);
 

@@ -36,8 +36,8 @@ impl Equality {
     }
 }
 
-/// Returns the ids of the runs matching one selective equality, or `None` if prefiltering would not pay off. `runs` is
-/// the approximate total, and the search stops after `wanted` results.
+/// Returns the ids of the runs that have a required rare value, or `None` if prefiltering would not pay off. `runs` is
+/// the approximate number of stored runs, and `wanted` the number of results that the search needs.
 pub(super) async fn prefilter_runs(
     snapshot: &mut Transaction<'_>,
     equalities: &[Equality],

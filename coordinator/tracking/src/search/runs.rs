@@ -191,7 +191,7 @@ impl Tracking {
             let Some(last) = rows.last() else {
                 return Ok(());
             };
-            // SQLite seeks by only one of the two upper bounds.
+            // Lower both upper bounds on the row id, because SQLite uses only one of them to seek in the index.
             (cursor.id, query.newest) = (last.run.id, last.run.id);
             let mut runs = Vec::with_capacity(rows.len());
             for row in rows {

@@ -1,7 +1,7 @@
-//! Pushes search filters and sort keys down into SQL.
+//! Translates search filters and sort keys into SQL.
 //!
-//! An SQL condition may match extra rows but must never drop a match, since [`Filter::matches`] rechecks each row. An
-//! SQL order must equal that of [`compare`](super::compare). Otherwise all matches are sorted in memory.
+//! An SQL condition must never drop a match, but may match extra rows, since [`Filter::matches`] rechecks each row. If
+//! SQL cannot sort exactly like [`compare`](super::compare), all matches are sorted in memory.
 
 use super::filter::{Field, Filter, Operator, Order, Predicate};
 use super::rare_values::Equality;
@@ -21,7 +21,7 @@ pub(super) struct QueryPlan {
     pub selected: String,
     /// Tags and parameters that must have a certain value.
     pub equalities: Vec<Equality>,
-    /// `ENTER_SCRIPT` clauses.
+    /// `JOIN` clauses.
     pub joins: String,
     /// `WHERE` conditions, each preceded by `AND`.
     pub conditions: String,
@@ -206,7 +206,7 @@ impl QueryPlan {
     /// Records that the stored value of `field` must be one of `texts`.
     fn add_equality(&mut self, field: &Field, texts: &[&str]) {
         let (table, name) = match field {
-            // Some tags are columns of the run.
+            // Skip tags that are stored as columns of `tracked_run` instead of in the tag table.
             _ if !self.columns.contains_key(field) => return,
             Field::Param(name) => ("run_param", name),
             Field::Tag(name) => ("run_tag", name),

@@ -8,7 +8,7 @@ use crate::store::Tracking;
 use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 
-/// The size of a change is not known in advance. Most are far smaller than this.
+/// Disk space to reserve per change, whose real size is not known in advance. Most changes are far smaller.
 const ESTIMATED_BYTES: usize = 1 << 20;
 
 /// The inner error is a rejection. A rejected change must not have written anything, as its transaction is shared.
@@ -48,7 +48,7 @@ where
 
     fn respond(self: Box<Self>) {
         let outcome = self.outcome.unwrap_or_else(|| Err(closed()));
-        // The caller may have been cancelled.
+        // Ignore a send error: the caller may have been cancelled.
         let _ = self.reply.send(outcome);
     }
 }

@@ -21,8 +21,8 @@ const MAX_PENDING_BYTES: usize = 4 * MAX_CALL_BYTES;
 /// Larger requests are parsed on a blocking thread. This much JSON takes about 10 ms.
 const MAX_INLINE_PARSE_BYTES: usize = 128 << 10;
 
-/// Allocates model version numbers externally, because the cluster may have used other databases. Returning `None` lets
-/// the database choose. [`TrackingError::Invalid`] rejects the registration.
+/// Assigns model version numbers outside this database, which may not hold all of the cluster's versions. Returning
+/// `None` lets the database choose the number. [`TrackingError::Invalid`] rejects the registration.
 pub type VersionAllocator = Arc<
     dyn Fn(Registration) -> BoxFuture<'static, Result<Option<u64>, TrackingError>> + Send + Sync,
 >;
@@ -67,13 +67,13 @@ impl Tracking {
         self
     }
 
-    /// Rejects users' writes that would use the reserve. Ledger and audit rows are still stored.
+    /// Rejects users' writes that would use the Raft log's disk reserve. Ledger and audit rows are still stored.
     pub fn with_reserve(mut self, reserve: DiskReserve) -> Self {
         self.reserve = Some(Arc::new(reserve.with_half_headroom()));
         self
     }
 
-    /// Reserves disk space for a write. SQLite writes it twice: to its log, then to the database.
+    /// Reserves disk space for a write. SQLite stores the data twice: in its write-ahead log, then in the database.
     pub(crate) fn reserve_space(&self, bytes: usize) -> Result<Option<Reservation>, TrackingError> {
         let admitted = self
             .reserve
@@ -121,8 +121,8 @@ impl Tracking {
             .await
     }
 
-    /// Like [`append_journal`](Self::append_journal), with a blob access check. `forbidden` returns the referenced
-    /// blobs that the author may not read. Records that reference them are rejected, since they would grant access.
+    /// Like [`append_journal`](Self::append_journal), but rejects records that reference a blob the author may not
+    /// read, because a stored reference grants read access. `forbidden` returns those blobs.
     pub async fn append_journal_checked<Fut>(
         &self,
         run: &str,
@@ -253,9 +253,9 @@ impl Tracking {
         Ok(())
     }
 
-    /// Stores outbox records exactly once. Returns the sequence up to which the outbox may be truncated: that of the
-    /// last record, or the watermark if `records` is empty. Skips records at or below the watermark, and rejects those
-    /// from a divergent history. See [`Tracking::accounting_gap`] for records truncated before they were stored.
+    /// Stores outbox records exactly once, and returns the sequence number up to which the outbox may be truncated.
+    /// Skips records that are already stored, and fails if a stored record with the same number differs. See
+    /// [`Tracking::accounting_gap`] for records that left the outbox before they were stored.
     pub async fn export(&self, records: &[OutboxRecord]) -> Result<u64, TrackingError> {
         let (reply, response) = oneshot::channel();
         self.write(WriteRequest::Export {

@@ -17,8 +17,8 @@ impl TestDatabase {
         Some(Self::Sqlite(tempfile::tempdir().unwrap()))
     }
 
-    /// Returns `None` if PostgreSQL is unavailable, which skips the test. Callers must have `on_postgres` in their
-    /// names, because `scripts/test` selects them by it.
+    /// Returns `None` if PostgreSQL is unavailable, which skips the test. A calling test must have `on_postgres` in its
+    /// name, because `scripts/test` selects the PostgreSQL tests by name.
     pub fn postgres() -> Option<Self> {
         let server = Postgres::shared()?;
         Some(Self::Postgres(server.database()))

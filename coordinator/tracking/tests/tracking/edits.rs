@@ -158,7 +158,7 @@ async fn model_rename_and_delete_cascade_to_documents(db: TestDatabase) {
         []
     );
     assert_eq!(tracking.model_owner("Left").await.unwrap(), None);
-    // Searches exclude the placeholder run.
+    // Searches exclude the placeholder run that stands in for models registered without a run.
     let all = crate::search_ids(&tracking, &crate::newest(9, None))
         .await
         .unwrap();

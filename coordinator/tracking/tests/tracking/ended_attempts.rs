@@ -1,4 +1,4 @@
-//! An ended attempt may deliver records from while it held its devices, but cannot overwrite a newer attempt's data.
+//! An attempt that has ended may still upload what it logged while running, but not overwrite a newer attempt's data.
 
 use crate::backends::{TestDatabase, on_each_database};
 use crate::{ana, append, points_line, steps};
@@ -45,7 +45,7 @@ async fn accepts_only_records_written_before_attempt_ended(db: TestDatabase) {
         "a rejected record should advance the watermark"
     );
     assert!(results.contains("had lost its node"), "{results}");
-    // This record has no timestamp, but it follows a late one.
+    // This record has no timestamp, but counts as late because the previous record was late.
     let (_, results) = append_fenced(&tracking, &tag(4, "after"), fence).await;
     assert!(results.contains("had lost its node"), "{results}");
     assert_eq!(steps(&tracking, "loss").await, [0, 1, 2, 3]);

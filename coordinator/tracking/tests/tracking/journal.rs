@@ -269,7 +269,7 @@ async fn versions_increment_per_model_and_are_stable_on_resend(db: TestDatabase)
     assert_eq!(tracking.model("c").await.unwrap(), None);
 }
 
-/// A coordinator may crash between allocating and storing a version, so a higher one can be stored first.
+/// A coordinator may crash between numbering and storing a model version, so a higher version can be stored first.
 async fn allocated_versions_can_be_stored_out_of_order(db: TestDatabase) {
     let tracking = db.open().await;
     // A version is only renumbered if its number is already in use.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use coordinator_tracking::TrackingError;
 use proptest::prelude::*;
 
-/// An append call whose first line is `offset` records away from the next expected one.
+/// An append call that starts `offset` records away from the sequence number that the store expects next.
 #[derive(Debug, Clone)]
 struct Call {
     offset: i64,

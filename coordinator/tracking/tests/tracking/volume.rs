@@ -88,7 +88,7 @@ async fn single_point_appends_are_compacted_into_few_rows(db: TestDatabase) {
 
 async fn short_chunks_are_merged_at_size_threshold(db: TestDatabase) {
     let tracking = db.open().await;
-    // Earlier releases leave an open chunk of any length, such as the first one here.
+    // Earlier releases could leave a series' last chunk at any length, like the first chunk here.
     let calls = [
         (100, 1),
         (1, 2),

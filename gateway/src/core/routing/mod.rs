@@ -42,7 +42,8 @@ struct Version<R> {
     is_served: bool,
     credit: i64,
     replicas: Vec<Replica<R>>,
-    /// Accumulated shadow percentage. A request is mirrored each time it reaches 100.
+    /// Grows by the shadow percentage with each request. Whenever it reaches 100, a request is mirrored to this
+    /// version.
     shadow_credit: u32,
     /// Number of requests waiting for the first replica.
     waiting: u64,
@@ -80,7 +81,7 @@ pub struct Ticket {
     table: u64,
 }
 
-/// The replicas that have already failed one request.
+/// The replicas on which the current request has already failed.
 #[derive(Debug, Default)]
 pub struct RetryState {
     replicas: Vec<u64>,
@@ -210,8 +211,8 @@ impl<R: Clone> Routing<R> {
         });
     }
 
-    /// Selects a version by weight, unless the request pins one, and then its least loaded untried replica. If all of
-    /// them have failed, counts an error for that version and moves an unpinned request to another weighted version.
+    /// Selects a version by weight, unless the request names a version, and then that version's least loaded untried
+    /// replica. If all its replicas failed, counts an error and falls back to another version unless one was named.
     pub fn choose(
         &mut self,
         target: &RequestTarget<'_>,
@@ -279,8 +280,8 @@ impl<R: Clone> Routing<R> {
         }
     }
 
-    /// Registers a request that waits for the first replica of its pinned version. It is reported as in flight, which
-    /// wakes a version that is scaled to zero. Returns whether the version is scaled to zero.
+    /// Registers a request that waits for the first replica of the version it names. The request is reported as in
+    /// flight, so that the coordinator scales the version up from zero. Returns whether the version is at zero.
     pub fn begin_wait(&mut self, target: &RequestTarget<'_>) -> bool {
         self.pinned_version(target).is_some_and(|version| {
             version.waiting += 1;
@@ -354,7 +355,7 @@ impl<R: Clone> Routing<R> {
             .any(Version::is_canary)
     }
 
-    /// Starts the probes that are due for canaries and their baselines with too little traffic to be evaluated.
+    /// Starts the probes that are due for low-traffic canaries and for the versions that they are compared with.
     pub fn start_probes(&mut self, now_us: u64) -> Vec<Selection<R>> {
         let mut probes = Vec::new();
         let Some((table, newest)) = self.tables.iter_mut().next_back() else {
@@ -453,7 +454,7 @@ impl<R: Clone> Model<R> {
             version.route.canary = false;
         }
         self.versions.sort_by_key(|version| version.route.version);
-        // Keep the round-robin credits unless weights change, or frequent updates would starve a small weight.
+        // Keep the round-robin credits unless weights change, or frequent updates would starve a low-weight version.
         if !same_weights {
             self.versions
                 .iter_mut()

@@ -19,7 +19,7 @@ pub struct SignOnChange {
     /// SSO settings. Omit to disable SSO.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sign_on: Option<SignOnPolicy>,
-    /// Client secret, or empty for none. Omit to keep the current one, which requires the same issuer and client id.
+    /// Client secret, or empty for none. Omit to keep the stored secret, if the issuer and client id are unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_secret: Option<String>,
     /// Check the request and report its effect, but change nothing.
@@ -52,9 +52,9 @@ pub struct AccountView {
     pub name: Option<String>,
     /// Groups last reported by the provider.
     pub groups: Vec<String>,
-    /// Current tenant, or the last one.
+    /// The user's tenant, or their last tenant if they have lost access.
     pub tenant: String,
-    /// Current role, or the last one.
+    /// The user's role, or their last role if they have lost access.
     pub role: String,
     /// Whether the user has access.
     pub active: bool,
@@ -139,7 +139,7 @@ pub struct LoginBegun {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LoginCompletion {
-    /// The ticket of the login.
+    /// The `ticket` that was returned when the login began.
     pub ticket: String,
     /// Query string of the browser redirect. Omit for device code logins.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -159,7 +159,7 @@ pub struct PreemptedView {
     pub name: String,
     /// Tenant of the run.
     pub tenant: String,
-    /// Id of the run that gets the devices.
+    /// Id of the preempting run, which gets the devices.
     pub claimant: String,
     /// Tenant of the preempting run.
     pub claimant_tenant: String,

@@ -123,9 +123,9 @@ pub struct AccessRevoked {
     pub tokens: Vec<TokenView>,
     /// Paused schedules, as `TENANT/NAME`.
     pub schedules: Vec<String>,
-    /// Tokens that stay valid: those from the user's invitations, and those created as a platform administrator.
+    /// Tokens that stay valid: those issued through the user's invitations, or created by the user as platform admin.
     pub remaining_tokens: Vec<TokenView>,
-    /// Other users' invitations to the tenant. The removed user could use one to rejoin under another name.
+    /// Other users' open invitations to the tenant, with which the removed user could rejoin under another name.
     pub open_invitations: Vec<TokenView>,
     /// The user's unfinished runs. They continue without API access.
     pub remaining_runs: Vec<String>,

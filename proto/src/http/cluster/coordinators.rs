@@ -30,17 +30,17 @@ pub struct ClusterView {
 pub struct StorageView {
     /// Number of files.
     pub files: usize,
-    /// Files that have a copy, but not one on every coordinator.
+    /// Number of files that are stored on some coordinators, but not on all.
     pub under_replicated: usize,
-    /// Files with exactly one copy.
+    /// Number of files that are stored on exactly one coordinator.
     pub single_copy: usize,
-    /// Files without a copy.
+    /// Number of files that no reachable coordinator has.
     pub unavailable: usize,
     /// SHA-256 of up to 100 unavailable files. Only platform administrators get them.
     pub unavailable_files: Vec<String>,
-    /// How many more coordinators may fail while every file stays readable, and changes and uploads are accepted.
+    /// How many more coordinators can fail without making a file unreadable or blocking changes and uploads.
     pub may_fail: usize,
-    /// The coordinators that listed their files.
+    /// File store status of each coordinator that responded.
     pub coordinators: Vec<FileStoreView>,
 }
 

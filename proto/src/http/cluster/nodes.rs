@@ -22,7 +22,7 @@ pub struct NodeView {
     /// Rack of the node, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
-    /// Address for the private networks of containerized distributed runs. If absent, they use the host network.
+    /// Node address for the private network between a multi-node run's containers. If absent, the host network is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gang_address: Option<String>,
     /// `ready`, `unfit` (a fault blocks new runs), `cordoned`, `draining` or `lost` (the agent is unreachable).
@@ -53,7 +53,7 @@ pub struct NodeView {
     /// Milliseconds since the last heartbeat. Absent if the agent has not connected since the coordinator started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heard_ago_ms: Option<u64>,
-    /// Node and device faults, with the response to each.
+    /// Node and device faults, each with the action that the platform takes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<FaultView>,
     /// GPU processes that do not belong to a run.
@@ -77,7 +77,7 @@ pub struct FaultView {
     pub name: String,
     /// Description of the fault and how to fix it.
     pub words: String,
-    /// `notify`, `avoid`, `quarantine` or `cordon`. `released`: an operator has allowed runs on the device again.
+    /// Action taken: `notify`, `avoid`, `quarantine`, `cordon`, or `released` if an operator allowed runs again.
     pub response: String,
     /// Time at which the fault was first detected.
     pub since_us: u64,

@@ -40,7 +40,7 @@ pub struct ChannelView {
     pub state: String,
     /// Number of pending notifications.
     pub waiting: usize,
-    /// Number of notifications dropped because the queue was full. Resets once the receiver is informed.
+    /// Number of notifications dropped because the queue was full. Resets once a message has reported the count.
     pub dropped: u64,
     /// Time of the last delivery, in microseconds since 1970.
     pub delivered_us: Option<u64>,

@@ -71,7 +71,7 @@ pub struct BudgetView {
     /// Projected spend at the end of the period, assuming that no run starts or ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub projected_micro: Option<u64>,
-    /// When the amount will be spent at the current rate. Absent if not in this period.
+    /// When the budget will run out at the current spending rate. Absent if it lasts through this period.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reached_us: Option<u64>,
     /// With `dry_run`: queued runs that this budget would block.

@@ -75,7 +75,7 @@ pub struct ChargebackReport {
     pub finished: bool,
     /// Currency, as an ISO 4217 code.
     pub currency: String,
-    /// Allocation method for shared cost. Only platform administrators get this field and the shared cost.
+    /// How idle-GPU and platform costs are allocated. Only platform administrators see this field and those costs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shared_cost: Option<SharedCost>,
     /// Cost centres, by name.
@@ -101,7 +101,7 @@ pub struct ChargebackRow {
     pub idle_micro: u64,
     /// Allocated share of the platform's own cost.
     pub platform_micro: u64,
-    /// Sum of usage, idle GPUs and platform.
+    /// Sum of `usage_micro`, `idle_micro` and `platform_micro`.
     pub total_micro: u64,
 }
 

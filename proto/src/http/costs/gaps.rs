@@ -4,7 +4,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
-/// A report from the database, with the records that are missing from it.
+/// A report from the accounting database, with a summary of any records that the database lacks.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReportWithGaps<T> {
     /// The report.
@@ -44,6 +44,6 @@ pub struct MissingRecords {
     pub since_us: u64,
     /// End of the gap.
     pub until_us: u64,
-    /// Whether each coordinator has its own database. If so, the leaders at the time have the missing records.
+    /// Whether each coordinator has its own database. If so, those that led during the gap have the missing records.
     pub other_coordinators: bool,
 }

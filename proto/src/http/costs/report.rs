@@ -29,7 +29,7 @@ pub struct CostReport {
 /// Costs of one group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct CostRow {
-    /// Value of the grouping key. Empty for runs without it.
+    /// Value of the grouping key, such as a user name. Empty for the group of runs that have no value.
     pub key: String,
     /// Number of runs.
     pub runs: u64,

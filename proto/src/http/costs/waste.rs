@@ -25,7 +25,7 @@ pub struct WasteReport {
 /// Cost breakdown for one group. The five categories add up to `billed`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct WasteRow {
-    /// Value of the grouping key. Empty for runs without it.
+    /// Value of the grouping key, such as a user name. Empty for the group of runs that have no value.
     pub key: String,
     /// The group's total, as in the cost report.
     pub billed: GpuCost,

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SweepRequest {
-    /// One set for each run, by name. Values are strings, numbers or booleans, and every set has the same names.
+    /// One name-to-value map per run. Values are strings, numbers or booleans, and all maps have the same names.
     pub parameters: Vec<BTreeMap<String, Value>>,
     /// Maximum number of runs queued or running at once. Unlimited by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -18,7 +18,7 @@ pub struct SweepRequest {
     pub most_alive: Option<u32>,
 }
 
-/// Number of runs that an array has, or would have.
+/// Size of a submitted array, or of the array that a dry run would create.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(remote = "ElementCount")]
 pub struct ElementCount {

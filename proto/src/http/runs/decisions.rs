@@ -18,7 +18,7 @@ pub struct DecisionView {
     pub id: u64,
     /// Time at which the decision was recorded.
     pub at_us: u64,
-    /// Log index of the state on which the decision is based.
+    /// Raft log index of the cluster state on which the decision is based.
     pub index: u64,
     /// Clock time used as input to the decision.
     pub decided_us: u64,
@@ -70,7 +70,7 @@ pub struct DecidedMember {
     pub devices: Vec<String>,
 }
 
-/// Result of replaying a decision from the same state.
+/// Result of recomputing a recorded decision from the cluster state on which it was based.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DecisionReplay {
     /// The recorded decision.

@@ -40,12 +40,12 @@ pub struct SubmitResponse {
     /// The array. Absent with `dry_run` and for a single run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub array: Option<ArrayView>,
-    /// Size of the array. The price and queue position refer to a single run.
+    /// Size of the array. The price and queue position in this response are for one run, not the whole array.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub elements: Option<ElementCount>,
     /// The specification with all defaults filled in.
     pub spec: RunSpec,
-    /// Names of the fields that were filled in.
+    /// Names of the `spec` fields that were filled in with defaults.
     pub defaulted: Vec<String>,
     /// Total hourly price of the run, in millionths of the currency.
     pub price_per_hour_micro: u64,
@@ -130,7 +130,7 @@ pub struct RunView {
     /// Idle status. Present while all of the run's GPUs are idle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idle: Option<IdleView>,
-    /// Latest justification for idle GPUs.
+    /// Latest exemption that allows the run's GPUs to be idle, with the reason given for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub justification: Option<Justification>,
     /// Nodes that still have to send files, metrics, models or logs of the ended run. Always empty in lists.
@@ -231,7 +231,7 @@ pub struct RunList {
 /// The state of a run after a change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct WatchLine {
-    /// Log index of this state.
+    /// Raft log index at which the run had this state.
     pub index: u64,
     /// The run.
     pub run: RunView,
@@ -287,7 +287,7 @@ pub struct CancelRequest {
 pub struct IdleView {
     /// Time at which the GPUs became idle.
     pub since_us: u64,
-    /// When the user was warned.
+    /// When the user was warned about the idle GPUs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warned_us: Option<u64>,
     /// Time at which the run is stopped if still idle. Absent before the warning, or if the policy only warns.

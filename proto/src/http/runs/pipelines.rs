@@ -19,7 +19,7 @@ pub struct StepRequest {
     pub key: String,
     /// Hash of the step's code only.
     pub code: String,
-    /// Use an earlier result only if its run is newer than this one.
+    /// Id of a run. A cached result is reused only if a newer run produced it.
     #[serde(default)]
     pub newer_than: Option<String>,
     /// Reason for the cache hit or miss. If omitted, the newest run with the same key is reused.
@@ -119,7 +119,7 @@ pub struct PipelineList {
 /// Runs that a pipeline may reuse for a step.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct CacheCandidates {
-    /// Up to 10 runs of the tenant with the same key that have succeeded or are in flight, newest first.
+    /// Up to 10 of the tenant's succeeded or unfinished runs with the step's cache key, newest first.
     pub steps: Vec<StepView>,
 }
 
@@ -170,12 +170,12 @@ pub struct Lineage {
     pub in_production: bool,
     /// Id of the tracked run that registered it.
     pub tracked_run: String,
-    /// The registering run, if it ran on the platform.
+    /// The run that registered the version, if it ran on the platform.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<RunView>,
-    /// Pipeline of the registering run, without its steps.
+    /// Pipeline of the run that registered the version. Its steps are left out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pipeline: Option<PipelineView>,
-    /// The registering step and all upstream steps, oldest first.
+    /// The step that registered the version, and all its upstream steps, oldest first.
     pub steps: Vec<StepView>,
 }

@@ -85,7 +85,7 @@ pub struct ScheduleList {
 /// A condition that needs attention. The alert clears when its cause is resolved.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AlertView {
-    /// `drift` or `accuracy` of a model in production, or `schedule` for one that has paused itself.
+    /// `drift` or `accuracy` for a model in production, or `schedule` for a schedule that has paused itself.
     pub kind: String,
     /// Affected tenant.
     pub tenant: String,

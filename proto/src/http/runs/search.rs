@@ -4,7 +4,7 @@ use crate::http::{RunView, TrackedRun};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A search over submitted runs and runs that were tracked elsewhere.
+/// A search over submitted runs and runs that the SDK tracked outside the platform.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RunSearchRequest {

@@ -99,7 +99,7 @@ pub struct ReleaseView {
     /// Status detail: the current step, the reason for waiting, or the cause of failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
-    /// `staging` or `production`.
+    /// Target of the release: `staging` or `production`.
     pub goal: String,
     /// Whether the release has reached its goal or failed permanently. Its state then changes only on request.
     pub settled: bool,
@@ -291,7 +291,7 @@ pub struct DeploymentChange {
     pub dry_run: bool,
 }
 
-/// Files that the replicas of a release need on their nodes. It is stored as a blob.
+/// List of the files that a release's replicas need on their nodes. The list is stored as a blob.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FileList {
     /// Files, each with its own hash.

@@ -63,7 +63,7 @@ pub struct ReplicaRoute {
 /// Exit status of a replica that dropped a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReplicaEnd {
-    /// Crash description, if the replica crashed. The request may be the cause, so it must not be retried.
+    /// Crash description, if the replica crashed. The dropped request may have caused it and must not be retried.
     pub crash: Option<String>,
 }
 

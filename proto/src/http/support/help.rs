@@ -144,7 +144,7 @@ pub struct NoticeRequest {
 /// An announcement for the client to show.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct CalendarNotice {
-    /// Event to announce. Absent if none is upcoming, or the caller saw one in this place in the past week.
+    /// Event to announce. Absent if none is upcoming, or the caller saw an announcement in `place` in the past week.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event: Option<CalendarView>,
 }

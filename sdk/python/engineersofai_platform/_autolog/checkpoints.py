@@ -30,7 +30,7 @@ _trainings = itertools.count()
 
 @contextlib.contextmanager
 def _platform_run() -> Iterator[Run]:
-    """Yields the platform's own run, because only its checkpoints are restored. Neither opens nor closes it."""
+    """Yields the run of `platform run`, without opening or closing it. Only that run's checkpoints are restored."""
     identity = str(_settings.platform_run())
     run = next((run for run in _runs.open_runs if run.id == identity), None)
     if run is not None:
@@ -73,7 +73,7 @@ class _Training:
 
     def report(self, paths: list[str], step: int, local_rank: int) -> None:
         """Logs a checkpoint as one shard per node that has written to it. Every rank calls it after its own save."""
-        # Also a barrier: the other ranks of this node may still be writing.
+        # The reduction also acts as a barrier, because the other ranks of this node may still be writing.
         (nodes,) = ranks.all_reduce("SUM", int(local_rank == 0))
         own = [path for path in dict.fromkeys(paths) if local_rank == 0 and os.path.exists(path)]
         if nodes > 1:
@@ -89,7 +89,7 @@ class _Training:
         ranks.barrier()
 
     def _own_parts(self, path: str) -> list[str]:
-        """Leaves out restored files that another node has since replaced on its own disk."""
+        """Returns this node's files of a checkpoint, without restored files that another node has since replaced."""
         if not _is_in(os.path.abspath(path), os.getcwd()):
             return [path]
         files = [file for file in [Path(path), *sorted(Path(path).rglob("*"))] if file.is_file()]
@@ -104,11 +104,11 @@ class _Training:
             run.log_checkpoint(paths, step, shards=shards, artifact=False)
 
     def should_save(self) -> bool:
-        """Returns whether a stop or a warning has reached any rank."""
+        """Returns whether a stop request or an advance warning of one has reached any rank."""
         if not self.is_active() or not stopping.wanted_by_any_rank():
             return False
         for run in list(_runs.open_runs):
-            # The process may end before the next metric would call the script's `before_stop`.
+            # Call the script's `before_stop` now: the process may end before the next metric triggers it.
             run._save_before_stop()
         return True
 
@@ -136,7 +136,7 @@ def _wrap(original: Callable[..., Any], around: Callable[[Any, dict[str, Any]], 
 
 
 def transformers_train(module: Any) -> Callable[..., Any]:
-    """Returns `Trainer.train` with checkpoints."""
+    """Returns a wrapper of `Trainer.train` that adds checkpoint handling."""
     base: Any = module.TrainerCallback
 
     class Checkpoints(base):  # type: ignore[misc]
@@ -145,7 +145,7 @@ def transformers_train(module: Any) -> Callable[..., Any]:
             self._is_due = False
 
         def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-            # Stays due until `on_save`, because save_strategy="best" may cancel the request.
+            # Keep requesting a save until `on_save`, because save_strategy="best" may cancel the request.
             self._is_due = self._is_due or self._training.should_save()
             control.should_save = control.should_save or self._is_due
 
@@ -163,10 +163,10 @@ def transformers_train(module: Any) -> Callable[..., Any]:
     def around(trainer: Any, arguments: dict[str, Any]) -> Iterator[None]:
         args, resume = trainer.args, arguments.get("resume_from_checkpoint")
         if resume is True and not (os.path.isdir(args.output_dir) and module.get_last_checkpoint(args.output_dir)):
-            # The Trainer would raise an error, so the same script could not serve the first attempt and later ones.
+            # The Trainer raises an error if asked to resume without a checkpoint, as on the first attempt.
             arguments["resume_from_checkpoint"] = None
         if getattr(args, "save_only_model", False):
-            notify("checkpoints are not reported: with save_only_model they lack the optimizer", once="save_only_model")
+            notify("checkpoints are not reported: save_only_model omits the optimizer state", once="save_only_model")
             yield
             return
         if arguments.get("trial") is not None or (args.save_strategy == "no" and not resume):
@@ -226,14 +226,14 @@ class _LightningCheckpoints:
         ranks.announce("autolog")
 
     def _use_local_folders(self, trainer: Any) -> None:
-        """Lightning gives every rank the absolute folder of rank 0, but each node has its own working directory."""
+        """Uses this node's working directory. Lightning would give every rank the absolute folder of rank 0."""
         if self.training.is_active():
             first = trainer.strategy.broadcast(os.getcwd())
             for callback in _model_checkpoints(trainer):
                 callback.dirpath = _moved(callback.dirpath, first, os.getcwd())
 
     def on_load_checkpoint(self, trainer: Any, _module: Any, checkpoint: dict[str, Any]) -> None:
-        """ModelCheckpoint forgets its best models when their absolute folder changes, as it does with every attempt."""
+        """Rewrites saved paths to this attempt's folder, or else ModelCheckpoint would forget its best models."""
         self._use_local_folders(trainer)
         states = checkpoint.get("callbacks") or {}
         for callback in _model_checkpoints(trainer):
@@ -247,7 +247,7 @@ class _LightningCheckpoints:
         self._step = trainer.global_step
         self._use_local_folders(trainer)
         if self.training.is_active() and threading.current_thread() is threading.main_thread():
-            # Lightning's handler exits without saving, and starts a collective in the middle of a step.
+            # Replace Lightning's SIGTERM handler, which exits without saving and starts a collective mid-step.
             signal.signal(signal.SIGTERM, self._sigterm_handler or signal.SIG_DFL)
             stopping.listen()
 
@@ -268,7 +268,7 @@ class _LightningCheckpoints:
             name = last.CHECKPOINT_NAME_LAST + last.FILE_EXTENSION
             path = last.last_model_path = last.last_model_path or os.path.join(last.dirpath, name)
             if trainer.is_global_zero and os.path.islink(path):
-                # With save_last="link", writing through it would overwrite the best model.
+                # With save_last="link", writing through the symlink would overwrite the best model.
                 os.unlink(path)
         trainer.save_checkpoint(path, weights_only=False)
 
@@ -292,12 +292,12 @@ class _LightningCheckpoints:
             # Remove the pointer file, or it would be uploaded as an output of the run.
             self._pointer.unlink(missing_ok=True)
 
-    # ModelCheckpoint may save before or after this callback's hooks, so the next hook reports.
+    # ModelCheckpoint may save before or after this callback's hooks, so the next hook reports the checkpoint.
     on_train_batch_start = on_validation_end = on_train_epoch_start = on_train_end = _report
 
 
 def lightning_fit(module: Any, base: Any) -> Callable[..., Any]:
-    """Returns `Trainer.fit` with checkpoints. `base` is Lightning's class of callbacks."""
+    """Returns a wrapper of `Trainer.fit` that adds checkpoint handling. `base` is Lightning's callback class."""
 
     class Checkpoints(_LightningCheckpoints, base):  # type: ignore[misc]
         def __reduce__(self) -> Any:

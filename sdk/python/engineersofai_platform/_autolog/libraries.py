@@ -66,7 +66,7 @@ def _patch_estimator(kind: Any) -> None:
 
 
 def _inner(estimator: Any) -> list[Any]:
-    """Returns the estimators passed as parameters, as in a search or a vote. A forest's trees do not count."""
+    """Returns the estimators passed as parameters, as to a grid search. A forest's trees do not count."""
     given = estimator.get_params(deep=False)
     named = [item for _, item in given.get("steps") or given.get("estimators") or []]
     return [item for item in [*named, given.get("estimator")] if hasattr(item, "fit")]
@@ -116,7 +116,7 @@ def _finish_estimator(run: Run, arguments: Any, options: Any) -> None:
 
 
 def _scored_rows(data: Any) -> Any:
-    """A seeded random sample. The first rows, or every n-th, may all be of one class."""
+    """Returns a seeded random sample of rows to score. The first rows, or every n-th, might all be of one class."""
     count = data.shape[0] if hasattr(data, "shape") else len(data)
     if count <= SCORED_ROWS:
         return data
@@ -189,7 +189,7 @@ def _patch_lightgbm(module: Any) -> None:
 
 
 def _is_first_process() -> bool:
-    """In distributed training, only rank 0 logs."""
+    """Returns whether this process is rank 0, the only rank that logs in distributed training."""
     return all(os.environ.get(name, "0") in ("", "0") for name in ("RANK", "LOCAL_RANK", "NODE_RANK"))
 
 
@@ -215,7 +215,7 @@ def _patch_lightning(module: Any) -> None:
             self._epoch_metrics: dict[str, Any] = {}
 
         def __reduce__(self) -> Any:
-            # Some strategies send the trainer to other processes, which have no part in this run.
+            # Pickle as an empty callback: some strategies send the trainer to processes that must not log.
             return base, ()
 
         def on_train_batch_end(self, trainer: Any, *_: Any) -> None:
@@ -241,12 +241,12 @@ def _patch_lightning(module: Any) -> None:
         on_train_end = on_train_epoch_start
 
         def _log(self, trainer: Any, metrics: Any, others: set[str], ours: set[str]) -> None:
-            # Lightning keeps stale tensors. Compared by identity, because a new value may equal the last one.
+            # Skip tensors that were already seen. Compare by identity, because a new value may equal the old.
             fresh = {name: value for name, value in metrics.items() if self._seen.get(name) is not value}
             # Step metrics and epoch metrics each contain stale copies of the other kind.
             found = _numbers(fresh, others)
             self._seen.update({name: fresh[name] for name in found})
-            # Not `|=`: with a dict view it makes a new set and leaves the caller's unchanged.
+            # Do not use `|=` here: with a dict view it makes a new set and leaves the caller's unchanged.
             ours.update(found)
             # Avoid duplicates: an epoch may end at the same step as its validation.
             new = {

@@ -107,7 +107,7 @@ def _patch_after_load(loader: Any, patch: Callable[[Any], None]) -> None:
     execute = loader.exec_module
 
     def exec_module(module: ModuleType) -> None:
-        # The module keeps its real loader, because other code uses that to read its source and resources.
+        # Remove the hook but keep the real loader, which other code uses to read source and resources.
         del loader.exec_module
         execute(module)
         guarded(patch, module)
@@ -166,7 +166,7 @@ def with_logging(
     def call(*arguments: Any, **options: Any) -> Any:
         own, thread = None, threading.get_ident()
         with _lock:
-            # A forest trains its trees in worker threads. The script's own threads train separate models.
+            # Fits in sklearn's worker threads (a forest's trees) are nested. Fits in the script's threads are not.
             is_part = thread in _fits or bool(_fits) and _is_called_by("sklearn.", "imblearn.")
             if _originals is not None and not is_part:
                 _fits[thread] = own = Fit()

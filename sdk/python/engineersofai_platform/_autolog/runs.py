@@ -67,14 +67,14 @@ def _try_assign(run: Run, resumable: Any) -> bool:
         return True
     notify(
         f"autolog: run {run.name!r} has the parameters and metrics of its first model; later models get nested runs. "
-        "A deployment is judged by this run's metrics, so log test metrics for the model that you register",
+        "Deployment checks use this run's metrics, so log test metrics for the model that you register",
         once="autolog nested",
     )
     return False
 
 
 def log_params(run: Run, params: dict[str, Any]) -> None:
-    """Logs parameters. One that the script has set to another value gets a prefix."""
+    """Logs parameters. Adds `PREFIX` to a name that the script has already logged with a different value."""
     logged, new = _history(run).params, {}
     for key, given in params.items():
         name, value = clean_key(key), clean_param(given)
@@ -83,17 +83,17 @@ def log_params(run: Run, params: dict[str, Any]) -> None:
         elif run._params[name] != value:
             new[PREFIX + name] = value
             notify(
-                f"autolog: the run already has a parameter {name}; the model's is {PREFIX}{name}", once=PREFIX + name
+                f"autolog: the run already has a parameter {name}; logging as {PREFIX}{name}", once=PREFIX + name
             )
     logged.update(new)
     run.log_params(new)
 
 
 def log_metric(run: Run, name: str, value: Any, step: Optional[int] = None) -> None:
-    """Logs a point. A series that the script has started gets a prefix."""
+    """Logs a metric value. Adds `PREFIX` to the name if the script itself has already logged that metric."""
     names = _history(run).metrics
     if name not in names:
         names[name] = PREFIX + name if name in run._recorder.next_steps() else name
         if names[name] != name:
-            notify(f"autolog: the run already has a metric {name}; the model's is {PREFIX}{name}", once=PREFIX + name)
+            notify(f"autolog: the run already has a metric {name}; logging as {PREFIX}{name}", once=PREFIX + name)
     run.log_metric(names[name], value, step)

@@ -131,7 +131,7 @@ class Client:
             raise
 
     def fail_over(self) -> None:
-        """Switches to the next coordinator. This one may accept connections while partitioned from the others."""
+        """Switches to the next coordinator. The current one may be reachable but cut off from its peers."""
         self.close()
         self._addresses.append(self._addresses.pop(0))
 
@@ -247,7 +247,7 @@ def _copy(result_for: http.client.HTTPResponse, into: BinaryIO) -> None:
             into.write(block)
         except OSError as error:
             # A local disk error must not be retried like a network error.
-            raise PlatformError(f"cannot write a download ({reason(error)}); free some space") from error
+            raise PlatformError(f"cannot save the download ({reason(error)}); free some space") from error
 
 
 def quoted(part: str) -> str:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from typing import Any, Optional
 
 MAX_MESSAGE_CHARACTERS = 4000
-# Both must match: a connection to a database can be reset too, and NCCL also reports a rank's own mistakes.
+# A secondary error matches both patterns. One alone could be a database reset, or a rank's own NCCL error.
 _COLLECTIVE = re.compile(r"gloo|nccl|c10d|TCPStore|torch\.distributed|Dist\w*Error|Rendezvous", re.IGNORECASE)
 _LOST_PEER = re.compile(
     r"by (remote )?peer|broken pipe|timed? ?out|remote ?(process|error)|communicator was aborted|failed to recv"
@@ -52,7 +52,7 @@ def record(error: BaseException, rank: Optional[int]) -> None:
     if kind == "ChildFailedError":
         _record_worker(error)
     elif kind not in ("SignalException", "KeyboardInterrupt"):
-        # Tells the launcher that this process needs no second record.
+        # The marker file tells the launcher that this process has recorded its own failure.
         open(_marker(os.getpid()), "wb").close()
         secondary = is_secondary(error) or "killed by signal: Terminated" in str(error)
         if secondary and stopping.is_deferred():
@@ -73,7 +73,7 @@ def _marker(pid: int) -> str:
 
 def _record_worker(error: Any) -> None:
     """Records a worker of torchrun that ended without an exception: by a signal, or by `sys.exit`."""
-    # torchrun's times are whole seconds, so its root cause can be any of the workers that failed together.
+    # torchrun's timestamps are whole seconds, so it may blame any of the workers that failed in that second.
     until = error.get_first_failure()[1].timestamp + 1
     for rank, worker in error.failures.items():
         is_stopped = worker.exitcode in (-signal.SIGTERM, 128 + signal.SIGTERM)

@@ -1,4 +1,4 @@
-"""Lets the ranks of `torch.distributed` agree on something. Without a process group there is one rank.
+"""Collective operations over the ranks of `torch.distributed`. Without a process group there is one rank.
 
 PyTorch is used only if the script has imported it.
 """
@@ -44,7 +44,7 @@ def all_reduce(operation: str, *values: int) -> list[int]:
     distributed = _distributed()
     group = _group() if _group else None
     if group is None:
-        # With NCCL, reading the result would make every step wait for the GPU.
+        # Use Gloo: with NCCL, reading the result would make every step wait for the GPU.
         group = distributed.new_group(backend="gloo")
         _group = weakref.ref(group)
     tensor = sys.modules["torch"].tensor(values, device="cpu")
@@ -64,7 +64,7 @@ def announce(topic: str) -> None:
 
 
 def all_announced(topic: str) -> bool:
-    """Returns whether every rank takes part. All get the same result if a collective came after `announce`."""
+    """Returns whether every rank announced `topic`. All ranks agree if a collective ran after `announce`."""
     return count() == 1 or bool(_store().check([f"platform/{topic}/{other}" for other in range(count())]))
 
 

@@ -26,16 +26,16 @@ _DUPLICATE_WINDOW_S = 1
 save_requested = False
 # The stop signal that is deferred until the checkpoint is saved.
 _deferred_signal: Optional[int] = None
-# When that signal arrived, in monotonic time.
+# When the deferred signal arrived, in monotonic time.
 _deferred_at = 0.0
 _previous_handlers: dict[int, Any] = {}
 # Monotonic time of the last checkpoint that was saved while no stop was pending.
 _saved_at: Optional[float] = None
 _hooked = False
-# Whether the ranks decide together.
+# Collective mode: the ranks decide together when to save and exit.
 _collective = False
-# Warnings that this rank has received, and those for which the ranks have saved. Counted, so that a warning which reaches
-# one rank late causes no second save.
+# Counts of the early warnings that this rank has received, and of those for which the ranks have saved. Counting
+# prevents a second save when a warning reaches one rank late.
 _warnings_received = 0
 _warnings_handled = 0
 # Whether all ranks know of the stop.
@@ -142,7 +142,7 @@ def is_listening() -> bool:
 
 
 def wanted_by_any_rank() -> bool:
-    """Returns whether to save now, with the same result on every rank. The call after a save for a stop does not return."""
+    """Returns whether to save now; all ranks agree. Exits instead if the ranks have already saved for a stop."""
     global _collective, _deferred_signal, _stop_agreed, _warnings_handled
     from . import ranks
 

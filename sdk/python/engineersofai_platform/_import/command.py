@@ -96,7 +96,7 @@ class Import:
             return
         if existing.get("lifecycle_stage") == "deleted":
             self.progress.add_difference(
-                f"experiment {item.name!r} is deleted on the platform; restore or rename that one first"
+                f"experiment {item.name!r} is deleted on the platform; restore or rename it there first"
             )
             return
         id = self.experiments[item.experiment_id] = str(existing["experiment_id"])
@@ -178,7 +178,7 @@ def import_mlflow(given: str, names: list[str], dry_run: bool, as_json: bool) ->
     except Exception as error:
         if source is None or not isinstance(error, source.Failure):
             raise
-        progress.notify(f"{given} cannot be read any more ({str(error)[:300]}); run the same command again to resume")
+        progress.notify(f"{given} is no longer readable ({str(error)[:300]}); run the same command again to resume")
         return 1
     except KeyboardInterrupt:
         progress.notify("interrupted; run the same command again to resume")

@@ -43,13 +43,13 @@ class Files:
         return self._copy_folder(label, folder, None, new, known)
 
     def backfill(self, label: str, old: str, new: str) -> None:
-        """Copies the files of a moved store, which earlier releases left out of what they marked as complete."""
+        """Copies files from a moved MLflow store. Earlier SDK releases skipped them but marked the import complete."""
         if old and self._source.is_moved(old) and new.startswith(PLATFORM_URI_PREFIX) and not self._platform.files(new):
             self.copy(label, old, new, skip_existing=False)
 
     def _cannot_list(self, label: str, location: str, error: Exception) -> bool:
         text = (str(error).strip().splitlines() or [type(error).__name__])[0]
-        self._progress.add_difference(f"{label}: its files in {location} cannot be listed ({text[:400]})")
+        self._progress.add_difference(f"{label}: cannot list the files in {location} ({text[:400]})")
         return False
 
     def _copy_folder(self, label: str, folder: Any, path: Optional[str], new: str, known: dict[str, int]) -> bool:
@@ -59,7 +59,7 @@ class Files:
             return self._cannot_list(label, repr(path or "/"), error)
         if entries and not new.startswith(PLATFORM_URI_PREFIX):
             self._progress.add_difference(
-                f"{label}: its experiment on the platform stores files at {new}, where the platform does not write; "
+                f"{label}: the target experiment stores files at {new}, outside the platform's artifact store; "
                 "rename that experiment, and import again"
             )
             return False

@@ -36,7 +36,7 @@ class Imported:
         # The artifact URI.
         self.files = files
         self.complete = complete
-        # True if this import created it and has not filled it yet.
+        # True if this import created the run or model and has not copied its contents yet.
         self.is_new = is_new
         self.is_deleted = False
         self.lacks_files = False
@@ -50,7 +50,7 @@ class Ids:
     def __init__(self) -> None:
         self.runs: dict[str, Imported] = {}
         self.models: dict[str, Imported] = {}
-        # Held while something is created, so that two runs with the same parent do not both create it.
+        # Held while creating a run or model, so that two sibling runs do not both create their parent.
         self.lock = threading.RLock()
 
     def add_existing_run(self, origin: str, info: dict[str, str], tags: dict[str, str]) -> None:

@@ -24,7 +24,7 @@ def _has_files(path: Path) -> bool:
 
 
 class Locations:
-    """Where the artifacts of a store are now."""
+    """Maps the artifact URIs that an MLflow store recorded to their current locations."""
 
     def __init__(self, store: Optional[str]) -> None:
         """`store` is the folder or SQLite file; None for a server."""
@@ -42,10 +42,10 @@ class Locations:
             return uri
         recorded = path.as_uri() if uri.startswith("mlflow-artifacts:") else uri
         ids = [at for at, part in enumerate(path.parts) if _ID.fullmatch(part)]
-        # Every candidate contains the id of the run or model, so it cannot hold the files of another.
+        # Every candidate path contains the run's or model's id, so it cannot lead to unrelated files.
         tails = [path.parts[start:] for start in range(ids[-1] + 1)] if ids else []
         moved = [base.joinpath(*tail) for base in self._bases for tail in tails if tail[0] != path.anchor]
-        # The copy that the user named comes first: the original may be outdated.
+        # Prefer files in the store that the user named: those at the recorded path may be outdated.
         found = next(filter(_has_files, moved), None)
         if found:
             return recorded if found == path else found.as_uri()

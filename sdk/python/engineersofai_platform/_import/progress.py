@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 # Seconds between progress updates. A terminal redraws one line, but a log gets a new line each time.
 _TERMINAL_INTERVAL_SECONDS = 0.2
 _LOG_INTERVAL_SECONDS = 10.0
-# Further differences are only counted.
+# Maximum number of differences to describe. Any further ones are only counted.
 _MAX_REASONS = 50
 
 

@@ -141,7 +141,7 @@ class Registry:
             return None
         if number != wanted:
             self._progress.add_difference(
-                f"version {wanted} of {name} is version {number} on the platform, where that number was already used"
+                f"version {wanted} of {name} is version {number} on the platform, because the original number was taken"
             )
         return number
 
@@ -184,7 +184,7 @@ class Registry:
             for before in (f"runs:/{version.run_id}", made_at.info.artifact_uri if made_at else None):
                 if before and f"{source}/".startswith(before.rstrip("/") + "/"):
                     if run.lacks_files:
-                        raise Incomplete("some files of its run have not been imported yet")
+                        raise Incomplete("some files of the model version's run have not been imported yet")
                     return {**made_by, "source": run.files + source[len(before.rstrip("/")) :]}
         # The version has no run, so import its files as a separate logged model.
         if origin not in self._ids.models:
@@ -199,5 +199,5 @@ class Registry:
         model = self._ids.models[origin]
         if not model.complete:
             # A version's files are immutable, so missing ones could never be added.
-            raise Incomplete("some of its files have not been imported yet")
+            raise Incomplete("some files of the model version have not been imported yet")
         return {"source": _MODEL + model.id, "model_id": model.id}

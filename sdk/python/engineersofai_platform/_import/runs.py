@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 NAME = "mlflow.runName"
 ENDED = ("FINISHED", "FAILED", "KILLED")
-# Points that are sent again when an import resumes. The last request before the interruption may have stored them
+# Number of metric points resent on resuming. The last request before the interruption may have stored them
 # without linking them to their logged models. The platform ignores duplicates.
 _RESENT_POINTS = 1000
 
@@ -135,7 +135,7 @@ class Runs:
         assert new is not None, "runs are read from experiments that are imported"
         known = self._ids.runs[id]
         batch = Batch(self._platform, self._progress, new, label)
-        # Inputs come first, because tags may refer to the models that this creates.
+        # Copy inputs before tags: copying inputs creates logged models that tags may refer to.
         self._copy_inputs(run, new)
         batch.pairs(PARAMS, run.data.params)
         batch.pairs(TAGS, {key: value for key, value in self._ids.tags(run.data.tags).items() if key != NAME})

@@ -32,7 +32,7 @@ def check(source: str) -> str:
     """Returns the tracking URI. Rejects a store that does not exist, because MLflow would create it."""
     if source.startswith("sqlite:"):
         if not os.path.isfile(_sqlite_file(source)):
-            raise PlatformError(f"{source!r} does not exist; {ALLOWED}. Is it relative to another folder?")
+            raise PlatformError(f"{source!r} does not exist; {ALLOWED}. Is the path relative to another folder?")
         return source
     if "://" in source and not source.startswith("file:"):
         return source
@@ -41,7 +41,7 @@ def check(source: str) -> str:
         raise PlatformError(f"{source!r} is a file; use sqlite:///{source} if it is MLflow's database")
     if not os.path.isdir(folder):
         raise PlatformError(f"there is no folder {source!r}; {ALLOWED}")
-    # Each experiment is a folder with this file.
+    # Each experiment is a folder that contains meta.yaml.
     if not any(os.path.isfile(os.path.join(folder, name, "meta.yaml")) for name in os.listdir(folder)):
         hint = ALLOWED
         if os.path.isfile(os.path.join(folder, "mlflow.db")):
@@ -95,7 +95,7 @@ class Source:
             text = str(error).strip().splitlines() or [type(error).__name__]
             hint = "is it the address of an MLflow server?" if self.given.startswith("http") else ALLOWED
             if isinstance(error, ImportError):
-                hint = "install that package, or mlflow in place of mlflow-skinny"
+                hint = "install the missing package, or install mlflow instead of mlflow-skinny"
             if any(sign in str(error) for sign in ("401", "403", "UNAUTHENTICATED", "PERMISSION_DENIED")):
                 hint = f"set MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD, or {_TOKEN}, for that server"
             raise PlatformError(f"cannot read {self.given!r}: {text[0][:300]}; {hint}") from None
@@ -148,7 +148,7 @@ class Source:
                 return
 
     def models(self, experiment: str) -> Iterator[Any]:
-        """Logged models of an experiment. Before version 3 MLflow had none."""
+        """Yields an experiment's logged models, which exist only in MLflow 3 and later."""
         search = getattr(self._client, "search_logged_models", None)
         if search is None:
             return

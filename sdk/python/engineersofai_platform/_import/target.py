@@ -28,9 +28,9 @@ API = "/api/2.0/mlflow/"
 FILES = "/api/2.0/mlflow-artifacts/artifacts/"
 # URI prefix of the artifacts that the platform stores.
 PLATFORM_URI_PREFIX = "mlflow-artifacts:/"
-# Much longer than a coordinator restart or failover takes.
+# How long to retry an unreachable platform. Much longer than a coordinator restart or failover takes.
 TIMEOUT_SECONDS = 180.0
-# The server responds to an upload only after writing the file to disk.
+# This timeout is long because the server responds to an upload only after writing the file to disk.
 _RESPONSE_TIMEOUT_SECONDS = 300.0
 _RUNS_PER_PAGE = 500
 _MODELS_PER_PAGE = 500
@@ -151,7 +151,7 @@ class Platform:
                 ids.models[tags[ORIGIN]] = Imported(info["model_id"], info["artifact_uri"], tags.get(COMPLETE))
 
     def find(self, path: str, field: str, experiment: str, origin: str) -> Optional[dict[str, Any]]:
-        """The run or logged model that has this origin."""
+        """Returns the run or logged model that was imported from the source id `origin`, or None."""
         fields = {"experiment_ids": [experiment], "filter": f"tags.`{ORIGIN}` = '{origin}'"}
         return next(self.pages("POST", path, fields, field), None)
 

@@ -69,7 +69,7 @@ class Code:
     def _folders(self) -> set[str]:
         """Returns the packages installed by `pip install .`.
 
-        They must be bundled: an index may have an unrelated package of the same name.
+        They must be bundled: a package index may have an unrelated package of the same name.
         """
         if self._installed_from_folders is None:
             self._installed_from_folders = set(requirements.modules_from_folders())
@@ -121,7 +121,7 @@ def code_of(model: Any, traverse: bool) -> Code:
             code.add(type(layer))
             for value in list(vars(layer).values()):
                 if hasattr(value, "__code__") and value.__name__ != "<lambda>":
-                    # For example a custom activation function.
+                    # Also bundle code that a layer refers to, such as a custom activation function.
                     code.add(value)
     if traverse:
         try:

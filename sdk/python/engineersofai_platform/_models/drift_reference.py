@@ -29,12 +29,12 @@ MAX_ROWS = 10_000
 MAX_COLUMNS = 200
 # Values stored per numeric column, for statistical tests that need samples instead of bins.
 SAMPLE_VALUES = 1000
-# Equal to the number of numeric bins. More would need more requests per minute to distinguish drift from noise.
+# Categories listed per column, as many as numeric bins. More would need more traffic to tell drift from noise.
 MAX_CATEGORIES = 10
 CATEGORY_CHARACTERS = 100
 # Categories that are not listed are counted in this many hash buckets.
 BUCKETS = 10
-# Dates, months and durations. New ones appear every day, which is not drift.
+# Matches dates, months and durations. New values of these appear every day, which is not drift.
 _TIME = re.compile(r"(\d{1,4}[-/.]\d\d?[-/.]\d{1,4}|(19|20)\d\d(-\d\d|[01]\d[0-3]\d)|-?\d+ days)([ T].*)?")
 
 ALLOWED = f"a DataFrame, an array of one or two dimensions or a list of rows, with at least {MIN_ROWS} rows"
@@ -218,7 +218,7 @@ def _tail(frequencies: dict[str, int]) -> Optional[dict[str, Any]]:
     rows = sum(frequencies.values())
     if 2 * sum(times for text, times in frequencies.items() if times == 1 or _TIME.fullmatch(text)) >= rows:
         return None
-    # A new category is a sign of drift only if the reference has nearly all of them.
+    # A new category is a sign of drift only if the reference covers nearly all existing categories.
     if 20 * sum(times for times in frequencies.values() if times <= 2) > rows:
         return {}
     return {"known": sorted({_checksum(text) for text, times in frequencies.items() if times > 1})}
@@ -230,7 +230,7 @@ def _checksum(text: str) -> int:
 
 
 def tail_counts(described: dict[str, Any], values: Iterable[Any]) -> list[int]:
-    """Counts unlisted categories by hash bucket. The last two bins are new categories, and listed or missing ones."""
+    """Counts unlisted categories by hash bucket. Two extra bins count new categories, then listed or missing values."""
     listed, known = set(described["values"]), set(described["tail"].get("known", ()))
     counts = [0] * (BUCKETS + 2)
     for text in map(category_of, values):
@@ -255,7 +255,7 @@ def _edges(numbers: list[float]) -> list[float]:
 
 
 def rounding_error(numbers: list[float]) -> float:
-    """The noise that float32 arithmetic leaves in these sorted numbers, even in those near zero."""
+    """Estimates the float32 rounding error of these sorted numbers, including those near zero."""
     if all(float(number).is_integer() for number in numbers):
         return 0.0
     return 1e-6 * (numbers[len(numbers) * 9 // 10] - numbers[len(numbers) // 10])

@@ -187,7 +187,7 @@ def _save_xgboost(model: Any, folder: str) -> dict[str, Any]:
         model.save_model(os.path.join(folder, "model.ubj"))
         path = "model.ubj"
     except (ValueError, TypeError):
-        # Releases before 1.6 write JSON only.
+        # XGBoost releases before 1.6 write JSON only.
         _remove(folder, "model.ubj")
         path = "model.json"
         model.save_model(os.path.join(folder, path))
@@ -275,7 +275,7 @@ def _save_tensorflow(model: Any, folder: str) -> dict[str, Any]:
             if "tensorflow" not in sys.modules:
                 # Keras runs on another backend, so there is no second format to try.
                 raise
-            # Releases before 2.12 do not know the .keras format.
+            # TensorFlow releases before 2.12 do not know the .keras format.
             _remove(folder, "model.keras")
     import tensorflow  # type: ignore[import-not-found, import-untyped, unused-ignore]
 

@@ -78,7 +78,7 @@ def _find_preprocessor(model: Any) -> Any:
         # The model was trained with a different tokenizer, so the token ids would not match.
         found = None
     if found is not None:
-        notify(f"saved with the {named} of {origin}")
+        notify(f"the model was saved with the {named} of {origin}")
     elif takes_text:
         notify("the model was saved without a tokenizer and accepts only token ids; pass tokenizer= to accept text")
     return found

@@ -28,7 +28,7 @@ NUMBER = {"dtype": "float64", "booleans": True}
 IMAGE_SIZES = (224, 32, 28, 64, 96, 128, 256, 299, 384, 512)
 # With up to this many columns of unknown type, every combination of types is tried.
 MAX_GUESSED_COLUMNS = 3
-# With up to this many guessed columns, each is probed separately for accepting any type.
+# If at most this many column types were guessed, each column is tested separately to see if it accepts any type.
 MAX_PROBED_COLUMNS = 20
 # Number of leading layers that are inspected to infer a network's input shape.
 MAX_INSPECTED_LAYERS = 3
@@ -130,7 +130,7 @@ def _safely(propose: Callable[[Any], Iterator[InputCandidate]], model: Any) -> I
 
 
 class _Column:
-    """The inferred type and a sample value of one column. Both are None until a step reveals them."""
+    """The inferred type and a sample value of one column. Both are None until a pipeline step reveals them."""
 
     def __init__(self) -> None:
         self.described: Optional[dict[str, Any]] = None
@@ -420,7 +420,7 @@ def _torch(model: Any) -> Iterator[InputCandidate]:
 
 
 def _transformers(model: Any) -> Iterator[InputCandidate]:
-    """Uses the loader's candidates: the inputs depend on the saved preprocessor, not on the class."""
+    """Yields the model loader's candidate inputs, because they depend on the saved preprocessor, not the class."""
     propose = getattr(model, "platform_proposals", None)
     if propose is not None:
         yield from propose

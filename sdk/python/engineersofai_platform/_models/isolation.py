@@ -31,7 +31,7 @@ def code_of(manifest: dict[str, Any], folder: str) -> Iterator[None]:
     sources = manifest.get("sources") or []
     files = {item["module"]: os.path.join(folder, item["path"]) for item in sources if item["module"] != "__main__"}
     if all(_is_importable(name, path) for name, path in files.items()):
-        # This project has identical modules, so the model should share its classes.
+        # The caller's project has identical modules, so use its classes instead of the bundled copies.
         files = {}
     with _lock, contextlib.ExitStack() as stack:
         if files:
@@ -43,7 +43,7 @@ def code_of(manifest: dict[str, Any], folder: str) -> Iterator[None]:
 
 
 def _is_importable(name: str, path: str) -> bool:
-    """Whether `import` finds a file of the same content."""
+    """Whether importing `name` would load a file with the same content as `path`."""
     relative = os.path.join(*name.split("."))
     for folder in sys.path:
         for suffix in (os.path.join("", "__init__.py"), ".py"):

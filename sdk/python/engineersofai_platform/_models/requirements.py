@@ -61,7 +61,7 @@ def modules_from_folders() -> Iterator[str]:
 def _origin(distribution: metadata.Distribution) -> dict[str, Any]:
     """Where a distribution came from, when not from an index: its `direct_url.json`."""
     if (distribution.read_text("INSTALLER") or "").strip() == "conda":
-        # For conda packages, the file names conda's build folder.
+        # For conda packages, direct_url.json only points to conda's build folder.
         return {}
     text = distribution.read_text("direct_url.json")
     try:
@@ -131,7 +131,7 @@ def _lines(name: str, distribution: metadata.Distribution, is_stable: bool) -> l
     minors = [int(minor) for minor in re.findall(r":: Python :: 3\.(\d+)$", classifiers, re.MULTILINE)]
     if not is_stable or not minors:
         return [pin]
-    # Classifiers lag behind new Python releases, and the package evidently works on this one.
+    # Add the running Python version: the package works on it, even if its PyPI classifiers do not list it yet.
     minors.append(sys.version_info.minor)
     low, high = f'"3.{min(minors)}"', f'"3.{max(minors)}"'
     return [

@@ -171,7 +171,7 @@ def _inferred(model: Any, name: str, example: Any, rows: Any) -> tuple[Any, Any]
         if learned is not None:
             notify(f"{message}; its signature was inferred from the model instead")
             return learned, others
-        # Other frameworks need tensors, which only the server builds from rows, so their failure is expected.
+        # Do not warn for frameworks that need tensors: only the server converts rows to tensors.
         if introspection.is_safe_to_probe(model) or getattr(model, frameworks.MARK, False):
             notify(f"{message}, so it cannot be served; register it with an example that its predict method accepts")
     return described, rows

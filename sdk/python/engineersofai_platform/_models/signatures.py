@@ -61,7 +61,7 @@ def describe(value: Any) -> dict[str, Any]:
         return {"kind": "mapping", "fields": {str(key): describe(field) for key, field in value.items()}}
     if isinstance(value, (list, tuple)):
         items = _common([describe(item) for item in value[:MAX_VALUES]])
-        # `alike` means that all items match. Signatures of earlier releases lack it, and describe only the first item.
+        # `alike` means that `items` describes every item. Older SDKs omit `alike` and describe only the first.
         return {"kind": "list", "items": items, "alike": items is not None}
     return {"kind": "scalar", "dtype": type(value).__name__}
 

@@ -28,7 +28,7 @@ _COLOUR_TYPES = {1: 0, 2: 4, 3: 2, 4: 6}
 
 
 def write(kind: str, value: Any, name: str, step: Optional[int], files_folder: str) -> dict[str, Any]:
-    """Puts the content below `files_folder`; returns the fields of its record."""
+    """Serializes `value` to a file in `files_folder`, and returns the fields of its journal record."""
     name = clean_name(os.fspath(name))
     extension = os.path.splitext(name)[1].lower()
     if not extension:
@@ -149,7 +149,7 @@ def _image(value: Any, extension: str) -> Any:
         try:
             from PIL import Image  # type: ignore[import-not-found, import-untyped, unused-ignore]
         except ImportError:
-            raise PlatformError(f"{extension} needs Pillow: pip install pillow, or give a name with .png") from None
+            raise PlatformError(f"{extension} needs Pillow: pip install pillow, or use a .png file name") from None
         value = Image.fromarray(value[:, :, 0] if value.shape[2] == 1 else value)
     written = io.BytesIO()
     value.save(written, format={".jpg": "JPEG", ".tif": "TIFF"}.get(extension, extension[1:].upper()))

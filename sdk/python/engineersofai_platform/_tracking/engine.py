@@ -55,7 +55,7 @@ class Sender:
                 uploader = Uploader(recorder.journal.folder)
                 uploader.results = recorder.results
                 self._uploaders[recorder] = uploader
-            # Under the lock, or two runs that open at once would each start a sender.
+            # Check while holding the lock, or two runs that open at once would each start a sender.
             if self._thread is None:
                 thread = threading.Thread(target=self._loop, name="platform-sender", daemon=True)
                 try:
@@ -210,7 +210,7 @@ class Engine:
         self._wake = threading.Event()
         self._thread = None
         self._lock = threading.Lock()
-        # The parent samples its own process; a child is often only a data loader.
+        # Leave system metrics to the parent: a forked child is often only a data loader.
         self.samplers = []
         self._closed = []
 

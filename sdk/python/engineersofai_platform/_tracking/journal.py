@@ -168,7 +168,7 @@ def sha256_of(path: str) -> str:
 
 
 def _copy_and_hash(source: str, target: str) -> tuple[str, int]:
-    """A thread hashes a large copy while it grows: hashing takes as long as copying, and training waits for both."""
+    """Copies a file and returns its SHA-256 and size. To save time, a thread hashes a large file during the copy."""
     import contextlib
     import shutil
     import threading
@@ -177,7 +177,7 @@ def _copy_and_hash(source: str, target: str) -> tuple[str, int]:
     hashed: list[tuple[str, int]] = []
 
     def follow() -> None:
-        # Creating it first would make the copy truncate it, after which ext4 flushes it on close.
+        # Wait for the copy to create `target`. Truncating a pre-created file would make ext4 flush on close.
         while not (copied.wait(0.001) or os.path.exists(target)):
             pass
         with contextlib.suppress(OSError):

@@ -17,9 +17,9 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-# For all git commands together: `git status` can take minutes on a network file system.
+# Time limit for all git commands together: `git status` can take minutes on a network file system.
 GIT_TIMEOUT_SECONDS = 3.0
-# Name and version are among the first headers; the rest of the file is the package's README.
+# Bytes read from a package's metadata file. Name and version are near the top; the rest is the README.
 _METADATA_HEAD_BYTES = 4096
 
 
@@ -27,7 +27,7 @@ _METADATA_HEAD_BYTES = 4096
 def collect() -> dict[str, Any]:
     """Returns `git` and `packages`. Never raises: a part that cannot be determined is left out."""
     provenance: dict[str, Any] = {}
-    # A platform run works in a copy without the repository; the CLI records git for it.
+    # A platform run works in a copy without the repository; the CLI records its git state instead.
     if not _settings.agent_sends():
         with contextlib.suppress(Exception):
             git = _git_state(_script_folder())
@@ -100,7 +100,7 @@ def _packages() -> dict[str, str]:
             head = _metadata_head(os.path.join(folder, entry))
             name, version = (re.search(rf"^{field}: *(\S+)", head, re.MULTILINE) for field in ("Name", "Version"))
             if name and version:
-                # The first on the path is the one that is imported.
+                # If a package is installed twice, Python imports the copy that is first on sys.path.
                 versions.setdefault(re.sub(r"[-_.]+", "-", name[1]).lower(), version[1])
     return dict(sorted(versions.items()))
 

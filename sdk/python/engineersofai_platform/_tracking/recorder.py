@@ -24,9 +24,9 @@ if TYPE_CHECKING:
 WAKE_ENTRIES = 4096
 # Buffer length, about 12 MB, above which the caller flushes synchronously.
 INLINE_ENTRIES = 32768
-# Points in one record: a line of some 200 kB, well under the 4 MiB of one request.
+# Maximum metric points per record: about 200 kB, well under the 4 MiB request limit.
 RECORD_POINTS = 4096
-# Parameters or tags in one record: at 4,096 characters each, well under 4 MiB too.
+# Maximum parameters or tags per record. At 4,096 characters each, they stay well under the 4 MiB request limit.
 RECORD_FIELDS = 100
 NAME_BYTES = 250
 TEXT_CHARACTERS = 4096
@@ -107,7 +107,7 @@ class Recorder:
             self._wake()
 
     def record(self, kind: str, **fields: object) -> None:
-        """Buffers a record that is not a point."""
+        """Buffers a record that is not a metric value."""
         self.buffer.append((kind, to_json(fields)[1:-1]))
         if self.wake_entries == 0:
             self.on_buffer_full()

@@ -88,7 +88,7 @@ def writers(spool: str) -> list[str]:
 def end_if_dead(folder: str) -> bool:
     """Returns whether the journal is closed, and closes it if its writer has died.
 
-    That removes a partial last line, and marks a run that was left open as failed.
+    Closing removes a partial last line, and marks a run that was left open as failed.
     """
     marker = os.path.join(folder, "closed")
     if os.path.exists(marker):

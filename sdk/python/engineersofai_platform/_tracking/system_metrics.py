@@ -1,8 +1,8 @@
-"""System metrics of this process, its descendants and its devices, without any package.
+"""Samples system metrics of this process, its descendants and its GPUs, without third-party packages.
 
 Processor and memory come from the operating system, devices from the driver's NVML library where
 there is one. Simulated devices have no readings, so none are logged for them.
-On the platform the agent samples them instead, once for all ranks on its node.
+On the platform the agent samples system metrics instead, once for all ranks on its node.
 """
 
 from __future__ import annotations
@@ -39,12 +39,12 @@ class System:
         self._devices: Optional[Devices] = None
 
     def sample(self) -> dict[str, float]:
-        """One reading; empty on the platform. CPU use is the average since the previous one, 100 for one core."""
+        """Returns a sample, empty in a platform run. CPU use is the mean since the last call; 100 is one core."""
         if not self._is_enabled:
             return {}
         descendants = _descendants()
         now, cpu_seconds = time.monotonic(), _cpu_seconds(descendants)
-        # The total drops when an orphan leaves the tree.
+        # Clamp at 0: total CPU time drops when an orphaned process leaves the process tree.
         used = max(cpu_seconds - self._cpu_seconds, 0.0)
         metrics = {"system/cpu_percent": round(100.0 * used / max(now - self._at, 1e-6), 2)}
         self._at, self._cpu_seconds = now, cpu_seconds
@@ -58,7 +58,7 @@ class System:
 
 
 def _read(path: str) -> bytes:
-    """Empty if the process has exited, or the system has no /proc."""
+    """Reads a /proc file. Returns empty bytes if the process has exited or the system has no /proc."""
     try:
         with open(path, "rb", buffering=0) as file:
             return file.read(1 << 16)

@@ -71,7 +71,7 @@ class Uploader:
     def _read(self) -> list[tuple[int, str, bytes]]:
         """Reads the next complete lines above the watermark, and advances the read position."""
         while True:
-            # Check the marker before reading: if it exists, no more data can follow.
+            # Check the `closed` marker before reading: if it exists, no more data can follow.
             ended = os.path.exists(os.path.join(self.folder, "closed"))
             segments = self.segments()
             path = os.path.join(self.folder, f"{self._segment:08d}.ndjson")
@@ -155,7 +155,7 @@ class Uploader:
                         if parsed is not None:
                             return parsed[0]
             except FileNotFoundError:
-                # Another sender has delivered and deleted it.
+                # Another sender has delivered and deleted this segment.
                 continue
         return None
 
@@ -298,14 +298,14 @@ class Uploader:
         for sequence, kind, line in lines:
             if kind in ("artifact", "model") and sequence <= self.watermark:
                 for entry in _files(line):
-                    # Safe even when a later record names the same bytes: the store has them now.
+                    # Deleting is safe even if a later record refers to this file: the server has it now.
                     _delete(os.path.join(os.path.dirname(self.folder), "files", str(entry.get("sha256"))))
         for number in self.segments():
             if number < self._segment:
                 _delete(os.path.join(self.folder, f"{number:08d}.ndjson"))
 
     def clear(self) -> None:
-        """Removes the folder of a writer that is closed and delivered."""
+        """Removes the folder of a journal that is closed and fully uploaded."""
         import shutil
 
         shutil.rmtree(self.folder, ignore_errors=True)

@@ -15,7 +15,7 @@ from .parameters import command_line
 
 
 def main() -> None:
-    """Calls the named pipeline. Without a name, runs the script and then its pipeline, unless the script did."""
+    """Calls the named pipeline. With no name, runs the script, then its pipeline if the script did not call it."""
     parser = argparse.ArgumentParser(prog="python -m engineersofai_platform.pipelines", allow_abbrev=False)
     parser.add_argument("--name")
     parser.add_argument("--fresh", action="store_true")
@@ -44,7 +44,7 @@ def main() -> None:
     own = [name for name, item in pipelines.items() if item.__module__ == "__main__"]
     name = args.name or next(iter(own), None)
     if name not in pipelines:
-        raise PlatformError(f"{args.script} has no pipeline {name!r}; it has {', '.join(pipelines) or 'none'}")
+        raise PlatformError(f"{args.script} has no pipeline {name!r}; available: {', '.join(pipelines) or 'none'}")
     pipelines[name]()
 
 
@@ -52,5 +52,5 @@ if __name__ == "__main__":
     try:
         main()
     except PlatformError as error:
-        # The message is meant for the user. The frames of this package would only bury it.
+        # Print only the message: a traceback through the SDK would bury it.
         sys.exit(f"error: {error}")

@@ -22,7 +22,7 @@ def hash_function_result(path: str, name: str) -> str:
         raise PlatformError(f"{path} has no function {name!r}")
     value = getattr(module, name)()
     if value is None:
-        raise PlatformError(f"{name} returns nothing; return a value that changes with the data")
+        raise PlatformError(f"{name} returned None; it must return a value that changes when the data changes")
     return digest(to_json(_AsText(None).encode(value)))
 
 

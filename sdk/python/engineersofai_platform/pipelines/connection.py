@@ -128,7 +128,7 @@ class Connection:
         return tracked, {item["path"].partition("/")[2]: item for item in own if len(own) >= int(count)}
 
     def dependencies(self, run: str) -> Optional[dict[str, Any]]:
-        """The record of what a step has read. Steps of earlier versions have none."""
+        """Returns the record of what a step read, or None if an older SDK ran the step without recording it."""
         stored = self._stored(run)[1].get(DEPENDENCIES)
         return Decoder(self.fetch).document(stored["sha256"]) if stored else None
 

@@ -60,7 +60,7 @@ class Pipeline(PipelineDefinition):
                 from .drivers.submission import submit
 
                 return submit(self, arguments)
-            notify(f"pipeline {self.name} runs in this process: to run it on the platform, put it into a file")
+            notify(f"pipeline {self.name} runs in this process: to run it on the platform, define it in a file")
         from .drivers.local import Local
 
         return Local(self).drive(arguments)

@@ -32,7 +32,7 @@ class Step:
         at_most: Optional[int] = None,
     ) -> None:
         if not hasattr(function, "__code__"):
-            raise PlatformError(f"@step takes a function, not {function!r}; give options by name: @step(gpus=1)")
+            raise PlatformError(f"@step takes a function, not {function!r}; pass options by keyword: @step(gpus=1)")
         if at_most is not None and (type(at_most) is not int or at_most < 1):
             raise PlatformError(f"@step(max_concurrent={at_most!r}) is not valid; expected a positive integer")
         functools.update_wrapper(self, function, updated=())
@@ -54,7 +54,7 @@ class Step:
         return self._run([(args, kwargs)], 1)[0]
 
     def map(self, *args: Any, **kwargs: Any) -> list[Any]:
-        """One run for each item of the arguments that are lists, ranges or generators. All runs get the other arguments.
+        """Runs the step once per item of its list, range or generator arguments. Other arguments go to every run.
 
         Several lists are combined as with `zip`. To pass an entire list to every run, make it a tuple.
         """
@@ -101,7 +101,7 @@ class PipelineDefinition(abc.ABC):
 
     def __init__(self, function: Callable[..., Any], tags: dict[str, str]) -> None:
         if not hasattr(function, "__code__"):
-            raise PlatformError(f"@pipeline takes a function, not {function!r}; it is named after that function")
+            raise PlatformError(f"@pipeline takes a function, not {function!r}; the function's name is used")
         functools.update_wrapper(self, function, updated=())
         self.function = function
         self.name: str = function.__name__

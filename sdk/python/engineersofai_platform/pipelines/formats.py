@@ -67,29 +67,29 @@ def _import(module: str) -> Any:
 
 
 def _write_pandas(table: Any, path: str) -> None:
-    """Raises unless the file reads back the same: which dtypes survive depends on the versions of both libraries."""
+    """Writes a DataFrame as Parquet. Raises if it reads back changed, as some dtypes do in some library versions."""
     pandas = _import("pandas")
     table.to_parquet(path, engine="pyarrow")
     back = pandas.read_parquet(path)
     pandas.testing.assert_frame_equal(back, table, check_exact=True, check_index_type=True, check_column_type=True)
     for name in table.columns:
         item, other = table[name], back[name]
-        # The comparison above accepts None for NaN, and another class of time zone.
+        # The comparison above does not distinguish None from NaN, or one time zone class from another.
         is_same = type(getattr(item.dtype, "tz", None)) is type(getattr(other.dtype, "tz", None))
         if not is_same or item.dtype == object and any(type(a) is not type(b) for a, b in zip(item, other)):
-            raise ValueError(f"Parquet changes the column {name}")
+            raise ValueError(f"saving as Parquet would change the column {name}")
 
 
 def _write_arrow(table: Any, path: str) -> None:
     _import("pyarrow.parquet").write_table(table, path)
     if not _import("pyarrow.parquet").read_schema(path).equals(table.schema):
-        raise ValueError("Parquet changes the schema")
+        raise ValueError("saving as Parquet would change the schema")
 
 
 def _write_polars(table: Any, path: str) -> None:
     table.write_parquet(path)
     if _import("polars").read_parquet(path, n_rows=1).schema != table.schema:
-        raise ValueError("Parquet changes the schema")
+        raise ValueError("saving as Parquet would change the schema")
 
 
 def _write_bytes(value: bytes, path: str) -> None:
@@ -139,7 +139,7 @@ def _read_pretrained(path: str, kind: Any) -> Any:
     state = json.loads(_read_bytes(file, None)) if os.path.exists(file) else {}
     if "frozen" not in state:
         return kind.from_pretrained(folder, **state)
-    # Before version 5 the default is float32, whatever was saved.
+    # Before version 5, Transformers loads weights as float32 by default, whatever dtype was saved.
     options = {"torch_dtype": "auto"} if _import("transformers").__version__.startswith("4.") else {}
     model = kind.from_pretrained(folder, **options)
     for name, module in model.named_modules():
@@ -194,7 +194,7 @@ FORMATS = {
         lambda path, kind: _import("numpy").load(path),
         False,
     ),
-    # Only read, for results of earlier versions: XGBoost's own format drops parameters such as `missing`.
+    # Reads results of older SDKs. No longer written, because this format drops parameters such as `missing`.
     "xgboost": Format("ubj", lambda value: False, _write_bytes, _read_xgboost, True),
     "lightgbm": Format(
         "txt",

@@ -107,7 +107,7 @@ class CommandLine:
         self.was_called = False
 
     def arguments(self, pipeline: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> inspect.BoundArguments:
-        """The arguments of a call. Parameters of the command line replace those of the script."""
+        """Binds the arguments of a pipeline call. `--param` values override those that the script passes."""
 
         self.was_called = True
         signature = inspect.signature(pipeline.function)
@@ -122,7 +122,7 @@ class CommandLine:
         bound.apply_defaults()
         for name in signature.parameters:
             if name not in bound.arguments:
-                raise PlatformError(f"pipeline {pipeline.name} needs {name!r}; give it with --param {name}=VALUE")
+                raise PlatformError(f"pipeline {pipeline.name} needs {name!r}; pass --param {name}=VALUE")
         return bound
 
 

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 MAX_INLINE_CALL_BYTES = 2048
 # Server limits on a step's data sources and on the length of a run name.
 MAX_SOURCES, MAX_NAME_BYTES = 100, 128
-# Resources that may change what a step computes. The server adds the image.
+# Resources that are part of the cache key, because they may change the result. The server adds the image to the key.
 _IN_KEY = ("gpus", "gpu_share_milli")
 
 
@@ -67,7 +67,7 @@ class _Argument(Encoder):
             self.data[name] = fingerprints.fingerprint(address)
         except PlatformError as error:
             self.data[name] = None
-            notify(f"{error}; steps that take it are not cached, unless they name the argument in by_name", once=name)
+            notify(f"{error}; steps using this data are not cached unless the argument is in by_name", once=name)
 
 
 def _may_be_stored(value: Any) -> bool:
@@ -87,14 +87,14 @@ class Requests:
         unknown = sorted(step.by_name - self._signature.parameters.keys())
         if unknown:
             allowed = ", ".join(self._signature.parameters)
-            raise PlatformError(f"by_name of step {step.name} names {unknown[0]!r}; its parameters are {allowed}")
+            raise PlatformError(f"step {step.name}: unknown {unknown[0]!r} in by_name; its parameters are {allowed}")
         self._globals: list[_Argument] = []
         for variable in sorted(variables.changed(step), key=lambda item: item[0]):
             try:
                 self._globals.append(_Argument(variable, False, connection))
             except PlatformError as error:
                 notify(
-                    f"steps do not see the change of the global variable {variable[0][2]}: {error}", once=variable[0]
+                    f"steps will not see the new value of global variable {variable[0][2]}: {error}", once=variable[0]
                 )
 
     def make(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Request:
@@ -115,7 +115,7 @@ class Requests:
         data = {address: found for item in arguments.values() for address, found in item.data.items()}
         devices = [step.resources.get(name) for name in _IN_KEY]
         key = fingerprints.digest(self._code.hash, self._packages, devices, call, to_json(sorted(data.items())))
-        # A global variable may hold a credential, which must not appear in the command of a run.
+        # Pass globals in a file: they may hold credentials, which must not appear in a run's command.
         if len(call) > MAX_INLINE_CALL_BYTES or self._globals:
             sha256, size = self._connection.upload_document({"value": expressions})
             call, files[sha256] = to_json({"$file": sha256}), size
@@ -140,7 +140,7 @@ class Requests:
         return self._last[name]
 
     def _marked(self, name: str) -> str:
-        """A parameter as `step.py` reads it: `*rest`, `**more`, `=by_keyword`, or its plain name."""
+        """Prefixes a parameter name with its kind for `step.py`: `*rest`, `**more`, `=by_keyword`, or no prefix."""
         parameter = self._signature.parameters[name]
         marks: dict[object, str] = {
             parameter.VAR_POSITIONAL: "*",

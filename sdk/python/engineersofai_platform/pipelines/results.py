@@ -76,7 +76,7 @@ class Result(Reference):
         return self.load()
 
     def load(self, trusted: bool = False) -> Any:
-        """The value. Outside a run of the platform, formats that can run code need `trusted`."""
+        """Loads and returns the value. Outside a platform run, formats that can run code need `trusted=True`."""
         raise NotImplementedError
 
     def register(self, name: str, **options: Any) -> ModelVersion:
@@ -99,13 +99,13 @@ class Result(Reference):
         if isinstance(other, Result):
             return self is other
         # Returning False would silently send the pipeline down the wrong branch.
-        raise TypeError(f"{self!r} is a reference; compare its .value")
+        raise TypeError(f"{self!r} cannot be compared directly; compare its .value")
 
     def __hash__(self) -> int:
         return id(self)
 
     def __reduce__(self) -> Any:
-        raise PlatformError("a result can be passed by itself, or in a list, tuple or dict, but not in another object")
+        raise PlatformError("pass a step result directly or in a list, tuple or dict, not in another object")
 
     def __repr__(self) -> str:
         return f"<result of {self.run}>"

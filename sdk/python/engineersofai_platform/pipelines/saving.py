@@ -14,9 +14,9 @@ if TYPE_CHECKING:
 
     from .._runs import Run
 
-# Set after the last file of a result. Its value is the artifact folder and the file count, such as `result:3`.
+# Tag set once all files of a result are logged. Holds the artifact folder and the file count, such as `result:3`.
 RESULT_TAG = "step.result"
-# The class of the exception with which a step has failed, as `module:name`.
+# Tag that holds the exception class of a failed step, as `module:name`.
 ERROR_TAG = "step.error"
 DOCUMENT, DEPENDENCIES = "value.json", "dependencies.json"
 # File systems take their times from a clock that lags by a few milliseconds.
@@ -32,7 +32,7 @@ def _exists(path: str, stat: Callable[[str], object] = os.stat) -> bool:
 
 
 class ResultEncoder(Encoder):
-    """Also stores the files that a result refers to, because a run's folders are deleted when it ends."""
+    """Encodes a result and stores the files that it refers to, because a run's folders are deleted when it ends."""
 
     def __init__(self, folder: str, started: float) -> None:
         super().__init__(folder)
@@ -41,7 +41,7 @@ class ResultEncoder(Encoder):
         self.names_data = False
 
     def text(self, value: str) -> Any:
-        # The trace of a step does not see this call, so a result with many strings does not fill its record.
+        # `_exists` is not traced, so the strings in a result do not all become dependencies of the step.
         exists = len(value) < 4096 and value.strip("./") != "" and _exists(value)
         if exists and self._is_scratch(value):
             return self._content(value, "str")

@@ -31,7 +31,7 @@ def stop_if_defining() -> None:
 
 
 def is_main_guard(statement: ast.stmt) -> bool:
-    """Whether it is `if __name__ == "__main__":`."""
+    """Whether the statement is `if __name__ == "__main__":`."""
     import ast
 
     if not isinstance(statement, ast.If):
@@ -48,7 +48,7 @@ def parsed(path: str) -> ast.Module:
 
 
 def namespaces() -> Iterator[tuple[str, dict[str, Any]]]:
-    """The loaded modules. Ordinary attribute access would make lazy ones import."""
+    """Yields the name and namespace of each loaded module, without triggering the import of lazy modules."""
     for name, module in list(sys.modules.items()):
         if issubclass(type(module), types.ModuleType):
             yield name, types.ModuleType.__getattribute__(module, "__dict__")

@@ -37,7 +37,7 @@ def _function(path: str, arguments: list[str], target: str, trace: Trace) -> Cal
     if module_name == "__main__":
         script.define(main)
     else:
-        # The step's image may lack what the script imports. The script is run only for a pickle that needs its classes.
+        # Run the script only if a pickle needs its classes: the step's image may lack the script's imports.
         def define_late(wanted: str) -> Any:
             if wanted.startswith("__"):
                 raise AttributeError(wanted)
@@ -50,7 +50,7 @@ def _function(path: str, arguments: list[str], target: str, trace: Trace) -> Cal
     for part in name.split("."):
         found = getattr(found, part, None)
     if found is None:
-        raise PlatformError(f'{path} does not define {name} outside of `if __name__ == "__main__"`; move it there')
+        raise PlatformError(f'{path} does not define {name} outside of `if __name__ == "__main__"`; move it out')
     function: Callable[..., Any] = getattr(found, "function", found)
     return function
 
@@ -60,9 +60,9 @@ def _start_trace() -> Trace:
         with open(os.path.join(script.ROOT, MANIFEST), "rb") as file:
             trace = Trace(json.load(file))
     except FileNotFoundError:
-        # The pipeline runs on a node with an earlier version.
+        # The pipeline runs with an older SDK that sends no project manifest, so compute it here.
         trace = Trace(manifest())
-    # A step that searches the project for JSON files must not find this one.
+    # Delete the manifest, so that a step that searches the project for JSON files does not find it.
     with contextlib.suppress(OSError):
         os.remove(os.path.join(script.ROOT, MANIFEST))
         os.rmdir(os.path.join(script.ROOT, INPUTS))

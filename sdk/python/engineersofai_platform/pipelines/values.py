@@ -125,7 +125,7 @@ class Encoder:
         content = to_json(document).encode()
         sha256 = hashlib.sha256(content).hexdigest()
         os.makedirs(self.folder, mode=0o700, exist_ok=True)
-        # Another thread may be reading an equal document.
+        # Write to a temporary file first: another thread may be reading a document with the same hash.
         partial = os.path.join(self.folder, ".value-" + os.urandom(8).hex())
         with open(partial, "wb") as file:
             file.write(content)

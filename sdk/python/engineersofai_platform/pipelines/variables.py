@@ -40,7 +40,7 @@ baseline: Optional[Snapshot] = None
 
 
 def mark_baseline() -> None:
-    """Takes the baseline, once."""
+    """Stores a snapshot of the current variables in `baseline`, unless it is already set."""
     global baseline
     baseline = snapshot() if baseline is None else baseline
 
@@ -101,7 +101,7 @@ def _script(*functions: str) -> tuple[set[str], set[str], set[str]]:
 
 
 def changed(step: Step) -> Iterator[tuple[Name, bool, Any]]:
-    """Each variable that the step's process would not have: its name, whether it was modified in place, its value."""
+    """Yields (name, whether modified in place, value) for each variable whose value the step's process would lack."""
     if baseline is None or step.function.__module__.startswith(bundling.SDK_PACKAGE):
         return
     used, literals, modified = _script(step.name, sources.ANY_NAME)
@@ -109,7 +109,7 @@ def changed(step: Step) -> Iterator[tuple[Name, bool, Any]]:
     for name, value in _all():
         module, owner, key = name
         if module == _ENVIRONMENT:
-            # Libraries set many variables themselves, so pass only those that the script mentions.
+            # Libraries set many environment variables, so pass only those that the script mentions.
             is_wanted = key in literals
         elif module == "__main__":
             is_wanted = (module, "", owner) in baseline if owner else key in used
@@ -145,7 +145,7 @@ def apply(variables: list[tuple[Name, bool, Any]]) -> None:
             target = importlib.import_module(module)
             target = getattr(target, owner) if owner else target
             current: Any = vars(target).get(name)
-            # Default arguments and other objects may refer to the same container.
+            # Update the container in place, because default arguments and other objects may refer to it.
             if is_in_place and type(current) is type(value) and type(value) in (dict, list, set):
                 current.clear()
                 (current.extend if type(value) is list else current.update)(value)
@@ -168,5 +168,5 @@ def check_guard(pipeline: str) -> None:
     if lost:
         raise PlatformError(
             f'the script sets {lost} under `if __name__ == "__main__"`, which the steps would not see; pass the value '
-            f"as an argument, or start it with: platform pipelines run {os.path.relpath(main['__file__'])}"
+            f"as an argument, or use: platform pipelines run {os.path.relpath(main['__file__'])}"
         )

@@ -82,7 +82,7 @@ def method_of(model: Any) -> Predict:
         if result_for is not None:
             return result_for  # type: ignore[no-any-return]
     raise PlatformError(
-        f"{type(model).__name__} has no method predict; add one that takes the inputs, and register it again"
+        f"{type(model).__name__} has no method predict; add predict(inputs) and register the model again"
     )
 
 
@@ -99,7 +99,7 @@ def wrap_object(model: Any) -> Predictor:
 
 
 def _is_batch_invariant(model: Any) -> bool:
-    """True only for known CatBoost and scikit-learn classes. In a pipeline, every step must qualify."""
+    """Whether batching never changes predictions: true for known CatBoost and sklearn classes and their pipelines."""
     if type(model).__module__.startswith("catboost."):
         return True
     if not type(model).__module__.startswith("sklearn."):
@@ -126,5 +126,5 @@ def _is_row_wise(step: Any) -> bool:
     return all(_is_row_wise(part) for part in inner)
 
 
-# A `LoadedModel` that release 0.1.0 pickled refers to this module and name.
+# Keep this alias: a `LoadedModel` pickled by SDK 0.1.0 refers to this module and name.
 Answering = Predictor

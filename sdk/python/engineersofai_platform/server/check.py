@@ -84,7 +84,7 @@ class _Replica:
         self.child = Child(
             [
                 *[*command, "--model-path", model_path, "--socket", path, "--drain-seconds", "0"],
-                # Let this process time out first, because it gives a more detailed error.
+                # Double the server's timeout, so that this process times out first with a more detailed error.
                 *["--ready-within", str(2 * within_seconds)],
             ],
             os.getcwd(),
@@ -201,7 +201,7 @@ def check(
 def _check_example(replica: _Replica, manifest: dict[str, Any]) -> None:
     status, first = replica.predict_example("on its example")
     if status == 404:
-        # Without a usable example, the first real user would be the one to test the model.
+        # Fail if there is no usable example: the model would otherwise reach users untested.
         raise Failed(str(first.get("error")))
     if status != 200:
         raise Failed(f"the model fails on its example: {first.get('error')}")
@@ -322,14 +322,14 @@ def _load(replica: _Replica) -> tuple[list[float], float]:
             status, result_for = replica.predict_example("under load")
             latencies.append((time.perf_counter() - sent) * 1000)
             if status != 200:
-                raise Failed(f"request {len(latencies)} under load: {result_for.get('error')}")
+                raise Failed(f"request {len(latencies)} failed under load: {result_for.get('error')}")
             if time.monotonic() > ends:
                 break
         readings.append(replica.child.memory_mib())
         requested.append(len(latencies))
     memory = [reading for reading in readings if reading is not None]
     is_steady = len(memory) == len(readings) and all(now > then for then, now in zip(memory, memory[1:]))
-    # Ignore the first part, which includes warm-up.
+    # Ignore the first part of the load test, which includes warm-up.
     grown = memory[-1] - memory[1] if is_steady else 0.0
     return latencies, grown * 1024 / (requested[-1] - requested[0]) if grown > LEAK_MIB else 0.0
 
@@ -384,7 +384,7 @@ def _counts(report: str, output: str) -> tuple[int, int, int]:
 
 
 def main(arguments: Optional[list[str]] = None) -> int:
-    """Exit code: 0 when the model passed."""
+    """Validates the model and returns the exit code, which is 0 if the model passed."""
     parser = argparse.ArgumentParser(
         prog="python -m engineersofai_platform.server.check", description="Validate a model before it is deployed."
     )

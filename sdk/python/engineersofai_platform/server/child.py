@@ -95,7 +95,7 @@ class Child:
         return sum(readings) / 1024 if any(readings) else None
 
     def reset_peak_memory(self) -> None:
-        """Resets the peak. While loading, weights are resident twice, but the kernel can reclaim the file's copy."""
+        """Resets peak memory to exclude loading, when the weights are also resident as reclaimable file pages."""
         for process in _process_tree(self.process.pid):
             with contextlib.suppress(OSError), open(f"/proc/{process}/clear_refs", "w", encoding="ascii") as file:
                 # "5" resets only the peak RSS; see proc_pid_clear_refs(5).

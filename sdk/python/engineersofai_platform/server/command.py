@@ -49,7 +49,7 @@ def listen(path: str) -> socket.socket:
     size = len(os.fsencode(path))
     if size > MAX_SOCKET_PATH_BYTES:
         raise PlatformError(
-            f"--socket {path} has {size} bytes; expected at most {MAX_SOCKET_PATH_BYTES}: choose a shorter folder"
+            f"--socket {path} is {size} bytes long; expected at most {MAX_SOCKET_PATH_BYTES}: choose a shorter folder"
         )
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
@@ -114,7 +114,7 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
         "--ready-within",
         metavar="SECONDS",
         type=positive_number,
-        help="exit with an error if loading takes longer (default: the registered value, or 600)",
+        help="timeout for loading the model (default: the registered value, or 600)",
     )
     parser.add_argument(
         "--drain-seconds",
@@ -191,7 +191,7 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
             deadline = threading.Timer(seconds, give_up, [seconds])
             deadline.daemon = True
             deadline.start()
-            # A Python timer cannot fire while native code holds the GIL.
+            # Use faulthandler as a watchdog: a Python timer cannot fire while native code holds the GIL.
             faulthandler.dump_traceback_later(seconds + 5, exit=True)
             service.serve(load_model(args.model_path))
             deadline.cancel()

@@ -91,7 +91,7 @@ def load(folder: str) -> Model:
 
 
 def model_of(manifest: dict[str, Any], folder: str) -> Model:
-    """The model with its signature, for a server and for `load_model`. Its code must be importable."""
+    """Builds the `Model` for the server or for `load_model`. The bundled code must already be importable."""
     example, reference = (_read_sidecar(manifest, folder, what) for what in ("example", "reference"))
     return Model(manifest, load_predictor(manifest, folder), example, reference)
 
@@ -125,7 +125,7 @@ def load_predictor(manifest: dict[str, Any], folder: str) -> Predictor:
     except Exception as error:
         here = f"{sys.version_info.major}.{sys.version_info.minor}."
         saved = str(manifest.get("python") or here)
-        hint = "" if saved.startswith(here) else f"; it was saved by Python {saved}, and this is {here[:-1]}"
+        hint = "" if saved.startswith(here) else f"; it was saved by Python {saved}, but this is Python {here[:-1]}"
         message = f"{type(error).__name__}: {error}".rstrip(": ")
         raise PlatformError(f"the model cannot be loaded: {message}{hint}") from error
 
@@ -187,7 +187,7 @@ def _define_sources(manifest: dict[str, Any], folder: str) -> None:
         if source["module"] != "__main__":
             files[source["module"]] = path
     if files:
-        # Insert first. Otherwise the model's folder could shadow a bundled module of the same name.
+        # Put this finder first. Otherwise the model's folder could shadow a bundled module of the same name.
         sys.meta_path.insert(0, SourceFinder(files))
     for source in manifest.get("sources") or []:
         if source["module"] == "__main__":
@@ -203,7 +203,7 @@ class SourceFinder(importlib.abc.MetaPathFinder):
     def find_spec(self, name: str, path: object, target: object = None) -> Optional[ModuleSpec]:
         found = self._files.get(name)
         if found is not None:
-            # An empty search path makes it a package whose submodules only this finder resolves.
+            # An empty search path makes the module a package whose submodules only this finder resolves.
             inner: Optional[list[str]] = [] if any(other.startswith(name + ".") for other in self._files) else None
             return importlib.util.spec_from_file_location(name, found, submodule_search_locations=inner)
         if any(other.startswith(name + ".") for other in self._files):

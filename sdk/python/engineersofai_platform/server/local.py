@@ -23,7 +23,7 @@ _REQUEST_KEYS = {*ROWS, "columns", "data", "index", "dataframe_split", "params"}
 
 
 class InvalidInput(PlatformError, ValueError):
-    """The input does not fit the model. Frameworks raise `ValueError` for that, and callers catch it."""
+    """The input does not fit the model. Also a `ValueError`, which callers expect from ML frameworks."""
 
 
 class LocalModel:
@@ -49,7 +49,7 @@ class LocalModel:
     def predict_proba(self, given: Any) -> Any:
         """The probability of each class."""
         if self._model.predictor.probabilities is None:
-            raise PlatformError(f"{self._name} gives no probabilities; call predict")
+            raise PlatformError(f"{self._name} does not return probabilities; call predict instead")
         return self._checked(given, PROBABILITIES)
 
     def _checked(self, given: Any, output: str) -> Any:
@@ -74,7 +74,7 @@ class LocalModel:
             is_tokenized = model.framework == "transformers" and isinstance(given, Mapping) and "input_ids" in given
             if self._has_signature and not is_tokenized or input_schema.kind == "table":
                 raise
-            # A probe finds one input that works. A network may take others, such as larger images or token ids.
+            # Do not enforce a probed signature: a network may also take inputs such as larger images.
             inputs = given
         result = model.call(inputs, (output,))[output]
         for warning in model.warnings(inputs):
@@ -165,7 +165,7 @@ def _labels(table: Any, wanted: list[columns.Column]) -> list[Any]:
     labels = {str(label): label for label in table.columns}
     names = {column.name for column in wanted}
     if list(table.columns) == list(range(len(wanted))) and names.isdisjoint(labels):
-        # A DataFrame made of an array has positions and no names.
+        # A DataFrame built from an array has no column names, so use its columns by position.
         return list(table.columns)
     unused = [name for name in labels if names.isdisjoint((name, re.sub(r"\s", "_", name)))]
     found = columns.by_name({name: label for name, label in labels.items() if name not in unused}, wanted, "the table")

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 # The names of a model's outputs.
 PREDICTIONS, PROBABILITIES = "predictions", "probabilities"
-# Larger batches would need more memory than validation measured.
+# Batch size limit for neural networks. Larger batches would need more memory than validation measured.
 MAX_NETWORK_BATCH_ROWS = 32
 MAX_ROWS = 4096
 WITHOUT_EXAMPLE = "register it again with example=, a few rows as its users will send them"
@@ -94,7 +94,7 @@ class Model:
         if self.example is None or self.input_schema.is_single:
             return
         if generator is not None and self.predictor.set_batch_size is not None:
-            # Sampling is random, so comparing two outputs would prove nothing.
+            # Do not compare batched and unbatched text: sampling is random, so that would prove nothing.
             self.max_batch_rows = generator.max_batch_size(rows_of(example_body(self.example)))
             self.predictor.set_batch_size(self.max_batch_rows)
         elif self.predictor.is_batch_invariant:
@@ -128,7 +128,7 @@ class Model:
                 part = self.input_schema.read(rows_of(example_body(self.example)))
             except InvalidRequest as error:
                 self.example = None
-                self.warm_up_error = f"the example that it was registered with cannot be sent as JSON: {error}"
+                self.warm_up_error = f"the model's registered example cannot be sent as JSON: {error}"
                 notify(f"serving without a warm-up prediction: {self.warm_up_error}")
             else:
                 self._infer_outputs(self.predict_batch([part])[PREDICTIONS])
@@ -158,10 +158,10 @@ class Model:
             self._infer_outputs(result_for)
             return
         hint = self.predictor.hint or f"its inputs cannot be inferred; {WITHOUT_EXAMPLE}"
-        self.warm_up_error = f"it was registered without an example, and {hint}"
+        self.warm_up_error = f"the model was registered without an example, and {hint}"
         if failure is not None:
             message = f"{type(failure).__name__}: {failure}".partition("\n")[0]
-            self.warm_up_error = f"it has no example, and fails on a synthetic row ({message}); {WITHOUT_EXAMPLE}"
+            self.warm_up_error = f"the model has no example and fails on a synthetic row ({message}); {WITHOUT_EXAMPLE}"
 
     def _infer_outputs(self, result_for: Any) -> None:
         """Infers the output signature from a prediction, unless one was registered."""

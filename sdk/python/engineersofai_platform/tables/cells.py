@@ -1,4 +1,4 @@
-"""Lists what a cell can mean as a number or a date. `1,234` and `01/02/2025` have two readings, one per convention."""
+"""Lists a cell's readings: its possible number or date values. `1,234` and `01/02/2025` have two, by locale."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ POINT, COMMA = "decimal-point", "decimal-comma"
 DAY_FIRST, MONTH_FIRST = "day-first", "month-first"
 UNIX_TIME = "unix-time"
 
-# Most numbers have one reading, which Python's own parser finds many times faster. 1.234 has two.
+# Fast path: unambiguous numbers can use Python's own parser. Excludes 1.234, whose point may separate thousands.
 is_plain_number = re.compile(r"-?[0-9]{1,30}(?:\.(?:[0-9]{4,30}|[0-9]{1,2}))?").fullmatch
 _AFFIXES = re.compile(r"([-+]?)([$€£¥₹]?) ?([-+]?)([0-9.,](?:[0-9.,' ]*[0-9.])?)([eE][-+]?[0-9]+)? ?([$€£¥₹%]?)")
 _TYPOGRAPHY = str.maketrans("\u2212\u00a0\u202f\u2009\u2019", "-   '")
 # Full-width forms of ASCII, as East Asian keyboards type them.
 _TYPOGRAPHY.update({code + 0xFEE0: code for code in range(0x21, 0x7F)})
-# Thousands are in groups of three, or in India of two and then three.
+# Digits are grouped in threes (1,234,567), or in the Indian style (12,34,567).
 _DIGITS = {
     style: re.compile(
         rf"(?P<whole>\d*|[1-9]\d{{0,2}}(?P<mark>[{group}' ])(?:(?:\d{{3}}(?P=mark))*|(?:\d\d,)+)\d{{3}})"
@@ -34,7 +34,7 @@ MAX_CHARACTERS = 64
 
 
 def number_readings(text: str) -> tuple[dict[str, Union[int, float]], str]:
-    """Returns the value under each convention that can parse it, and its currency or percent sign."""
+    """Returns the value of `text` in each number notation that fits, and its currency or percent sign."""
     if text.startswith("(") and text.endswith(")"):  # a negative amount in accounting
         text = "-" + text[1:-1]
     found = _AFFIXES.fullmatch(text.translate(_TYPOGRAPHY)) if len(text) <= MAX_CHARACTERS else None
@@ -54,7 +54,7 @@ def number_readings(text: str) -> tuple[dict[str, Union[int, float]], str]:
 
 
 def date_readings(text: str) -> dict[str, str]:
-    """The date in ISO 8601 under each convention that can read it. A time with a zone is converted to UTC."""
+    """Returns `text` as ISO 8601 for each date notation that fits. Times with a zone are converted to UTC."""
     if len(text) > MAX_CHARACTERS:
         return {}
     if compact := re.fullmatch(r"(\d{8})T?(\d\d)(\d\d)(\d\d)?Z?", text):
@@ -96,13 +96,13 @@ def _day(text: str, style: str) -> Optional[tuple[int, int, int]]:
 
 
 def _year(digits: str) -> int:
-    """Two digits mean 1969 to 2068, as in POSIX."""
+    """Parses a year. Two-digit years map to 1969 to 2068, as in POSIX."""
     year = int(digits)
     return year if len(digits) == 4 else year + (1900 if year >= 69 else 2000)
 
 
 def unix_time(text: str) -> Optional[str]:
-    """Seconds, milli-, micro- or nanoseconds since 1970. From 1973 to 2096 the size of the number shows the unit."""
+    """Parses a Unix time between 1973 and 2096, inferring the unit (s, ms, us or ns) from its magnitude."""
     if re.fullmatch(r"[0-9]{9,19}(\.[0-9]+)?", text):
         for per_second in (1, 1e3, 1e6, 1e9):
             if 1e8 <= float(text) / per_second < 4e9:
@@ -111,7 +111,7 @@ def unix_time(text: str) -> Optional[str]:
 
 
 def iso(moment: datetime) -> str:
-    """Formats a timestamp canonically: in UTC, and as a plain date at midnight."""
+    """Formats a timestamp canonically: in UTC, and without the time of day if that is midnight."""
     if moment.tzinfo is not None:
         moment = moment.astimezone(timezone.utc).replace(tzinfo=None)
     return moment.isoformat().removesuffix("T00:00:00")

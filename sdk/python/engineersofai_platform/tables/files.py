@@ -14,7 +14,7 @@ from typing import Optional
 
 from .._errors import PlatformError
 
-# The first wins a tie: cells of a file with semicolons often contain commas, but rarely the reverse.
+# In order of preference. Semicolon precedes comma because cells in semicolon-separated files often contain commas.
 SEPARATORS = "\t;,|"
 SAMPLE_ROWS = 50
 SAMPLE_CHARACTERS = 1 << 20
@@ -26,7 +26,7 @@ class TableError(PlatformError):
 
 @dataclass
 class Sheet:
-    """The cells of a file by column, and the line of each row."""
+    """The cells of a file by column, and the line number of each row."""
 
     source: str
     separator: str
@@ -49,7 +49,7 @@ class Sheet:
         return found
 
     def locate(self, name: str, cell: str) -> str:
-        """The start of an error message about a cell."""
+        """Returns an error message prefix that gives the cell's line, column and content."""
         line = self.lines[self.columns[name].index(cell)]
         return f"line {line} of {self.source}: the column {name!r} has {cell.strip()[:60]!r}"
 
@@ -59,7 +59,7 @@ def _folded(name: str) -> str:
 
 
 def decode(content: bytes, source: str) -> str:
-    """UTF-8, or UTF-16 with a byte order mark. Other encodings cannot be told apart, so they are rejected."""
+    """Decodes UTF-8, or UTF-16 with a byte order mark. Rejects other encodings, which cannot be detected."""
     is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     if b"\0" in content and not is_utf16:
         raise TableError(f"{source} is not a text file; unpack it, or save it as CSV in UTF-8")
@@ -71,7 +71,7 @@ def decode(content: bytes, source: str) -> str:
 
 
 def _rows(text: str, separator: str, source: str, strict: bool) -> Iterator[tuple[int, list[str]]]:
-    """The rows that are not empty, each with its first line."""
+    """Yields each non-empty row with the line number on which it starts."""
     csv.field_size_limit(2**31 - 1)
     reader = csv.reader(io.StringIO(text, newline=None), delimiter=separator, strict=strict)
     line = 1
@@ -87,7 +87,7 @@ def _rows(text: str, separator: str, source: str, strict: bool) -> Iterator[tupl
 
 
 def _layout(text: str, separators: str, expected: Sequence[str]) -> tuple[str, int]:
-    """Detects the separator and the number of title rows. Finds the header by its names, or else its width."""
+    """Detects the separator and the number of rows above the header, found by `expected` names or by width."""
     wanted = set(map(_folded, expected))
     candidates = []
     for separator in separators:
@@ -108,7 +108,7 @@ def _layout(text: str, separators: str, expected: Sequence[str]) -> tuple[str, i
 
 
 def split(text: str, source: str, expected: Sequence[str] = (), has_header: bool = True) -> Sheet:
-    """`expected` are names in the header. Without a header, columns are numbered from 1."""
+    """Splits CSV text into columns, numbered from 1 if there is no header. `expected` names help find the header."""
     declared = re.match(r"sep=(.)(?=[\r\n])", text)  # Excel's way to state the separator
     text = text[declared.end() :] if declared else text
     separator, titles = _layout(text, declared[1] if declared else SEPARATORS, expected)
@@ -118,7 +118,7 @@ def split(text: str, source: str, expected: Sequence[str] = (), has_header: bool
     if not has_header:
         names, header = [str(at + 1) for at in range(len(header))], []
         rows = _rows(text, separator, source, True)
-    notes = [f"skipped the lines above the header in line {header_line}"] if titles else []
+    notes = [f"skipped the lines above the header (line {header_line})"] if titles else []
     indices = [at for at, name in enumerate(names) if name and not re.fullmatch(r"Unnamed: \d+", name)]
     if len(indices) < len(names):
         notes.append(f"skipped columns without a name: {len(names) - len(indices)}")
@@ -136,7 +136,7 @@ def split(text: str, source: str, expected: Sequence[str] = (), has_header: bool
             continue
         if len(row) <= indices[-1] or any(map(str.strip, row[len(names) :])):
             raise TableError(
-                f"line {line} of {source} has {len(row)} cells, and the header has {len(names)}; "
+                f"line {line} of {source} has {len(row)} cells, but the header has {len(names)}; "
                 f"complete or remove the line, and quote cells that contain {separator!r}"
             )
         lines.append(line)
@@ -145,6 +145,6 @@ def split(text: str, source: str, expected: Sequence[str] = (), has_header: bool
     if not lines:
         raise TableError(f"{source} has no rows; give a CSV file with a header and data")
     if repeated:
-        notes.append(f"skipped repetitions of the header: {repeated}")
+        notes.append(f"skipped repeated header lines: {repeated}")
     by_name = {names[at]: column for at, column in zip(indices, columns)}
     return Sheet(source, separator if len(names) > 1 else ",", by_name, lines, notes)

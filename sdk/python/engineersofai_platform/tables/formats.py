@@ -25,11 +25,11 @@ class Format:
 
     # text, number, boolean or date
     kind: str
-    # The convention for cells with two readings, or a pattern of `strptime`. Empty: such cells are rejected.
+    # The notation for ambiguous cells such as 1,234, or a `strptime` pattern. If empty, ambiguous cells are rejected.
     style: str = ""
     # The currency or percent sign that numbers may have.
     unit: str = ""
-    # Further texts that mean a missing value.
+    # Additional strings that are treated as missing values.
     missing: Collection[str] = ()
 
     @classmethod
@@ -43,7 +43,7 @@ class Format:
         return not text or text.lower() in markers or text in self.missing
 
     def readings(self, text: str) -> dict[str, Any]:
-        """Returns the value of a stripped cell under each convention that can parse it."""
+        """Returns the value of a stripped cell in each number or date notation that fits."""
         if self.kind == "number":
             return cells.number_readings(text)[0]
         if self.kind == "boolean":
@@ -59,7 +59,7 @@ class Format:
         return cells.date_readings(text)
 
     def parse(self, cell: str) -> Any:
-        """The value of a cell, or None. Raises `ValueError` with what the cell must be."""
+        """Returns the cell's value, or None if missing. Raises a `ValueError` that describes the expected form."""
         text = cell.strip()
         if self.is_missing(text):
             return None
@@ -78,7 +78,7 @@ class Format:
         raise ValueError({"number": "a number", "boolean": "true or false"}.get(self.kind, "a date such as 2025-01-31"))
 
     def parse_json(self, value: Any) -> Any:
-        """A value of a request: text is read like a cell, and so is a date that is sent as a number."""
+        """Converts a JSON value from a request. Strings, and dates sent as numbers, are parsed like CSV cells."""
         is_cell = isinstance(value, str) or self.kind == "date" and type(value) in (int, float)
         return self.parse(str(value).removesuffix(".0") if type(value) is float else str(value)) if is_cell else value
 

@@ -28,7 +28,7 @@ TYPES = ("text", "id", "number", "boolean", "date", *STYLES)
 MAX_UNREADABLE_SHARE = 0.05
 # In a column with this many distinct values, a few words such as "unknown" are placeholders, even if frequent.
 MANY_VALUES, MAX_PLACEHOLDERS = 20, 3
-# As a number, such a cell would lose its leading zeros or its last digits.
+# Matches digit strings that would lose leading zeros or precision if parsed as numbers.
 _CODE = re.compile(r"\+?0[0-9]+|[-+]?[0-9]{16,}")
 _INTEGER = re.compile(r"(0|-?[1-9][0-9]{0,14})(\.0)?")
 
@@ -59,7 +59,7 @@ def _present(column: list[str], known: Format) -> Counter[str]:
 
 
 def _identifier(sheet: Sheet, name: str, missing: Collection[str]) -> Format:
-    """Ids and classes are integers or booleans only if that loses nothing."""
+    """Returns the format of an id or class column: text, unless integers or booleans represent it losslessly."""
     for cell in dict.fromkeys(sheet.columns[name]):
         if re.fullmatch(r"\d[.,]\d+[eE]\+\d\d", cell.strip()):
             raise TableError(f"{sheet.locate(name, cell)}, which looks like a rounded id; export the column as text")
@@ -73,7 +73,7 @@ def _identifier(sheet: Sheet, name: str, missing: Collection[str]) -> Format:
 
 
 def infer(column: list[str], missing: Collection[str]) -> tuple[Format, str]:
-    """The format of a column, and the reason if it stays text although it looks like something else."""
+    """Infers a column's format. Also returns the reason if a column that resembles another type is kept as text."""
     as_text = Format("text", missing=missing)
     counts = _present(column, Format("number", missing=missing))
     total = sum(counts.values())
@@ -101,7 +101,7 @@ def infer(column: list[str], missing: Collection[str]) -> tuple[Format, str]:
 
 
 class _Evidence:
-    """The conventions and units found in a column, each with the first cell that shows it."""
+    """The number or date notations and the units found in a column, each with the first cell that uses it."""
 
     def __init__(self, column: list[str], known: Format) -> None:
         self.styles: dict[str, str] = {}
@@ -123,7 +123,7 @@ class _Evidence:
 
 
 def settle(sheet: Sheet, formats: dict[str, Format], is_request: bool = False) -> dict[str, Format]:
-    """Adds convention and unit to each format. For a request, `formats` are those of the training data."""
+    """Fills in each format's notation and unit from the cells. For a request, pass the training data's formats."""
     evidence = {
         name: _Evidence(sheet.columns[name], known) for name, known in formats.items() if known.kind in STYLES.values()
     }
@@ -148,7 +148,7 @@ def settle(sheet: Sheet, formats: dict[str, Format], is_request: bool = False) -
 
 
 def _implies_point(separator: str, cell: str) -> bool:
-    """Spreadsheets separate by commas only where the decimal sign is a point."""
+    """Whether the CSV separator implies a decimal point. Locales with a decimal comma do not separate by commas."""
     return separator == "," or separator != ";" and "," not in cell
 
 
@@ -159,8 +159,8 @@ def _ambiguity(sheet: Sheet, name: str, known: Format, shown: _Evidence, is_requ
         message += f", because the column mixes {' and '.join(map(repr, shown.styles.values()))}"
     if is_request or shown.styles:
         example = "2025-01-31" if known.kind == "date" else "1234 or 1.2340"
-        return TableError(f"{message}; write all its cells like {example}")
-    return TableError(f"{message}; set its type in column_types to {' or '.join(readings)}")
+        return TableError(f"{message}; format every cell in the column like {example}")
+    return TableError(f"{message}; set the column's type in column_types to {' or '.join(readings)}")
 
 
 def convert(sheet: Sheet, name: str, known: Format, advice: str = "") -> list[Any]:
@@ -175,7 +175,7 @@ def convert(sheet: Sheet, name: str, known: Format, advice: str = "") -> list[An
 
 
 def describe_missing(column: list[str], values: list[Any]) -> str:
-    """How many cells have no value, and what they contain."""
+    """Describes how many cells were read as missing, and their most common placeholder texts."""
     counts = Counter(cell.strip() for cell, value in zip(column, values) if value is None)
     listed = [f"{count} {repr(text[:40]) if text else 'blank'}" for text, count in counts.most_common(5)]
     return f"{sum(counts.values())} missing ({', '.join(listed)}{', ...' if len(counts) > 5 else ''})" if counts else ""

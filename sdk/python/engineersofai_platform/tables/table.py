@@ -27,7 +27,7 @@ class Table:
     formats: dict[str, Format]
 
     def to_pandas(self) -> Any:
-        """A DataFrame in which every column can hold missing values, so numbers are floats."""
+        """Converts the table to a DataFrame. Numeric columns become floats, so that they can hold missing values."""
         import pandas  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
         dtypes = {"number": "float64", "boolean": "boolean"}
@@ -39,7 +39,7 @@ class Table:
         )
 
     def example(self, rows: Any, unused: Sequence[str] = ()) -> Any:
-        """Rows of `to_pandas()` for `register_model(example=...)`: the model then reads requests like this file.
+        """Prepares `to_pandas()` rows for `register_model(example=...)`, so requests are parsed like this file.
 
         Columns named in `unused` are optional in requests, and are not monitored for drift.
         """
@@ -60,12 +60,12 @@ def read_csv(
     ignored: Sequence[str] = (),
     only_required: bool = False,
 ) -> Table:
-    """Reads a CSV file and prints its decision for each column. Raises `TableError` where it would have to guess.
+    """Reads a CSV file and prints how each column was interpreted. Raises `TableError` for ambiguous data.
 
     Args:
         path: The file.
-        column_types: Types that are not to be inferred, by column. Use `id` for ids and classes.
-        missing_values: Further texts that mean a missing value, in every column.
+        column_types: Explicit types by column name, which override inference. Use `id` for ids and classes.
+        missing_values: Additional strings to treat as missing values, in every column.
         required: Columns that must exist. Rows without a value in one of them are skipped.
         ignored: Columns that are not read.
         only_required: Whether to ignore all columns that are not required.
@@ -79,7 +79,7 @@ def read_csv(
     _rename(sheet, named)
     for name in required:
         if [*required, *ignored].count(name) > 1:
-            raise TableError(f"the column {name!r} is named for two purposes; name it once")
+            raise TableError(f"the column {name!r} is listed more than once among the required and ignored columns")
     formats, reasons = {}, {}
     for name, column in sheet.columns.items():
         if name in ignored or only_required and name not in required:
@@ -112,13 +112,13 @@ def read_csv(
 
 
 def _print(line: str) -> None:
-    """A character that the terminal cannot show must not end the training."""
+    """Prints a line without failing on characters that the terminal cannot encode."""
     encoding = getattr(sys.stdout, "encoding", None) or "utf-8"
     print(line.encode(encoding, "backslashreplace").decode(encoding), flush=True)
 
 
 def _rename(sheet: Sheet, named: list[str]) -> None:
-    """Gives columns the caller's spelling of their names."""
+    """Renames columns to match the case and spacing of the names in `named`."""
     spellings: dict[str, str] = {}
     for name in named:
         other = spellings.setdefault(sheet.require(name), name)

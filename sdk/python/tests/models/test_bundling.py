@@ -118,7 +118,7 @@ def test_stable_packages_are_pinned_only_on_supported_python_versions():
         f'numpy==2.1.0; python_version >= "3.{here}" and python_version <= "3.{here + 2}"',
         f'numpy; python_version < "3.{here}" or python_version > "3.{here + 2}"',
     ]
-    # Always pinned, because another version could misread the model.
+    # scikit-learn is always pinned, because another version could misread the model.
     assert _requirements._lines("scikit-learn", Installed("1.5.0", (here,)), is_stable=False) == ["scikit-learn==1.5.0"]
     assert _requirements._lines("torch", Installed("2.1.0+cu121"), is_stable=True) == ["torch==2.1.0"]
     assert _requirements._lines("torch", Installed("1.13.0a0+gitunknown"), is_stable=True) == ["torch"]
@@ -148,7 +148,7 @@ def test_stable_packages_are_pinned_only_on_supported_python_versions():
             "nets @ https://files.example/nets.whl#sha256=12",
         ),
         ({"url": "https://files.example/nets.whl", "archive_info": {}}, "nets @ https://files.example/nets.whl"),
-        # An index may have another package of that name.
+        # A local wheel is omitted, because a package index may have an unrelated package of the same name.
         ({"url": "file:///home/me/nets.whl", "archive_info": {}}, None),
         ({"url": "file:///home/me/nets", "vcs_info": {"vcs": "git", "commit_id": "abc"}}, None),
         ({"url": "file:///home/me/nets", "dir_info": {"editable": True}}, None),

@@ -58,7 +58,7 @@ def test_model_code_is_isolated_from_modules_of_the_same_name(script, store, onl
     assert script(load, **online)[0].splitlines() == message
 
 
-def test_pickle_from_another_user_requires_trusted(script, store, online, adds):
+def test_pickle_from_another_user_loads_only_if_marked_trusted(script, store, online, adds):
     store.user = "bob"
     store.users = dict.fromkeys(store.runs(), "ada")
     out, _ = script(

@@ -83,7 +83,7 @@ def test_each_framework_is_saved_in_its_own_format(script, store, online, framew
     assert json.loads(store.blobs[stored["sha256"]]) == manifest
 
 
-def test_a_sklearn_model_can_be_loaded_again_from_what_was_stored(script, store, online, tmp_path):
+def test_saved_sklearn_model_can_be_reloaded(script, store, online, tmp_path):
     script(REGISTER.format(build=FRAMEWORKS["sklearn"][1], options="example=[[0.0, 1.0]]"), **online)
     (version,) = store.models["a-model"]
     blobs = {entry["path"]: store.blobs[entry["sha256"]] for entry in version["files"]}
@@ -139,7 +139,7 @@ def test_a_marked_class_is_pickled_with_the_script_that_defines_it(script, store
     assert version["manifest"]["loads_code"] is True
 
 
-def test_a_saved_file_is_registered_as_it_is(script, store, online):
+def test_existing_model_file_is_registered_unchanged(script, store, online):
     build = "model = 'weights.onnx'\nopen(model, 'wb').write(b'bytes')"
     script(REGISTER.format(build=build, options='framework="onnx"'), **online)
     (version,) = store.models["a-model"]

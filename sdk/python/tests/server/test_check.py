@@ -178,7 +178,7 @@ def test_memory_leak_fails_validation(validate):
 
 
 def test_peak_memory_includes_freed_allocations(validate, store, online):
-    """The reservation must cover temporary allocations too."""
+    """A replica's memory reservation must cover temporary allocations too."""
     needs = VALID_MODEL.replace("        return", "        work = bytearray(100 << 20)\n        return")
     code, lines = validate(needs, **online)
     assert code == 0, validate.stderr

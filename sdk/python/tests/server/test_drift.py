@@ -154,7 +154,7 @@ def incomes(tmp_path):
     return registered(tmp_path, model, example=people[:3], reference=people)
 
 
-def test_drift_is_reported_to_run_prometheus_and_log(incomes, tmp_path):
+def test_drift_is_reported_in_run_metrics_in_prometheus_and_in_the_log(incomes, tmp_path):
     spool = tmp_path / "spool"
     server = Server(
         incomes,
@@ -190,7 +190,7 @@ def test_drift_is_reported_to_run_prometheus_and_log(incomes, tmp_path):
 
 
 def test_shutdown_finishes_the_drift_check_in_progress(incomes, script):
-    """Otherwise the metrics of the last minute would be lost."""
+    """Abandoning the drift check at shutdown would lose the metrics of the last minute."""
     script(
         f"""
         import json, os, threading

@@ -70,7 +70,7 @@ def test_padding_is_not_computed_and_the_last_layer_computes_one_token_of_each_t
     assert rows == [9] * 9 + [2] * 5
 
 
-def test_a_mask_that_hides_the_first_token_is_obeyed():
+def test_optimized_encoder_respects_a_masked_first_token():
     import torch
 
     original = classifier("bert")

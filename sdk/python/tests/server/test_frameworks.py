@@ -73,7 +73,7 @@ class Url:
         return reply.status, response
 
     def loaded(self):
-        """The same files, as `load_model` loads them after the download."""
+        """Loads the served model's files in the same way as `load_model`."""
         return _loading._load(NAME, 1, loading.manifest_of(self.folder), self.folder)
 
     def close(self):

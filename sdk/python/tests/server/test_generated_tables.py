@@ -1,4 +1,4 @@
-"""Differential tests on seeded tables of every column type: `load_model` against the URL, and drift on training rows."""
+"""On random tables of every column type, `load_model` must match the server, and training rows must not drift."""
 
 import datetime
 import json
@@ -61,7 +61,7 @@ class Echo:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_load_model_and_the_url_give_the_model_the_same_table(serve, seed):  # noqa: F811
+def test_load_model_and_the_server_give_the_model_the_same_table(serve, seed):  # noqa: F811
     table = random_table(seed, 20)
     url = serve(Echo(), example=table)
     shuffled = table.sample(frac=1, axis=1, random_state=seed).sample(frac=1, random_state=seed)
@@ -76,7 +76,7 @@ def test_load_model_and_the_url_give_the_model_the_same_table(serve, seed):  # n
         loaded.predict(shuffled.assign(size="xl"))
 
 
-def test_load_model_takes_sparse_matrices_and_the_url_rejects_ambiguous_requests(serve):  # noqa: F811
+def test_load_model_takes_sparse_matrices_and_the_server_rejects_ambiguous_requests(serve):  # noqa: F811
     regressor, rows, wanted = KINDS["sklearn_regressor_of_an_array"][1]()
     url = serve(regressor, example=numpy.array([[1, 2]]))
     for given in (sparse.coo_matrix(rows), pandas.DataFrame(rows), {"inputs": rows}):
@@ -113,7 +113,7 @@ def psi_by_column(served, body):
 
 @model
 class Doubled:
-    """Predicts a table."""
+    """A model whose prediction is a table."""
 
     def predict(self, table):
         return table[["thirds", "single"]] * 2
@@ -139,7 +139,7 @@ def test_training_rows_do_not_drift_in_any_notation(tmp_path, seed):
 
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("form", ["table", "array", "reordered with target"])
-def test_the_reference_is_matched_to_an_inferred_signature(tmp_path, form):
+def test_drift_reference_is_matched_to_an_inferred_signature(tmp_path, form):
     table = random_table(1, 300)[["half", "flag", "thirds"]].astype({"half": "float32"})
     reference = {"table": table, "array": table.to_numpy("float32")}.get(form, table.assign(y=1).iloc[:, ::-1])
     regressor = LinearRegression().fit(table, table["thirds"] + table["flag"])

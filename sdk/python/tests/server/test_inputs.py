@@ -122,7 +122,7 @@ def test_object_columns_are_converted_to_the_example_types():
     assert list(read([Decimal("1.5")], 2, "2.25")) == [Decimal("2"), Decimal("2.25")]
     assert list(read([datetime.date(2001, 2, 3)], "2009-05-01")) == [datetime.date(2009, 5, 1)]
     assert list(read([True, None], False, None)) == [False, None]
-    # Missing values follow the example. Here that is NaN, as pandas reads them from files.
+    # A null is converted to the example's missing value. Here that is NaN, which pandas uses when it reads files.
     assert read(numpy.array(["ulm", numpy.nan], dtype=object), "ulm", None)[1] is not None
     assert list(read([[1], "mixed"], [1, 2], "text", {"a": 1})) == [[1, 2], "text", {"a": 1}]
 

@@ -1,4 +1,4 @@
-"""True labels, by which a served classifier measures its live accuracy."""
+"""A served classifier measures its live accuracy from the ground-truth labels that it receives."""
 
 import pytest
 from prometheus_client import CollectorRegistry

@@ -242,7 +242,7 @@ def test_min_new_tokens_disables_continuous_batching(url, monkeypatch):
     [
         ([10, 10, 10, 10], [6, 6, 6, 6], True),
         ([10, 10, 10, 10, 10], [6, 6, 6, 6, 6], False),
-        # Every text counts as the longest prompt plus the longest output.
+        # Each text in a batch needs room for the batch's longest prompt plus its longest output.
         ([28, 2], [2, 4], True),
         ([28, 2], [2, 5], False),
     ],
@@ -284,8 +284,8 @@ def test_served_completion_matches_the_transformers_pipeline(serve):  # noqa: F8
     pipeline, (prompt, *_), wanted = KINDS["transformers_generator"][1]()
     url = serve(pipeline)
     if transformers.__version__.startswith("4.41."):
-        # This release omits the prompt's special tokens, which 4.46, 5 and the server add. Its public option is no
-        # use: it is also passed to `generate`, which rejects it.
+        # This Transformers version omits the prompt's special tokens, unlike 4.46, 5 and our server. Set a private
+        # option, because the public option is also passed to `generate`, which rejects it.
         pipeline._preprocess_params["add_special_tokens"] = True
         wanted = [pipeline(prompt)]
     assert url.service.model.max_batch_rows > 1

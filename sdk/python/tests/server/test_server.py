@@ -361,7 +361,7 @@ def doubles(tmp_path):
     return assemble_model_folder(tmp_path, json.loads(saved.stdout))
 
 
-def test_a_class_of_the_training_script_is_found_without_training_again(doubles):
+def test_class_defined_in_training_script_loads_without_rerunning_training(doubles):
     server = Server(doubles).wait_until(200)
     assert server.request("/predict", [[3], [4]])[1]["predictions"] == [6, 8]
     status, response, _ = server.request("/predict", [[-1]])

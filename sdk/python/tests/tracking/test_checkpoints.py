@@ -1,4 +1,4 @@
-"""Snapshots are consistent, and their records say which calls and ranks belong together."""
+"""Checkpoint files are copied consistently, and files from several calls or ranks are grouped into one checkpoint."""
 
 import hashlib
 import os
@@ -43,7 +43,7 @@ def test_the_number_of_shards_is_inferred_from_rank_and_name(monkeypatch, rank, 
     assert _checkpoints.Sequence().shard([path], [], 1, None, 0)["count"] == count
 
 
-def test_a_stop_waits_for_the_second_call_of_a_checkpoint():
+def test_stop_waits_until_a_checkpoint_saved_in_two_calls_is_complete():
     sequence = _checkpoints.Sequence()
     calls = [
         (sequence.shard([path], [], None, None, 0)["sequence"], sequence.expects_more())

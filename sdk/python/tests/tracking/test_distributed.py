@@ -1,4 +1,4 @@
-"""The start-up hook, the launcher and stops of several ranks. tests/e2e has the same on several nodes."""
+"""The start-up hook, the launcher and stopping a multi-rank run, on one machine. tests/e2e covers several nodes."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def test_an_uncaught_exception_is_recorded_once(script, inside, prelude):
     assert len(failure["message"]) == 4000 and failure["message"].endswith("x end")
 
 
-def test_a_single_process_records_no_failure(script, inside):
+def test_non_distributed_run_writes_no_failure_record(script, inside):
     script("raise ValueError", fails=True, PET_NPROC_PER_NODE=1, **inside)
     assert failures(script) == []
 
@@ -108,7 +108,7 @@ def test_a_single_process_records_no_failure(script, inside):
         ("[Errno 104] Connection reset by peer", False),
     ],
 )
-def test_only_errors_about_peers_are_secondary(message, expected):
+def test_only_errors_about_peers_count_as_secondary_failures(message, expected):
     assert _failures.is_secondary(RuntimeError(message)) is expected
 
 
@@ -153,7 +153,7 @@ def test_ranks_save_at_the_same_step_whenever_their_signals_arrive(script, insid
                 if (rank, step) in signals:
                     signal.raise_signal(signals[rank, step])
                 if run.should_checkpoint(all_ranks=True):
-                    # The rank without the stop is the slower one.
+                    # Slow down the rank that has not received the stop signal.
                     time.sleep(0.5 * (1 - rank))
                     run.log_checkpoint(step=step)
                     os.write(1, f"{step}:{rank} ".encode())

@@ -4,7 +4,7 @@ import pytest
 
 
 @pytest.mark.parametrize("lists_children", [True, False])
-def test_descendants_count_and_shared_pages_count_once(script, lists_children):
+def test_usage_includes_child_processes_and_counts_shared_pages_once(script, lists_children):
     script(f"""
         import os, time
         from engineersofai_platform._tracking.system_metrics import System
@@ -33,7 +33,7 @@ def test_descendants_count_and_shared_pages_count_once(script, lists_children):
     """)
 
 
-def test_a_platform_run_passes_its_setting_to_the_agent_and_samples_nothing(script):
+def test_platform_run_leaves_system_metrics_sampling_to_the_agent(script):
     script.spool.mkdir(parents=True)
     code = """
         from engineersofai_platform._tracking.system_metrics import System

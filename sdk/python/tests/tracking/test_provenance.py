@@ -16,7 +16,7 @@ print(json.dumps(collect()))
 """
 
 
-def test_git_state_is_that_of_the_scripts_folder(script):
+def test_git_state_is_read_from_the_folder_containing_the_script(script):
     def git(line):
         settings = ["-c", "user.name=a", "-c", "user.email=a@example.org", "-c", "commit.gpgsign=false"]
         return subprocess.check_output(["git", *settings, *line.split()], cwd=script.folder, text=True).strip()
@@ -58,5 +58,5 @@ def test_hanging_git_command_times_out(tmp_path, monkeypatch):
         ("../a@b", "../a@b"),
     ],
 )
-def test_remotes_lose_their_credentials(url, expected):
+def test_credentials_are_stripped_from_git_remote_urls(url, expected):
     assert provenance.without_credentials(url) == expected

@@ -74,19 +74,19 @@ def test_interrupt_and_exit_code_determine_run_status(script, store, online, end
     assert store.records(kind="close")[0]["status"] == status
 
 
-def test_a_run_without_a_block_is_closed_at_the_end_of_the_process(script, store, online):
+def test_run_outside_a_with_block_is_closed_at_process_exit(script, store, online):
     script("platform.training_run().log_metrics({'loss': 1.0})", **online)
     assert store.series() == {"loss": [(0, 1.0)]}
     assert store.records(kind="close")[0]["status"] == "finished"
 
 
-def test_a_run_without_a_block_fails_when_the_script_does(script, store, online):
+def test_run_outside_a_with_block_fails_if_the_script_fails(script, store, online):
     script("run = platform.training_run()\nraise ValueError('late')", fails=True, **online)
     (close,) = store.records(kind="close")
     assert close["status"] == "failed" and "ValueError: late" in close["error"]
 
 
-def test_nested_false_starts_a_run_of_its_own_inside_a_block(script, store, online):
+def test_nested_false_starts_an_independent_run_inside_a_with_block(script, store, online):
     script(
         """
         with platform.training_run("outer"):
@@ -152,7 +152,7 @@ def test_implicit_nesting_requires_a_with_block_in_the_same_thread(script, store
     )
 
 
-def test_inside_a_platform_run_the_first_attaches_and_others_are_children(script, store, online):
+def test_first_sdk_run_attaches_to_the_platform_run_and_later_runs_are_children(script, store, online):
     script(
         """
         with platform.training_run() as first:
@@ -256,7 +256,7 @@ def test_mutating_metrics_after_logging_has_no_effect(script, store, online):
     assert [value for _, value in store.series()["loss"]] == [0.0, 1.0, 2.0, 3.0, 4.0]
 
 
-def test_numpy_scalars_are_numbers(script, store, online):
+def test_numpy_scalars_are_logged_as_numbers(script, store, online):
     script(
         """
         import numpy
@@ -340,7 +340,7 @@ def test_artifact_path_traversal_is_rejected(script, name):
     assert "is outside the run's folder" in err
 
 
-def test_a_missing_artifact_names_the_path(script):
+def test_missing_artifact_error_includes_the_path(script):
     _, err = script("platform.training_run().log_artifact('nothing.txt')", fails=True)
     assert "no file or folder 'nothing.txt'" in err
 
@@ -359,7 +359,7 @@ def test_system_metrics_are_logged_by_default(script, store, online):
     assert series["system/memory_mib"][0][1] > 1 and "system/cpu_percent" in series
 
 
-def test_simulated_devices_have_no_readings(script, store, online):
+def test_simulated_devices_report_no_gpu_metrics(script, store, online):
     script(
         """
         from engineersofai_platform._tracking.system_metrics import Devices
@@ -404,7 +404,7 @@ def test_real_devices_are_read_from_the_driver_library(script):
     assert out.strip() == "[('system/gpu0_memory_mib', 30720.0), ('system/gpu0_utilization_percent', 83.0)]"
 
 
-def test_a_clock_that_jumps_back_keeps_order_and_steps(script, store, online):
+def test_metric_order_and_steps_survive_a_backward_clock_jump(script, store, online):
     script(
         """
         from engineersofai_platform import _runs

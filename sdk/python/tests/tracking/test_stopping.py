@@ -22,7 +22,7 @@ with platform.training_run() as run:
 
 
 def signal_and_wait(process, number=signal.SIGTERM):
-    """Signals the process once it trains. Returns its remaining output and its exit code."""
+    """Signals the process once it has started training. Returns its remaining output and its exit code."""
     assert process.stdout.readline() == "trains\n", process.stderr.read()
     process.send_signal(number)
     out, err = process.communicate(timeout=60)
@@ -54,7 +54,7 @@ def test_sigterm_is_not_deferred_by_default(script):
     assert signal_and_wait(script.start(code)) == ("", -signal.SIGTERM)
 
 
-def test_training_continues_after_a_warning(script):
+def test_training_continues_after_a_warning_signal(script):
     code = LOOPS.replace("run.log_checkpoint(step=step)", "run.log_checkpoint(step=step)\n            break")
     code += 'print("goes on", run.should_checkpoint())\n'
     process = script.start(code, PLATFORM_WARN_SIGNAL="SIGUSR1")
@@ -127,7 +127,7 @@ def test_forked_children_still_exit_on_sigterm(script):
         import os
         import time
 
-        # On one processor a child is signalled before it has done anything.
+        # Pin to one CPU, so that the child gets the signal before it has run any code.
         os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])
         with platform.training_run() as run:
             run.should_checkpoint()

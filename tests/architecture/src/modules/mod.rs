@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 type ModuleId = usize;
 type Reader<'a> = &'a dyn Fn(&str) -> Option<String>;
-/// The lookups in progress. Globs may import each other, and `use a::a` looks up its own name.
+/// The name lookups in progress, tracked to stop infinite recursion on mutual glob imports and on `use a::a`.
 type Stack<'a> = Vec<(ModuleId, &'a str, Namespace)>;
 
 const ROOT: ModuleId = 0;
@@ -23,9 +23,7 @@ pub struct ModuleTree(Vec<Module>);
 /// A file or an inline module.
 #[derive(Default)]
 pub struct Module {
-    /// Source file that contains the module.
     pub file: String,
-    /// Module path from the crate root.
     pub path: Vec<String>,
     /// Number of non-test lines in the file. 0 for an inline module.
     pub source_lines: usize,
@@ -52,7 +50,7 @@ enum Target<'a> {
     External,
 }
 
-/// A module and a function may have the same name.
+/// The namespace in which a name is looked up. Needed because a module and a function may share a name.
 #[derive(Clone, Copy, PartialEq)]
 enum Namespace {
     Modules,
@@ -129,7 +127,7 @@ impl ModuleTree {
         self.0[module].path.starts_with(&self.0[ancestor].path)
     }
 
-    /// Resolves a path up to its first item. `namespace` is that of the last segment.
+    /// Resolves a path, stopping at the first segment that is not a module. `namespace` applies to the last segment.
     fn resolve<'a>(
         &'a self,
         from: ModuleId,
@@ -164,7 +162,7 @@ impl ModuleTree {
         Some(Target::Module(current))
     }
 
-    /// Finds a name among those of module `id` that `viewer` can see.
+    /// Looks up a name in module `id`, considering only names that are visible from module `viewer`.
     fn look_up<'a>(
         &'a self,
         id: ModuleId,
@@ -199,7 +197,7 @@ impl ModuleTree {
         };
         let named =
             imports(name).find_map(|import| self.resolve(id, &import.path, namespace, stack));
-        // A glob passes on only the names that both this module and the viewer can see.
+        // A glob import provides only the names that are visible to both this module and `viewer`.
         let viewer = if sees_private { id } else { viewer };
         let found = named.or_else(|| {
             imports("*").find_map(|glob| {

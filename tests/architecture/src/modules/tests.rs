@@ -59,13 +59,13 @@ fn follows_re_exports_to_the_definition() {
 }
 
 #[test]
-fn re_exports_count_only_for_items_outside_the_module() {
+fn re_exports_count_as_references_only_for_items_outside_the_module() {
     check("", &[]);
     check("pub use crate::b::B;", &["b::B"]);
 }
 
 #[test]
-fn globs_count_only_for_visible_names_that_are_used() {
+fn glob_imports_reference_only_visible_names_that_are_used() {
     check(
         "use crate::b::*; fn g(_: C) { f() }",
         &["b::c::C", "b::c::f"],

@@ -6,7 +6,7 @@ use platform_architecture::repository::{files, files_in, read, try_read, words};
 /// The locations of the lines that violate a rule. Binary files are skipped.
 fn find_lines(paths: Vec<&str>, violates: impl Fn(&str) -> bool) -> Vec<String> {
     let mut found = Vec::new();
-    // This file contains the patterns that it looks for.
+    // Skip this file, which itself contains the forbidden patterns.
     for path in paths.into_iter().filter(|path| *path != file!()) {
         let text = try_read(path).unwrap_or_default();
         let lines = (1..).zip(text.lines()).filter(|(_, line)| violates(line));
@@ -80,7 +80,7 @@ fn public_types_have_specific_names() {
 }
 
 #[test]
-fn unfinished_work_names_its_issue() {
+fn markers_of_unfinished_work_cite_an_issue() {
     let violations = find_lines(sources(), |line| {
         let has_marker = |marker| line.contains(marker) && words(line).any(|word| word == marker);
         (has_marker("TODO") || has_marker("FIXME")) && !line.contains("(#")

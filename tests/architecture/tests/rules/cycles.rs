@@ -25,7 +25,7 @@ fn files_have_no_import_cycles() {
 #[test]
 fn top_level_modules_have_no_import_cycles() {
     let mut violations = Vec::new();
-    // Each feature folder of the core both defines a part of `State` and changes `State`.
+    // `coordinator/core` is exempt: each of its feature folders both defines a part of `State` and uses `State`.
     let members = crates()
         .iter()
         .filter(|member| member.folder != "coordinator/core");

@@ -4,7 +4,7 @@ use platform_architecture::assert_none;
 use platform_architecture::graph::Graph;
 use platform_architecture::workspace::{Crate, crate_in, crates};
 
-/// Each crate of the product, and the crates directly below it. A crate may depend on all crates that it reaches here.
+/// Each product crate, with the crates in the layer directly below it. It may depend on those and on all below them.
 const LAYERS: &str = "
     proto:                  spec
     transport:              proto
@@ -78,7 +78,7 @@ fn crates_depend_only_on_lower_layers() {
     assert_none("LAYERS does not allow these dependencies", &violations);
 }
 
-/// Coordinator and agent are upgraded separately. This rule includes dev-dependencies.
+/// Coordinator and agent are upgraded separately, so neither may depend on the other, even as a dev-dependency.
 #[test]
 fn only_the_cli_combines_coordinator_and_agent() {
     let mut violations = Vec::new();

@@ -1,10 +1,10 @@
-//! `tests/features` must keep up with the workspace, or testing one crate recompiles its dependencies.
+//! `tests/features` must enable every Cargo feature in use, or testing a single crate recompiles its dependencies.
 
 use platform_architecture::assert_none;
 use platform_architecture::repository::run;
 use std::collections::BTreeSet;
 
-/// Each third-party crate that this argument selects, with its enabled features.
+/// Returns the third-party crates, with their enabled features, that `cargo tree` lists for `selection`.
 fn resolved(selection: &str) -> BTreeSet<String> {
     // Without a target, `cargo tree` merges the host and target builds of a crate and shows the dependencies of only one.
     let arguments =

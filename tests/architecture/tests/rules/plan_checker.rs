@@ -1,4 +1,4 @@
-//! The plan checker (`tests/checker`) shares no logic with the planner, or a bug in that logic would affect both.
+//! The plan checker (`tests/checker`) must share no logic with the planner, because it would miss bugs in that logic.
 
 use platform_architecture::assert_none;
 use platform_architecture::workspace::modules_in;
@@ -12,14 +12,14 @@ const PLANNER: &[&str] = &[
     "coordinator/scheduler/src/",
 ];
 
-/// All that the checker imports from the product: data types, the plan, and the limits at which a plan is truncated.
+/// The only product items that the checker may import: data types, the plan, and the plan's size limits.
 const ALLOWED_IMPORTS: &str = "\
     Attempt DeviceDescription DeviceId MAX_BLOCKED_QUEUES MAX_PLACEMENTS Node NodeName Placement Plan Policy \
     PoolName PoolOrder Preemption Quota RankPhase RankPlacement Reservation Run RunId RunPhase State Tenant \
     TenantName WorkloadSpec";
 
-/// Methods and fields by which the planner and admission decide. A receiver is given where the checker has its own
-/// function of the same name.
+/// Methods and fields that hold planner or admission logic, which the checker must not use. An entry is written as
+/// `receiver.name` if the checker has its own function of the same name.
 const FORBIDDEN_NAMES: &str = "\
     allows_backfill can_reclaim_now can_reclaim_with fits_empty fits_now fits_without gpu_memory_cap_mib held_milli \
     held_since_us level_of matches_gpu_model max_backfill_ms may_move_for memory_on models_with_quotas \

@@ -1,4 +1,4 @@
-//! Pure code is deterministic: it has no I/O, clock, randomness or hash order.
+//! Pure code must be deterministic: no I/O, clock, randomness or dependence on hash map iteration order.
 
 use platform_architecture::assert_none;
 use platform_architecture::repository::words;
@@ -19,11 +19,11 @@ const PURE_CRATES: &[(&str, &str)] = &[
     ("coordinator/simulation", "csv flate2"),
     ("tests/checker", ""),
 ];
-/// Pure modules of other crates.
+/// Folders that must be pure although the rest of their crate is not.
 const PURE_FOLDERS: &[&str] = &["gateway/src/core/"];
 
 const IMPURE_NAMES: &str = "HashMap HashSet SystemTime Instant rand getrandom tokio thread stdin stdout stderr println eprintln";
-/// `std::io` is allowed, because codecs use its traits on bytes in memory.
+/// Modules of `std` that pure code must not use. `io` is allowed, because codecs use its traits on in-memory bytes.
 const IMPURE_STD_MODULES: &[&str] = &["env", "fs", "net", "os", "process", "time"];
 
 #[test]

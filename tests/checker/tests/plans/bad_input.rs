@@ -170,7 +170,7 @@ fn plan_is_stable_when_clock_stalls_or_steps_back() {
     let guest = world.submit_for("guests", gpus(2));
     assert_eq!(world.plan_and_place(), [guest]);
     world.submit_for("nlp", gpus(1));
-    // The borrower never reaches its minimum run time, and the plan reports when to retry.
+    // While the clock stands still, the borrower cannot reach its minimum run time. The plan reports when to retry.
     let first = checked_plan(&world);
     assert!(first.replan_at_us > Some(world.now_us));
     for _ in 0..100 {

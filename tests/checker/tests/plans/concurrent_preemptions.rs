@@ -1,4 +1,4 @@
-//! Guarantees for several preemptors that are pending at once.
+//! Scheduling while several runs (preemptors) wait at once for the runs that they preempted (victims) to stop.
 
 use coordinator_core::commands::{Command, QuotaChange};
 use coordinator_core::runs::EndKind;
@@ -20,7 +20,7 @@ fn checked_plan(world: &World) -> Plan {
 }
 
 #[test]
-fn two_preemptors_can_share_a_nominated_node() {
+fn two_preemptors_can_wait_for_the_same_node() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")]);
     world.quota("nlp", 2, None, None);
     let pair = WorkloadSpec {
@@ -53,7 +53,7 @@ fn two_preemptors_can_share_a_nominated_node() {
 }
 
 #[test]
-fn quota_freed_by_started_preemptors_victim_goes_to_next_preemptor() {
+fn freed_quota_is_held_for_second_preemptor_after_first_starts() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G"), ("node-2", "8xA100-80G")]);
     world.quota("nlp", 0, Some(6), None);
     world.submit_for("nlp", gpus(2));
@@ -63,7 +63,7 @@ fn quota_freed_by_started_preemptors_victim_goes_to_next_preemptor() {
     let preemptors = [0, 1].map(|_| world.submit_for("nlp", gpus(2)));
     assert_eq!(world.plan_and_preempt(), low);
     world.end(low[1], 0, EndKind::Exited { code: 0 });
-    // This run is within the limit now, but would block the second preemptor until it ends.
+    // This run fits within the tenant's GPU limit now, but would use quota that the second preemptor needs.
     world.submit_for("nlp", priority(-1, gpus(1)));
     let valid = checked_plan(&world);
     let placed: Vec<RunId> = valid.placements.iter().map(|placed| placed.run).collect();
@@ -71,7 +71,7 @@ fn quota_freed_by_started_preemptors_victim_goes_to_next_preemptor() {
 }
 
 #[test]
-fn victim_is_necessary_if_earlier_preemptor_may_use_same_model() {
+fn victim_is_necessary_if_earlier_preemptor_may_use_same_gpu_model() {
     let mut world = World::with_nodes(&[
         ("node-1", "2xA100-80G"),
         ("node-2", "2xA100-80G"),

@@ -1,4 +1,4 @@
-//! Random histories of clusters with a quota tree. Every plan must pass the checker and apply without rejections.
+//! Applies random event sequences to clusters with nested quotas. Every plan must pass the checker and apply cleanly.
 //!
 //! To explore other cases, set `PROPTEST_RNG_SEED=7 PROPTEST_CASES=2000`.
 
@@ -24,7 +24,7 @@ const NODE_KINDS: [(&str, &str); 6] = [
     ("gold", "8xH100-80G"),
     ("gold", "2xH100-80G,1xA100-80G"),
 ];
-/// Models of the default pool, as its nodes report them.
+/// GPU models in the default pool, as its nodes report them.
 const QUOTA_MODELS: [&str; 3] = ["A100-80G", "A100-40G", "T4-16G"];
 const MODELS: [&str; 4] = ["A100", "A100-80G", "T4-16G", "H100-80G"];
 
@@ -40,12 +40,12 @@ struct ClusterSetup {
     nodes: Vec<u8>,
     /// Whether the nodes have rack labels.
     racks: bool,
-    /// Whether the pools use least-attained-service order.
+    /// Whether the pools use time sharing, in which runs that have used the least GPU time go first.
     shares_time: bool,
     tenants: Vec<TenantSetup>,
 }
 
-/// One step of a history. Indices wrap around the items that exist when the step is applied.
+/// One random event. Indices are taken modulo the number of items that exist when the step is applied.
 #[derive(Debug, Clone)]
 enum Step {
     /// Spec, tenant index and number of copies.

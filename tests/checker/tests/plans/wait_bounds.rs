@@ -240,7 +240,7 @@ proptest! {
     }
 
     #[test]
-    fn equal_tenants_shares_differ_by_at_most_one_run(
+    fn gpu_usage_of_equal_tenants_differs_by_at_most_one_run(
         sizes in proptest::collection::vec((1_u32..9, any::<bool>()), 0..60),
         early in 0_usize..60,
     ) {

@@ -336,7 +336,7 @@ fn memory_cap_limits_allocation_on_shared_device() {
     let runs = ["bert-base", "best", "bert-large"].map(|model| world.submit(bert(model)));
     let on = |run| placement(run, 1, &[("node-1", &[0])]);
     let plan = planned(vec![on(runs[0]), on(runs[1])]);
-    // 6,000 MiB and the half of 16 GiB: 14,192 of 16,384.
+    // The first run is capped at 6,000 MiB and the second gets half the GPU (8,192 MiB), so both fit in 16,384 MiB.
     assert_eq!(check_plan(&world.state, &plan, world.now_us), []);
     world.set_policy(|policy| {
         policy.gpu_memory_caps_mib.insert("bert*".to_owned(), 9_000);
@@ -754,7 +754,7 @@ fn detects_preemption_of_non_preemptible_run() {
 }
 
 #[test]
-fn detects_placement_on_capacity_nominated_for_preemptor() {
+fn detects_placement_on_capacity_held_for_preemptor() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     world.quota("nlp", 2, None, None);
     let borrower = world.submit_for("guests", gpus(1));

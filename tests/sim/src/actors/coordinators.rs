@@ -176,13 +176,13 @@ impl World {
         let Some(running) = &mut self.members[m].running else {
             return;
         };
-        // Never drop a snapshot status: raft pauses replication to the peer until it gets one.
+        // Never drop a snapshot status: raft pauses replication to the peer until it learns that status.
         let must_queue =
             matches!(input, Input::SnapshotSent { .. }) && running.blocked_effects.is_some();
         if running.is_writing || must_queue {
             running.inbox.push(input);
         } else if running.blocked_effects.is_some() {
-            // Raft accepts no input until its effects are persisted, and the disk may stay full for a long time.
+            // Reject instead of queueing: Raft takes no input until its write completes, and the disk may stay full.
             self.reject_input(m, token(&input), None);
         } else {
             self.step_replica(m, input);

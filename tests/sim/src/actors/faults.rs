@@ -7,8 +7,8 @@ use crate::state::faults::Fault;
 use crate::timing::DISK_DELAY_US;
 use crate::world::{SimEvent, World};
 
-/// An agent paused for longer could not fence its processes in time. Its margin is a quarter of the lease, and the
-/// coordinator waits another half lease after expiry.
+/// Longest pause after which an agent can still stop its runs before they restart elsewhere. The agent's safety margin
+/// is a quarter of the lease, and the coordinator waits another half lease after expiry.
 const MAX_AGENT_PAUSE_US: u64 = 4_000_000;
 
 impl World {
@@ -29,7 +29,7 @@ impl World {
                 8_000_000,
             ),
             28..40 => (Fault::Isolated(Endpoint::Member(member)), 8_000_000),
-            // These partitions often outlast a lease.
+            // These partitions often last longer than a node's lease.
             40..50 => (
                 Fault::Partition(Endpoint::Member(member), Endpoint::Machine(machine)),
                 25_000_000,
@@ -118,7 +118,6 @@ impl World {
         };
     }
 
-    /// Ends an injected fault.
     pub fn repair_fault(&mut self, fault: Fault) {
         match fault {
             Fault::MemberKilled(member) | Fault::DiskError(member) | Fault::DiskLost(member) => {
@@ -127,7 +126,7 @@ impl World {
             }
             Fault::DiskFull(member) => self.free_disk_space(member),
             Fault::ClockStopped(member) => self.members[member].clock_stopped_us = None,
-            // Deferred events are already scheduled for the end of the pause.
+            // Nothing to do: the paused process's events are already scheduled for the end of the pause.
             Fault::Paused(_) => {}
             Fault::Partition(one, other) => self.network.reconnect(one, other),
             Fault::Isolated(endpoint) => {

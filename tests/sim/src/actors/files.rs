@@ -9,7 +9,7 @@ use crate::world::World;
 use coordinator_replica::files::{FileId, FileLocations, write_quorum};
 
 const STEP_US: u64 = 250_000;
-/// Repair is slow, so that faults and replacements interrupt it.
+/// Files copied per repair step. Kept low, so that faults and coordinator replacements interrupt the repair.
 const COPIES_PER_STEP: usize = 2;
 
 impl World {
@@ -74,7 +74,7 @@ impl World {
             && (from == to || self.network.is_open(one, other) && self.network.is_open(other, one))
     }
 
-    /// Collects the file lists of reachable members. Acknowledged files stand in for database references.
+    /// Collects the file lists of reachable coordinators. Treats every acknowledged file as referenced by the database.
     fn survey(&self, from: usize) -> FileLocations {
         let reached = self
             .members
@@ -129,7 +129,7 @@ impl World {
         }
     }
 
-    /// Drops a copy, as scrubbing does on corruption. Skips a file's last copy, whose loss would be unrecoverable.
+    /// Deletes one copy of a file, as the integrity check does if it is corrupt. Never deletes a file's last copy.
     fn damage_copy(&mut self, m: usize) {
         let chosen = self.files.random.choice(&self.members[m].files).copied();
         if let Some(file) = chosen.filter(|file| self.copies(file) > 1) {

@@ -55,7 +55,6 @@ impl World {
         self.propose(m, "leader".to_owned(), None, command, pending);
     }
 
-    /// Completes a pending request with its result.
     pub fn resolve(
         &mut self,
         m: usize,
@@ -520,7 +519,7 @@ impl World {
     }
 }
 
-/// Plans on a copy of the state without the limits that the injected defect bypasses.
+/// Simulates a scheduler defect that ignores limits, by planning on a copy of the state without those limits.
 fn plan_with_bypasses(state: &State, bypasses: &[(Command, Command)], now_us: u64) -> Plan {
     let mut state = state.clone();
     for (lifted, _) in bypasses {

@@ -270,7 +270,6 @@ impl World {
         }
     }
 
-    /// Closes all sessions of a process that has exited.
     pub fn close_sessions_of(&mut self, endpoint: Endpoint) {
         let gone: Vec<u64> = self
             .sessions
@@ -515,7 +514,7 @@ impl World {
         let devices = assignment.map_or_else(Vec::new, |assignment| assignment.devices.clone());
         self.oracle.process_started(self.now_us, key, a, devices);
         self.schedule_agent_event(a, 1_000, MachineEvent::Started(key));
-        // Some processes outlast a lease. After healing they are short, so that the simulation ends quickly.
+        // Some processes outlast a node's lease. Once all faults are repaired, keep them short to end the simulation.
         let max_duration_us = match self.random.u8(0..4) {
             _ if self.has_healed => 2_000_000,
             0 => 40_000_000,

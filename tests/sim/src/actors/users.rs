@@ -79,7 +79,7 @@ fn inadmissible(command: &Command, policy: &Policy) -> Option<&'static str> {
 }
 
 impl World {
-    /// Issues a random request. After healing, issues only commands that unblock queued runs.
+    /// Issues a random request. Once all faults are repaired, issues only commands that unblock queued runs.
     pub fn step_users(&mut self) {
         let (command, next_us) = if self.has_healed {
             (self.next_unblocking_command(), 300_000)

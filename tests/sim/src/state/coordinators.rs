@@ -15,7 +15,7 @@ use std::time::Instant;
 /// A coordinator, running or stopped.
 pub struct Member {
     pub id: u64,
-    /// Start count, used to discard events addressed to an earlier process.
+    /// Number of times that this coordinator has started. Used to discard events addressed to an earlier process.
     pub incarnation: u64,
     pub disk: Disk,
     /// Stored files, which survive restarts.
@@ -27,9 +27,7 @@ pub struct Member {
     pub disk_delay_us: u64,
     /// Time at which the wall clock froze, if it is frozen.
     pub clock_stopped_us: Option<u64>,
-    /// Whether the next disk write fails.
     pub fails_next_write: bool,
-    /// Whether writes are blocked by a full disk.
     pub is_disk_full: bool,
 }
 
@@ -50,7 +48,6 @@ pub struct MemberProcess {
     pub last_seen: BTreeMap<NodeName, Instant>,
     /// Nodes with a `LoseNode` proposal in flight. They cannot open a session until it resolves.
     pub being_lost: BTreeSet<NodeName>,
-    /// Open sessions by machine.
     pub sessions: BTreeMap<usize, u64>,
     pub planner: Planner,
     pub plans_in_flight: u32,
@@ -63,19 +60,20 @@ pub struct MemberProcess {
 /// An event delivered to a coordinator.
 #[derive(Debug)]
 pub enum MemberEvent {
-    /// A tick of Raft's logical clock.
     Tick,
     /// A disk write completed. `None` if its effects have already been processed.
     Written(Option<Box<Effects>>),
-    /// A Raft message from a peer.
     Raft(Box<Message>),
-    /// Delivery status of a snapshot sent to a peer.
-    SnapshotSent { to: u64, arrived: bool },
+    SnapshotSent {
+        to: u64,
+        arrived: bool,
+    },
     /// A peer's process has exited, and its host refuses connections.
     PeerGone(u64),
-    /// An agent session was closed.
-    SessionGone { machine: usize, session: u64 },
-    /// The process is killed.
+    SessionGone {
+        machine: usize,
+        session: u64,
+    },
     Crash,
 }
 
@@ -104,13 +102,11 @@ pub enum PendingRequest {
     },
     Plan,
     Export,
-    /// A node is declared lost.
     NodeLoss(NodeName),
     Detached,
 }
 
 impl Member {
-    /// Creates a stopped member.
     pub fn new(id: u64, disk: Disk) -> Self {
         Self {
             id,

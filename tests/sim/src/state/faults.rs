@@ -5,7 +5,6 @@ use crate::network::Endpoint;
 /// An injected fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// A coordinator was killed.
     MemberKilled(usize),
     /// A one-way or two-way partition between two endpoints.
     Partition(Endpoint, Endpoint),
@@ -15,24 +14,19 @@ pub enum Fault {
     SlowDisk(usize),
     /// The next write fails, which crashes the process because the disk's contents are then unknown.
     DiskError(usize),
-    /// A disk temporarily rejects writes.
     DiskFull(usize),
     /// A disk is lost or corrupt. Its coordinator is replaced by a member with a new ID.
     DiskLost(usize),
-    /// A wall clock has jumped.
     ClockJumped(usize),
-    /// A wall clock is frozen.
     ClockStopped(usize),
     /// A coordinator or agent is paused, as if by SIGSTOP.
     Paused(Endpoint),
     /// An agent was killed. Its workload processes keep running.
     AgentKilled(usize),
-    /// A node was power-cycled.
     Rebooted(usize),
 }
 
 impl Fault {
-    /// Returns the label under which this fault is counted.
     pub fn kind(self) -> &'static str {
         match self {
             Self::MemberKilled(_) => "coordinators killed",
@@ -53,7 +47,6 @@ impl Fault {
 }
 
 impl Fault {
-    /// Returns the affected endpoints.
     pub fn endpoints(self) -> Vec<Endpoint> {
         match self {
             Self::Partition(one, other) => vec![one, other],

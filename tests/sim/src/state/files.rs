@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 /// State of the file upload workload.
 pub struct Files {
-    /// A separate generator, so that file traffic does not change a seed's other events.
+    /// A separate random number generator, so that file uploads do not change the other events that a seed produces.
     pub random: Rng,
     pub next_step_us: u64,
     pub replaces_coordinators: bool,

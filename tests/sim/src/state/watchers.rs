@@ -1,4 +1,4 @@
-//! The client side and the server side of a watch.
+//! Client and server state of a watch: a subscription to the coordinator's event stream.
 
 use crate::Defect;
 use coordinator_core::state::Event;
@@ -46,7 +46,6 @@ impl WatchBuffer {
         }
     }
 
-    /// Buffers the events of newly applied entries.
     pub fn add(&mut self, applied: &[AppliedEntry], applied_index: u64, is_restored: bool) {
         if is_restored {
             self.recent.clear();
@@ -73,7 +72,7 @@ impl WatchBuffer {
     ) -> Option<(u64, Vec<WatchUpdate>)> {
         let (session, sent_index) = self.watcher.as_mut()?;
         let before = *sent_index;
-        // A lagging coordinator may be behind a watcher that resumed from another one.
+        // This coordinator may have applied fewer entries than the watcher has already received from another.
         if applied_index > before || planted == Some(Defect::WatchRepeats) {
             *sent_index = applied_index;
         }

@@ -83,7 +83,7 @@ fn image_pythonpath_follows_sdk_unless_run_overrides_it() {
 }
 
 #[test]
-fn missing_network_includes_host_network_hint() {
+fn container_without_network_gets_hint_about_host_networking() {
     let folder = tempfile::tempdir().unwrap();
     let (context, _events) = context(folder.path(), Binds::default());
     let attempt = attempt(folder.path(), 1, BUSYBOX, &["true"]);

@@ -94,11 +94,11 @@ impl ChainVerifier {
         Ok(())
     }
 
-    /// Compares the chain with `head`, which the cluster reported just before the latest page was read. Returns `true`
-    /// if the entire chain is verified, and `false` if another page is needed.
+    /// Compares the verified entries with `head`, the newest entry that the cluster reported just before the latest
+    /// page was read. Returns `true` if the entire log is verified, and `false` if another page is needed.
     pub fn is_complete(&self, head: &AuditHead, page_was_full: bool) -> Result<bool, ChainBreak> {
         let last_sequence = self.last_sequence();
-        // Entries on earlier pages existed before `head` was read, so `head` must cover them.
+        // Earlier pages were read before `head`, so none of their entries can be newer than `head`.
         if head.sequence < self.before_page {
             return Err(mismatch(
                 head.sequence + 1,
@@ -110,7 +110,7 @@ impl ChainVerifier {
             Ordering::Less => Ok(false),
             Ordering::Equal => {
                 if self.hash() == head.hash {
-                    // A forged entry could follow a full page.
+                    // If the page was full, read another: the database could hold forged entries after `head`.
                     return Ok(!page_was_full);
                 }
                 Err(mismatch(

@@ -114,7 +114,7 @@ pub struct PolicyChanges {
     /// Remove a fault rule; the longest matching prefix* then applies, or the fault is only shown
     #[arg(long = "no-on-fault", value_name = "FAULT")]
     pub no_fault_responses: Vec<String>,
-    /// Define a priority class; its restrictions also cover the numbers down to the next class: high=50,
+    /// Define a priority class; its restrictions apply to all priorities down to the next lower class: high=50,
     /// urgent=100:role=tenant-admin, burst=80:tenants=nlp,vision, patient=20:preempts=no
     #[arg(long = "priority-class", value_name = "NAME=N[:...]", value_parser = priorities::class)]
     pub priority_classes: Vec<(String, PriorityClassView)>,
@@ -169,7 +169,7 @@ impl PolicyChanges {
         edit(responses, "rule for fault", self.fault_responses, removed)?;
         let changes_indexes =
             !self.package_indexes.is_empty() || !self.no_package_indexes.is_empty();
-        // Older servers reject a policy that contains this field.
+        // Leave `package_indexes` unset unless it is needed, because older servers reject the field.
         if changes_indexes || policy.package_indexes.is_some() {
             let indexes = policy.package_indexes.get_or_insert_default();
             let removed = self.no_package_indexes.iter();
@@ -279,7 +279,7 @@ pub fn package_index(text: &str) -> Result<(String, String), Failure> {
     let (name, url) = text.split_once('=').unwrap_or((text, ""));
     if name.trim().is_empty() || url.trim().is_empty() {
         return Err(Failure::usage(format!("`{text}` is not PACKAGE=URL"))
-            .allowed("a package, or prefix*, and the address of an index")
+            .allowed("PACKAGE=URL or PREFIX*=URL, where URL is a package index")
             .hint("for example 'acme-*=https://packages.example/simple'"));
     }
     Ok((normalise_package_name(name), url.trim().to_owned()))

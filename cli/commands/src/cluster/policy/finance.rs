@@ -31,7 +31,7 @@ pub struct FinanceChanges {
 }
 
 impl FinanceChanges {
-    /// Applies the given flags. Without any, `policy` stays unset, because older servers reject the field.
+    /// Applies the flags to `policy`. If no flag is given, `None` stays `None`, since older servers reject the field.
     pub fn apply(self, policy: &mut Option<FinancePolicy>) -> Result<(), Failure> {
         if self == Self::default() {
             return Ok(());
@@ -79,9 +79,9 @@ fn shared_cost(text: &str) -> Result<SharedCost, Failure> {
         "keep" => Ok(SharedCost::Keep),
         "usage" => Ok(SharedCost::Usage),
         "even" => Ok(SharedCost::Even),
-        _ => Err(
-            Failure::usage(format!("`{text}` is not a rule for shared cost"))
-                .allowed("keep, usage, even"),
-        ),
+        _ => Err(Failure::usage(format!(
+            "`{text}` is not a valid rule for allocating shared costs"
+        ))
+        .allowed("keep, usage, even")),
     }
 }

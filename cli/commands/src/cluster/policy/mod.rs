@@ -1,4 +1,4 @@
-//! `platform policy`. Updates are read-modify-write, guarded by the policy version.
+//! `platform policy`. An update reads the policy, edits it, and writes it back only if its version is unchanged.
 
 mod changes;
 mod entries;
@@ -88,14 +88,15 @@ async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
         .version
         .is_some_and(|version| version != current.version)
     {
-        return Err(
-            Failure::error(format!("the policy is at version {}", current.version))
-                .hint("review the current policy with `platform policy show`"),
-        );
+        return Err(Failure::error(format!(
+            "version mismatch: the policy is at version {}",
+            current.version
+        ))
+        .hint("review the current policy with `platform policy show`"));
     }
     let (updated, zone) = apply_changes(client, current, changes).await?;
     if args.dry_run {
-        // Use the test route only to validate the policy: `u64::MAX` matches no submitted run.
+        // Validate the policy through the policy test endpoint. A start time of `u64::MAX` excludes all past runs.
         let test = PolicyTest {
             policy: updated,
             since_us: u64::MAX,

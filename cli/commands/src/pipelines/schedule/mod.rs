@@ -220,11 +220,11 @@ fn show(printer: &Printer, schedule: &ScheduleView, note: &str) -> Outcome {
 async fn set(global: &Global, printer: &Printer, when: TriggerArgs, args: RunArgs) -> Outcome {
     if args.array.is_some() || args.sweep.is_some() || args.dev || args.detach {
         return Err(Failure::usage(
-            "a schedule starts one run, and takes no --array, --sweep, --dev or --detach",
+            "a schedule starts one run and does not support --array, --sweep, --dev or --detach",
         )
-        .hint("for many runs, schedule a pipeline that maps a step"));
+        .hint("to start many runs, schedule a pipeline that maps a step over a list"));
     }
-    // A mistyped subcommand would be treated as a program, and would fail only when the schedule fires.
+    // Catch a mistyped subcommand now. It would otherwise be scheduled as a program and fail at the first run.
     if let Some(word) = args
         .command
         .first()
@@ -306,7 +306,7 @@ impl TriggerArgs {
     }
 }
 
-/// Rejects data paths inside the project folder, because the schedule's snapshot of it never changes.
+/// Rejects an `--on-change` path inside the project folder, because the schedule uses a frozen copy of that folder.
 fn check_address(address: &str, folder: &Path) -> Result<(), Failure> {
     let file = address.rsplit_once(':').map(|(file, _)| file);
     match file.filter(|file| file.ends_with(".py")) {

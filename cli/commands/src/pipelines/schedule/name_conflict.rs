@@ -1,11 +1,11 @@
-//! Distinguishes a schedule update from a collision with another project that has the same default name.
+//! Stops a new schedule from accidentally replacing another project's schedule that has the same default name.
 
 use cli_output::failure::Failure;
 use platform_proto::http::ScheduleView;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Returns a note about the schedule that `new` replaces. Replacing another project's schedule requires `--name`.
+/// Returns a note that `new` replaces `old`. Fails if `old` is from another project and `--name` was not given.
 pub(super) fn check(
     old: &ScheduleView,
     new: &ScheduleView,
@@ -22,7 +22,7 @@ pub(super) fn check(
         .as_ref()
         .map(|cron| format!(" at {:?}", cron.expression));
     let description = format!(
-        "schedule {name} of {}, which runs {old_script:?}{}",
+        "schedule {name} owned by {}, which runs {old_script:?}{}",
         old.owner,
         cron.unwrap_or_default()
     );
@@ -34,11 +34,11 @@ pub(super) fn check(
         );
     }
     Ok(format!(
-        "this replaces {description}; another project needs its own --name"
+        "this replaces {description}; use a different --name for each project"
     ))
 }
 
-/// Records on this machine which folder was scheduled. Without the record, only script names are compared.
+/// Saves the schedule's project folder on this machine. Without it, [`check`] can compare only script names.
 pub(super) fn record_origin(schedule: &ScheduleView, folder: &Path) {
     if let Some(record) = record_path(schedule) {
         let _ = fs::create_dir_all(record.with_file_name(""));

@@ -7,7 +7,7 @@ use cli_output::failure::{Outcome, exit};
 use platform_proto::http::ArrayView;
 use std::time::{Duration, Instant};
 
-/// Minimum time between progress lines without a terminal, to keep log files readable.
+/// Minimum time between progress lines when output is not a terminal, to keep log files readable.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Follows an array until it ends or Ctrl-C is pressed. The exit code is non-zero unless all runs succeeded.

@@ -15,7 +15,7 @@ const NO_FILE: &str = "FileNotFoundError: [Errno 2] No such file or directory: '
 const NO_REQUIREMENTS_FILE: &str =
     "ERROR: Could not open requirements file: [Errno 2] No such file or directory: '";
 const MAX_LINE_BYTES: usize = 4_096;
-/// Modules whose package has a different name. A package with the module's name is often from a third party.
+/// PyPI packages of modules whose import name differs. Installing the import name could fetch an unrelated package.
 const PACKAGES: [(&str, &str); 24] = [
     ("Crypto", "pycryptodome"),
     ("OpenSSL", "pyopenssl"),
@@ -69,7 +69,7 @@ impl FailureScanner {
     }
 
     fn end_line(&mut self) {
-        // A traceback may be coloured.
+        // Strip escape sequences, because Python may colour its tracebacks.
         let line = EscapeFilter::new(false).push(&std::mem::take(&mut self.line));
         let line = String::from_utf8_lossy(&line);
         let line = line.trim();
@@ -118,7 +118,7 @@ fn file_hint(path: &str, uploaded: &Listing) -> Option<String> {
     })
 }
 
-/// Strips the working folder on the node from `path`, making it relative to the uploaded folder.
+/// Converts a path in the run's working directory on the node to a path relative to the project folder.
 fn project_relative(path: &str) -> &str {
     let in_attempt = path.strip_prefix("/platform/").or_else(|| {
         let (_, attempt) = path.split_once("/attempts/run-")?;
@@ -283,7 +283,7 @@ mod tests {
         };
         assert!(missing("churn.models").ends_with("add --env PYTHONPATH=src"));
         assert!(missing("train").ends_with("add --env PYTHONPATH=."));
-        // `settings/yaml` contains no Python module.
+        // The folder `settings/yaml` has no Python code, so it must not be mistaken for the `yaml` module.
         assert!(missing("yaml").contains("`pyyaml`"));
     }
 

@@ -14,9 +14,9 @@ use platform_spec::duration;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Minimum time between metric lines without a terminal, to keep log files readable.
+/// Minimum time between metric lines when output is not a terminal, to keep log files readable.
 const METRICS_INTERVAL: Duration = Duration::from_secs(1);
-/// Longer lines are printed in chunks on a terminal, to bound memory use.
+/// Maximum buffered length of a log line on a terminal. Longer lines are printed in chunks.
 const MAX_LINE_BYTES: usize = 64 << 10;
 
 /// Renders the state, metrics and log of one run.
@@ -174,7 +174,7 @@ impl<'a> RunDisplay<'a> {
         if let Some(bar) = self.bar.take() {
             bar.finish_and_clear();
         }
-        // End the last line, except when `logs` is redirected: a file must get exactly the log's bytes.
+        // Add a missing final newline, unless `platform logs` is redirected and must output the exact bytes.
         if self.last_byte != b'\n' && (self.show_status || self.printer.live) {
             self.write(b"\n");
             self.last_byte = b'\n';

@@ -1,5 +1,5 @@
-//! The watch and log streams of an attached client. Both reconnect automatically: the watch restarts from the run's
-//! current state, and the log resumes at its last byte offset.
+//! The two streams that follow a run: state updates (the watch stream) and the log. Both reconnect automatically. The
+//! watch stream then restarts from the run's current state, and the log resumes at its last byte offset.
 
 use bytes::{Bytes, BytesMut};
 use cli_client::{Client, describe_transport_error, with_query};
@@ -47,7 +47,7 @@ pub enum Event {
 
 const RECONNECT_DELAY: Duration = Duration::from_millis(150);
 const MAX_LINE_BYTES: usize = 16 << 20;
-/// Failed requests for an ended attempt's log before it is reported as incomplete.
+/// Number of times that fetching a finished attempt's log may fail before the log is reported as incomplete.
 const MAX_FAILURES_AFTER_END: u32 = 5;
 
 /// How far to read a log.
@@ -56,7 +56,7 @@ pub enum ReadUntil {
     /// Up to the current end of the log.
     Now,
     Ended,
-    /// Like `Ended`, but recorded in the audit log as an attach.
+    /// Like `Ended`, and the audit log also records that the user attached to the run.
     Detached,
 }
 
@@ -212,7 +212,7 @@ pub async fn watch_events(
         .await
     };
     let (result, ()) = futures::join!(watching, sending);
-    // The receiver is dropped only when the command exits.
+    // Ignore send errors: the receiver is dropped only when the command exits.
     let _ = events.send(Event::Ended(Box::new(result))).await;
 }
 
@@ -278,8 +278,8 @@ impl LogReader {
         let mut offset = 0;
         let mut failures_after_end = 0;
         loop {
-            // Check before the request: the log is known to be complete only if it is requested after the attempt
-            // ended.
+            // Check whether the attempt has ended before requesting its log. Only a log that is requested after the
+            // end is known to be complete.
             let ended = attempt_ended(&self.run_state.borrow_and_update(), number);
             let until = match (ended, self.follow.is_attach) {
                 (true, _) => ReadUntil::Now,

@@ -33,14 +33,14 @@ pub async fn attach(
     follow: FollowOptions,
 ) -> Outcome {
     let id = run.id.clone();
-    // The buffer absorbs slow terminal output; when it is full, both streams get backpressure.
+    // The channel buffers events while the terminal is slow. When it is full, the state and log streams pause.
     let (events, mut receiver) = mpsc::channel(64);
     let (newest, run_state) = latest::channel(run.clone());
     let retrying_client = client.with_retry_timeout(RECONNECT_TIMEOUT);
     let watch_task = tokio::spawn(follow::watch_events(
         retrying_client,
         id.clone(),
-        // Only the summary needs to wait for uploads.
+        // Wait for the run's uploads only if a summary will be printed.
         follow.summary,
         newest,
         events.clone(),
@@ -77,7 +77,7 @@ pub async fn attach(
                 printer.note(&cli_views::unsent(&ended));
             }
             if printer.quiet && ended.exit_code.is_none() && ended.state == "failed" {
-                // The workload has no exit code, so its log will not explain the failure.
+                // The run ended without an exit code, so its log will not explain why. Report the platform's reason.
                 let reason = ended.detail.as_deref().unwrap_or("no reason was reported");
                 printer.failure(
                     &Failure::error(format!("{id} failed: {reason}"))
@@ -138,7 +138,7 @@ async fn display_loop(
     }
 }
 
-/// Prints the final summary. Waits briefly for tracking data, and omits it if it lags or is unavailable.
+/// Prints the run's final summary. Tracking data such as metrics is omitted unless it arrives after a short wait.
 async fn summarise(client: &Client, printer: &Printer, ended: &RunView) {
     let short_timeout_client = client.with_retry_timeout(Duration::from_millis(300));
     // A pipeline's results and costs are recorded on its steps.

@@ -115,13 +115,13 @@ impl ScriptSource {
     }
 }
 
-/// Warns if the run pays for GPUs that would not train one model together.
+/// Returns a warning if a multi-GPU run would leave GPUs unused, or would train a separate model on each node.
 pub fn unused_gpus(spec: &RunSpec, code: &ScriptSource) -> Option<String> {
     let (gpus, nodes) = (spec.gpus.unwrap_or(1), spec.nodes);
     match launcher::detect(spec) {
         Some((launcher, Some(count))) if count < gpus => {
             return Some(format!(
-                "{launcher} starts {count} of {gpus} possible workers per node, and all {gpus} GPUs are charged; omit --nproc-per-node to get one per GPU"
+                "{launcher} starts {count} of {gpus} possible workers per node, but all {gpus} GPUs are charged; omit --nproc-per-node to start one worker per GPU"
             ));
         }
         Some((launcher @ ("accelerate" | "deepspeed"), None)) if nodes > 1 => {
@@ -132,7 +132,7 @@ pub fn unused_gpus(spec: &RunSpec, code: &ScriptSource) -> Option<String> {
         Some(_) => return None,
         None => {}
     }
-    // A shell script may call a launcher, and some scripts start their own workers.
+    // Do not warn about shell scripts, which may call a launcher, or about scripts that start their own workers.
     let is_python = spec
         .command
         .first()
@@ -150,7 +150,7 @@ pub fn unused_gpus(spec: &RunSpec, code: &ScriptSource) -> Option<String> {
     let outcome = match framework {
         _ if nodes > 1 => "one process runs on each node, with no LOCAL_RANK, so each node may train a separate model".to_owned(),
         Some(_) if code.mentions(&["spawn(", "notebook_launcher("]) => return None,
-        Some(("lightning" | "pytorch_lightning", _)) => format!("one process starts, and it depends on Trainer(devices=...) whether all {gpus} GPUs are used"),
+        Some(("lightning" | "pytorch_lightning", _)) => format!("one process starts, and Trainer(devices=...) determines whether all {gpus} GPUs are used"),
         Some(("transformers" | "trl", _)) => format!("one process gets all {gpus} GPUs, and a Trainer falls back to the slower DataParallel"),
         Some(_) => format!("one process starts, which may use only one of the {gpus} GPUs"),
         None => return None,
@@ -170,7 +170,7 @@ pub fn unsaved_work(spec: &RunSpec, code: &ScriptSource) -> Option<String> {
             && code.imports("engineersofai_platform")
             && code.mentions(&["Trainer"]);
     (spec.preemptible != Some(false) && !saves && !launch.allow_restart).then(|| {
-        "this run can be preempted, and nothing suggests that it saves checkpoints, so it would start over; \
+        "this run can be preempted, and does not appear to save checkpoints, so it would start over; \
          call run.log_checkpoint(PATH), or add --checkpoint-dir DIR or --no-preempt".to_owned()
     })
 }

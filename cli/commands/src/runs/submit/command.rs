@@ -44,7 +44,7 @@ pub fn resolve(folder: &Path, input: &[String]) -> Result<ResolvedCommand, Failu
         });
     }
     let mut command = input.to_vec();
-    // A relative path refers to the project folder; a bare name is looked up on the node.
+    // A program such as `./run` is in the project folder. A name without a slash is looked up on the node.
     if program.contains('/') && !Path::new(program).is_absolute() {
         let script = relative_script_path(folder, program)?;
         command[0] = format!("./{}", text(&script));
@@ -91,8 +91,8 @@ fn shell(folder: &Path, input: &str) -> Result<Vec<String>, Failure> {
     Ok([program.to_owned()].into_iter().chain(words).collect())
 }
 
-/// Rejects an interpreter that would read its program from standard input. Runs have no input, so it would exit
-/// successfully without doing anything.
+/// Rejects a command such as a bare `python`, which reads its program from standard input. Runs have no standard input,
+/// so the command would succeed without doing anything.
 pub fn reject_stdin_program(resolved: &ResolvedCommand) -> Result<(), Failure> {
     let Some((program, arguments)) = resolved.command.split_first() else {
         return Ok(());
@@ -206,9 +206,9 @@ fn relative_script_path(folder: &Path, input: &str) -> Result<PathBuf, Failure> 
             folder.display()
         ))
         .allowed("a script inside the uploaded folder")
-        .hint("run in its folder: platform run -C DIR SCRIPT")
+        .hint("run from the script's folder: platform run -C DIR SCRIPT")
     };
-    // Check the path lexically first, so that a nonexistent outside path is also reported as outside.
+    // Check the path's text before the file system, so that `../missing.py` is reported as outside the folder.
     let mut depth = 0i64;
     if !Path::new(input).is_absolute() {
         for part in Path::new(input).components() {

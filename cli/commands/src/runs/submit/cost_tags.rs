@@ -32,7 +32,7 @@ for call in calls:
 print(json.dumps(tags))
 "#;
 
-/// Fills in and reports missing cost tags from the script or the caller's tenant. Returns whether any were added.
+/// Infers missing cost tags from the script or the caller's tenant, and prints them. Returns whether it added any.
 pub async fn infer_required_tags(
     client: &Client,
     printer: &Printer,
@@ -85,7 +85,7 @@ pub async fn add_pipeline_tags(script: Option<&Path>, spec: &mut RunSpec) {
     }
 }
 
-/// Extracts the literal tags from a script. Returns `None` if Python is unavailable or the script does not parse.
+/// Extracts the tags written as literals in a script. Returns `None` without Python or on a syntax error.
 async fn read_script_tags(
     script: &Path,
     pipeline: Option<&str>,

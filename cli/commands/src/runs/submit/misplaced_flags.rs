@@ -70,7 +70,7 @@ impl MisplacedFlags {
         ))
     }
 
-    /// Rejects a misplaced `--dry-run`, which would start a real run.
+    /// Rejects `--dry-run` after the script name, where the platform would ignore it and start a real run.
     pub fn check(&self) -> Result<(), Failure> {
         match self.diagnose("--dry-run") {
             None => Ok(()),
@@ -80,7 +80,7 @@ impl MisplacedFlags {
         }
     }
 
-    /// Rewrites the hint of an error that asks for a flag which was given after the script.
+    /// If `error` asks for a flag that the user put after the script name, changes its hint to say so.
     pub fn explain(&self, mut error: Failure) -> Failure {
         let hint = error.body.hint.as_deref().unwrap_or_default();
         // Only hints of the form "add --flag" indicate a missing flag.
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn warns_only_about_flags_rare_in_scripts() {
+    fn warns_only_about_flags_that_scripts_rarely_define() {
         let warning = detect("train.py --pool a100 --seed 1 --gpus 2").warning();
         let expected =
             "--gpus, --pool after train.py are passed to the script: put platform flags before it";

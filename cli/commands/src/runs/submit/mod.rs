@@ -52,7 +52,7 @@ pub struct PlannedSubmission {
     listing: Listing,
 }
 
-/// Packs the folder, fills in the cost tags and requests a plan.
+/// Packs the folder, fills in the cost tags, and submits a dry run to get the run's plan.
 pub async fn plan_with_package(
     client: &Client,
     printer: &Printer,
@@ -92,7 +92,7 @@ pub async fn plan_with_package(
         outlook: args.dry_run,
     };
     let mut planned = plan(client, &request, stored).await;
-    // Older coordinators reject the `git` field.
+    // Older coordinators reject the `git` field, so retry without it.
     if planned
         .as_ref()
         .is_err_and(|failure| failure.body.message.contains("unknown field"))
@@ -217,7 +217,7 @@ async fn plan(
     request: &SubmitRequest,
     stored: bool,
 ) -> Result<SubmitResponse, Failure> {
-    // The request cannot reference a package that is not stored yet, and the upload waits until the plan is accepted.
+    // Code is uploaded only after the dry run passes, so omit the package unless the server already has it.
     let mut dry_run = request.clone();
     if !stored {
         dry_run.spec.source_sha256 = None;

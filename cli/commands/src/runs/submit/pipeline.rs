@@ -6,7 +6,7 @@ use cli_output::failure::{Failure, read_text};
 use std::path::Path;
 
 const HEADING: &str = "Pipeline";
-/// Command prefix of the run that drives a pipeline.
+/// Command that executes a pipeline function through the SDK.
 const RUNNER: [&str; 3] = ["python", "-m", "engineersofai_platform.pipelines"];
 
 /// Pipeline flags and the result of pipeline detection.
@@ -24,7 +24,7 @@ pub struct PipelineArgs {
     /// Name of the pipeline function, or `None` for a plain script.
     #[arg(skip)]
     pub function: Option<String>,
-    /// Whether the user named the pipeline. If so, any pipeline call in the script itself is skipped.
+    /// Whether the user selected the pipeline as `FILE.py:NAME`. If so, the script's own pipeline calls are skipped.
     #[arg(skip)]
     pub is_named: bool,
 }
@@ -109,7 +109,7 @@ fn pipeline_functions(text: &str) -> Vec<&str> {
                 .split(|ch| !is_identifier_char(ch) && ch != '.')
                 .next()
                 .unwrap_or_default();
-            // Other libraries have decorators of this name, too.
+            // Check that the decorator comes from the SDK, because other libraries also define `@pipeline`.
             is_decorated |= match path.rsplit_once('.') {
                 Some((module, name)) => name == "pipeline" && is_imported(text, module),
                 None => path == "pipeline" && is_imported(text, path),

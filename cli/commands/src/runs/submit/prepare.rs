@@ -145,13 +145,13 @@ pub fn spec(
     match launcher.map(|name| launcher::wrap(&name, &spec.command)) {
         Some(Ok(command)) => spec.command = command,
         Some(Err(failure)) if flags.launcher.is_some() => return Err(failure),
-        // The launcher in platform.toml is for the project's Python scripts, not for its other commands.
+        // Ignore platform.toml's launcher if it cannot wrap this command: it is meant for Python scripts.
         Some(Err(_)) | None => {}
     }
     Ok(spec)
 }
 
-/// Checks that a requirements file is inside the folder and is text, so that it cannot fail later on the node.
+/// Checks that a requirements file is a text file inside the folder, to catch errors before the run reaches a node.
 fn check_requirements_file(folder: &Path, file_name: &str) -> Result<String, Failure> {
     let path = folder.join(file_name);
     let real_path = path.canonicalize().map_err(|_| {
@@ -240,7 +240,7 @@ mod tests {
                 .as_deref(),
             Some("requirements.txt")
         );
-        // As `pip freeze > requirements.txt` writes it in Windows PowerShell.
+        // In Windows PowerShell, `pip freeze > requirements.txt` writes UTF-16.
         let utf_16 = b"\xff\xfen\0u\0m\0p\0y\0\n\0";
         std::fs::write(folder.path().join("requirements.txt"), utf_16).unwrap();
         assert!(prepare(train_args(folder.path(), RunArgs::default())).is_ok());

@@ -63,7 +63,7 @@ fn parse(text: &str, mut args: RunArgs) -> Result<RunArgs, Failure> {
             error.to_string().trim_end()
         ))
     })?;
-    // Either GPU flag overrides both `gpus` and `gpu_fraction`.
+    // Passing `--gpus` or `--gpu-fraction` overrides both of the file's GPU settings.
     let has_gpus = args.gpus.is_some() || args.gpu_share_milli.is_some();
     for (key, value) in &table {
         let entry = TomlEntry { key, value };
@@ -139,7 +139,7 @@ fn parse(text: &str, mut args: RunArgs) -> Result<RunArgs, Failure> {
                 }
             }
             "no_keep" => args.saving.no_keep |= entry.boolean()?,
-            // Prepend, so that flags come last and take precedence.
+            // Put the file's values first, so that values from the command line take precedence.
             "secrets" => drop(args.secrets.splice(0..0, entry.list("HF_TOKEN")?)),
             "tags" => drop(args.tags.splice(0..0, entry.string_table()?)),
             "env" => {

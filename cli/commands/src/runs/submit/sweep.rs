@@ -6,7 +6,7 @@ use platform_proto::http::SweepRequest;
 use serde_json::{Number, Value};
 use std::collections::BTreeMap;
 
-/// The server's limit, checked here before a large grid is expanded.
+/// The server's limit on runs per sweep. Also checked here, to avoid expanding a grid that is too large.
 const MAX_SWEEP_RUNS: u64 = 10_000;
 const SIGNIFICANT_DIGITS: usize = 6;
 
@@ -14,7 +14,7 @@ const SIGNIFICANT_DIGITS: usize = 6;
 pub enum SearchSpace {
     List(Vec<Value>),
     IntegerRange(i64, i64),
-    /// Float range, sampled log-uniformly if the flag is set.
+    /// Minimum, maximum, and whether to sample on a logarithmic scale.
     FloatRange(f64, f64, bool),
 }
 
@@ -196,7 +196,7 @@ fn sample_sets(parameters: &[(String, SearchSpace)], samples: u32, seed: u64) ->
         .collect()
 }
 
-/// SplitMix64 (Steele, Lea and Flood, OOPSLA 2014): small, and the same on every machine.
+/// Small PRNG that gives the same sequence on every machine (Steele, Lea and Flood, OOPSLA 2014).
 struct SplitMix64(u64);
 
 impl SplitMix64 {
@@ -208,7 +208,7 @@ impl SplitMix64 {
         mixed ^ (mixed >> 31)
     }
 
-    /// Returns a value in `0..bound`, which must not be empty. The modulo bias is negligible here.
+    /// Returns a random value in `0..bound`, with negligible modulo bias. `bound` must be positive.
     fn below(&mut self, bound: u128) -> u128 {
         u128::from(self.next()) % bound
     }
@@ -340,7 +340,7 @@ mod tests {
             assert!(["a", "b"].contains(&set["kind"].as_str().expect("text")));
             below_a_hundredth += u32::from(lr < 0.01);
         }
-        // Two of the three decades are below 0.01.
+        // On a logarithmic scale, two thirds of the range is below 0.01.
         assert!(
             (280..390).contains(&below_a_hundredth),
             "{below_a_hundredth}"

@@ -56,7 +56,7 @@ pub async fn run(client: &Client, printer: &Printer, args: Adoption) -> Outcome 
     }
 }
 
-/// Prints the share of GPU time used by platform runs.
+/// Prints how much of all GPU time was used through the platform rather than outside it.
 async fn gpu_time(client: &Client, printer: &Printer, args: Adoption) -> Outcome {
     let (since_us, until_us) = window(client, &args.since, args.until.as_deref()).await?;
     let query = [

@@ -78,7 +78,7 @@ fn rows(text: &str, separator: u8) -> impl Iterator<Item = (u64, StringRecord)> 
         .has_headers(false)
         .flexible(true)
         .trim(csv::Trim::All);
-    // Reading from memory in flexible mode cannot fail.
+    // Parsing cannot fail: the input is in memory, and rows may have any number of cells.
     let rows = builder
         .from_reader(text.as_bytes())
         .into_records()
@@ -87,7 +87,7 @@ fn rows(text: &str, separator: u8) -> impl Iterator<Item = (u64, StringRecord)> 
     rows.map(|row| (row.position().map_or(0, csv::Position::line), row))
 }
 
-/// Returns the separator and index of the row with the most known column names. The earliest row wins ties.
+/// Finds the header: the first row with the most known column names. Returns the CSV separator and the row's index.
 fn find_header(text: &str) -> Option<(u8, usize)> {
     let candidates = SEPARATORS.into_iter().flat_map(|separator| {
         let rows = rows(text, separator).take(HEADER_SEARCH_ROWS).enumerate();
@@ -163,7 +163,7 @@ fn parse_person(
         ))
         .hint("put quotes around a cell that contains the separator"));
     }
-    // An unclosed quote would merge all following rows into one cell.
+    // Reject multi-line cells, which suggest that an unclosed quote has swallowed the following rows.
     if columns
         .values()
         .any(|position| row.get(*position).is_some_and(|cell| cell.contains('\n')))

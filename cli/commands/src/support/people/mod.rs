@@ -1,4 +1,4 @@
-//! `platform people`: the directory of engineers, which is the denominator of user adoption.
+//! `platform people`: manages the list of engineers. Adoption reports show what share of them use the platform.
 
 mod file;
 
@@ -148,7 +148,7 @@ async fn revoke_access(client: &Client, printer: &Printer, args: Remove) -> Outc
         Err(failure) if failure.exit == exit::NOT_FOUND => {}
         Err(failure) if failure.body.code == "forbidden" && !args.forget => {
             printer.note(
-                "the directory of engineers is unchanged: only platform administrators edit it",
+                "the directory of engineers is unchanged: only platform administrators can edit it",
             );
         }
         Err(failure) => return Err(failure),
@@ -158,7 +158,7 @@ async fn revoke_access(client: &Client, printer: &Printer, args: Remove) -> Outc
 
 async fn remove(client: &Client, printer: &Printer, args: Remove) -> Outcome {
     let hint = format!(
-        "their access is unchanged; revoke it with: platform people remove {} --revoke-access",
+        "the user's access is unchanged; revoke it with: platform people remove {} --revoke-access",
         args.user
     );
     let (person, message) = match remove_entry(client, &args).await {
@@ -187,7 +187,7 @@ async fn remove_entry(client: &Client, args: &Remove) -> Result<(PersonView, Str
         (true, true) => "would be erased from the directory; nothing was changed",
         (true, false) => "is erased from the directory",
         (false, true) => "would stop counting as an engineer; nothing was changed",
-        (false, false) => "no longer counts as an engineer; past weeks are unchanged",
+        (false, false) => "no longer counts as an engineer; figures for past weeks are unchanged",
     };
     Ok((person, format!("{} {message}", args.user)))
 }

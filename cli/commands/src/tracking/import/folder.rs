@@ -8,7 +8,7 @@ use ignore::WalkBuilder;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-/// A version's file list must fit in one 4 MiB journal record.
+/// Maximum files per model version, so that the file list fits in one 4 MiB journal record.
 const MAX_FILES: usize = 10_000;
 /// Tool metadata and caches that are not part of a model.
 const SKIPPED_NAMES: [&str; 5] = [
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn rejects_and_escapes_name_with_control_character() {
+    fn rejects_control_character_in_file_name_and_escapes_it_in_error() {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("a\u{1b}[2Jb.pt"), "x").unwrap();
         let error = scan(folder.path()).expect_err("control character should be rejected");

@@ -214,7 +214,7 @@ async fn check_owner(client: &Client, name: &str) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::forbidden(format!(
-        "model {name:?} belongs to tenant {owner}, and only its members add versions"
+        "model {name:?} belongs to tenant {owner}, and only its members can add versions"
     ))
     .hint(format!(
         "import it under another name, such as {name}-{}",
@@ -275,7 +275,7 @@ async fn upload_missing(
     Ok(())
 }
 
-/// Builds the journal of a local run that only registers the model.
+/// Builds the tracking records of a synthetic run whose only action is to register the model.
 fn build_journal(
     registration: &Registration,
     manifest: &Map<String, Value>,
@@ -297,7 +297,7 @@ fn build_journal(
     let lines: String = records.iter().map(|record| format!("{record}\n")).collect();
     if lines.len() > MAX_JOURNAL_BYTES {
         return Err(Failure::usage(format!(
-            "the list of {} files and the manifest are too large ({})",
+            "the metadata for the model's {} files is too large ({})",
             files.len(),
             amounts::bytes(lines.len() as u64)
         ))

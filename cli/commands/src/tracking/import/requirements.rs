@@ -7,7 +7,7 @@ pub fn read(text: &str) -> Result<Vec<String>, Failure> {
     let joined = text.replace("\\\r\n", " ").replace("\\\n", " ");
     let mut lines = Vec::new();
     for line in joined.lines() {
-        // A `#` with no space before it may be a URL fragment.
+        // A comment needs a space before `#`. Without the space, `#` may start a URL fragment.
         let line = match line.find(" #") {
             Some(comment) => &line[..comment],
             None => line,

@@ -24,7 +24,7 @@ pub fn fault_view(node: &Node, known: &KnownFault) -> FaultView {
     }
 }
 
-/// Resolves a device index or id. Unknown values are returned as ids, for the caller to reject.
+/// Finds a device by index or ID. If none matches, returns `text` as an ID, which the caller must reject.
 pub fn resolve_device(node: &Node, text: &str) -> DeviceId {
     let index = text.parse::<u32>().ok();
     let mut devices = node.description.devices.iter();

@@ -26,7 +26,7 @@ fn unsent_data_suffix(node: &Node) -> String {
 /// Builds a node's HTTP view, including its latest telemetry.
 pub fn node_view(node: &Node, seen: Option<&NodeTelemetry>) -> NodeView {
     let description = &node.description;
-    // A lost node stays cordoned or draining, so show both reasons.
+    // A node can be both lost and cordoned (or draining). In that case, show the reason for each state.
     let lost_reason = if node.is_lost() {
         Some(format!(
             "no heartbeat within its lease{}",

@@ -7,8 +7,8 @@ use coordinator_core::state::State;
 use platform_proto::http::{PreemptedView, QuotaView};
 use platform_spec::{PoolName, PoolOrder, TenantName};
 
-/// Returns a tenant's quota entries in a pool: the pool-wide entry, then one per GPU model with quotas for which the
-/// tenant has an entry or any usage.
+/// Returns a tenant's pool-wide quota, followed by one view for each GPU model that has quotas in the pool. GPU models
+/// for which the tenant has neither a quota nor any usage are omitted.
 pub fn quota_views(state: &State, tenant: &TenantName, pool: &PoolName) -> Vec<QuotaView> {
     let per_model = state
         .tenants()

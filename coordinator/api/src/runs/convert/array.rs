@@ -12,10 +12,10 @@ use platform_proto::http::{ArrayView, ElementCount, ElementView, SweepRequest};
 use platform_spec::{ArrayRequest, LedgerRow, SweepParameter};
 use serde_json::Value;
 
-/// Exit code of an attached client if any element failed, regardless of that element's exit code.
+/// Exit code of `platform run` if any run of the array failed, whatever that run's own exit code was.
 const EXIT_FAILED: i32 = 1;
 const PREVIEW_PARAMETER_SETS: usize = 3;
-/// 128 + SIGTERM, as for a cancelled run.
+/// Exit code of `platform run` for a cancelled array: 128 + SIGTERM, the same as for a cancelled run.
 const EXIT_CANCELLED: i32 = 143;
 
 /// Parses a submission's array or sweep, if it has one.
@@ -53,7 +53,7 @@ fn parameter(element: usize, name: &str, value: Value) -> Result<SweepParameter,
         Value::Number(number) => Ok(SweepParameter::Number(number.to_string())),
         Value::Bool(flag) => Ok(SweepParameter::Flag(flag)),
         Value::Null | Value::Array(_) | Value::Object(_) => Err(ApiError::invalid(format!(
-            "parameter {name:?} of element {element} is {value}"
+            "parameter {name:?} of element {element} has unsupported value {value}"
         ))
         .allowed("text, a number, true or false")),
     }
@@ -93,7 +93,8 @@ pub fn array_view(state: &State, identity: &Identity, array: &Array, now_us: u64
         (0, progress.cost_micro(), progress.gpu_milli_us());
     for run in state.active_elements(array) {
         alive += 1;
-        // Only the last attempt can hold devices. Released devices are already in the totals.
+        // Add the cost of devices that the last attempt still holds. The array's totals already cover released
+        // devices.
         let open = run_ledger_rows(run, now_us.max(state.time_us()))
             .into_iter()
             .filter(|row| {

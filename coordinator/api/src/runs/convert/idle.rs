@@ -41,7 +41,7 @@ pub fn idle_warning(state: &State, run: &Run, now_us: u64) -> Option<String> {
             justification.reason
         )),
         (None, Some(at_us)) => message.push_str(&format!(
-            "; will be stopped at {} unless it uses them or is justified",
+            "; will be stopped at {} unless it uses its GPUs or is exempted with `platform runs justify`",
             utc_text(at_us)
         )),
         (None, None) => {}

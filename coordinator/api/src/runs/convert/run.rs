@@ -221,7 +221,7 @@ fn grant_view(grant: &DeviceGrant) -> GrantView {
     }
 }
 
-/// Returns the devices in a run's pools, once per node type, so that submission cost is independent of cluster size.
+/// Returns the devices in a run's pools. Identical nodes are visited once, so that large clusters are no slower.
 fn devices_for<'a>(
     state: &'a State,
     spec: &'a WorkloadSpec,

@@ -4,8 +4,8 @@ use crate::server::Identity;
 use coordinator_core::runs::Run;
 use platform_spec::{Role, RunSpec};
 
-/// Returns the spec as the caller may see it, and the names of the redacted environment variables. Members see all
-/// values, since their runs can read the tenant's secrets anyway.
+/// Returns the spec as the caller may see it, and the names of the redacted environment variables. Nothing is redacted
+/// for the tenant's members, who could read its secrets from a run anyway.
 pub fn redacted_spec(identity: &Identity, run: &Run) -> (RunSpec, Vec<String>) {
     let mut spec = RunSpec::from(&*run.spec);
     let is_member = identity.role.includes(Role::Member) && identity.may_see(&run.tenant);

@@ -68,7 +68,7 @@ fn defaults_are_valid_in_every_fallback_pool() {
     assert_eq!(resolved.fallback_pools, [pool_name("a100")]);
     let run = world.submit(in_pools(&["cpu", "t4"], spec()));
     assert_eq!(world.run(run).spec.gpus, Some(0), "first pool's default");
-    // The cap is above the device memory of one pool and below that of the other.
+    // The GPU memory cap is larger than the GPUs of one pool and smaller than those of the other.
     world.set_policy(|policy| policy.gpu_memory_caps_mib = [("bert".to_owned(), 20_000)].into());
     for pools in [["a100", "t4"], ["t4", "a100"]] {
         let run = world.submit(WorkloadSpec {

@@ -151,7 +151,7 @@ fn restricted_class_is_enforced_by_name_and_number() {
         (admin, "vision", None, 100, Ok("urgent")),
         (member, "nlp", Some("burst"), 0, Ok("burst")),
         (member, "speech", Some("burst"), 0, Ok("burst")),
-        // Any number below a permitted class is allowed, even in the range of a restricted class.
+        // A user may pick any priority below a class that they can use, even in a restricted class's range.
         (member, "speech", None, 20, Ok("burst")),
         (
             member,
@@ -214,7 +214,7 @@ fn priority_restrictions_apply_to_arrays() {
 }
 
 #[test]
-fn accepts_only_numeric_priority_without_classes() {
+fn only_numeric_priority_is_accepted_when_no_classes_exist() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.set_policy(|policy| policy.priority_classes.clear());
     let run = enqueue(&mut world, Role::Member, prioritized(None, 100));
@@ -282,7 +282,7 @@ fn add_non_preempting_class(world: &mut World) {
 }
 
 #[test]
-fn non_preempting_class_queues_first_and_waits() {
+fn non_preempting_run_leads_queue_but_waits_for_free_gpus() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     add_non_preempting_class(&mut world);
     let running = enqueue(&mut world, Role::Member, prioritized(Some("low"), 0));
@@ -327,7 +327,7 @@ fn non_preempting_run_does_not_block_later_preemptors() {
     world.now_us += 1_000_000;
     let patient = enqueue(&mut world, Role::Member, prioritized(Some("patient"), 0));
     let high = enqueue(&mut world, Role::Member, prioritized(Some("high"), 0));
-    // The victim is the lower-priority run that loses less work.
+    // Of the lower-priority runs, the scheduler preempts the run that would lose less work.
     assert_eq!(world.plan_and_preempt(), [fresh]);
     world.end(fresh, 0, EndKind::Stopped);
     assert_eq!(world.plan_and_place(), [high]);

@@ -192,7 +192,7 @@ fn empty_pool_error_lists_pools_with_nodes() {
 }
 
 #[test]
-fn oversized_request_error_reports_largest_fit() {
+fn oversized_request_error_reports_largest_request_that_fits() {
     type Change = fn(&mut WorkloadSpec);
     let table: &[(Change, &str, &str)] = &[
         (|s| s.gpus = Some(5), "5 GPUs on one node", "up to --gpus 4"),
@@ -276,7 +276,7 @@ fn oversized_request_error_reports_largest_fit() {
 }
 
 #[test]
-fn cordoned_node_counts_for_admission() {
+fn admits_run_that_fits_only_cordoned_node() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     world.accept(Command::Cordon(commands::Cordon {
         node: node_name("node-1"),
@@ -419,7 +419,7 @@ fn for_model(model: &str, spec: WorkloadSpec) -> WorkloadSpec {
 }
 
 #[test]
-fn rejects_gpu_memory_above_model_cap() {
+fn rejects_gpu_memory_above_cap_for_ml_model() {
     let mut world = with_caps();
     let with_memory = |memory| WorkloadSpec {
         gpu_memory_mib: Some(memory),
@@ -435,7 +435,7 @@ fn rejects_gpu_memory_above_model_cap() {
 }
 
 #[test]
-fn default_gpu_memory_respects_model_cap() {
+fn default_gpu_memory_respects_cap_for_ml_model() {
     let mut world = with_caps();
     let run = world.submit(for_model("bert-tiny", gpus(1)));
     assert_eq!(world.run(run).spec.gpu_memory_mib, Some(1_024));
@@ -447,7 +447,7 @@ fn default_gpu_memory_respects_model_cap() {
 }
 
 #[test]
-fn ignores_cap_above_memory_of_requested_gpu_model() {
+fn memory_cap_has_no_effect_if_requested_gpu_is_smaller() {
     let mut world = with_caps();
     // A T4 has 16 GiB, below the 20 GiB cap. The pool's A100s are irrelevant.
     let run = world.submit(WorkloadSpec {
@@ -458,7 +458,7 @@ fn ignores_cap_above_memory_of_requested_gpu_model() {
 }
 
 #[test]
-fn model_cap_applies_to_larger_gpu_added_later() {
+fn memory_cap_applies_to_larger_gpu_added_later() {
     let mut world = World::with_nodes(&[("node-1", "T4-16G")]);
     world.set_policy(|policy| {
         policy.gpu_memory_caps_mib = BTreeMap::from([("*".to_owned(), 20_480)]);
@@ -470,7 +470,7 @@ fn model_cap_applies_to_larger_gpu_added_later() {
 }
 
 #[test]
-fn lowered_cap_applies_to_queued_run() {
+fn lowered_gpu_memory_cap_applies_to_queued_run() {
     let mut world = with_caps();
     let run = world.submit(for_model("bert-base", gpus(1)));
     world.set_policy(|policy| {

@@ -119,7 +119,7 @@ fn container_only_node_keeps_existing_processes_but_starts_none() {
     }));
     assert_hint(&world, WaitKind::WaitingForCapacity);
 
-    // All nodes in a replay frame support the process runtime.
+    // In the baseline state for a replay, every node supports the process runtime.
     let frame = world.state.replay_baseline(0);
     let mut nodes = frame.nodes().values();
     assert!(nodes.all(|node| node.description.runtimes.contains("process")));

@@ -86,7 +86,7 @@ fn requester_cannot_approve_directly_or_through_issued_tokens() {
 }
 
 #[test]
-fn same_user_name_in_other_tenant_can_approve() {
+fn user_with_same_name_in_other_tenant_can_approve() {
     let mut world = world();
     token(&mut world, "of-ana", "ana", "root");
     let by = |world: &World, actor: &str, command: Command| Entry {

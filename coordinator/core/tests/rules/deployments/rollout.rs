@@ -596,7 +596,7 @@ fn each_guardrail_rejects_with_explanation() {
 }
 
 #[test]
-fn rejects_reused_override_reason() {
+fn rejects_guardrail_override_with_reused_reason() {
     let mut world = world();
     let mut input = request(1);
     input.overrides.replicas = Some(3);

@@ -8,7 +8,7 @@ use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
 use platform_spec::INTEGRITY_LEVEL;
 
-/// Adds a node to the rack named by its first letter.
+/// Adds a node. The first letter of the node's name selects its rack.
 fn join(world: &mut World, node: &str) {
     world.join(NodeDescription {
         rack: Some(node[..1].to_owned()),
@@ -70,7 +70,7 @@ fn replacement_avoids_node_of_surviving_replica() {
 }
 
 #[test]
-fn scale_down_preserves_spread_after_feature_upgrade() {
+fn scale_down_keeps_replicas_spread_after_feature_level_upgrade() {
     for (level, expected) in [
         (INTEGRITY_LEVEL, ["a1", "b1"]),
         (INTEGRITY_LEVEL - 1, ["a1", "a1"]),

@@ -36,7 +36,7 @@ fn bound(credential: &str, key: &str) -> World {
 }
 
 #[test]
-fn only_bound_agent_can_reconnect() {
+fn only_agent_that_owns_node_name_can_reconnect() {
     for (first, again, is_accepted) in [
         (("token-1", "a"), ("token-1", "a"), true),
         (("token-1", "a"), ("token-2", "a"), true),
@@ -64,14 +64,14 @@ fn only_bound_agent_can_reconnect() {
 }
 
 #[test]
-fn legacy_agent_does_not_clear_bound_key() {
+fn legacy_agent_without_key_does_not_clear_stored_key() {
     let mut world = bound("token-1", "a");
     world.accept(bind("token-1", ""));
     world.reject(bind("token-1", "b"));
 }
 
 #[test]
-fn abandoned_node_binds_to_next_agent_only() {
+fn only_first_new_agent_can_take_over_abandoned_node() {
     let mut world = bound("token-1", "a");
     world.accept(Command::LoseNode(commands::LoseNode {
         node: node_name("node-1"),

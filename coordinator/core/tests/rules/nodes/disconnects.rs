@@ -133,7 +133,7 @@ fn wait_policy_restarts_run_in_place_on_reconnect() {
         "held: waits for node node-1 to reconnect, or starts elsewhere in 3600 s"
     );
     assert!(hint.ends_with("platform nodes give-up node-1"));
-    // The displaced run takes precedence over a queued run that needs the entire node.
+    // The run that waited for this node restarts before a queued run that needs the entire node.
     let other = world.submit(gpus(2));
     world.place_on(other, &[("node-2", &[0, 1])]);
     let next = world.submit(gpus(2));
@@ -154,7 +154,7 @@ fn wait_policy_restarts_fenced_run_in_place() {
 }
 
 #[test]
-fn wait_ends_on_timeout_or_abandoned_node() {
+fn run_stops_waiting_for_node_on_timeout_or_when_node_is_abandoned() {
     let (mut world, run) = running(OnDisconnect::Wait { for_ms: HOUR_MS });
     lose(&mut world);
     world.now_us += HOUR_MS * 1000;

@@ -18,7 +18,7 @@ fn explanation(world: &World, run: RunId) -> WaitReason {
 }
 
 #[test]
-fn first_node_resolves_gpu_default_and_starts_queued_runs() {
+fn first_node_determines_default_gpu_count_and_starts_queued_runs() {
     for (devices, expected) in [("2xA100-80G", 1), ("", 0)] {
         let mut world = World::new();
         let run = world.submit(early(spec()));
@@ -34,7 +34,7 @@ fn first_node_resolves_gpu_default_and_starts_queued_runs() {
         let hint = waiting.hint.unwrap();
         assert!(hint.contains("platform agent"), "{hint}");
 
-        // A node in another pool does not resolve the default GPU count.
+        // The run's default GPU count stays undecided when a node joins a different pool.
         world.join(describe("other-1", "other", "T4-16G"));
         assert_eq!(world.run(run).spec.gpus, None);
         world.join(describe("node-1", "default", devices));

@@ -70,7 +70,7 @@ fn new_boot_id_releases_allocations() {
 }
 
 #[test]
-fn removed_device_ends_only_its_own_attempt() {
+fn removing_device_ends_only_attempt_that_uses_it() {
     let (mut world, run) = with_placed_run();
     let other = world.submit(gpus(1));
     world.place_on(other, &[("node-1", &[0])]);
@@ -96,7 +96,7 @@ fn reordered_devices_keep_their_allocations() {
 }
 
 #[test]
-fn device_smaller_than_its_grants_counts_as_removed() {
+fn device_that_shrinks_below_its_allocations_counts_as_removed() {
     let (mut world, run) = with_placed_run();
     let mut description = describe("node-1", "default", "2xA100-80G");
     description.devices[1].memory_mib -= 1;

@@ -30,7 +30,7 @@ fn memory_of(world: &World, run: RunId) -> u64 {
 }
 
 #[test]
-fn shares_divide_memory_left_after_reserve() {
+fn gpu_shares_divide_memory_not_reserved_for_driver() {
     let mut world = with_reserve("A100-80G", RESERVE_MIB);
     let half = world.submit(share(500));
     let quarters = [world.submit(share(250)), world.submit(share(250))];
@@ -54,7 +54,7 @@ fn exclusive_device_gets_all_memory() {
 }
 
 #[test]
-fn combined_requests_cannot_use_reserve() {
+fn runs_sharing_gpu_cannot_use_memory_reserved_for_driver() {
     for (second_mib, fits) in [(USABLE_MIB - 40_000, true), (USABLE_MIB - 39_999, false)] {
         let mut world = with_reserve("A100-80G", RESERVE_MIB);
         let first = world.submit(share_with_memory(100, 40_000));
@@ -97,7 +97,7 @@ fn rejects_share_above_allocatable_memory() {
 }
 
 #[test]
-fn device_no_larger_than_reserve_cannot_be_shared() {
+fn gpu_cannot_be_shared_if_driver_reserve_takes_all_its_memory() {
     let mut world = with_reserve("A100-80G", RESERVE_MIB);
     let mut slice = describe("node-2", "slices", "T4-16G");
     slice.devices[0].memory_mib = RESERVE_MIB;
@@ -118,7 +118,7 @@ fn device_no_larger_than_reserve_cannot_be_shared() {
 }
 
 #[test]
-fn raised_reserve_affects_only_new_placements() {
+fn raising_driver_reserve_affects_only_new_placements() {
     let mut world = with_reserve("A100-80G", 0);
     let halves = [(); 2].map(|()| world.submit(share_with_memory(400, 40 * 1024)));
     assert_eq!(world.plan_and_place(), halves);
@@ -139,7 +139,7 @@ fn raised_reserve_affects_only_new_placements() {
 }
 
 #[test]
-fn rejects_reserve_above_half_of_smallest_device() {
+fn rejects_driver_reserve_above_half_of_smallest_gpu_memory() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G"), ("node-2", "T4-16G")]);
     let with_reserve = |world: &World, reserve_mib| {
         Command::SetPolicy(commands::SetPolicy {
@@ -166,7 +166,7 @@ fn rejects_reserve_above_half_of_smallest_device() {
 }
 
 #[test]
-fn model_caps_exclude_reserved_memory() {
+fn memory_reserved_for_driver_does_not_count_toward_gpu_memory_caps() {
     let mut world = with_reserve("A100-80G", RESERVE_MIB);
     // The cap is above half of the allocatable memory but below half of the total.
     let cap_mib = USABLE_MIB / 2 + 1;
@@ -196,7 +196,7 @@ fn without_reserve(mut stored: Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
-fn legacy_state_and_log_have_zero_reserve() {
+fn legacy_state_and_log_reserve_no_memory_for_driver() {
     let new = State::default();
     assert_eq!(new.policy().gpu_memory_reserve_mib, 1_536);
     let stored = rmp_serde::to_vec_named(&new).expect("encode state");

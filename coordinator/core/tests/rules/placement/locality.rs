@@ -59,7 +59,7 @@ fn prefers_node_with_image_under_equivalent_name() {
 }
 
 #[test]
-fn does_not_wait_for_full_node_with_image() {
+fn run_does_not_wait_for_busy_node_that_has_its_image_cached() {
     let mut world = world();
     report_images(&mut world, "node-2", &["python:3.12"]);
     let other = world.submit(gpus(2));

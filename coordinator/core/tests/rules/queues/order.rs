@@ -25,7 +25,7 @@ fn waiting(world: &World) -> Vec<RunId> {
         .of_tenant(&pool_name("default"), &tenant_name("default"))
 }
 
-/// Creates a one-GPU world with three completed runs for each name and duration.
+/// Creates a one-GPU test cluster with three completed runs for each pair of run name and duration.
 fn with_history(durations: &[(&str, u64)]) -> World {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     for (name, duration_us) in durations {
@@ -90,7 +90,7 @@ fn orders_by_predicted_duration_with_unknown_last() {
 }
 
 #[test]
-fn prediction_uses_timeouts_but_ignores_failures() {
+fn duration_prediction_counts_timed_out_runs_but_not_failed_runs() {
     for (kind, predicted_ms) in [
         (EndKind::Exited { code: 1 }, None),
         (EndKind::OutOfMemory, None),
@@ -110,7 +110,7 @@ fn prediction_uses_timeouts_but_ignores_failures() {
 }
 
 #[test]
-fn least_attained_orders_by_level_then_submission() {
+fn least_attained_order_sorts_by_gpu_usage_level_then_submission_time() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.order(PoolOrder::LeastAttained, None);
     let [old, fresh, later] = [0; 3].map(|_| world.submit(gpus(1)));
@@ -135,10 +135,10 @@ fn least_attained_orders_by_level_then_submission() {
             node: node_name("node-1"),
         }));
     };
-    // The run is still in the first level (3,200 GPU-seconds), so it keeps its position.
+    // The run has used less than 3,200 GPU-seconds, so it stays in usage level 1 and keeps its queue position.
     evicted_after(&mut world, old, 3_000_000_000);
     assert_eq!(waiting(&world), [old, fresh, later]);
-    // In the second level, it queues behind runs that have had no GPU time.
+    // The run now reaches usage level 2, so it queues behind runs that have had no GPU time.
     evicted_after(&mut world, old, 300_000_000);
     assert_eq!(waiting(&world), [fresh, later, old]);
     let reasons = explain(&world.state, world.run(old)).reasons.join("\n");
@@ -268,8 +268,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// A run past the age bound precedes all runs of equal priority that are not. After each step, `violations` also
-    /// checks that the queue matches one rebuilt from a snapshot.
+    /// A run that has waited past the age bound goes before all runs of equal priority that have not. After each step,
+    /// `violations` also checks that the queue is the same when rebuilt from a snapshot.
     #[test]
     fn overdue_runs_are_never_overtaken(steps in steps()) {
         let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);

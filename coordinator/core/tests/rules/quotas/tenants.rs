@@ -155,7 +155,7 @@ fn moving_tenant_validates_quotas_of_its_subtree() {
     world.quota("elsewhere", 2, None, None);
     world.tenant("below");
     world.accept(under("below", "elsewhere"));
-    // The quota of the nearest ancestor that has one applies.
+    // The moved quota must fit within the quota of the nearest ancestor that has a quota.
     let rejection = world.reject(under("team", "below"));
     assert!(
         rejection

@@ -36,7 +36,7 @@ fn maps_each_end_kind_to_run_outcome() {
         (LaunchFailed { node_fault: true }, None, 0, 1),
         (Lost, None, 0, 1),
         (Fenced, None, 0, 1),
-        // A stop that the user did not request counts as a loss.
+        // A stop that the user did not request counts as an infrastructure failure.
         (Stopped, None, 0, 1),
     ];
     for (kind, outcome, failures, losses) in table {
@@ -135,7 +135,7 @@ fn gang_succeeds_when_all_ranks_succeed() {
 
 #[test]
 fn crash_caused_by_lost_peer_is_not_user_failure() {
-    // The crash is often reported before the loss: connections break immediately, but leases expire later.
+    // A rank's crash is often reported before its peer's node is declared lost, because leases take time to expire.
     for crash_first in [true, false] {
         let mut world = world();
         let run = active(&mut world, gang(2));
@@ -188,7 +188,7 @@ fn active_run_is_cancelled_after_all_ranks_stop() {
 }
 
 #[test]
-fn success_overrides_cancellation_but_loss_does_not() {
+fn cancelled_run_succeeds_on_exit_zero_but_stays_cancelled_if_lost() {
     let mut world = world();
     let run = active(&mut world, gpus(1));
     world.cancel(run);

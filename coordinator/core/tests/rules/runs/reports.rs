@@ -187,7 +187,7 @@ fn gang_does_not_start_if_rank_fails_to_launch() {
 }
 
 #[test]
-fn end_report_implies_start() {
+fn rank_counts_as_started_if_only_its_end_is_reported() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let run = world.submit(gpus(1));
     world.place_on(run, &[("node-1", &[0])]);

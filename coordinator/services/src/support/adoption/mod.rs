@@ -42,7 +42,7 @@ pub fn directory(state: &State) -> BTreeMap<&UserName, DirectoryEntry<'_>> {
 }
 
 impl DirectoryEntry<'_> {
-    /// Returns the periods in which the person counts as an engineer. Once imported, the record overrides SSO.
+    /// Returns the periods in which the person counts as an engineer. An imported record overrides the SSO account.
     pub fn active_periods(self) -> Vec<Tenure> {
         // A viewer cannot run or deploy anything.
         let account = self.account.filter(|account| account.role != Role::Viewer);
@@ -78,7 +78,7 @@ struct RunStart {
     run: RunId,
     at_us: u64,
     held_gpu: bool,
-    /// A pipeline records its steps and their results without any call in the user's code.
+    /// Whether the run is a pipeline, whose steps and results are tracked without any call in the user's code.
     is_pipeline: bool,
 }
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum incomplete checkpoints waiting for a slower node's shards.
 const MAX_PENDING: usize = 64;
-/// Maximum older checkpoints that are also restored because they have a unique path, such as `best.pt`.
+/// Maximum older checkpoints restored along with the newest because only they contain a path, such as `best.pt`.
 const MAX_CARRIED_OVER: usize = 4;
 
 /// The shards of one checkpoint. Never empty.
@@ -51,7 +51,7 @@ impl Checkpoint {
     }
 }
 
-/// The best model so far is saved only when it improves, and training does not continue from it.
+/// Returns whether `path` names a best-so-far model, which is saved only on improvement and never resumed from.
 fn is_best(path: &str) -> bool {
     path.rsplit('/')
         .next()
@@ -108,7 +108,7 @@ impl Catalog {
                 .sort_by_key(|checkpoint| (checkpoint.attempt(), checkpoint.saved_us()));
             self.prune(retain as usize);
         }
-        // Ignore late uploads here, because a later attempt has already had to redo that work.
+        // A shard uploaded after a later attempt began does not count as saved work: that attempt had to redo it.
         if self
             .resumes
             .last()
@@ -130,7 +130,7 @@ impl Catalog {
         let checkpoint = &self.checkpoints[at];
         let exact = checkpoint.0.iter().filter(|shard| shard.is_count_exact);
         let exact = exact.map(|shard| shard.count).max();
-        // Rank 0 cannot know whether other ranks also save, so infer the count from all known shards.
+        // Rank 0 cannot know whether other ranks also save, so infer the expected shard count from all known shards.
         let inferred = || {
             let all = self.checkpoints.iter().flat_map(|other| &other.0);
             let is_folder = checkpoint.0[0].tolerance_us.is_some();
@@ -174,7 +174,7 @@ impl Catalog {
             .filter(|at| self.incomplete_reason(*at).is_none())
     }
 
-    /// Indices of the newest complete checkpoint, and of older ones with paths that no newer one replaces.
+    /// Returns the indices of the newest complete checkpoint and of older checkpoints with paths not saved since.
     fn to_restore(&self) -> Vec<usize> {
         let mut seen = BTreeSet::new();
         let adds_a_path = |at: &usize| {
@@ -266,8 +266,8 @@ impl Catalog {
         self.origin.is_some()
     }
 
-    /// Returns the restore plan for one node. The first call for an attempt pins the checkpoint, so that a late upload
-    /// cannot make nodes diverge. `skipped` is a known reason why a newer checkpoint may be missing.
+    /// Returns the restore plan for one node. An attempt's first call fixes the checkpoint, so that all nodes restore
+    /// the same state despite late uploads. `skipped` says why a newer checkpoint may be missing, if known.
     pub fn plan(
         &mut self,
         attempt: u32,
@@ -300,7 +300,7 @@ impl Catalog {
             files: files_for(&self.pinned, node_rank),
             ..RestorePlan::default()
         };
-        // In reverse, so that the first call of the lowest rank wins.
+        // Later entries overwrite earlier ones, so iterate in reverse to let the lowest rank's first shard win.
         for shard in self
             .pinned
             .iter()
@@ -315,8 +315,8 @@ impl Catalog {
     }
 }
 
-/// The files of all shards, because frameworks expect every node to see a complete checkpoint. Where shards have the same
-/// path, a node gets the file that it wrote itself, else the newest.
+/// Returns the files of all shards, because frameworks expect every node to see a complete checkpoint. If several
+/// shards contain the same path, a node gets the file that it wrote itself, or else the newest file.
 fn files_for(checkpoints: &[Checkpoint], node_rank: u32) -> Vec<CheckpointFile> {
     let mut files = BTreeMap::new();
     let mut replaced: BTreeSet<String> = BTreeSet::new();

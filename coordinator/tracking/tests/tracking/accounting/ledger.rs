@@ -153,7 +153,7 @@ async fn export_reports_gaps_left_by_lost_records(db: TestDatabase) {
             assert_eq!(tracking.accounting_gap(41, 9, 99).await, Ok(gap(4, 40, 90)));
             assert_eq!(tracking.accounting_gap(0, 11, 99).await, Ok(gap(9, 0, 99)));
         }
-        // A PostgreSQL database with a gap may belong to another cluster.
+        // PostgreSQL rejects a gap in the records, because the shared database may belong to another cluster.
         TestDatabase::Postgres(_) => {
             let behind = TrackingError::Behind {
                 stored: 4,

@@ -1,4 +1,4 @@
-//! Rows that the replicated state exports.
+//! Tests the accounting records that the replicated state exports to the database.
 
 pub(crate) mod audit;
 mod decisions;

@@ -1,4 +1,4 @@
-//! A restored cluster whose database is newer or older, repaired with the statements in docs/maintain.md.
+//! Tests the SQL in docs/maintain.md that repairs a database that is newer or older than its restored cluster.
 
 use super::audit::audit_after;
 use crate::backends::TestDatabase;

@@ -10,7 +10,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 const POINTS_PER_RECORD: u64 = 400;
-/// Enough for chunks to span several pages, but too few to trigger a WAL checkpoint.
+/// Enough journal records for metric chunks to span several SQLite pages, but too few to trigger a WAL checkpoint.
 const RECORDS: u64 = 20;
 
 async fn write_records(tracking: &Tracking) {
@@ -91,7 +91,7 @@ async fn corrupt_sqlite_page_never_yields_wrong_points() {
     let mut reported = 0;
     for page in 0..intact.len() / 8192 {
         let mut damaged = intact.clone();
-        // The second half of a page holds its first records, or the middle of a long one.
+        // Corrupt the second half of the page, where SQLite keeps the first rows or the middle of a long row.
         scramble(
             &mut damaged[page * 8192 + 4096..(page + 1) * 8192],
             page as u64,

@@ -42,7 +42,7 @@ async fn send(tracking: &Tracking, sender: usize, next: u64) -> WriteOutcome {
     match result {
         Ok(through) => WriteOutcome::Acknowledged(through),
         Err(TrackingError::DiskFull | TrackingError::Unavailable(_)) => WriteOutcome::Rejected,
-        // For example a gap, which means that the store lost acknowledged records.
+        // Any other error is a failure. A sequence gap, for example, means that acknowledged records were lost.
         Err(error) => WriteOutcome::Failed(error.to_string()),
     }
 }
@@ -253,7 +253,7 @@ async fn disconnects_mid_transaction_lose_no_acknowledged_data_on_postgres() {
 
 on_each_database!(external_lock_delays_writes_without_losing_them);
 
-/// A backup or an administrator's session may hold such a lock.
+/// Another program, such as a backup or an administrator's session, may lock the database.
 async fn external_lock_delays_writes_without_losing_them(db: TestDatabase) {
     let tracking = db.open().await;
     let (lock, release) = match db {

@@ -30,7 +30,7 @@ fn record(sequence: u64) -> OutboxRecord {
     }
 }
 
-/// A simulated leader that is killed after each of `lifetimes_us`, and then runs to completion.
+/// A simulated leader that is killed and restarted after each of `lifetimes_us`, and finally runs to completion.
 #[derive(Debug, Clone)]
 struct Leader {
     lifetimes_us: Vec<u64>,
@@ -49,7 +49,7 @@ fn leader() -> impl Strategy<Value = Leader> {
 }
 
 impl Leader {
-    /// Simulates each process with its own runtime. Dropping it aborts all tasks and closes connections abruptly.
+    /// Gives each simulated process its own runtime. Dropping a runtime aborts its tasks and connections like a crash.
     fn lead(&self, database: &Database, acknowledged: &AtomicU64) {
         let lifetimes = self.lifetimes_us.iter().copied().map(Duration::from_micros);
         for lifetime in lifetimes.chain([Duration::from_secs(60)]) {
@@ -113,7 +113,7 @@ async fn audit_sequences(database: &Database) -> Vec<u64> {
     entries.into_iter().map(|entry| entry.sequence).collect()
 }
 
-/// Sends one journal through both members concurrently, each from its own view of the watermark.
+/// Sends one journal through both coordinators at once. Each sender tracks its own acknowledged position.
 async fn send(members: &[Tracking; 2], run: &str, writer: &str, line: impl Fn(u64) -> String) {
     const RECORDS: u64 = 40;
     let through = async |member: &Tracking, batch_size: u64| {

@@ -36,7 +36,7 @@ class Code:
         path = getattr(module, "__file__", None)
         if path is None or "<" in step.function.__qualname__:
             raise PlatformError(
-                f"step {step.name} cannot be found by another process; define it at the top level of a .py file"
+                f"step {step.name} cannot be imported; define it at the top level of a .py file"
             )
         self.files: dict[str, str] = {}
         self._parts: list[str] = [step.function.__qualname__]
@@ -112,7 +112,7 @@ def _is_docstring(statement: ast.stmt) -> bool:
 
 
 def _project_files(node: ast.AST, importer: str) -> Iterator[str]:
-    """The project's files that an import runs. They are not imported here: they may need the step's packages."""
+    """Yields the project files that an import would run, without importing them: they may need the step's packages."""
     if isinstance(node, ast.Import):
         names, level = [alias.name for alias in node.names], 0
     elif isinstance(node, ast.ImportFrom):
@@ -133,7 +133,7 @@ def _project_files(node: ast.AST, importer: str) -> Iterator[str]:
 
 
 def packages(path: Optional[str]) -> str:
-    """The hash of a requirements file, with the files of the project that it names: other lists, wheels, packages."""
+    """Hashes a requirements file and the project files that it names: other requirements files, wheels, packages."""
     if not path:
         return ""
     waiting, parts = [os.path.normpath(os.path.join(script.ROOT, path))], []
@@ -158,7 +158,7 @@ def _local_packages(requirements: str, folder: str) -> Iterator[str]:
     """Hashes of the local packages and folders of wheels in a requirements file. Steps import installed copies of them."""
     main = os.path.relpath(getattr(sys.modules["__main__"], "__file__", "-"), script.ROOT)
     for line in requirements.splitlines():
-        # What remains of `-e "name @ file:./path[extra]" ; marker  # comment` is the path.
+        # Extract the path from a line such as `-e "name @ file:./path[extra]" ; marker  # comment`.
         name = re.sub(r"^\s*(-[ef]|--editable|--find-links)[\s=]*|^[^@/#]*@\s*", "", line)
         name = re.split(r"[#;\[]|\s--", name)[0].strip(" \t\"'\\")
         is_url = name.startswith("file:")
@@ -169,7 +169,7 @@ def _local_packages(requirements: str, folder: str) -> Iterator[str]:
                 continue
             if states.is_within(path, script.ROOT):
                 files = states.below(states.manifest(), os.path.relpath(path, script.ROOT))
-                # The script is run from the project, where the record of dependencies covers it.
+                # Skip the main script: it runs from the project folder, so dependency tracing covers it.
                 yield digest(*sorted(item for item in files.items() if item[0] != main))
             else:
                 yield fingerprint(path)

@@ -98,7 +98,7 @@ def _source_hash(path: str, then: dict[str, Any]) -> Optional[str]:
 
 
 def _opaque(trace: Trace) -> Optional[str]:
-    """Returns SUBPROCESS or NATIVE if such code may have read files without being traced."""
+    """Returns SUBPROCESS or NATIVE if a subprocess or native code may have read files without being traced."""
     if trace.commands or any(name.endswith(_SPAWNERS) for name in list(sys.modules)):
         return SUBPROCESS
     for name, namespace in script.namespaces():
@@ -110,7 +110,7 @@ def _opaque(trace: Trace) -> Optional[str]:
 
 
 def _modules(trace: Trace) -> tuple[dict[str, Any], set[str]]:
-    """The record of each module of the project that was run, and their string literals."""
+    """Returns a dependency record for each project module that was executed, and those modules' string literals."""
     loaded = {str(namespace.get("__file__")): namespace for _, namespace in script.namespaces()}
     own = {trace.locate(file): item for file, item in loaded.items() if file.startswith(script.ROOT + os.sep)}
     found, literals = {}, set()
@@ -151,7 +151,7 @@ def _files(trace: Trace) -> Iterator[tuple[tuple[str, str], str]]:
         if is_within(path, states.INPUTS) or kind != LISTING and _is_run_folder(path):
             continue
         if path in trace.written and (kind == STATUS or not state):
-            # A result often names such a file, and another run may have overwritten it since.
+            # A result often refers to a file that the step wrote, which another run may overwrite later.
             kind = SCRATCH if is_within(path, _temporary_folder()) else OUTPUT
             yield (kind, path), state_of(kind, path, {})
         elif kind != STATUS or not (path in trace.modules or path in trace.appended or (CONTENT, path) in trace.files):

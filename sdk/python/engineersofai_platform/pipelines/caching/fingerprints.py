@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 MAX_FILES = 200_000
 # Hashes of files of at least this size are cached, keyed by size and timestamps.
 MIN_CACHED_HASH_BYTES = 16 << 20
-# A file that was written a moment ago may be written again within the same tick of its file system's clock.
+# Minimum file age for caching its hash. A newer file could be rewritten without a change of its timestamp.
 SETTLED_SECONDS = 2.0
 RESPONSE_TIMEOUT_SECONDS = 60.0
 _URL = re.compile(r"[A-Za-z][A-Za-z0-9+.-]+://\S")

@@ -1,6 +1,6 @@
 """Decides for each call of a step whether an earlier run is reused, and says why.
 
-The key of a call only finds candidates. One of them is reused if its record of dependencies still holds.
+A call's cache key only finds candidate runs. A candidate is reused if its recorded dependencies are unchanged.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class Cache:
         return {**body, "reuse": reuse, "cache_reason": reason}
 
     def stale(self, view: dict[str, Any], request: Request) -> Optional[str]:
-        """Validates a shared run that was still in flight when it was chosen. Returns why it is stale, or None."""
+        """Rechecks a run that was chosen for reuse before it had finished. Returns why it is stale, or None."""
         if not view["cached"] or view["run"] in self._verified:
             return None
         self._state.cache_clear()
@@ -80,12 +80,12 @@ class Cache:
         if recorded is None:
             if view.get("source_sha256") == self._history.spec.get("source_sha256"):
                 return True, "same project folder and arguments"
-            return False, f"the project changed, and {run} has no record of what it read"
+            return False, f"the project changed, and {run} did not record which files it read"
         changed = recorded["error"] or self._change(recorded, request)
         if changed:
             return False, changed
         if recorded["download"] and not any("://" in address for address in request.checked | request.by_name):
-            return False, f"it downloads from {recorded['download']}; pass the URL as an argument"
+            return False, f"the step downloads from {recorded['download']}; pass the URL as an argument"
         self._verified.add(run)
         unchecked = ", ".join(recorded["unchecked"])
         return True, f"unchanged; not checked: {unchecked}" if unchecked else "unchanged"
@@ -107,7 +107,7 @@ class Cache:
             return str(error)
 
     def _miss(self, request: Request) -> str:
-        """Why no run has this key, compared with the previous run of the pipeline."""
+        """Explains a cache miss by comparing the step with the same step in the pipeline's previous run."""
         body, previous = request.body, self._history.previous
         before = previous.get(body["name"]) or previous.get(body["function"])
         if before is None:
@@ -122,7 +122,7 @@ class Cache:
                 return f"{source['address']} changed"
         if before["code"] != body["code"]:
             recorded = self._connection.dependencies(before["run"])
-            return recorded and self._change(recorded, request) or "its code or a global variable changed"
+            return recorded and self._change(recorded, request) or "the step's code or a global variable changed"
         if self._connection.get(f"/v1/runs/{before['run']}")["spec"]["command"] == body["command"]:
             return "packages, image, GPUs or environment changed"
         inputs = [run for run in body["needs"] if run not in before["needs"]]

@@ -1,6 +1,6 @@
 """The statements of an imported module on which a step depends.
 
-A module counts completely, except for definitions that have no effect until they are used and that the step did not use.
+A step depends on every statement of the module, except for side-effect-free definitions that it did not use.
 Otherwise an edit of one step would rerun every step in its file.
 """
 
@@ -46,7 +46,7 @@ def statements(path: str, spelled: dict[str, str], used: Iterable[str]) -> list[
     def counts(at: int) -> bool:
         if names[at] is None or kinds[at] is None and ANY_NAME in reached:
             return True
-        # A step's process stops where the script calls a pipeline, so mentioning one does not run it.
+        # A step's process stops where the script calls a pipeline, so merely naming a pipeline does not run it.
         return names[at] in (called if kinds[at] == "pipeline" else reached)
 
     while added := [at for at in range(len(body)) if at not in retained and counts(at)]:
@@ -56,12 +56,12 @@ def statements(path: str, spelled: dict[str, str], used: Iterable[str]) -> list[
 
 
 def hash_of(retained: list[ast.stmt]) -> str:
-    """A hash that ignores comments and layout."""
+    """Hashes the statements, ignoring comments and layout."""
     return digest(*map(ast.dump, retained))
 
 
 def strings(trees: Iterable[ast.AST]) -> set[str]:
-    """All string literals."""
+    """Returns all string literals in the syntax trees."""
     nodes = (node for tree in trees for node in ast.walk(tree))
     return {node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str)}
 

@@ -1,4 +1,4 @@
-"""Observes what the process of a step imports, opens, lists and starts. `dependencies` makes the record of it.
+"""Observes what the process of a step imports, opens, lists and starts. `dependencies` turns that into a record.
 
 Python reports most of this through audit events (<https://docs.python.org/3/library/audit_events.html>). It has no event
 for `os.stat`, for the search of a module or for `getattr` on the script, so those are intercepted.
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 MAX_PATHS = 200_000
 _SDK = os.path.dirname(os.path.dirname(os.path.abspath(script.__file__)))
-# The machine and its installed software belong to the environment, not to a step's data.
+# Matches system paths and installed software, which count as environment, not as a step's data.
 _SYSTEM = re.compile(
     r"/(proc|sys|dev(?!/shm/)|etc|run|s?bin|lib\w*|usr(/local)?/(s?bin|lib\w*|share|include|cuda[^/]*))(/|$)"
     r"|.*/(site-packages|dist-packages|__pycache__)(/|$)"
@@ -93,7 +93,7 @@ class Trace:
             for group in (os.supports_fd, os.supports_dir_fd, os.supports_follow_symlinks, os.supports_effective_ids):
                 if original in group:
                     group.add(wrapper)
-            # Before Python 3.11, pathlib keeps its own references.
+            # Before Python 3.11, pathlib keeps its own references to the `os` functions.
             accessor = getattr(sys.modules.get("pathlib"), "_NormalAccessor", None)
             if hasattr(accessor, name):
                 setattr(accessor, name, wrapper)
@@ -118,7 +118,7 @@ class Trace:
         main.__class__ = Watched
 
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> None:
-        """Finds nothing, but records where a new file of the project would change this import."""
+        """Import hook that only records the project paths at which a new file would change this import."""
         self._handle(self._search, name.rpartition(".")[2], sys.path if path is None else path)
 
     def locate(self, given: Any) -> Optional[str]:
@@ -146,7 +146,7 @@ class Trace:
         try:
             handler(sys._getframe(1).f_back, *args)
         except Exception as error:  # an exception here would fail the user's own call
-            self.error = f"its reads could not be recorded: {error}"
+            self.error = f"the step's file reads could not be recorded: {error}"
         finally:
             self._busy.discard(thread)
 
@@ -155,7 +155,7 @@ class Trace:
         if path is None or (kind, path) in self.files or os.path.isabs(path) and _is_library_setup(caller):
             return
         if len(self.files) >= MAX_PATHS:
-            self.error = f"it reads more than {MAX_PATHS:,} files"
+            self.error = f"the step reads more than {MAX_PATHS:,} files"
             self.stop()
         # A file that the step wrote is not an input. Its state is recorded at the end.
         is_output = path in self.written and kind != LISTING
@@ -200,7 +200,7 @@ class Trace:
         folder = os.path.realpath(f"/proc/self/fd/{given}") if isinstance(given, int) else given or "."
         self._read(caller, LISTING, folder)
         if caller and "scandir" in caller.f_code.co_names and caller.f_code.co_filename.startswith(script.ROOT):
-            # `DirEntry.stat` cannot be intercepted.
+            # `DirEntry.stat` cannot be intercepted, so depend on the whole folder.
             self._read(caller, TREE, folder)
 
     def _search(self, caller: Any, name: str, folders: Any) -> None:
@@ -227,7 +227,7 @@ class Trace:
 
     def _open_database(self, caller: Any, given: Any) -> None:
         path = re.sub(r"^file:(?://)?([^?]*).*", r"\1", os.fsdecode(given))
-        # SQL can attach further files.
+        # Treat SQLite as native code: SQL can attach database files that are not traced.
         self.has_native_code = True
         for file in (path, f"{path}-wal"):
             self._read(caller, CONTENT, file)

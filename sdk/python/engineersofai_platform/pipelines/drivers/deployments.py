@@ -13,7 +13,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-# A quality gate or the deployment's state rejected the version. Other errors, such as 403, fail the pipeline.
+# HTTP statuses for a version rejected by a quality gate or the deployment's state. Other errors fail the pipeline.
 _REJECTED_STATUSES = (409, 422)
 _OUTCOME_MESSAGES = {
     "production": "is in production",

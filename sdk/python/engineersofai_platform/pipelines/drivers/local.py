@@ -1,6 +1,6 @@
 """Runs a pipeline in this process, without cache: under `--dev`, and where there is no platform.
 
-Arguments and results are stored and loaded as on the platform, so that a step gets the same values in both.
+Arguments and results are stored and loaded as on the platform, so that a step gets the same values in both modes.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ class Local:
             for name in variables.modified_since(before):
                 notify(
                     f"step {step.name} changed the global variable {name}; on the platform, other steps and the "
-                    "pipeline do not see that",
+                    "pipeline would not see the change",
                     once=("global", name),
                 )
 
@@ -118,7 +118,7 @@ class Local:
 
     def deploy(self, body: dict[str, Any]) -> Deployment:
         """Skips the deployment: a local run must not change what is served."""
-        notify(f"{body['model']} is not deployed: the pipeline runs in this process, and not on the platform")
+        notify(f"{body['model']} is not deployed: the pipeline is running locally, not on the platform")
         return not_released(body, "skipped", "the pipeline ran in one process")
 
 

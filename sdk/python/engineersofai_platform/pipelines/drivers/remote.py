@@ -26,8 +26,8 @@ if TYPE_CHECKING:
     from ..._deployments import Deployment
     from ..definitions import Call, PipelineDefinition, Step
 
-# Concurrency limits of one `map`. The scheduler throttles steps that reserve resources, but the others would all start
-# on one node.
+# Concurrency limits of one `map`. The scheduler throttles steps that reserve resources, but steps that do not
+# would all start at once on one node.
 MAX_CONCURRENT_RESERVED, MAX_CONCURRENT_UNRESERVED = 1000, 16
 _RESERVED = ("gpus", "gpu_share_milli", "cpu_milli", "memory_mib")
 
@@ -44,7 +44,7 @@ class Remote:
         sha256, size = self._connection.upload_document(states.manifest())
         self._manifest = {"path": states.MANIFEST, "sha256": sha256, "size_bytes": size}
         self._code: dict[Callable[..., Any], code.Code] = {}
-        # Number of calls per key, for steps with `cache=False`.
+        # Number of calls per cache key, for steps with `cache=False`.
         self._repeats: collections.Counter[str] = collections.Counter()
 
     def drive(self, arguments: inspect.BoundArguments) -> Any:
@@ -181,7 +181,7 @@ class _Runs:
     def _failure(self, view: dict[str, Any]) -> StepFailed:
         run = view["run"]
         tracked = self._connection.find(f"/v1/tracking/{run}") or {}
-        # The exception of an earlier attempt does not explain a later one that was killed.
+        # Use the recorded exception only after exit code 1. If the run was killed, it is from an earlier attempt.
         has_raised = self._connection.get(f"/v1/runs/{run}").get("exit_code") == 1
         kind = tracked.get("tags", {}).get(saving.ERROR_TAG, "") if has_raised else ""
         how = "failed" if kind else f"{view['state']}: {view.get('detail')}"

@@ -39,7 +39,7 @@ def submit(pipeline: PipelineDefinition, arguments: inspect.BoundArguments) -> O
     if submitted.returncode != 0:
         raise PlatformError(f"pipeline {pipeline.name} was not started: {submitted.stderr.strip() or submitted.stdout}")
     run = json.loads(submitted.stdout)["run"]["id"]
-    notify(f"pipeline {pipeline.name} is {run}; it keeps running if you disconnect")
+    notify(f"pipeline {pipeline.name} was submitted as {run}; it keeps running if you disconnect")
     if subprocess.run([program(), "logs", "--follow", run], stdin=subprocess.DEVNULL, check=False).returncode != 0:
-        raise PlatformError(f"pipeline {pipeline.name} has not succeeded; see: platform pipelines show {run}")
+        raise PlatformError(f"pipeline {pipeline.name} did not succeed; see: platform pipelines show {run}")
     return Connection().result(run, False, {})

@@ -172,7 +172,7 @@ class Batcher:
             completed[0].loop.call_soon_threadsafe(_resolve_futures, completed)
 
     def _generate(self, batch: list[_PendingRequest], is_open: bool) -> None:
-        """Generates texts, and completes each request as soon as it is done. With `is_open`, new ones may join."""
+        """Generates texts, completing each request when it is done. If `is_open`, new requests may join the batch."""
         generator, key, options = self._model.predictor.generator, batch[0].key, batch[0].sampling
         assert generator is not None and options is not None
 

@@ -22,7 +22,7 @@ _KINDS = {
 
 
 class CsvRows(NamedTuple):
-    """Rows as a JSON request would have them, and what the caller should know about how they were read."""
+    """Parsed CSV rows in the form of a JSON request, with notes for the client on how they were interpreted."""
 
     rows: list[Any]
     labels: list[Any]
@@ -83,13 +83,13 @@ def _read(text: str, inputs: dict[str, Any], selected: Sequence[str], label: Opt
         sheet.notes.append(f"ignored columns: {', '.join(unused)}")
     if sheet.lines[-1] - sheet.lines[0] >= len(rows):
         sheet.notes.append(
-            f"{len(rows)} rows in lines {sheet.lines[0]} to {sheet.lines[-1]}; empty rows get no prediction"
+            f"read {len(rows)} rows in lines {sheet.lines[0]} to {sheet.lines[-1]}; empty rows get no prediction"
         )
     return CsvRows(rows, labels, sheet.notes)
 
 
 def _split_unnamed(text: str) -> Sheet:
-    """A first line of numbers is data, unless it is pandas' header for an array: 0, 1, 2."""
+    """Splits CSV that may lack a header. A numeric first line is data, unless it is pandas' default header 0, 1, 2."""
     sheet = files.split(text, SOURCE, has_header=False)
     first = [column[0].strip() for column in sheet.columns.values() if not Format("number").is_missing(column[0])]
     is_numbering = len(first) > 2 and first == [str(at) for at in range(len(first))]
@@ -106,8 +106,8 @@ def _label_column(sheet: Sheet, inputs: list[str]) -> str:
     found = others[0] if len(others) == 1 else sheet.find("label")
     if found is None or found in inputs:
         raise InvalidRequest(
-            "name the column with the labels with --label-column (?label_column= by HTTP); "
-            f"{SOURCE} has {', '.join(others) or 'only inputs of the model'}"
+            "specify the label column with --label-column (HTTP: ?label_column=); "
+            f"{SOURCE} has {', '.join(others) or 'only input columns'}"
         )
     sheet.notes.append(f"labels are read from the column {found}")
     return found
@@ -131,15 +131,15 @@ def _unnamed_rows(sheet: Sheet, names: list[str], inputs: dict[str, Any]) -> lis
     is_scalar = (inputs.get("items") or inputs).get("kind") == "scalar"
     shape = inputs["shape"][1:] if inputs.get("kind") == "tensor" else [] if is_scalar else [-1]
     if len(shape) > 1:
-        raise InvalidRequest(f"the model takes rows of the shape {shape}, which CSV cannot hold; send JSON")
+        raise InvalidRequest(f"the model takes rows of the shape {shape}, which CSV cannot represent; send JSON")
     width = shape[0] if shape else 1
     if not names or width not in (-1, len(names)):
         raise InvalidRequest(
-            f"{SOURCE} has {len(names)} input columns ({', '.join(names)}), and the model takes {abs(width)}; "
-            "select them with --input-column (?input_column= by HTTP)"
+            f"{SOURCE} has {len(names)} input columns ({', '.join(names)}), but the model takes {abs(width)}; "
+            "select them with --input-column (HTTP: ?input_column=)"
         )
     if len(names) > 1:
-        sheet.notes.append(f"the model's inputs have no names, so it gets this order: {', '.join(names)[:200]}")
+        sheet.notes.append(f"the model's inputs are unnamed; using this column order: {', '.join(names)[:200]}")
     return [list(row) if shape else row[0] for row in _values(sheet, {name: _column(name, inputs) for name in names})]
 
 
@@ -152,7 +152,7 @@ def _format(sheet: Sheet, name: str, column: Column) -> Format:
     kind = _KINDS.get(column.holds if column.family == "object" else column.family)
     if kind is None:
         kind = inference.infer(sheet.columns[name], ())[0].kind.replace("date", "text")
-        sheet.notes.append(f"{name}: read as {kind}; the model's signature has no type for it")
+        sheet.notes.append(f"{name}: read as {kind}; the model's signature has no type for this column")
     elif kind == "date" and any(re.search(r":\d\d.*[-+A-Z]", cell.rstrip("APM ")) for cell in sheet.columns[name]):
         # Only the signature knows what a time zone means for this column.
         kind = "text"
@@ -168,7 +168,7 @@ def _values(sheet: Sheet, by_name: dict[str, Column], empty_texts: Collection[st
         cells = sheet.columns[name]
         if known.kind == "text" and by_name[name].format is None:
             blank = "" if by_name[name].name in empty_texts or "" in (by_name[name].categories or ()) else None
-            # The model may have been trained on text with its surrounding spaces.
+            # Do not strip the cells: the model may have been trained on text with surrounding spaces.
             values: list[Any] = [cell or blank for cell in cells]
         else:
             values = inference.convert(sheet, name, known)

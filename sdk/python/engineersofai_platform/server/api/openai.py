@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 _IGNORED_OPTIONS = {"model", "user", "metadata", "store", "stream_options", "service_tier", "parallel_tool_calls"}
 _SAMPLING = {"temperature": (0, 2), "top_p": (0, 1), "top_k": (0, 1_000_000), "seed": (-(2**63), 2**63 - 1)}
 MAX_TEXTS = 2048
-# Proxies close idle streams, and a request may be queued for a long time.
+# Interval between keep-alive messages. Proxies close idle streams, and a request may be queued for a long time.
 KEEP_ALIVE_SECONDS = 15.0
 MAX_CHOICES = 16
 
@@ -115,7 +115,7 @@ def _body(model: Model, content: Any) -> dict[str, Any]:
 
 def _reject_unknown(body: dict[str, Any], known: set[str]) -> None:
     for name, value in body.items():
-        # Clients also send default values for options that they do not use.
+        # Accept unsupported options with empty or default values, which clients send even if unused.
         if name not in known | _IGNORED_OPTIONS and value not in (None, 0, False, [], {}, "", {"type": "text"}):
             raise InvalidRequest(f"{name} is not supported here; the supported options are {', '.join(sorted(known))}")
 
@@ -135,7 +135,7 @@ def _check_length(texts: list[str], limit: TokenLimit, truncate: Any) -> None:
         return
     if truncate:
         raise InvalidRequest(
-            f"truncate_prompt_tokens is {truncate!r}; expected -1, for the model's {limit.max_tokens} tokens"
+            f"truncate_prompt_tokens is {truncate!r}; expected -1, which truncates to {limit.max_tokens} tokens"
         )
     excess = limit.excess(texts)
     if excess:
@@ -158,7 +158,7 @@ class _CompletionRequest:
         found: Optional[TextGenerator] = model.predictor.generator
         if found is None:
             raise InvalidRequest(
-                f"{model.name} does not generate text; register a causal language model with its tokenizer for that"
+                f"{model.name} does not generate text; register a causal language model with its tokenizer"
             )
         self.generator = found
         limit = {"max_tokens", "max_completion_tokens"} if is_chat else {"max_tokens"}

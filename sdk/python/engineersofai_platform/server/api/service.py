@@ -119,7 +119,7 @@ class Service:
             return await self._parse_body(request, make, held)
 
     async def track(self, result_for: Awaitable[Any]) -> Any:
-        """Awaits `answer` while counting it as in flight."""
+        """Awaits `result_for` while counting it as in flight."""
         with self._track():
             return await result_for
 

@@ -38,7 +38,7 @@ def datatype(dtype: str) -> str:
     return next((name for name, known in DATATYPES.items() if known == dtype), "BYTES")
 
 
-# NumPy's limit.
+# NumPy's limit on the number of array dimensions.
 MAX_DIMENSIONS = 32
 
 
@@ -96,7 +96,7 @@ def _unpacked(data: bytes, kind: str) -> list[Any]:
     if kind != "BYTES":
         dtype = numpy.dtype(DATATYPES.get(kind, "uint8")).newbyteorder("<")
         if len(data) % dtype.itemsize:
-            raise InvalidRequest(f"{len(data)} bytes is not a multiple of the size of {kind}")
+            raise InvalidRequest(f"the input's length of {len(data)} bytes is not a multiple of the size of {kind}")
         return numpy.frombuffer(data, dtype).tolist()  # type: ignore[no-any-return]
     # Each string has a 4-byte length prefix.
     texts, index = [], 0
@@ -177,7 +177,7 @@ def _nested(tensor: dict[str, Any]) -> list[Any]:
     for size in shape:
         count *= size
     if len(flat) != count:
-        raise InvalidRequest(f"{tensor['name']} has {len(flat)} values; its shape {shape} holds {count}")
+        raise InvalidRequest(f"{tensor['name']} has {len(flat)} values, but its shape {shape} requires {count}")
     for size in reversed(shape[1:]):
         flat = [flat[at : at + size] for at in range(0, len(flat), size)]
     return flat
@@ -221,7 +221,7 @@ def _output(result_for: Any, name: str) -> dict[str, Any]:
     if hasattr(result_for, "detach"):
         result_for = result_for.detach().cpu()
         if str(result_for.dtype) == "torch.bfloat16":
-            # NumPy has no such type.
+            # NumPy has no bfloat16 type.
             result_for = result_for.float()
     if hasattr(result_for, "toarray"):
         result_for = result_for.toarray()

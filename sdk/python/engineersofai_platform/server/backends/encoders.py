@@ -122,7 +122,7 @@ class _TokenSkipper:
 
 
 def _scores_and_layers(model: Any, probe: Any) -> tuple[Any, list[Any]]:
-    """The network's scores, and the linear layers that got one row for each token of each text, in their order."""
+    """Runs the probe. Returns the scores and, in order, the linear layers whose input had one row per token."""
     import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     shapes: dict[Any, set[Any]] = defaultdict(set)

@@ -21,7 +21,7 @@ AVERAGED_BY = {
     "RandomForestRegressor": "predict",
     "ExtraTreesRegressor": "predict",
 }
-# With more rows the overhead is negligible, and the forest's own threads may help.
+# Row limit of the fast path. With more rows, joblib's overhead is negligible and the forest's own threads may help.
 MAX_ROWS = 1024
 PROBE_ROWS = 32
 
@@ -64,7 +64,7 @@ def _direct(forest: Any, original: Callable[[Any], Any]) -> Callable[[Any], Any]
 
 
 def _agree(forest: Any, original: Callable[[Any], Any], direct: Callable[[Any], Any]) -> bool:
-    """Compares both paths on rows drawn from the first tree's thresholds, which reach many leaves."""
+    """Whether the fast path matches the original. Test rows use the first tree's thresholds to reach many leaves."""
     import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     thresholds = forest.estimators_[0].tree_.threshold

@@ -137,7 +137,7 @@ class TextGenerator:
             import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
             torch.manual_seed(seed)
-        # Joining depends on timing, so it would make seeded output irreproducible.
+        # No text may join a seeded batch: joining depends on timing, so the output would not be reproducible.
         is_open = seed is None and not any(getattr(self._config, name, None) for name in COUNTED_BY_CALL)
         waiting = deque(_incomplete(texts))
         batch: list[Generation] = []

@@ -48,7 +48,7 @@ def load(manifest: dict[str, Any], path: str) -> Predictor:
 
     device = "cuda" if torch.cuda.is_available() else "cpu"
     name = str(manifest.get("class"))
-    # Check this first: the folder also looks like a Transformers model, but that is only its first module.
+    # Check for sentence-transformers first: Transformers would load only the first module of such a model.
     if name.startswith("sentence_transformers.") or os.path.exists(os.path.join(path, "modules.json")):
         return _sentence_transformers(name, path, device)
     if os.path.exists(os.path.join(path, "model_index.json")):
@@ -260,7 +260,7 @@ def _pipeline(task: str, pipeline: Any, network: Optional[Predictor] = None) -> 
     return Predictor(
         predict,
         candidates=candidates,
-        # Generation is not probed this way, because the length of its output varies.
+        # Text generation is not probed for batch invariance, because the length of its output varies.
         is_batch_invariant=None if task in BATCHABLE_TASKS and (is_image or can_pad) else False,
         set_batch_size=set_batch_size,
         generator=generator,
@@ -343,7 +343,7 @@ def _network(model: Any, tokenizer: Any, images: Any, device: str) -> Predictor:
         return Predictor(predict, candidates=[(introspection.TEXTS[0], [media.IMAGE])], is_batch_invariant=None)
     hint = "it accepts only token ids; register it again with tokenizer=, or as a pipeline"
     if getattr(model, "main_input_name", "input_ids") != "input_ids":
-        hint = "it has no preprocessor; register it again with its processor as tokenizer="
+        hint = "it has no preprocessor; register the model again and pass its processor as tokenizer="
     return Predictor(predict, candidates=[], hint=f"{hint}, or with preprocessed input as example=")
 
 

@@ -7,7 +7,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
-# That pipeline's defaults: window size, window overlap and answer length in tokens, and the number of candidate spans.
+# Defaults of the Transformers 4 pipeline: window size, overlap and answer length in tokens; candidate span count.
 MAX_TOKENS, OVERLAP, MAX_ANSWER_TOKENS, CANDIDATES = 384, 128, 15, 12
 
 

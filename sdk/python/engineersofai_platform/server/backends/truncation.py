@@ -13,11 +13,11 @@ class TokenLimit:
     """The number of tokens that a model reads of each text or pair of texts."""
 
     def __init__(self, tokenizer: Any, max_tokens: Optional[int] = None, prompt: str = "") -> None:
-        # A fast tokenizer stores its truncation setting, so the model's thread cannot share it with another.
+        # Copy the tokenizer: its truncation setting is mutable, so it cannot be shared with the model's thread.
         self._tokenizer = copy.deepcopy(tokenizer)
         self.max_tokens: int = max_tokens or tokenizer.model_max_length
         self._prompt = prompt
-        # The first call resets that setting, so make it before threads share the copy.
+        # The first call resets the truncation setting, so make that call before threads share the copy.
         self._count("a")
 
     def _count(self, text: str, *pair: str) -> int:

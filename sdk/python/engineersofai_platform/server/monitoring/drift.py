@@ -71,7 +71,7 @@ def chi_squared(first: Sequence[float], second: Sequence[float]) -> tuple[float,
 
 
 def _chi_squared_p_value(statistic: float, freedom: int) -> float:
-    """The upper tail, as a finite sum: M. Abramowitz, I. Stegun, 26.4.4 and 26.4.5."""
+    """Returns the chi-squared upper tail probability as a finite sum: M. Abramowitz, I. Stegun, 26.4.4 and 26.4.5."""
     if freedom <= 0:
         return 1.0
     half = statistic / 2
@@ -97,8 +97,8 @@ def wasserstein(first: Sequence[float], second: Sequence[float]) -> float:
 def jensen_shannon(first: Sequence[float], second: Sequence[float]) -> float:
     """Returns the Jensen-Shannon distance of two histograms, from 0 (identical) to 1 (disjoint).
 
-    The root of the divergence to base 2: J. Lin, IEEE Transactions on Information Theory 37 (1991); D. M.
-    Endres, J. E. Schindelin, the same 49 (2003).
+    Square root of the base-2 divergence: J. Lin, IEEE Transactions on Information Theory 37 (1991); D. M.
+    Endres, J. E. Schindelin, same journal, 49 (2003).
     """
     divergence = 0.0
     for item, other in zip(first, second):
@@ -163,8 +163,8 @@ def _describe_tail(described: dict[str, Any], counts: list[int], values: list[An
     )
     largest, new = max(rare.values(), default=0), counts[-2]
     if new >= largest:
-        return f"{100 * new / len(values):.0f} % are new categories"
-    return f"{100 * largest / len(values):.0f} % are one category that was rare in training"
+        return f"{100 * new / len(values):.0f} % of values are new categories"
+    return f"{100 * largest / len(values):.0f} % of values are in one category that was rare in training"
 
 
 def _describe_change(described: dict[str, Any], counts: list[int]) -> str:

@@ -60,7 +60,7 @@ class MonitoredColumn:
         if column and (
             column.family in ("date", "duration", "period") or column.holds in ("dates", "times", "decimals")
         ):
-            # The reference may have another type than the example. It is compared as text then.
+            # If the column's type differs between drift reference and example, compare the values as text.
             with contextlib.suppress(InvalidRequest, ImportError, ValueError):
                 parsed = column.array([column.read(value, 0) for value in values])
                 return [to_jsonable(float(value) if isinstance(value, Decimal) else value) for value in parsed]
@@ -75,7 +75,7 @@ def input_columns(references: list[dict[str, Any]], input_schema: Inputs) -> lis
         width = (input_schema.described["shape"][1:] or [1])[0]
         if width >= 0 and min(width, MAX_COLUMNS) != len(references):
             notify(
-                f"inputs are not monitored for drift: the reference has {len(references)} columns, the model {width}"
+                f"inputs are not monitored for drift: the reference has {len(references)} columns, expected {width}"
             )
             return []
         columns = [Column({**input_schema.described, "name": item["name"]}) for item in references]
@@ -125,7 +125,7 @@ def _rounded(number: float, width: str) -> float:
 
 
 def _without_rounding(numbers: list[Optional[float]], reference: dict[str, Any]) -> list[Optional[float]]:
-    """Replaces each number that is a rounded reference value by that value. Frequent values are the edges of bins, so
+    """Snaps numbers to reference values from which they differ only by rounding. Frequent values are bin edges, so
     the smallest error would move all of their rows into the next bin."""
     known: list[float] = sorted(set(reference["sample"]))
     if not known:
@@ -138,7 +138,7 @@ def _without_rounding(numbers: list[Optional[float]], reference: dict[str, Any])
         nearest = min(known[max(index - 1, 0) : index + 1], key=lambda item: abs(item - number))
         if nearest == number or width and _rounded(number, width) == nearest:
             return nearest
-        # Large codes such as 20250101 and 20250102 are close, but not rounded.
+        # Large integers such as 20250101 and 20250102 are close, but their difference is not a rounding error.
         are_integers = number.is_integer() and float(nearest).is_integer()
         is_close = math.isclose(number, nearest, rel_tol=RELATIVE_ROUNDING, abs_tol=error)
         return nearest if is_close and not are_integers else number

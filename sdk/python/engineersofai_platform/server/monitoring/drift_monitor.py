@@ -30,12 +30,12 @@ if TYPE_CHECKING:
     from ..._runs import Run
     from ..schema.inputs import Inputs
 
-# Smaller samples are too noisy, and carry over to the next check.
+# Minimum rows for a drift check. Smaller samples are too noisy, and carry over to the next check.
 MIN_ROWS = 200
 # Sample size per check: enough for the large-sample tests and for a PSI error of 0.01. More would slow down large
 # requests.
 MAX_ROWS = 1200
-# Check this often until the first result, because users look for it right after deploying.
+# Interval between drift checks until the first result, which users look for right after deploying.
 INITIAL_INTERVAL_SECONDS = 10.0
 # Pause between columns, which releases the GIL for requests.
 PAUSE_SECONDS = 0.005
@@ -73,7 +73,7 @@ class Reservoir:
             if not isinstance(predictions, list):
                 predictions = to_jsonable(predictions)
             if isinstance(predictions, dict) and all(isinstance(values, list) for values in predictions.values()):
-                # A table of predictions.
+                # Convert a table of predictions from columns to one dictionary per row.
                 predictions = [dict(zip(predictions, row)) for row in zip(*predictions.values())]
             if not isinstance(predictions, list) or len(predictions) != len(rows):
                 predictions = [None] * len(rows)

@@ -1,6 +1,6 @@
-"""Measures a served classifier by the true labels that its users send, days or weeks after the prediction.
+"""Measures a served classifier's accuracy from true labels that users send days or weeks after the prediction.
 
-They send the rows again with the labels, so that no request has to be stored until its label is known.
+Users send the rows again with the labels, so that no request has to be stored until its label is known.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ def _names(classes: list[Any]) -> set[str]:
 
 
 def _resolved(labels: list[Any], known: set[str]) -> list[str]:
-    """The class of each label. Files have numbers and booleans as text, such as `1.0` and `TRUE`."""
+    """Maps each label to its class, including numbers and booleans written as text, such as `1.0` and `TRUE`."""
 
     def resolve(name: str) -> str:
         number = {"true": "1", "false": "0"}.get(name.lower()) or re.sub(r"^(-?\d+)\.0+$", r"\1", name)
@@ -113,7 +113,7 @@ class Accuracy:
         self._gauge.set(float("nan"))
 
     def add(self, predictions: Any, labels: list[Any], declared: Optional[list[Any]] = None) -> dict[str, Any]:
-        """Counts a request. Returns its accuracy, and that of the latest rows.
+        """Adds a request's labelled rows to the window. Returns the accuracy of the request and of the window.
 
         A label that is not a `declared` class and was never predicted may be misspelled. It is rejected if it differs
         from a class only in case or spaces, and otherwise counted with a warning.

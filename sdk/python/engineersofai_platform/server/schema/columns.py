@@ -196,12 +196,12 @@ class Column:
         self.may_have_spaces: bool = described.get("may_have_spaces", False)
         self.categories: Optional[list[Any]] = described.get("categories")
         self._is_ordered: bool = described.get("ordered", False)
-        # How the training file wrote this column, if the platform's CSV reader read it.
+        # This column's format in the training CSV, if that file was read with the platform's CSV reader.
         self.format = Format.from_json(described["format"]) if isinstance(described.get("format"), dict) else None
         self.family = _family(self.dtype)
         self.holds: str = described.get("holds", "anything")
         self.missing = None if described.get("missing") == "None" else float("nan")
-        # The model converts inputs to floats, so accept them even if the example had only integers.
+        # The model converts inputs to floats, so accept floats even if the example had only integers.
         self._accepts_floats = accepts_floats and self.family == "whole"
         self._takes_missing = self.categories is not None or self._accepts_floats or _takes_missing(self.dtype)
         # Signatures of earlier releases do not record how missing objects are represented, so pass None unchanged.
@@ -384,9 +384,9 @@ def tensor(rows: list[Any], described: dict[str, Any], accepts_floats: bool = Fa
     array = _array(rows, None if is_number else object)
     wanted, given = described["shape"][1:], list(array.shape[1:])
     if len(wanted) != len(given) or any(size not in (-1, found) for size, found in zip(wanted, given)):
-        raise InvalidRequest(f"each row has the shape {given}; the model takes {wanted}")
+        raise InvalidRequest(f"each row has the shape {given}, but the model expects {wanted}")
     if accepts_floats and family == "whole" and array.dtype.kind in "fO":
-        # The model converts inputs to floats, so accept them even if the example had only integers.
+        # The model converts inputs to floats, so accept floats even if the example had only integers.
         dtype, family = "float64", "number"
     if array.dtype.kind == "b" and described.get("booleans"):
         array = array.astype(dtype)
@@ -423,7 +423,7 @@ def _objects(array: Any, dtype: str, family: str, holds: str) -> Any:
         try:
             flat[index] = None if value is None else read(value)
         except _InvalidValue as invalid:
-            raise InvalidRequest(f"the rows hold {_describe_error(value, invalid)}") from None
+            raise InvalidRequest(f"the rows contain {_describe_error(value, invalid)}") from None
     if family in ("date", "duration"):
         return flat.astype(dtype).reshape(array.shape)
     # Do not truncate strings to the length of the example's dtype.

@@ -15,7 +15,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-# Keys that hold the rows. All but the first are MLflow's.
+# Request body keys that can hold the rows. All but "rows" come from MLflow's scoring API.
 ROWS = ("rows", "dataframe_records", "instances", "inputs")
 FORMS = (
     'a list of rows, {"rows": [...]} or {"columns": {"name": [...]}}, '
@@ -29,7 +29,7 @@ def example_body(example: Any) -> Any:
         return {"rows": example["rows"]}
     if isinstance(example, dict) and set(example) == {"columns"} and isinstance(example["columns"], dict):
         fields = example["columns"]
-        # One record, rather than a list of values for each name.
+        # Unless every field is a list of values, treat the example as a single record.
         return example if all(isinstance(values, list) for values in fields.values()) else [fields]
     return example if isinstance(example, list) else [example]
 
@@ -127,7 +127,7 @@ class Inputs:
         return Inputs, (self.described, self._accepts_floats)
 
     def rows_of_fields(self, fields: dict[str, Any]) -> list[Any]:
-        """The rows of an object, which is either one record or a list of values for each column."""
+        """Converts a JSON object to rows. The object is either one record, or maps columns to lists of values."""
         record = (self.described.get("items") or {}).get("fields") or {}
         holds_lists = any((field or {}).get("kind") in ("list", "tensor") for field in record.values())
         if self.is_single or holds_lists or not all(isinstance(values, list) for values in fields.values()):
@@ -149,7 +149,7 @@ class Inputs:
         names = [str(index) for index in range(len(rows[0]))]
         if set(names) != set(rows[0]):
             raise InvalidRequest(
-                "the model was registered without column names; send each row as a list, in training order"
+                "the model was registered without column names; send each row as a list, in training column order"
             )
         return [[row[name] for name in names] for row in rows]
 

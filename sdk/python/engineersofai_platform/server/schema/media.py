@@ -35,7 +35,7 @@ def _bytes(value: Any, what: str) -> bytes:
 
 
 def image(value: Any) -> Any:
-    """Decodes a PIL image."""
+    """Decodes base64 text or a data URL into a PIL image."""
     import PIL.Image  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     content = _bytes(value, "an image")

@@ -1,5 +1,5 @@
-//! `kill -9` of `platform up` twenty times at random moments during a batch of fifty runs: every
-//! acknowledged run ends exactly once, every point is stored once, and the cost adds up.
+//! Kills `platform up` twenty times at random moments during a batch of fifty runs. Every acknowledged run must end
+//! exactly once, every metric point must be stored once, and the costs must add up.
 
 use crate::main_job::points;
 use platform_e2e::random::Random;

@@ -10,7 +10,7 @@ use serde_json::json;
 use std::process::Command;
 use std::time::Duration;
 
-/// Starts a platform with the minimum lease. Its own node is the failover target.
+/// Starts a platform with the shortest allowed node lease. Runs fail over to its built-in node.
 fn platform() -> Platform {
     Platform::start_with(Options {
         arguments: vec!["--lease".to_owned(), "2s".to_owned()],

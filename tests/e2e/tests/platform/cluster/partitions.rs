@@ -107,7 +107,7 @@ fn history_is_linearizable_under_leader_faults() {
         // Stop the clients on panic too, or the scope would never join.
         let _stop_guard = StopOnDrop(&stop);
         for fault in Fault::ALL {
-            // A second start of the same run would find the folder there and fail.
+            // `mkdir` fails if the folder exists, which detects a run that is started twice.
             let script = format!("mkdir {}/{fault:?}", ran.display());
             runs.push(submit(&cluster, "befallen", &script));
 

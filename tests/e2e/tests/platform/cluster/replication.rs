@@ -54,7 +54,7 @@ fn runs_execute_and_are_charged_once_across_leader_kills() {
         let leader = cluster.leader();
         for number in 0..2 {
             let name = format!("r{round}-{number}");
-            // A second start would find the folder there and fail.
+            // The script fails if its folder already exists, which detects a run that is started twice.
             let script = format!(
                 "grep -q packed notes.txt && grep -q packed $PLATFORM_SECRETS/KEY && mkdir {}/{name}",
                 ran.display()
@@ -178,7 +178,7 @@ fn last_coordinator_reports_quorum_loss_and_recovers_with_force() {
     cluster.cli(&["tenants", "create", "nlp"]).expect(0);
     let leader = cluster.leader();
     let survivor = (1..=3).find(|id| *id != leader).unwrap();
-    // The tenant is committed on a majority, which may not include the survivor yet.
+    // The new tenant is committed on a majority, which may not yet include the coordinator that will survive.
     eventually("the survivor has caught up", || {
         (cluster.status_of(survivor)?["behind_entries"] == 0).then_some(())
     });

@@ -52,7 +52,7 @@ fn copies_are_repaired_and_last_copy_is_protected() {
 
     cluster.kill(3);
     eventually("only coordinator 3 has the file", || {
-        // Repair may restore one copy between the two deletions.
+        // The background repair may restore the first copy of the file before the second is deleted.
         let deleted = copies[..2]
             .iter()
             .filter(|copy| fs::remove_file(copy).is_ok())

@@ -155,7 +155,7 @@ fn check_month(platform: &Platform, month: &str, hours: i64) -> i64 {
     let centres: Vec<&Value> = rows.iter().map(|row| &row["cost_centre"]).collect();
     assert_eq!(centres, ["0042", "4711"]);
     if month == "2027-11" {
-        // Both GPUs were there all month, at 7.77 an hour. Each day's idle time and each discount is rounded down.
+        // Both GPUs existed all month, at 7.77 per hour. Each day's idle time and each discount are rounded down.
         let parts = ["usage_micro", "discount_micro", "idle_micro"];
         let at_list_price: i64 = parts.iter().map(|part| total[part].as_i64().unwrap()).sum();
         assert!(
@@ -295,7 +295,8 @@ fn validate(files: &[PathBuf]) {
     assert_eq!(verdicts.len(), 2, "CSV and Parquet: {finished:?}");
     for verdict in verdicts {
         let verdict: Value = serde_json::from_str(verdict).unwrap();
-        // InvoiceId-C-004 and C-005 contradict each other: one requires a null column, the other a non-null one.
+        // One failure is unavoidable: FOCUS rules InvoiceId-C-004 and C-005 require the column to be null and
+        // non-null.
         assert_eq!(verdict["failed"], json!(["InvoiceId-C-005-C"]), "{verdict}");
         assert!(verdict["passed"].as_u64() > Some(250), "{verdict}");
     }

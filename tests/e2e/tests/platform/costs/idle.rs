@@ -1,4 +1,4 @@
-//! The idle GPU policy with simulated readings: cost warnings, justifications and graceful stops.
+//! The idle GPU policy with simulated utilization: cost warnings, exemptions that users request, and graceful stops.
 
 use platform_e2e::Platform;
 use platform_e2e::platform::Options;
@@ -76,7 +76,7 @@ fn idle_run_is_warned_then_stopped_unless_justified() {
         .spawn()
         .expect("failed to spawn the process");
 
-    // A run without readings does not count as idle.
+    // A run without GPU utilization samples does not count as idle.
     assert_eq!(platform.run(&demo)["idle"], Value::Null);
     fs::write(
         &readings,

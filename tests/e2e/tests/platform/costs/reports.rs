@@ -3,7 +3,7 @@
 use platform_e2e::Platform;
 
 #[test]
-fn adjacent_periods_add_up_and_month_tag_overrides_calendar() {
+fn adjacent_periods_add_up_and_grouping_by_month_prefers_a_tag_named_month() {
     let platform = Platform::start();
     let folder = platform.code("job", &[("train.sh", "sleep 0.1")]);
     let run = |tag: &str| {

@@ -35,7 +35,7 @@ pub struct Exchange {
 }
 
 impl Block {
-    /// Returns the implicit first block of a page that does not start a platform itself.
+    /// Returns a block that starts a platform. It runs first on pages that do not start a platform themselves.
     pub fn platform() -> Block {
         let up = "platform up --devices 8xA100-80G".to_owned();
         Block {
@@ -139,7 +139,7 @@ fn exchanges(text: &str) -> Result<Vec<Exchange>, String> {
     Ok(exchanges)
 }
 
-/// Checks that `platform` has the commands and flags of a block that cannot run.
+/// For a block that the test cannot run, checks that its `platform` subcommands and flags exist.
 pub fn check(text: &str) -> Result<(), String> {
     let text = text.replace("\\\n", " ");
     for line in text.lines() {

@@ -40,7 +40,7 @@ const NEEDS: &[&str] = &[
     "three-machines",
 ];
 
-/// Pages for users. Their blocks run with a member's token, those of other pages with the administrator's.
+/// Pages whose commands run with an ordinary member's token. All other pages use the administrator's token.
 const MEMBER_PAGES: &[&str] = &[
     "README.md",
     "docs/checkpoints.md",

@@ -68,9 +68,9 @@ impl Shell {
             .env("PATH", format!("{}:{path}", at("bin").display()))
             .env("HOME", at("home"))
             .env("PLATFORM_HOME", at("home/.engineersofai-platform"))
-            // As after `pip install ./sdk/python`.
+            // Make the SDK importable, as it would be after `pip install ./sdk/python`.
             .env("PYTHONPATH", super::root().join("sdk/python"))
-            // pip reads "no" here as "do not compile". Most installed modules are never imported.
+            // Skip bytecode compilation, since most installed modules are never imported. pip reads "no" as "skip".
             .env("PIP_NO_COMPILE", "no")
             .env("NO_COLOR", "1")
             .env_remove("PLATFORM_URL")
@@ -173,7 +173,7 @@ impl Shell {
             log.display()
         );
         let shell = self.process.stdin.as_mut().expect("stdio should be piped");
-        // If the shell has exited, receiving the exit code fails below.
+        // Ignore write errors: if the shell has exited, reading the exit code fails below.
         let _ = shell.write_all(line.as_bytes());
         let code = self.codes.recv_timeout(WAIT_TIMEOUT).unwrap_or(-1);
         (code, fs::read_to_string(&log).unwrap_or_default())

@@ -24,7 +24,7 @@ use tempfile::TempDir;
 const IMAGE: &str = "platform-test/busybox:1";
 /// Number of nodes tested in parallel. Each is idle most of the time.
 const NODES: usize = 8;
-/// Time to wait for a late crash, because the effect of the agent's last operation is visible before it returns.
+/// Time to keep waiting for an injected crash, which can come after the agent's last operation has visibly finished.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 /// Shell condition: the agent has written GPU utilization to the run's journal.
@@ -206,7 +206,7 @@ impl<'a> Node<'a> {
             .env("PLATFORM_TOKEN", &self.token)
             .env("LD_LIBRARY_PATH", self.gpu.driver.folder())
             .env("PATH", path_with(self.gpu.programs.path()))
-            // Sampling appends to the journal at unpredictable times, which would shift the crash point counters.
+            // Disable system metrics: their unpredictable journal writes would change the numbering of crash points.
             .env("PLATFORM_SYSTEM_METRICS", "off")
             .envs(variable)
             .envs(
@@ -318,7 +318,7 @@ impl<'a> Node<'a> {
         Run::expecting_success(self.platform.submit(name, &spec), markers)
     }
 
-    /// Requires a Docker daemon with GPU support.
+    /// Submits a container run on a fractional GPU. Requires a Docker daemon with GPU support.
     fn run_fractional_in_container(&self, name: &str) -> Run {
         let (markers, _) = self.markers(name, "container");
         let mut spec = self.spec(name, "container", "echo begun; sleep 0.2; echo done");
@@ -435,7 +435,7 @@ impl<'a> Node<'a> {
                 Some(begins) if run.is_installed => &output[begins..],
                 _ => output.as_str(),
             };
-            // The shell of a stopped run may report its terminated child.
+            // Ignore the "Terminated" line that the shell of a stopped run may print.
             let own = own.strip_suffix("Terminated\n").unwrap_or(own);
             assert_eq!(own, run.expected_output, "{at}: {id}: {output}");
         }
@@ -444,8 +444,8 @@ impl<'a> Node<'a> {
         });
     }
 
-    /// Waits for a run's first marker and returns all of them. The log of a container that exited during the crash is
-    /// available only after the agent has reconnected.
+    /// Waits for a run's first progress marker and returns all its markers. If a container exited while the agent was
+    /// down, its log is available only after the agent has reconnected.
     fn wait_for_markers(&self, run: &Run, at: &str) -> String {
         eventually(&format!("{at}: {} has written its markers", run.id), || {
             let output = match fs::read_to_string(&run.markers) {
@@ -513,7 +513,7 @@ fn operations() -> BTreeSet<String> {
             let code = fs::read_to_string(entry.path()).expect("failed to read the source file");
             let calls = code.split("around(").skip(1);
             let arguments = calls.filter_map(|call| Some(call.split_once(')')?.0));
-            // Skip crash points that are named at run time after a file or message.
+            // Skip crash points whose name is built at run time from a file name or message type.
             let named =
                 arguments.filter_map(|arguments| arguments.strip_suffix('"')?.rsplit('"').next());
             operations.extend(named.map(str::to_owned));
@@ -597,12 +597,12 @@ fn runs_complete_exactly_once_at_every_agent_crash_point() {
                 .map(|(operation, _)| operation.to_owned())
         };
         let known: BTreeSet<_> = points.iter().map(|(point, _)| operation(point)).collect();
-        // Logs are sent only when a client reads them, and short runs report no activity.
+        // Skip crash points that may not recur: logs are sent only on request, and short runs report no activity.
         let is_nondeterministic =
             |point: &str| point.contains(" send log#") || point.contains(" send activity#");
         let new = list.lines().filter(|point| {
             let counts = scenario == Scenario::Exit || point.ends_with("#1");
-            // A crash during adoption is a distinct case, even at a known crash point.
+            // Test known crash points again when the agent takes over a run from its previous process.
             let is_new = scenario == Scenario::Adopt || !known.contains(&operation(point));
             counts && is_new && !is_nondeterministic(point)
         });

@@ -187,7 +187,7 @@ fn run_ends_only_after_all_its_processes_exit() {
         ended.exists().then_some(())
     });
     let next = submit("next", &["true"], 1);
-    // Once a later run has ended, the first run's end would have been reported too.
+    // Use a second run as a barrier: by the time it ends, any end of the first run would have been reported.
     let other = submit("other", &["true"], 0);
     rig.platform.wait_for_end(&other);
     assert_eq!(rig.platform.run(&run)["state"], "running");
@@ -565,7 +565,7 @@ fn agent_restart_with_hung_driver_renews_lease_in_time() {
         let heard_ago = Duration::from_millis(node["heard_ago_ms"].as_u64()?);
         (heard_ago < restarted.elapsed()).then_some(())
     });
-    // Had the heartbeat come too late for the lease, the watchdog would have killed the run.
+    // Check that the run is alive: the watchdog would have killed it if the lease had been renewed too late.
     std::fs::write(&ping, "").expect("failed to write the file");
     eventually("the run responds or has been lost", || {
         (pong.exists() || platform.run(&run)["state"] != "running").then_some(())
@@ -787,7 +787,7 @@ fn mps_enforces_gpu_shares_when_enabled() {
         let environment = std::fs::read(format!("/proc/{process}/environ"))
             .expect("failed to read the run's environment");
         let environment = String::from_utf8_lossy(&environment).into_owned();
-        // The daemon renumbers its GPU, so an index would be ambiguous.
+        // The GPU is selected by UUID, because the MPS daemon renumbers GPUs.
         assert!(environment.contains("CUDA_VISIBLE_DEVICES=GPU-1\0"));
         let variables = environment.split('\0');
         let mut mps_variables: Vec<String> = variables
@@ -832,7 +832,7 @@ fn mps_enforces_gpu_shares_when_enabled() {
     eventually("the MPS daemon is restarted", || {
         (started() == "GPU-1\nGPU-1\n" && daemon.join("control").exists()).then_some(())
     });
-    // The MPS daemon's pipe folder outlives the agent.
+    // Clean up the MPS daemon's pipe folder, which outlives the agent.
     let folder = daemon.parent().expect("pipe folder should have a parent");
     std::fs::remove_dir_all(folder).expect("failed to remove the folder");
 }

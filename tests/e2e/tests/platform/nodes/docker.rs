@@ -133,7 +133,7 @@ fn container_receives_warning_signal_before_time_limit() {
 }
 
 #[test]
-fn requirements_are_installed_on_image_and_cached() {
+fn image_with_installed_requirements_is_built_and_cached() {
     let Some(platform) = start_with_docker() else {
         return;
     };

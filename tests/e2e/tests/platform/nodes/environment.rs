@@ -33,7 +33,7 @@ print("from", acme.__file__)
 print("bytecode", __import__("os").path.realpath(acme.__cached__))
 "#;
 
-/// The parent is idle and small. Its descendants share 200 MiB, and compute in short-lived processes.
+/// A script whose main process is idle and small. Its descendants share 200 MiB and use CPU in short-lived processes.
 const TREE: &str = r#"
 import os, time
 if os.fork():
@@ -83,7 +83,7 @@ fn series(platform: &Platform, run: &str, name: &str) -> Vec<f64> {
 }
 
 #[test]
-fn environment_reflects_resources_and_extends_no_proxy() {
+fn run_environment_reflects_resources_and_extends_the_no_proxy_variable() {
     let platform = start_with(&[("NO_PROXY", ".corp.example"), ("no_proxy", "")]);
     let first = variables(&platform, "--gpus 4 --cpus 1");
     assert_eq!(first["PET_NPROC_PER_NODE"], "4");
@@ -245,14 +245,14 @@ fn system_metrics_cover_the_process_tree_without_the_sdk() {
 }
 
 #[test]
-fn agent_samples_system_metrics_at_sdk_interval() {
+fn agent_samples_system_metrics_at_interval_set_by_script() {
     let off = [("PLATFORM_SYSTEM_METRICS", "off".to_owned())];
     let rig = GpuFixture::start(driver(&[], &[board(1)]), None, &[], &off);
     let script = "import time, engineersofai_platform as platform\n\
                   with platform.training_run(system_metrics_seconds=1): time.sleep(1000)";
     let folder = rig.platform.code("work", &[("train.py", script)]);
     run(&rig.platform, &folder, "--detach --gpus 0 -- sleep 1000");
-    // The script's argument overrides the variable, as on a laptop.
+    // The script's `system_metrics_seconds` overrides `PLATFORM_SYSTEM_METRICS=off`, as it does outside the platform.
     run(&rig.platform, &folder, "--detach --gpus 1 train.py");
     eventually("the GPU has the SDK's metric name", || {
         series(&rig.platform, "run-2", "gpu0_utilization_percent")

@@ -191,7 +191,7 @@ fn exec_runs_inside_container() {
     let within = exec(&platform, &run, "test -e /.dockerenv && echo within");
     assert_eq!(within.expect(0), "within\n");
     check_terminal(&platform, &run);
-    // Otherwise the container would outlive the test.
+    // Stop the run, or its container would outlive the test.
     platform.cli(&["stop", &run, "--yes"]).expect(0);
     platform.wait_for_end(&run);
 }

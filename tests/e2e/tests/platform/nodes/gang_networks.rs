@@ -1,5 +1,5 @@
-//! Private networks for containerized gangs, on two machines with separate Docker daemons. A network must be isolated,
-//! and removed with its gang even if agents crash.
+//! Private networks for containerized multi-node runs (gangs), on two machines with separate Docker daemons. A network
+//! must be isolated, and must be removed when its run ends, even if agents crash.
 
 use platform_e2e::{Cluster, DockerDaemon, eventually};
 

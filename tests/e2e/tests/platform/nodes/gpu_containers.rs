@@ -127,7 +127,7 @@ fn container_sees_only_granted_gpu_and_is_memory_capped() {
     };
     wait_until_shown(&greedy, "only the granted devices are visible");
     wait_until_shown(&greedy, "device memory cap 4 GiB, enforced by MPS");
-    // The limit is the cap minus the MPS server's own memory.
+    // The MPS memory limit is the run's GPU memory cap minus the memory that the MPS server itself uses.
     let log = rig.platform.cli(&["logs", &greedy]);
     let details = "CUDA_MPS_LOG_DIRECTORY=/tmp/mps\nCUDA_MPS_PINNED_DEVICE_MEM_LIMIT=0=4032M\n\
                 CUDA_MPS_PIPE_DIRECTORY=/tmp/mps\n";

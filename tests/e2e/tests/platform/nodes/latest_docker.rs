@@ -29,7 +29,7 @@ fn write_cdi_spec(folder: &Path) {
 }
 
 #[test]
-fn cdi_container_has_driver_cap_and_survives_docker_restart() {
+fn cdi_container_has_driver_enforced_memory_cap_and_survives_docker_restart() {
     if !DockerDaemon::require_newest() {
         return;
     }

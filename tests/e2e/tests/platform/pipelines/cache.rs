@@ -7,7 +7,7 @@ use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
 
-/// Paths and contents, in which `<name>` stands for a number.
+/// Paths and contents of the test's files. Each `<name>` is replaced with a number that the edit `name` changes.
 const FILES: [(&str, &str); 10] = [
     ("project/flow.py", include_str!("flow.py")),
     (
@@ -24,7 +24,7 @@ const FILES: [(&str, &str); 10] = [
     ("data/parts/<listed>", ""),
 ];
 
-/// The edits of each round, with the steps that each may rerun in addition to the step of its own name.
+/// Each edit's name, and the steps that it may cause to rerun besides the step with the same name.
 const EDITS: [(&str, &[&str]); 12] = [
     ("registry", &[]),
     ("argument", &["child"]),
@@ -48,7 +48,7 @@ fn write(root: &Path, numbers: &BTreeMap<&str, usize>) {
                 text.replace(&format!("<{name}>"), &number.to_string())
             })
     };
-    // `--dev` leaves bytecode, which Python would not recompile within the same second.
+    // Delete the bytecode that `--dev` leaves: Python would reuse it for a file edited within the same second.
     let _ = fs::remove_dir_all(root.join("project"));
     for (path, content) in FILES {
         let (path, content) = (root.join(fill(path)), fill(content));
@@ -117,7 +117,7 @@ fn cached_fresh_and_dev_runs_agree_after_random_edits() {
         let (cached, reasons) = (results(&[]), reruns());
         let context = format!("seed {seed}, edit {name}: {reasons:?}");
         assert_ne!(cached, previous, "{context}");
-        // Every step runs the decorator, and gets the environment variable.
+        // These two edits may rerun any step: they change a decorator and an environment variable that all steps use.
         if !["registry", "guard"].contains(&name) {
             let allowed: BTreeSet<&str> = others.iter().copied().chain([name]).collect();
             assert!(
@@ -129,7 +129,7 @@ fn cached_fresh_and_dev_runs_agree_after_random_edits() {
             assert_eq!(reasons[name], "rows.txt changed");
         }
         assert_eq!(cached, results(&["--dev"]), "{context}");
-        // A fresh run is much slower than `--dev`.
+        // Compare with `--fresh` only in every sixth round, because it is much slower than `--dev`.
         if round % 6 == 5 {
             assert_eq!(cached, results(&["--fresh"]), "{context}");
         }

@@ -275,7 +275,7 @@ with platform.training_run() as run:
     }
 }
 
-/// Verifies what was restored, then saves until it kills itself at a line drawn from its own code and the SDK's.
+/// A script that verifies the restored checkpoint, then keeps saving until it kills itself at a random source line.
 const KILLS_ITSELF: &str = r#"
 import os, pathlib, random, signal, sys, time
 import engineersofai_platform as platform
@@ -314,7 +314,7 @@ while True:
     save()
 "#;
 
-/// The script is killed while it writes or snapshots. Agent and coordinator are killed while they snapshot, upload or restore.
+/// Kills the script while it saves a checkpoint, and the agent and coordinator while they copy, upload or restore it.
 #[test]
 fn crashes_never_restore_partial_checkpoint() {
     let mut random = Random::seeded("checkpoint faults");

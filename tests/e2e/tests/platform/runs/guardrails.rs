@@ -148,7 +148,7 @@ fn quotas_and_caps_are_checked_at_admission_and_at_placement() {
         5,
         &["bert-large", "20480 MiB", "--gpu-memory 20480M"],
     );
-    // Without `--gpu-memory`, the run gets the cap and sees it in its environment.
+    // Without `--gpu-memory`, the run's limit is the policy's GPU memory cap, which appears in its environment.
     let shown = platform.cli(&[
         "run",
         "--quiet",
@@ -165,7 +165,7 @@ fn quotas_and_caps_are_checked_at_admission_and_at_placement() {
 }
 
 #[test]
-fn invalid_input_errors_name_value_and_alternatives() {
+fn invalid_input_errors_show_given_and_allowed_values() {
     let platform = Platform::with_devices(&["2xA100-80G", "2xT4-16G"]);
     let run = |arguments: &[&str]| {
         platform.cli(&[&["run", "--tag", "team=nlp"], arguments, &["--", "true"]].concat())
@@ -277,7 +277,7 @@ fn invalid_input_errors_name_value_and_alternatives() {
 }
 
 #[test]
-fn oversized_run_is_rejected_with_maximum_that_fits() {
+fn rejection_of_oversized_run_states_largest_size_that_fits() {
     let platform = Platform::with_devices(&["2xA100-80G", "2xT4-16G"]);
     let run = |arguments: &[&str]| {
         platform.cli(&[&["run", "--tag", "team=nlp"], arguments, &["--", "true"]].concat())
@@ -378,7 +378,7 @@ fn empty_index() -> String {
 }
 
 #[test]
-fn package_pinned_to_index_has_no_fallback() {
+fn package_pinned_to_an_index_is_not_fetched_from_other_indexes() {
     let platform = Platform::start();
     let index = empty_index();
     // `six` is on the default index, so a fallback would succeed.
@@ -394,7 +394,7 @@ fn package_pinned_to_index_has_no_fallback() {
 }
 
 #[test]
-fn policy_test_of_default_image_checks_loader_variables() {
+fn policy_dry_run_shows_that_default_image_would_reject_ld_preload() {
     let platform = Platform::start();
     let loads = json!({"LD_PRELOAD": "libm.so.6"});
     platform.submit(
@@ -408,7 +408,7 @@ fn policy_test_of_default_image_checks_loader_variables() {
 }
 
 #[test]
-fn total_model_memory_cap_queues_runs_with_explanation() {
+fn run_over_total_gpu_memory_cap_of_its_ml_model_is_queued_with_reason() {
     let platform = Platform::with_devices(&["2xA100-80G"]);
     platform
         .cli(&["policy", "set", "--gpu-memory-cap-sum", "bert*=30G"])

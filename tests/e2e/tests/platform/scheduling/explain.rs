@@ -138,7 +138,7 @@ fn dry_run_explains_wait_without_submitting() {
 }
 
 #[test]
-fn dry_run_matches_submit_during_reservation() {
+fn dry_run_agrees_with_real_submission_while_gpus_are_reserved() {
     let platform = Platform::with_devices(&["4xA100-80G"]);
     platform
         .cli(&["policy", "set", "--reservation-after", "1s"])

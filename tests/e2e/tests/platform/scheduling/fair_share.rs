@@ -48,7 +48,7 @@ fn tenant_with_recent_usage_is_scheduled_second() {
             .expect(0)
             .contains("nlp goes first: ")
     );
-    // Recent usage is counted in thousandths of a GPU, so a very short run would round to zero.
+    // Wait until usage is recorded: it is counted in thousandths of a GPU, so a very short run would round to zero.
     eventually("the holder has accumulated usage", || {
         let log = platform.cli(&["runs", "logs", &holder]);
         log.stdout.contains("held for a second").then_some(())

@@ -1,4 +1,4 @@
-//! An owner reclaims its quota in bounded time, even while short runs keep arriving.
+//! A tenant reclaims its quota from borrowers in bounded time, even while their short runs keep arriving.
 
 use platform_e2e::Platform;
 use serde_json::json;

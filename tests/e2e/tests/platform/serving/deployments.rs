@@ -358,7 +358,7 @@ fn deploy_by_sdk(platform: &Platform, request: &Value) -> CommandOutput {
 }
 
 #[test]
-fn high_accuracy_with_recall_zero_does_not_reach_production() {
+fn model_with_high_accuracy_but_zero_recall_does_not_reach_production() {
     let platform = Platform::start();
     train(&platform, r#"0.97, "recall": 0.0, "auc": 0.5"#, 0);
     let rejected = platform.cli(&["deploy", "flowers", "--production"]);
@@ -376,7 +376,7 @@ fn high_accuracy_with_recall_zero_does_not_reach_production() {
     ]);
     staged.expect(0);
     assert!(staged.stderr.contains("(recall 0)"), "{staged:?}");
-    // The accuracy would meet this threshold.
+    // Promotion must be judged by the AUC (0.5), although the accuracy (0.97) would meet the threshold of 0.8.
     let promoted = platform.cli(&["deployments", "promote", "flowers"]);
     promoted.expect(5);
     assert!(promoted.stderr.contains("has auc 0.5"), "{promoted:?}");

@@ -113,7 +113,7 @@ fn serves_pytorch_and_transformers_models() {
         return;
     };
     let requirements = format!("{torch}transformers>=5,<6\n");
-    // Preserve any locations already configured. pip separates them with spaces, uv with commas.
+    // Keep any package locations that are already configured. pip separates them with spaces, uv with commas.
     let find_links = |name: &str, separator: &str| {
         let mut locations = vec![folder.display().to_string()];
         locations.extend(std::env::var(name).ok().filter(|named| !named.is_empty()));
@@ -153,7 +153,7 @@ answers = model.predict(rows, verbose=0).tolist()
 print("expected", json.dumps({"name": "any-tensorflow", "answers": answers, "asked": rows.tolist()}))
 "#;
 
-/// `cargo test --workspace --test platform -- --ignored tensorflow`
+/// Ignored by default. Run it with `cargo test --workspace --test platform -- --ignored tensorflow`.
 #[test]
 #[ignore = "installs a gigabyte twice, which takes five minutes on two cores"]
 fn serves_tensorflow_model() {

@@ -1,4 +1,4 @@
-//! End-to-end tests of onboarding: friction reports, help requests, buddies and the calendar.
+//! Onboarding: reports of the errors that users hit (friction), help requests, assigned buddies and the calendar.
 
 use crate::serving::deployments::script;
 use platform_e2e::platform::finish;

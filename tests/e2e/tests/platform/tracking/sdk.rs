@@ -173,7 +173,7 @@ with platform.training_run(name="survivor") as run:
         eventually("the script has started", || begun.exists().then_some(()));
         platform.kill();
         std::fs::write(&go, "").unwrap();
-        // The server stays down until the script has ended, so no call can have waited for it.
+        // The script ends while the server is still down, which proves that no SDK call waits for the server.
         let output = running.join().unwrap();
         assert!(output.expect(0).contains("logged"), "{output:?}");
         platform.launch();

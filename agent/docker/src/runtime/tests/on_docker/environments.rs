@@ -361,7 +361,7 @@ async fn latest_tag_is_refreshed_unless_registry_is_down() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn versions_are_recorded_and_constraints_select_them_again() {
+async fn recorded_package_versions_are_reinstalled_from_constraints() {
     let Some(node) = Node::open().await else {
         return;
     };

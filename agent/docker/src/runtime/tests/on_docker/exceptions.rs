@@ -121,7 +121,7 @@ async fn bind_mounts_are_read_only_unless_marked_writable() {
     if !preconditions::can_mount() {
         return skip("needs root");
     }
-    // The product refuses to bind the temporary folders into containers.
+    // Use `/var/cache`, because the agent refuses to mount `/tmp` into containers.
     let data = tempfile::tempdir_in("/var/cache").unwrap();
     let scratch = Scratch::mount();
     let (data, scratch) = (data.path(), scratch.0.path());

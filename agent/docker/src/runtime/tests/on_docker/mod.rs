@@ -419,7 +419,7 @@ async fn platform_notice_does_not_drop_workload_output() {
     let Some(mut node) = Node::open().await else {
         return;
     };
-    // Longer than the chunks into which the daemon splits a line.
+    // The script prints a line that is long enough for the daemon to split it into chunks.
     let script = "echo before; until [ -e go ]; do sleep 0.05; done; \
         head -c 50000 /dev/zero | tr '\\0' x; echo; echo after";
     let attempt = node.start(node.shell(1, script)).await;

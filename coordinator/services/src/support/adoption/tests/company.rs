@@ -93,7 +93,7 @@ impl EventGenerator {
         (self.seed >> 33) % bound
     }
 
-    /// Returns a random minute of a week, biased towards the first and last.
+    /// Returns a random minute of a week, biased towards the week's first and last minute.
     fn random_time(&mut self, week: i64) -> u64 {
         match self.random_below(10) {
             0 => monday(week),

@@ -352,7 +352,7 @@ impl Player {
         }));
     }
 
-    /// Opens a tracked run and one nested in it, which must not count.
+    /// Opens a tracked run and a nested run. The adoption report must not count the nested run.
     fn open(&mut self, run: String, person: u64, tags: Value) {
         for (id, parent) in [(format!("{run}.0000000a"), Some(&run)), (run.clone(), None)] {
             let record = json!({

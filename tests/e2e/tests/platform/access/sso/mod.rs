@@ -33,7 +33,7 @@ fn provider_folder() -> PathBuf {
     static INSTALL: Once = Once::new();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../sso");
     INSTALL.call_once(|| {
-        // npm would write its cache and logs into the home folder.
+        // Use a temporary cache, or npm would write its cache and logs into the home folder.
         let cache = tempfile::tempdir().unwrap();
         let npm = |arguments: &[&str]| {
             let mut npm = Command::new("npm");

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 const GPUS: &str = "2xA100-80G";
-/// Each poll starts processes, and the workers need the CPU.
+/// Poll rarely, because each poll starts processes that compete with the training workers for CPU.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 fn root() -> PathBuf {
@@ -47,7 +47,7 @@ fn start(coordinators: usize, database: Option<String>) -> Option<Cluster> {
     Some(cluster)
 }
 
-/// A run's id determines its rendezvous port, and the clusters of all tests share this machine.
+/// Uses up run ids so that each test gets different ids. Rendezvous ports derive from run ids and would collide.
 fn skip_run_ids(cluster: &Cluster) {
     const MAX_RUNS_PER_TEST: u32 = 4;
     static SKIPPED: AtomicU32 = AtomicU32::new(MAX_RUNS_PER_TEST);
@@ -115,7 +115,7 @@ fn wait_for_end(cluster: &Cluster, run: &str, expected: &str) {
 /// Preempts a run once it has reached `pauses.until_stopped`.
 fn preempt(cluster: &Cluster, run: &str) {
     wait_for_log(cluster, run, &["waiting for the stop"]);
-    // Another folder, so that the project's platform.toml does not apply.
+    // Submit from another folder, so that the project's platform.toml does not apply.
     fs::create_dir(cluster.folder().join("urgent")).unwrap();
     cli(
         cluster,
@@ -158,7 +158,7 @@ fn ddp_ends_with_equal_weights_after_preemption_failover_and_node_loss() {
     cluster.kill(leader);
     assert_ne!(cluster.leader(), leader);
 
-    // The node of rank 0, which has the only local copy of the checkpoint.
+    // Kill the node of rank 0, which has the only local copy of the checkpoint.
     let node = cli(&cluster, &format!("exec {run} -- printenv PLATFORM_NODE"));
     cluster.lose_node(node.trim());
 
@@ -256,7 +256,7 @@ fn stacks_work_in_a_container() {
             .then_some(())
     });
     let stacks = platform.cli(&["runs", "stacks", "run-1"]);
-    // A container would outlive the platform.
+    // Stop the run, or its container would outlive the test.
     platform.cli(&["stop", "run-1", "--yes"]).expect(0);
     platform.wait_for_end("run-1");
     assert!(stacks.expect(0).contains("in hang"), "{stacks:?}");
@@ -267,7 +267,7 @@ fn launchers_start_one_worker_per_gpu() {
     let Some(cluster) = start(1, None) else {
         return;
     };
-    // The launcher only checks that DeepSpeed is installed.
+    // A stub of DeepSpeed is enough, because the launcher only checks that it is installed.
     let stubs = cluster.work_folder().join("stubs");
     fs::create_dir(&stubs).unwrap();
     fs::write(stubs.join("deepspeed.py"), "").unwrap();
