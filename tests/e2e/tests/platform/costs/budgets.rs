@@ -99,7 +99,11 @@ fn exhausted_budget_blocks_new_runs_but_not_active_ones() {
         &json!({"name": "waits", "command": ["true"], "gpus": 2, "tags": nlp}),
     );
     let set = ["budgets", "set", "nlp-month", "--tag", "team=nlp"];
-    assert_rejected(&platform.cli(&set), 2, &["`nlp-month` is new", "--amount"]);
+    assert_rejected(
+        &platform.cli(&set),
+        2,
+        &["new budget `nlp-month`", "--amount"],
+    );
     let dry_run = platform
         .cli(
             &[
