@@ -111,14 +111,14 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::agent::{Terminal, VisitRequest};
+    use crate::agent::{ExecRequest, Terminal};
 
-    fn request(command: &str) -> VisitRequest {
-        VisitRequest {
+    fn request(command: &str) -> ExecRequest {
+        ExecRequest {
             request: 7,
             command: vec![command.to_owned()],
             terminal: Some(Terminal::default()),
-            ..VisitRequest::default()
+            ..ExecRequest::default()
         }
     }
 
@@ -127,7 +127,7 @@ mod tests {
         let sent = [
             request("ls"),
             request(&"x".repeat(300)),
-            VisitRequest::default(),
+            ExecRequest::default(),
         ];
         let bytes: Vec<u8> = sent.iter().flat_map(|one| encode(one).to_vec()).collect();
         for piece in [1, 7, bytes.len()] {
@@ -135,7 +135,7 @@ mod tests {
             let mut read = Vec::new();
             for piece in bytes.chunks(piece) {
                 decoder.push(piece);
-                while let Some(message) = decoder.take::<VisitRequest>().unwrap() {
+                while let Some(message) = decoder.take::<ExecRequest>().unwrap() {
                     read.push(message);
                 }
             }
@@ -148,7 +148,7 @@ mod tests {
         let is_rejected = |bytes: &[u8]| {
             let mut decoder = FrameDecoder::default();
             decoder.push(bytes);
-            decoder.take::<VisitRequest>().is_err()
+            decoder.take::<ExecRequest>().is_err()
         };
         assert!(is_rejected(&[0xff; 10]));
         assert!(is_rejected(&[0xff, 0xff, 0xff, 0x7f]));

@@ -59,7 +59,7 @@ pub(crate) fn start(
         .env(SESSION_ID_VARIABLE, &program.session_id)
         .kill_on_drop(true);
     let cleanup = program.kill_on_drop();
-    let _crash_point = agent_host::crash_points::around("start", "a program for a visitor");
+    let _crash_point = agent_host::crash_points::around("start", "an exec");
     match &program.terminal {
         Some(terminal) => spawn_with_pty(command, terminal, cleanup),
         None => spawn_with_pipes(command, cleanup),

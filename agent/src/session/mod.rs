@@ -183,7 +183,7 @@ pub(crate) enum SessionEvent {
     },
     /// A user requests an exec or port-forward session, which is served over `client`.
     ExecRequested {
-        request: wire::VisitRequest,
+        request: wire::ExecRequest,
         client: Box<Client>,
     },
     Closed,
@@ -424,7 +424,7 @@ fn to_event(
             key: convert::key(request.key?),
             epoch: request.epoch,
         }),
-        Down::VisitRequest(request) => Some(SessionEvent::ExecRequested {
+        Down::ExecRequest(request) => Some(SessionEvent::ExecRequested {
             request,
             client: Box::new(channel.dedicated_client()),
         }),

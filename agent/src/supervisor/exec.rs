@@ -65,7 +65,7 @@ pub(super) struct ExecTarget {
 /// Serves a request on a dedicated stream, forwarding input and output until either side closes.
 pub(super) async fn serve(
     mut client: Client,
-    request: wire::VisitRequest,
+    request: wire::ExecRequest,
     target: Result<ExecTarget, String>,
     exec_processes: ExecProcesses,
 ) {
@@ -106,7 +106,7 @@ pub(super) async fn serve(
     while let Ok(Some(_)) = inbound.message().await {}
 }
 
-async fn open(target: &ExecTarget, request: &wire::VisitRequest) -> Result<ExecSession, String> {
+async fn open(target: &ExecTarget, request: &wire::ExecRequest) -> Result<ExecSession, String> {
     if request.command.is_empty() {
         let port = u16::try_from(request.port).map_err(|_| "port is out of range".to_owned())?;
         return forward_port(target.processes.clone(), port).await;

@@ -580,7 +580,7 @@ impl Supervisor {
         }
     }
 
-    fn exec_target(&mut self, request: &wire::VisitRequest) -> Result<ExecTarget, String> {
+    fn exec_target(&mut self, request: &wire::ExecRequest) -> Result<ExecTarget, String> {
         let key = request
             .key
             .map(convert::key)

@@ -49,7 +49,7 @@ async fn container_ignoring_sigterm_is_killed_after_agent_crash() {
         return;
     }
     for when in ["before", "after"] {
-        let crash_point = format!("{when} ask the engine to signal#1");
+        let crash_point = format!("{when} call Docker to signal#1");
         let coordinator = FakeCoordinator::start().await;
         let folder = tempfile::tempdir().unwrap();
         let dying = start(&coordinator, folder.path(), &crash_point, &["--containers"]);

@@ -51,11 +51,11 @@ pub(crate) async fn start(
         },
     );
     let id = {
-        let _crash_point = around(DAEMON_REQUEST, "make a program for a visitor");
+        let _crash_point = around(DAEMON_REQUEST, "create an exec");
         created.await.map_err(start_error)?.id
     };
     let end = program.kill_on_drop();
-    let crash_point = around(DAEMON_REQUEST, "start a program for a visitor");
+    let crash_point = around(DAEMON_REQUEST, "start an exec");
     let (input, chunks) = if has_terminal {
         with_terminal(daemon.socket(), &id).await?
     } else {
@@ -142,7 +142,7 @@ async fn with_terminal(socket: &Path, id: &str) -> Result<ExecStreams, String> {
 
 async fn exit_code(client: Docker, id: String) -> Out {
     let poll = async {
-        let _crash_point = around(DAEMON_REQUEST, "tell how a visitor's program ended");
+        let _crash_point = around(DAEMON_REQUEST, "inspect an exec");
         loop {
             match client.inspect_exec(&id).await {
                 Ok(info) if info.running == Some(true) => tokio::time::sleep(POLL_INTERVAL).await,

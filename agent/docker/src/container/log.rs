@@ -70,7 +70,7 @@ pub(crate) async fn copy(
         .truncate(false)
         .write(true)
         .open(path.with_file_name(POSITION_FILE))?;
-    let _crash_point = around(DAEMON_REQUEST, "tell the log");
+    let _crash_point = around(DAEMON_REQUEST, "read the log");
     let options = LogsOptionsBuilder::default()
         .stdout(true)
         .stderr(true)

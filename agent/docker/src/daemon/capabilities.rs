@@ -42,7 +42,7 @@ pub(crate) struct UnsupportedLimits {
 
 pub(crate) async fn query(client: &Docker) -> Result<(Capabilities, SystemInfo), LaunchFailure> {
     let request = tokio::time::timeout(CONNECT_TIMEOUT, async {
-        let _crash_point = around(DAEMON_REQUEST, "tell what it can do");
+        let _crash_point = around(DAEMON_REQUEST, "query capabilities");
         // The negotiated version is shared by all clones of the client.
         client.clone().negotiate_version().await?;
         let info = client.info().await?;

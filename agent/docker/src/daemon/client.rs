@@ -213,7 +213,7 @@ impl Daemon {
 
     /// Returns whether the daemon sent the container a stop signal. The daemon forgets this when it restarts.
     pub(crate) async fn has_stopped(&self, id: &str) -> Result<bool, LaunchFailure> {
-        let _crash_point = around(DAEMON_REQUEST, "tell whom it stopped");
+        let _crash_point = around(DAEMON_REQUEST, "list stop events");
         let filters = HashMap::from([("container", vec![id]), ("event", vec!["kill"])]);
         let now = clock::now().wall_us;
         // Use sub-second precision, because rounding to seconds would miss the newest events.

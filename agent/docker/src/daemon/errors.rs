@@ -5,7 +5,7 @@ use bollard::errors::Error;
 use std::time::Duration;
 
 /// Name prefix of the points around daemon requests at which tests can crash the agent.
-pub(crate) const DAEMON_REQUEST: &str = "ask the engine to";
+pub(crate) const DAEMON_REQUEST: &str = "call Docker to";
 /// Delay between requests to an unresponsive daemon, which may be restarting.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum attempts to signal or remove a container.

@@ -174,7 +174,7 @@ impl Daemon {
 
     /// Lists the tags and digests of local images, excluding environment images built by the platform.
     pub(crate) async fn image_names(&self) -> Result<BTreeSet<String>, LaunchFailure> {
-        let _crash_point = around(DAEMON_REQUEST, "tell which images it has");
+        let _crash_point = around(DAEMON_REQUEST, "list image names");
         let images = self.client().list_images(None::<ListImagesOptions>).await;
         let mut images = images.map_err(unavailable)?;
         images.sort_by_key(|image| Reverse(image.created));
@@ -193,7 +193,7 @@ impl Daemon {
         let since = (clock::now().wall_us / 1_000_000).to_string();
         let options = EventsOptionsBuilder::default();
         let options = options.filters(&filters).since(&since).build();
-        let _crash_point = around(DAEMON_REQUEST, "tell when images change");
+        let _crash_point = around(DAEMON_REQUEST, "watch images");
         let events = self.client().events(Some(options));
         events.take_while(|event| ready(event.is_ok())).map(drop)
     }

@@ -9,7 +9,7 @@ use http_body_util::{BodyDataStream, BodyExt};
 use hyper::body::Incoming;
 use platform_proto::agent::inward::Part as In;
 use platform_proto::agent::outward::Part as Out;
-use platform_proto::agent::{Inward, MemberKey, Outward, VisitRequest};
+use platform_proto::agent::{ExecRequest, Inward, MemberKey, Outward};
 use platform_proto::frames::{MessageReader, encode};
 use platform_proto::http::RunView;
 use serde::Serialize;
@@ -74,7 +74,7 @@ pub async fn exec(client: &Client, printer: &Printer, args: Exec) -> Outcome {
     let run = &run;
     require_running(client, run).await?;
     let has_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-    let request = VisitRequest {
+    let request = ExecRequest {
         key: Some(rank_key(member)),
         command: if command.is_empty() {
             SHELL.map(str::to_owned).to_vec()
@@ -82,7 +82,7 @@ pub async fn exec(client: &Client, printer: &Printer, args: Exec) -> Outcome {
             command
         },
         terminal: has_terminal.then(terminal::current),
-        ..VisitRequest::default()
+        ..ExecRequest::default()
     };
     let (sender, mut response) = open_session(client, run, &request).await?;
     let _raw = has_terminal.then(terminal::ModeGuard::raw).transpose()?;
@@ -125,10 +125,10 @@ pub async fn capture_output(
     command: &[&str],
 ) -> Result<Vec<u8>, Failure> {
     let command = command.iter().map(|word| (*word).to_owned()).collect();
-    let request = VisitRequest {
+    let request = ExecRequest {
         key: Some(rank_key(rank)),
         command,
-        ..VisitRequest::default()
+        ..ExecRequest::default()
     };
     let (_input, mut response) = open_session(client, run, &request).await?;
     let (mut output, mut errors) = (Vec::new(), Vec::new());
@@ -231,10 +231,10 @@ pub async fn port_forward(client: &Client, printer: &Printer, args: PortForward)
         ));
         printer.note("press Ctrl-C to stop forwarding; the run continues");
     }
-    let request = VisitRequest {
+    let request = ExecRequest {
         key: Some(rank_key(args.member)),
         port: port.into(),
-        ..VisitRequest::default()
+        ..ExecRequest::default()
     };
     let (failures, mut failed) = mpsc::channel(1);
     loop {
@@ -266,7 +266,7 @@ pub async fn port_forward(client: &Client, printer: &Printer, args: PortForward)
 async fn connect(
     client: &Client,
     run: &str,
-    request: &VisitRequest,
+    request: &ExecRequest,
     stream: TcpStream,
 ) -> Result<(), Failure> {
     let (sender, mut response) = open_session(client, run, request).await?;
@@ -304,7 +304,7 @@ type ResponseStream = MessageReader<BodyDataStream<Incoming>>;
 async fn open_session(
     client: &Client,
     run: &str,
-    request: &VisitRequest,
+    request: &ExecRequest,
 ) -> Result<(mpsc::Sender<Bytes>, ResponseStream), Failure> {
     let (sender, queue) = mpsc::channel(MAX_QUEUED_CHUNKS);
     // Sending cannot fail, because the channel is still empty.

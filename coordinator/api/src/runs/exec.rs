@@ -15,7 +15,7 @@ use coordinator_services::credentials::secrets;
 use futures::StreamExt;
 use platform_proto::agent::inward::Part;
 use platform_proto::agent::outward::Part as Answer;
-use platform_proto::agent::{Inward, Outward, VisitRequest};
+use platform_proto::agent::{ExecRequest, Inward, Outward};
 use platform_proto::frames::{MessageReader, encode};
 use platform_spec::{RankKey, Role, RunId};
 use std::time::Duration;
@@ -42,11 +42,11 @@ pub async fn exec(
     })?;
     let mut incoming = MessageReader::new(body.into_data_stream());
     let first_frame =
-        tokio::time::timeout(FIRST_FRAME_TIMEOUT, incoming.next::<VisitRequest>()).await;
+        tokio::time::timeout(FIRST_FRAME_TIMEOUT, incoming.next::<ExecRequest>()).await;
     let Ok(Ok(Some(mut request))) = first_frame else {
         return Err(
             ApiError::invalid("the body does not start with an exec request")
-                .allowed("a length-prefixed VisitRequest, as sent by `platform exec`"),
+                .allowed("a length-prefixed ExecRequest, as sent by `platform exec`"),
         );
     };
     let rank = request.key.map_or(0, |key| key.member);
@@ -131,7 +131,7 @@ async fn audit_access(
 }
 
 /// Describes the command or port for the audit log.
-fn purpose(request: &VisitRequest) -> Result<String, ApiError> {
+fn purpose(request: &ExecRequest) -> Result<String, ApiError> {
     if !request.command.is_empty() {
         let mut command = request.command.join(" ");
         if command.len() > MAX_PURPOSE_BYTES {
@@ -207,10 +207,10 @@ mod tests {
 
     #[test]
     fn audit_description_includes_command_or_port() {
-        let request = |command: &[&str], port| VisitRequest {
+        let request = |command: &[&str], port| ExecRequest {
             command: command.iter().map(|&word| word.to_owned()).collect(),
             port,
-            ..VisitRequest::default()
+            ..ExecRequest::default()
         };
         assert_eq!(purpose(&request(&["ls", "-l"], 0)).unwrap(), "ls -l");
         assert_eq!(purpose(&request(&[], 8888)).unwrap(), "port 8888");

@@ -2,7 +2,7 @@
 
 use super::convert::key_to_proto;
 use super::sessions::AgentSessions;
-use platform_proto::agent::{Inward, Outward, VisitRequest, coordinator_message};
+use platform_proto::agent::{ExecRequest, Inward, Outward, coordinator_message};
 use platform_spec::{NodeName, RankKey};
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -51,7 +51,7 @@ impl ExecSessions {
         sessions: &AgentSessions,
         node: &NodeName,
         key: RankKey,
-        mut request: VisitRequest,
+        mut request: ExecRequest,
     ) -> Option<ExecStreams> {
         let (sender, receiver) = oneshot::channel();
         {
@@ -64,7 +64,7 @@ impl ExecSessions {
                 .insert(request.request, PendingExec { node, sender });
         }
         request.key = Some(key_to_proto(key));
-        if !sessions.send(node, coordinator_message::Message::VisitRequest(request)) {
+        if !sessions.send(node, coordinator_message::Message::ExecRequest(request)) {
             return None;
         }
         tokio::time::timeout(ATTACH_TIMEOUT, receiver)

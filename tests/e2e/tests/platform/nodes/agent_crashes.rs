@@ -726,7 +726,7 @@ fn fractional_gpu_container_runs_once_despite_agent_crash() {
     fs::create_dir(platform.folder().join("marks")).expect("failed to create a folder");
     let node = Node::new(&platform, &gpu, 0, None, Some(&daemon));
     for when in ["before", "after"] {
-        let point = format!("{when} ask the engine to look into#1");
+        let point = format!("{when} call Docker to look into#1");
         let mut dying = node.start(Some(("PLATFORM_CRASH_AT", &point)));
         let runs = [node.run_fractional_in_container(when)];
         eventually(&format!("the agent dies {point}"), || {

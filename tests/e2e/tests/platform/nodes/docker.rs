@@ -400,7 +400,7 @@ fn image_cleanup_resumes_after_agent_crash_without_failing_runs() {
     for when in ["before", "after"] {
         docker("python3 -c \"$0\" | docker load").expect(0);
         platform.kill();
-        let crash_point = format!("{when} ask the engine to remove an image#1");
+        let crash_point = format!("{when} call Docker to remove an image#1");
         platform.set_environment(&[host, ("PLATFORM_CRASH_AT", &crash_point)]);
         platform.launch();
         platform.wait_until_ready();

@@ -47,11 +47,11 @@ if [ "$RANK" = 0 ]; then mkfifo /tmp/open; [ "$(nc -l -p "$MASTER_PORT" <>/tmp/o
 else until echo hello | nc "$MASTER_ADDR" "$MASTER_PORT"; do sleep 0.1; done; fi"#;
 /// Crash points in network setup and teardown. The first `ip` call is the agent's start-up probe.
 const CRASH_POINTS: [&str; 5] = [
-    "ask the engine to create a network#1",
+    "call Docker to create a network#1",
     "change links by ip#2",
     "change links by bridge#1",
     "change links by ip#3",
-    "ask the engine to remove a network#1",
+    "call Docker to remove a network#1",
 ];
 const IMAGE: &str = "platform-test/busybox:1";
 const NODES: [&str; 2] = ["a1", "a2"];
