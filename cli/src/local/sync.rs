@@ -60,6 +60,12 @@ fn spool_folder(flag: Option<PathBuf>) -> Result<PathBuf, Failure> {
 
 /// Runs `platform sync`.
 pub async fn run(global: &Global, printer: &Printer, args: Sync) -> Outcome {
+    if let Some(folder) = args.spool.as_ref().filter(|folder| !folder.is_dir()) {
+        printer.note(&format!(
+            "warning: --spool {}: no such folder",
+            folder.display()
+        ));
+    }
     let spool = spool_folder(args.spool)?;
     let client = match args.dry_run {
         true => None,

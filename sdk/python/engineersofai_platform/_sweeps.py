@@ -72,6 +72,8 @@ def sweep(
         arguments += ["--priority", str(priority)]
     if pool is not None:
         arguments += ["--pool", pool if isinstance(pool, str) else ",".join(pool)]
+    if at_most is not None and max_concurrent is not None:
+        raise PlatformError("at_most is the old name of max_concurrent; give only one of them")
     max_concurrent = at_most if max_concurrent is None else max_concurrent
     if max_concurrent is not None:
         # Spell the flag `--at-most`, because every CLI version accepts that name.

@@ -92,7 +92,7 @@ impl Add {
             title: self.title,
             place: self.place,
             start: start.ok_or_else(|| {
-                Failure::usage("the event has no start time").hint("set the start time with --at")
+                Failure::usage("the event has no start time").hint("add --at 2027-01-12T14:00")
             })?,
             duration_ms: self.duration_ms.unwrap_or(if is_tip {
                 7 * 24 * HOUR_MS

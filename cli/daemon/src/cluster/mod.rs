@@ -277,7 +277,7 @@ fn status_text(view: &ClusterView, paint: Paint) -> String {
         ("elections", view.term.to_string()),
         ("log index", view.commit_index.to_string()),
         ("feature level", view.feature_level.to_string()),
-        ("authority", view.authority.clone().unwrap_or_default()),
+        ("CA fingerprint", view.authority.clone().unwrap_or_default()),
     ]);
     let warnings = view
         .storage

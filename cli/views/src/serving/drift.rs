@@ -33,8 +33,7 @@ pub struct ColumnDrift {
 
 const HEADING: [&str; 4] = ["column", "PSI", "test", "verdict"];
 
-const NO_DATA_MESSAGE: &str =
-    "no drift data yet: register the model with reference=, then send it at least 200 rows";
+const NO_DATA_MESSAGE: &str = "no drift data yet: register the model with reference=, send it at least 200 rows, and wait a minute";
 
 /// Inline CSS, so that the report works offline.
 const STYLE: &str = "body{font:16px/1.5 system-ui,sans-serif;margin:3rem auto;max-width:50rem;padding:0 1rem;\

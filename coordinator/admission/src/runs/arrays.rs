@@ -22,7 +22,7 @@ pub fn elements(request: &ArrayRequest) -> Result<Elements, Rejection> {
     ensure(request.most_alive != Some(0), || {
         Rejection::invalid("invalid array concurrency: 0")
             .allowed("at least 1")
-            .hint("for example, --array 0-99%8 runs 8 at once; omit %N for no limit")
+            .hint("give at least 1, as in --array 0-99%8 or, for a sweep, --max-concurrent 8")
     })?;
     check_ranges(&request.indexes)?;
     let set_count = request.parameters.len() as u64;

@@ -76,13 +76,13 @@ impl Identity {
         if self.role.includes(needed) {
             Ok(())
         } else {
-            Err(
-                ApiError::forbidden(format!("{} has the role {}", self.user, self.role.as_str()))
-                    .allowed(format!("role {} or above", needed.as_str()))
-                    .hint(
-                        "ask an administrator for a token with that role: platform tokens create",
-                    ),
-            )
+            Err(ApiError::forbidden(format!(
+                "permission denied: {} has the role {}",
+                self.user,
+                self.role.as_str()
+            ))
+            .allowed(format!("role {} or above", needed.as_str()))
+            .hint("ask an administrator for a token with that role: platform tokens create"))
         }
     }
 

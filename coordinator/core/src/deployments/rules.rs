@@ -544,7 +544,7 @@ fn already_deployed(request: &DeployRequest, release: &Release) -> Rejection {
         format!("{model} v{version} is already deployed: it is {}", release.phase.as_str()),
     )
     .hint(format!(
-        "change its replicas with: platform deployments scale {model} --version {version}; end it with: platform \
+        "change its replicas with: platform deployments scale {model} --version {version} --replicas N; end it with: platform \
          deployments stop {model} --version {version}"
     ))
 }

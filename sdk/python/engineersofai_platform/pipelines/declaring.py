@@ -30,6 +30,8 @@ def step(
     `time_limit`, `retries` and `tags`. With `cache=False` it runs every time. Arguments in `by_name` are not read even
     if they name a file or URL. `max_concurrent` limits the concurrent runs of one `map`.
     """
+    if at_most is not None and max_concurrent is not None:
+        raise PlatformError("at_most is the old name of max_concurrent; give only one of them")
     requested = options.resources(resources)
 
     def declare(function: Callable[..., Any]) -> Step:

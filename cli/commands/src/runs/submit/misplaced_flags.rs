@@ -102,7 +102,7 @@ impl MisplacedFlags {
             .collect();
         (!flags.is_empty()).then(|| {
             format!(
-                "{} after {} are passed to the script: put platform flags before it",
+                "{} after {} will be passed to the script: put platform flags before it",
                 flags.join(", "),
                 self.script
             )
@@ -153,8 +153,7 @@ mod tests {
     #[test]
     fn warns_only_about_flags_that_scripts_rarely_define() {
         let warning = detect("train.py --pool a100 --seed 1 --gpus 2").warning();
-        let expected =
-            "--gpus, --pool after train.py are passed to the script: put platform flags before it";
+        let expected = "--gpus, --pool after train.py will be passed to the script: put platform flags before it";
         assert_eq!(warning.as_deref(), Some(expected));
         let own = "train.py --lr 3 --seed 1 --model bert gpus -- -C x";
         assert_eq!(detect(own).warning(), None);

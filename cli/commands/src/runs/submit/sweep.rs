@@ -60,7 +60,7 @@ fn parse(text: &str) -> Result<(String, SearchSpace), Failure> {
     let (name, values) = text
         .split_once('=')
         .filter(|(name, _)| !name.is_empty())
-        .ok_or_else(|| invalid("missing parameter name"))?;
+        .ok_or_else(|| invalid("expected NAME=VALUES"))?;
     // In a path such as `../data`, the dots are not a range.
     let range = values.split_once("..").filter(|_| !values.contains('/'));
     let values = match range {

@@ -41,9 +41,13 @@ pub fn array_request(
                 })
                 .collect::<Result<_, ApiError>>()?,
         })),
-        (Some(_), Some(_)) => Err(ApiError::invalid("an array and a sweep cannot be combined")
-            .allowed("one of --array INDEXES and --sweep NAME=VALUES")
-            .hint("a sweep is already an array, indexed from 0")),
+        (Some(_), Some(_)) => Err(ApiError::invalid(
+            "an array cannot be combined with sweep options",
+        )
+        .allowed("one of --array INDEXES and --sweep NAME=VALUES")
+        .hint(
+            "a sweep is already an array; limit the concurrency of an array with --array 0-99%8",
+        )),
     }
 }
 

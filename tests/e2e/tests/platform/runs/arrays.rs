@@ -91,10 +91,7 @@ fn failed_dependency_cancels_or_rejects_dependents() {
     assert_rejected(
         &run(&first),
         5,
-        &[
-            &format!("{first} has failed already"),
-            &format!("{first}:any"),
-        ],
+        &[&format!("{first} has failed, so"), &format!("{first}:any")],
     );
     assert_rejected(&run("run-9999"), 4, &["run-9999 does not exist"]);
     assert_rejected(
