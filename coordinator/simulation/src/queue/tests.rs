@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 const JOBS: &str = include_str!("tests/philly/jobs.csv");
 const CLUSTER: &str = include_str!("tests/philly/cluster.json");
 const HEADER: &str = "job_id,submit,tenant,gpus,duration\n";
-const LEAST_ATTAINED: PoolSettings = PoolSettings {
+const TIME_SHARED: PoolSettings = PoolSettings {
     order: PoolOrder::LeastAttained,
     age_bound_ms: None,
     shares_time_across_tenants: true,
@@ -23,7 +23,7 @@ fn trace(csv: &str) -> Trace {
 
 fn replay(trace: &Trace, cluster: &Cluster) -> Outcome {
     let history = Trace::default();
-    simulate(trace, cluster, &history, LEAST_ATTAINED, &mut |_| {}).expect("valid input")
+    simulate(trace, cluster, &history, TIME_SHARED, &mut |_| {}).expect("valid input")
 }
 
 fn schedule(trace: &Trace, cluster: &Cluster) -> String {
@@ -219,7 +219,7 @@ fn shortest_predicted_order_uses_durations_learned_from_history() {
     let history = Trace::read_history(history.as_bytes(), "before.csv").expect("valid history");
     let settings = PoolSettings {
         order: PoolOrder::ShortestPredicted,
-        ..LEAST_ATTAINED
+        ..TIME_SHARED
     };
     let ends = |history: &Trace| -> Vec<u64> {
         simulate(&trace(jobs), &cluster, history, settings, &mut |_| {})
@@ -243,7 +243,7 @@ fn predicted_duration_column_orders_the_queue() {
     );
     let settings = PoolSettings {
         order: PoolOrder::ShortestPredicted,
-        ..LEAST_ATTAINED
+        ..TIME_SHARED
     };
     let outcome = simulate(&jobs, &cluster, &Trace::default(), settings, &mut |_| {}).unwrap();
     let ends: Vec<_> = outcome
@@ -331,7 +331,7 @@ fn rejects_unschedulable_runs_before_replay() {
         let trace = trace(&format!("{HEADER}{row}\n"));
         let history = Trace::default();
         let rejection =
-            simulate(&trace, &cluster, &history, LEAST_ATTAINED, &mut |_| {}).expect_err("bad run");
+            simulate(&trace, &cluster, &history, TIME_SHARED, &mut |_| {}).expect_err("bad run");
         writeln!(
             said,
             "{} | {}",

@@ -194,7 +194,7 @@ fn rejects_unsatisfiable_quotas_and_invalid_tenant_hierarchies() {
         (
             &["tenants", "set", "research", "--parent", "nlp"],
             5,
-            &["circle, research under nlp under research"],
+            &["cycle: research under nlp under research"],
         ),
         (
             &["tenants", "set", "nlp", "--weight", "0"],
