@@ -148,7 +148,7 @@ pub(crate) fn install(image: &str, exit: &Exit, output: &str, is_full: bool) -> 
         disk_full(image, output)
     } else if is_killed {
         LaunchFailure::user(format!(
-            "the installation of requirements on image {image} was killed, probably for exceeding the run's \
+            "installing requirements on image {image} was killed, probably for exceeding the run's \
              memory limit; request more with --memory: {output}"
         ))
     } else if contains_any(output, &INDEX_UNREACHABLE) {

@@ -78,6 +78,7 @@ use FrictionCause as Cause;
 /// Error codes are too coarse for this, and substrings also work with older servers. A CLI test checks that each phrase
 /// still occurs in a message.
 pub const PHRASES: &[(&str, FrictionCause)] = &[
+    ("failed to deploy ", Cause::DeploymentFailed),
     (" is not served: ", Cause::DeploymentFailed),
     (
         "the docs have nothing on this question",
@@ -107,6 +108,7 @@ pub const PHRASES: &[(&str, FrictionCause)] = &[
     (", and needs ", Cause::ModelBelowThreshold),
     ("this wants a reason", Cause::ReasonNeeded),
     (" is no reason", Cause::ReasonNeeded),
+    ("no script was specified", Cause::NoScript),
     ("nothing to run", Cause::NoScript),
     (" is not in the folder ", Cause::NoScript),
     (" is outside the folder ", Cause::NoScript),

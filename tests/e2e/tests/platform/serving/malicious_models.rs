@@ -106,7 +106,7 @@ fn malicious_model_affects_only_its_own_process() {
     for (version, body, ready_timeout, words) in [
         (2, PICKLE_BOMB, "None", "while loading"),
         (3, LEAKS, "None", "memory grows with each request"),
-        (4, NEVER_READY, "3", "the time until the model is ready"),
+        (4, NEVER_READY, "3", "took too long to load"),
         (5, ZEROS, "None", "bytes has no method predict"),
     ] {
         train_script(&platform, version, &script(body, ready_timeout));
