@@ -617,7 +617,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_never_crosses_the_network_in_the_clear() {
+    fn never_sends_token_unencrypted() {
         for good in [
             "http://127.0.0.1:7477",
             "http://localhost:1",

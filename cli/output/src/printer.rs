@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_that_is_not_whole_says_what_is_missing_and_who_has_it() {
+    fn incomplete_report_warns_about_missing_records() {
         let missing = MissingRecords {
             records: 83,
             since_us: 0,

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_refused_with_what_is_allowed() {
+    fn rejects_unknown_input_and_lists_allowed_values() {
         let errors: Vec<String> = [
             "",
             "[[quotas]]\ntenant = \"nlp\"",

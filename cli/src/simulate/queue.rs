@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_file_is_said_with_what_is_allowed() {
+    fn invalid_file_error_lists_allowed_values() {
         let error_for = |jobs: &str, cluster: &str| {
             let failure = replay(jobs, cluster).0.expect_err("the input is invalid");
             assert_eq!(failure.exit, exit::USAGE);

@@ -143,7 +143,7 @@ mod tests {
     use coordinator_simulation::history::{Comparison, LeadTimeBucket};
 
     #[test]
-    fn what_happened_stands_above_what_would_have() {
+    fn lists_actual_results_above_simulated_ones() {
         let figures = |wait_s: u64, preemptions| PeriodStats {
             runs: 12,
             refused: 0,

@@ -557,7 +557,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_size_is_refused_with_what_to_write() {
+    fn invalid_size_error_shows_valid_format() {
         insta::assert_snapshot!(error_messages(
             size_mib,
             &[
@@ -595,7 +595,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_duration_is_refused_with_what_to_write() {
+    fn invalid_duration_error_shows_valid_format() {
         insta::assert_snapshot!(error_messages(
             duration_ms,
             &["2", "", "2x", "h", "-2h", "0s", "99999d", "2h 3"]
@@ -603,7 +603,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_of_a_gpu_lies_between_a_hundredth_and_ninety_nine() {
+    fn gpu_fraction_must_be_1_to_99_percent() {
         let parsed: Vec<u32> = ["0.01", "0.5", ".25", "0.333", "0.99"]
             .iter()
             .map(|t| gpu_fraction_milli(t).unwrap())

@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_or_a_folder_is_chosen_by_its_path() {
+    fn selects_file_or_folder_by_path() {
         let files = [
             file("plots/loss.png"),
             file("plots/a/b.png"),

@@ -158,13 +158,13 @@ mod tests {
     }
 
     #[test]
-    fn the_replica_where_a_column_has_moved_most_speaks_for_it() {
+    fn reports_largest_drift_across_replicas() {
         insta::assert_snapshot!(cli_views::drift(&sample_drift(), Paint::default()));
         insta::assert_json_snapshot!(sample_drift());
     }
 
     #[test]
-    fn the_page_stands_alone_and_runs_nothing_that_a_column_is_named() {
+    fn html_report_is_self_contained_and_escapes_column_names() {
         let page = cli_views::drift_page(&sample_drift());
         assert!(!page.contains("<script") && !page.contains("<b>") && !page.contains("http"));
         insta::assert_snapshot!(page);

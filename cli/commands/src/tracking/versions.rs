@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_is_told_field_by_field_and_file_by_file() {
+    fn diff_lists_changed_fields_and_files() {
         let text = registry::differences(&differences(&sample_versions()), Paint::default());
         insta::assert_snapshot!(text);
     }

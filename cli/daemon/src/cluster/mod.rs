@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_majority_it_says_who_is_heard_who_is_not_and_how_to_go_on() {
+    fn lost_quorum_error_lists_unreachable_coordinators() {
         let view = leaderless([true, false, false]);
         insta::assert_snapshot!(status_text(&view, Paint::default()));
         insta::assert_snapshot!(no_leader_error(&view).unwrap());

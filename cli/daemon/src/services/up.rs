@@ -306,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_ready_block_says_what_is_simulated_and_what_to_do_next() {
+    fn startup_banner_shows_simulated_devices_and_next_steps() {
         let mut node = crate::fixtures::node();
         node.name = "desk".to_owned();
         insta::assert_snapshot!(ready_text(

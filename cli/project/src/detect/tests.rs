@@ -143,7 +143,7 @@ fn detects_models_by_content() {
 }
 
 #[test]
-fn what_cannot_be_served_is_refused_with_what_would_help() {
+fn rejects_unservable_model_with_hint() {
     let error: String = [
         "torch-weights.pt",
         "torch-checkpoint.pt",
@@ -290,7 +290,7 @@ fn prefers_file_named_model_and_rejects_other_ties() {
 }
 
 #[test]
-fn an_unknown_folder_is_told_what_was_found_and_what_to_do() {
+fn unrecognised_model_error_lists_files_found() {
     let files = [
         file_info("README.md", b"# A model"),
         file_info("weights.gguf", b"GGUF\x03\0\0\0"),

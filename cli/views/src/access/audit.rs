@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_shows_no_escapes_and_no_whole_policy_and_says_what_is_missing() {
+    fn table_strips_escapes_truncates_details_and_reports_gaps() {
         let page = AuditPage {
             entries: vec![entry(8, "reason=\"\u{1b}[2J\""), entry(7, &"é".repeat(300))],
             waiting: 2,
@@ -249,13 +249,13 @@ mod tests {
     }
 
     #[test]
-    fn a_spreadsheet_gets_one_cell_for_a_detail_with_commas() {
+    fn csv_quotes_details_with_commas() {
         let text = csv_rows(&[entry(7, "a, \"b\"\nc")]);
         insta::assert_snapshot!(text.replace("\r\n", "\n"));
     }
 
     #[test]
-    fn a_verdict_says_where_the_chain_breaks_and_why() {
+    fn verification_shows_where_hash_chain_breaks() {
         let whole = AuditVerification {
             holds: true,
             entries: 12,

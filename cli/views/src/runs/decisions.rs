@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replay_that_comes_out_otherwise_names_both_versions() {
+    fn differing_replay_shows_both_platform_versions() {
         let decision = all().decisions.remove(2);
         let alike = DecisionReplay {
             decision: decision.clone(),

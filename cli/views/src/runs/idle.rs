@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_idles_says_since_when_what_it_cost_and_who_lets_it() {
+    fn idle_run_shows_duration_cost_and_exemption() {
         let list = RunList {
             runs: vec![warned()],
             arrays: Vec::new(),

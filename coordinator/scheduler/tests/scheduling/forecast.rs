@@ -106,7 +106,7 @@ fn only_own_runs_block_a_tenant_at_its_limit() {
 }
 
 #[test]
-fn truncates_blocking_runs_and_counts_the_rest() {
+fn lists_only_first_blocking_runs_and_counts_the_rest() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     for _ in 0..8 {
         world.submit(gpus(1));

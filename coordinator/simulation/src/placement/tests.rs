@@ -19,7 +19,7 @@ fn pods(nodes: &str, pods: &str) -> Result<Pods, TraceError> {
 
 /// Snapshots the allocation at each load level, to catch changes of the placement policy.
 #[test]
-fn the_cut_of_openb_is_filled_as_before() {
+fn placement_of_openb_trace_sample_matches_snapshot() {
     let mut replay = replay(NODES, PODS);
     let mut curve = String::new();
     let mut next_load = 80.0;

@@ -255,7 +255,7 @@ fn predicted_duration_column_orders_the_queue() {
 }
 
 #[test]
-fn a_wrong_trace_is_refused_with_what_is_allowed() {
+fn invalid_trace_error_lists_allowed_values() {
     let mut said = String::new();
     for rows in [
         "",
@@ -283,7 +283,7 @@ fn a_wrong_trace_is_refused_with_what_is_allowed() {
 }
 
 #[test]
-fn a_wrong_cluster_is_refused_with_what_is_allowed() {
+fn invalid_cluster_error_lists_allowed_values() {
     let mut said = String::new();
     let nodes = r#""nodes": [{"id": "a", "gpus": 1}]"#;
     for json in [

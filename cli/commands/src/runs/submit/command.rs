@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_that_is_not_there_says_what_is() {
+    fn missing_script_error_lists_available_scripts() {
         let (_temp, folder) = folder();
         let shown = |input: &str| {
             resolved(&folder, input)

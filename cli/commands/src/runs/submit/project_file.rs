@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_file_is_refused_with_what_was_meant() {
+    fn invalid_project_file_error_suggests_fix() {
         let invalid = [
             "gpu = 1",
             "timelimit = '2h'",

@@ -177,7 +177,7 @@ fn check_bytecode_and_rerun(platform: &Platform) {
 
 /// Uses uv, which `scripts/test` puts on `PATH`.
 #[test]
-fn bytecode_is_cached_and_rerun_pins_versions() {
+fn caches_bytecode_and_reruns_with_same_package_versions() {
     check_bytecode_and_rerun(&Platform::start());
 }
 
