@@ -149,7 +149,7 @@ struct ParsedLine<'a> {
 impl RecordBatch {
     /// Replaces each record that references a rejected file with a `lost` record.
     pub fn mark_file_rejected(&mut self, sha256: &str, reason: &str) {
-        let reason = format!("the bytes of {sha256} were refused: {reason}");
+        let reason = format!("the upload of {sha256} was rejected: {reason}");
         self.mark_lost(&reason, |line| {
             referenced_files(line).iter().any(|file| file == sha256)
         });

@@ -62,7 +62,7 @@ const INHERITED_VARIABLES: &[&str] = &[
 ];
 
 /// Describes a run's file access when sandboxing is disabled or the launcher is too old to support it.
-const UNCONFINED: &str = "files: all that the agent's user may open";
+const UNCONFINED: &str = "files: not sandboxed";
 
 /// Runs workloads as processes of this node.
 #[derive(Debug)]

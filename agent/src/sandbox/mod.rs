@@ -61,8 +61,8 @@ impl SandboxSupport {
     /// Describes the run's file access restrictions, for the run's record.
     pub(crate) fn enforcement(self) -> &'static str {
         match self.limitation() {
-            None => "files: the platform's and other runs' are closed",
-            Some(_) => "files: all that the agent's user may open (no Landlock here)",
+            None => "files: sandboxed from the platform and other runs",
+            Some(_) => "files: not sandboxed (no Landlock)",
         }
     }
 }

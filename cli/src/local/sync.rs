@@ -247,7 +247,7 @@ impl Destination for HttpDestination<'_> {
             for (address, path) in record.files() {
                 match self.upload_file(&address, &path).await {
                     Err(failure) if is_permanent(&failure) && failure.body.code != "forbidden" => {
-                        let reason = format!("the bytes of {path:?} were refused: {failure}");
+                        let reason = format!("the upload of {path:?} was rejected: {failure}");
                         batch.mark_lost(&reason, |line| sequence_of(line) == Some(record.sequence));
                         break;
                     }

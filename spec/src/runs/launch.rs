@@ -110,7 +110,7 @@ impl LaunchOptions {
         if !is_in_container {
             return Err((
                 "cannot set the /dev/shm size of a run without a container image".to_owned(),
-                "a shared memory size together with an image".to_owned(),
+                "--shm-size together with --image".to_owned(),
             ));
         }
         if !SHM_SIZES_MIB.contains(&size_mib) {

@@ -1,7 +1,7 @@
-"""Installs what a run requires into an environment of its own, from which an image is made.
+"""Installs a run's requirements into a virtual environment, which becomes part of an image.
 
 It runs in the base image, with whatever Python is there: standard library only. The environment sees the packages
-of the image, and installs nothing anew that they satisfy. What is there in the end is listed as CycloneDX.
+of the image, so requirements that they satisfy are not reinstalled. The result is listed in a CycloneDX SBOM.
 """
 
 import email.message
@@ -24,7 +24,7 @@ INSTALL = ("install", "--no-input", "--no-cache-dir", "--disable-pip-version-che
 
 
 def make() -> pathlib.Path:
-    """An empty environment, and the folder of its packages."""
+    """Creates an empty virtual environment and returns its site-packages folder."""
     has_pip = importlib.util.find_spec("pip") is not None
     try:
         venv.create(ENVIRONMENT, system_site_packages=True, symlinks=True, with_pip=not has_pip)
@@ -32,25 +32,25 @@ def make() -> pathlib.Path:
         sys.exit("the image has no pip, and nothing to make one from")
     packages = next(ENVIRONMENT.glob("lib/python*/site-packages"))
     if sys.prefix != sys.base_prefix:
-        # The packages of the image stand in such an environment themselves, and none sees those of another.
+        # The image's packages are in a virtual environment too, and one environment does not inherit from another.
         (packages / "image.pth").write_text("".join(f"{folder}\n" for folder in site.getsitepackages()))
-    # What keeps pip to the indexes that the policy binds packages to, if it binds any.
+    # Install the hook that enforces the policy's package index rules, if there are any.
     for file in pathlib.Path().glob("platform_indexes.*"):
         shutil.copy(file, packages)
     return packages
 
 
 def described(distribution: importlib.metadata.Distribution) -> email.message.Message:
-    """What a package says of itself; nothing where a file of it is missing, as after an upgrade that was cut short.
+    """Reads a package's metadata, which is empty if a file is missing, as after an interrupted upgrade.
 
-    Python's own reader of it has answered questions about missing fields and files in three ways so far.
+    importlib.metadata reports missing fields and files differently in each Python version.
     """
     files = ("METADATA", "PKG-INFO", "")
     return email.message_from_string(next(filter(None, map(distribution.read_text, files)), ""))
 
 
 def licence(metadata: email.message.Message) -> list:
-    """As the package states it, which is seldom in the form that there is for it."""
+    """Returns the package's licence. Few packages declare it as an SPDX expression."""
     if metadata["License-Expression"]:
         return [{"expression": metadata["License-Expression"]}]
     stated = [line.rpartition(" :: ")[2] for line in metadata.get_all("Classifier") or [] if line.startswith("License")]
@@ -66,7 +66,7 @@ def normalised(name: str) -> str:
 
 
 def bill_of_materials(folders: list) -> dict:
-    """What is installed. Of a package that is there twice the first counts, as it does when it is imported."""
+    """Lists the installed packages. If one is installed twice, the first on the import path counts."""
     found = {}
     for distribution in importlib.metadata.distributions(path=folders):
         metadata = described(distribution)
@@ -97,10 +97,10 @@ def provenance(bill: dict, packages: pathlib.Path) -> dict:
 
 
 def main(folder: str = ".", *projects: str) -> None:
-    """Installs the requirements from this folder, and the run's own projects so that their code is read where it lies:
-    each run brings that with it. Exits as pip does."""
+    """Installs the requirements from this folder, and the run's own projects in editable mode, because
+    each run uploads their code. Exits with pip's exit code."""
     packages = make()
-    # Its user has no home of its own.
+    # The container's user has no home folder.
     os.environ["HOME"] = tempfile.gettempdir()
     install = [str(ENVIRONMENT / "bin/python"), "-m", "pip", *INSTALL]
     commands = [[*install, "-r", os.path.abspath("requirements.txt")]]

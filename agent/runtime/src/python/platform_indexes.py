@@ -1,6 +1,6 @@
-"""Has pip look for some packages in one index alone, as the platform's policy binds them.
+"""Makes pip fetch certain packages only from the index that the policy assigns to them.
 
-pip takes the newest version that any index has and can bind no name to one of them. So a stranger who publishes a company's
+pip takes the newest version that any index has and can bind no name to one of them. So a public package with a company's
 internal name is installed in its place, also where another package requires it. An environment's Python reads this module
 at each start, by a .pth file. It does nothing until pip is loaded.
 """
@@ -12,10 +12,10 @@ COMMANDS = "pip._internal.commands"
 
 
 class Hook:
-    """An importer that changes pip's search for packages when that is loaded, and imports nothing itself."""
+    """An import hook that patches pip's package finder when it is loaded."""
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> object:
-        """Answers for that one module. A pip without it would search everywhere: it is not to go on."""
+        """Intercepts only the finder's module. Fails if pip lacks it, since pip would then search every index."""
         if name not in (FINDER, COMMANDS):
             return None
         import importlib.util
@@ -62,7 +62,7 @@ def bind(finder: type) -> None:
             return search(self, project_name)
         urls, links = self.search_scope.index_urls, self.search_scope.find_links
         kept = list(urls), list(links)
-        # With --no-index there are none. Files of this machine are no stranger's.
+        # With --no-index there are none. Local files are trusted.
         urls[:] = [index] if urls else []
         links[:] = [link for link in links if "://" not in link or link.startswith("file:")]
         try:

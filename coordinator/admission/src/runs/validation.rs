@@ -229,7 +229,7 @@ pub fn check_package_index(packages: &str, url: &str) -> Result<(), Rejection> {
     {
         return Err(
             Rejection::invalid(format!("invalid Python package pattern {packages:?}")).allowed(
-                "a name in lower-case letters, digits and single '-', or prefix*: acme-core, acme-*",
+                "a name in lower-case letters, digits and non-consecutive hyphens, or a prefix with *: acme-core, acme-*",
             ),
         );
     }

@@ -234,7 +234,7 @@ class Uploader:
                 if rejection.status in (401, 403):
                     raise
                 # The caller substitutes a `lost` record, so that later records are not blocked.
-                return f"the bytes of {entry.get('path')!r} were refused: {rejection.message}"
+                return f"the upload of {entry.get('path')!r} was rejected: {rejection.message}"
             except FileNotFoundError:
                 notify(f"run {self.run}: the file {entry.get('path')!r} is no longer in the spool")
         return None
