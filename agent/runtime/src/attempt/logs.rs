@@ -532,6 +532,6 @@ mod tests {
         let gone = folder.path().join("gone");
         tokio::spawn(serve(1, gone, 0, true, CancellationToken::new(), out));
         let (_, error) = collect(&mut messages).await;
-        assert!(error.contains("gone from this node"), "{error}");
+        assert!(error.contains("no longer on this node"), "{error}");
     }
 }

@@ -61,7 +61,7 @@ pub enum SimulatedDevicesError {
     },
     /// No memory size was given, and the GPU model has no default size.
     #[error(
-        "devices {value:?}: the memory of model {model:?} is not known; append the memory size, as in {value}-24G"
+        "devices {value:?}: the memory of model {model:?} is not known; append the memory size, such as {value}-24G"
     )]
     UnknownModel { value: String, model: String },
 }

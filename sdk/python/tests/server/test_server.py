@@ -162,7 +162,7 @@ def test_columns_of_tensors_may_have_a_second_axis(churn):
 
 def test_malformed_tensors_are_rejected(churn):
     for tensor, message in [
-        ({"name": "age", "shape": [3], "datatype": "INT64", "data": [1]}, "holds 3"),
+        ({"name": "age", "shape": [3], "datatype": "INT64", "data": [1]}, "requires 3"),
         ({"name": "age", "shape": [-1], "datatype": "INT64", "data": [1]}, "must be a list of 1 to 32 sizes above 0"),
         ({"name": "age", "shape": [10**9, 0], "datatype": "INT64", "data": []}, "sizes above 0"),
         ({"name": "age", "shape": [2], "datatype": "INT64", "data": [[1], 2]}, "nested deeper than its shape says"),

@@ -44,7 +44,7 @@ fn only_node_owner_and_tenant_admin_can_write_run_journal() {
     let (status, text) = append(&colleague, "w-0000000000000001", "bob");
     assert_eq!(status, 403, "{text}");
     assert!(
-        text.contains("is ada's") && text.contains("tenant-admin"),
+        text.contains("belongs to ada") && text.contains("tenant-admin"),
         "{text}"
     );
     assert_eq!(append(&owner, "w-0000000000000002", "ada").0, 200);

@@ -192,7 +192,7 @@ fn registered_model_is_validated_staged_and_served() {
     ] {
         let refused = platform.cli(&[&bob[..], change].concat());
         assert_eq!(refused.code, 3, "{refused:?}");
-        for words in ["flowers v1 in production is local's", "ask local"] {
+        for words in ["flowers v1 in production belongs to local", "ask local"] {
             assert!(refused.stderr.contains(words), "{refused:?}");
         }
     }
