@@ -82,9 +82,7 @@ def log_params(run: Run, params: dict[str, Any]) -> None:
             new[name] = value
         elif run._params[name] != value:
             new[PREFIX + name] = value
-            notify(
-                f"autolog: the run already has a parameter {name}; logging as {PREFIX}{name}", once=PREFIX + name
-            )
+            notify(f"autolog: the run already has a parameter {name}; logging as {PREFIX}{name}", once=PREFIX + name)
     logged.update(new)
     run.log_params(new)
 

@@ -35,9 +35,7 @@ class Code:
         module = sys.modules[step.function.__module__]
         path = getattr(module, "__file__", None)
         if path is None or "<" in step.function.__qualname__:
-            raise PlatformError(
-                f"step {step.name} cannot be imported; define it at the top level of a .py file"
-            )
+            raise PlatformError(f"step {step.name} cannot be imported; define it at the top level of a .py file")
         self.files: dict[str, str] = {}
         self._parts: list[str] = [step.function.__qualname__]
         self._seen: set[str] = set()

@@ -74,9 +74,7 @@ def input_columns(references: list[dict[str, Any]], input_schema: Inputs) -> lis
     if input_schema.kind == "tensor":
         width = (input_schema.described["shape"][1:] or [1])[0]
         if width >= 0 and min(width, MAX_COLUMNS) != len(references):
-            notify(
-                f"inputs are not monitored for drift: the reference has {len(references)} columns, expected {width}"
-            )
+            notify(f"inputs are not monitored for drift: the reference has {len(references)} columns, expected {width}")
             return []
         columns = [Column({**input_schema.described, "name": item["name"]}) for item in references]
     indices = {column.name: index for index, column in enumerate(columns)}
