@@ -1,4 +1,4 @@
-"""Reads serving benchmark results, and compares the platform with the best peer for each number of clients."""
+"""Reads serving benchmark results, and compares the platform with the best other server at each client count."""
 
 import json
 import statistics
@@ -9,7 +9,7 @@ OURS = ("Gateway", "Replica")
 
 
 def main(model: str) -> None:
-    """Each figure is the median of the rounds."""
+    """Prints the comparison. Each figure is the median over the benchmark rounds."""
     rounds: dict[int, dict[str, list[dict[str, float]]]] = defaultdict(lambda: defaultdict(list))
     for line in map(json.loads, sys.stdin):
         if "clients" in line:

@@ -12,7 +12,7 @@ from collections import Counter
 from fnmatch import fnmatchcase
 from pathlib import Path
 
-# The closing lines of cargo, pytest and tests/released.
+# Patterns for the final summary lines printed by cargo, pytest and tests/released.
 CLOSING_LINES = (
     r"^test result: .*$",
     r"^=*\s*((?:\d+ \w+, )*\d+ (?:passed|failed|skipped|error)[^=\n]*) in [\d.]+s",
@@ -45,7 +45,7 @@ def count(log: str) -> Counter[str]:
 
 
 def cause(log: str, test: str) -> list[str]:
-    """The first lines of a Rust test's first panic. Later ones are often the result of it."""
+    """The first lines of a Rust test's first panic. Later panics are often caused by the first."""
     output = log.partition(f"\n---- {test} stdout ----\n")[2]
     output = re.split(r"^(?:---- \S+ stdout ----|failures:)$", output, maxsplit=1, flags=re.M)[0]
     panic = re.search(r"panicked (at .*?)(?:^stack backtrace:|^note: run with|\Z)", output, re.M | re.S)
@@ -62,7 +62,7 @@ def failed_tests(log: str) -> list[str]:
     listed = re.findall(r"^failures:\n((?:    \S+\n)+)", log, re.M)
     for test in dict.fromkeys("".join(listed).split()):
         lines += [f"FAILED {test}", *cause(log, test)]
-    # A test program that a signal ends lists no failures.
+    # A test binary that is killed by a signal lists no failures, so also report cargo's error.
     return lines + re.findall(r"^ +(process didn't exit successfully: .*\(signal: .*)$", log, re.M)
 
 
@@ -80,7 +80,7 @@ def summary(logs: list[str], allowed: list[str] | None) -> tuple[list[str], bool
     """The lines to print, and whether the run passed. `allowed` has patterns of skips; None allows all."""
     skipped = sorted(skip for log in logs for skip in skips(log))
     passed = sum(count(log)["passed"] for log in logs)
-    # A step that fails without a count of its own counts as one failed test.
+    # A step that fails without printing a test count counts as one failed test.
     failed = sum(count(log)["failed"] or bool(failed_step(log)) for log in logs)
     problems = [line for log in logs for line in failed_step(log)]
     if allowed is not None:

@@ -18,9 +18,9 @@ ROOT = Path(__file__).resolve().parent.parent
 NOTICE_FILE = re.compile(r"(un)?licen[cs]e|copying|copyright|notice|patents|authors", re.IGNORECASE)
 LICENCE_FILE = re.compile(r"(un)?licen[cs]e|copying", re.IGNORECASE)
 SOURCE_SUFFIXES = {".rs", ".c", ".h", ".py", ".sh"}
-# Not compiled into the program, and sometimes under another licence: lz4's tools are GPL, its library is BSD.
+# Folders that are not compiled in. Their licence may differ: lz4's tools are GPL, but its library is BSD.
 UNUSED_FOLDERS = {"benches", "contrib", "dockerfiles", "examples", "programs", "sqlcipher", "tests"}
-# A shorter file only points to the licence, for example a symbolic link that was published as text.
+# A licence file shorter than this is only a reference, such as a symbolic link that was published as text.
 MIN_LICENCE_LENGTH = 300
 
 HEADER = """\
@@ -75,7 +75,7 @@ def notice_files(folder: Path) -> dict[str, str]:
 
 
 def standard_texts(title: str, expression: str) -> dict[str, str]:
-    """Returns the standard texts for an SPDX expression. Exits if they would not cover it."""
+    """Returns the standard licence texts for an SPDX expression. Exits if a required text is missing."""
     known = {"Apache-2.0": read(ROOT / "LICENSE"), "MIT": MIT}
     names = [name for name in re.split(r"[\s()/]+", expression) if name not in ("", "OR", "AND", "WITH")]
     missing = [name for name in names if name not in known]

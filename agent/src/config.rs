@@ -39,7 +39,7 @@ pub struct AgentConfig {
     pub rack: Option<String>,
     pub data_folder: PathBuf,
     pub devices: DeviceSource,
-    /// Interpreter that creates virtual environments, and the `python` of runs without one.
+    /// Python interpreter that creates virtual environments. Runs without an environment use it as `python`.
     pub python: PathBuf,
     /// The binary that has the launcher subcommand.
     pub launcher: PathBuf,

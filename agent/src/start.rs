@@ -125,7 +125,7 @@ pub async fn run(config: AgentConfig, shutdown: CancellationToken) -> Result<(),
         exporter,
     })
     .await?;
-    // Connect only after the supervisor has adopted the existing containers without the daemon.
+    // Connect to a late Docker daemon only now that the supervisor has adopted the existing containers.
     let _docker_task = pending_docker.map(|images| {
         let waiting = wait_for_docker(Arc::clone(&config), context, images, events.clone());
         AbortOnDropHandle::new(tokio::spawn(waiting))

@@ -233,7 +233,7 @@ fn workload_survives_agent_reconnect() {
 }
 
 #[test]
-fn missing_command_is_user_error_showing_path() {
+fn missing_command_is_user_error_that_shows_search_path() {
     let launcher = Launcher::start();
     let (mut connection, _) = launcher.connect();
     let mut request = launcher.request("run-1-1-0", "");

@@ -15,7 +15,7 @@ from typing import Any
 
 NAME = "sentiment"
 OVERRIDES = ["--override", "gpus=0", "--override", "metric=agreement>=1", "--reason", "measured beside peers on a CPU"]
-# The versions that the peers have.
+# Pin the package versions that the other servers in the benchmark use.
 PINS = "from importlib.metadata import version as v; print(*(f'{p}=={v(p)}' for p in ('torch', 'transformers')), sep='\\n')"
 
 

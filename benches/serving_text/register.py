@@ -1,4 +1,4 @@
-"""Registers the transformer that the peers serve, as its owner would: `register.py WORK_FOLDER NAME`."""
+"""Registers the benchmark's transformer model as a user would: `register.py WORK_FOLDER NAME`."""
 
 import json
 import pathlib

@@ -5,6 +5,6 @@
     const theme = localStorage.getItem("theme");
     if (theme) document.documentElement.dataset.theme = theme;
   } catch {
-    // Storage can be switched off; the system's theme applies then.
+    // If `localStorage` is disabled, use the system's theme.
   }
 })();

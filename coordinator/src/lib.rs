@@ -125,8 +125,8 @@ pub async fn start(
     let mut tracking = Tracking::open(config.database.as_ref().unwrap_or(&local_database)).await?;
     if member.is_some() && config.database.is_none() {
         tracing::warn!(
-            "the coordinators of this cluster share no database: each stores experiments and costs only \
-             while it is leader; start each with --database"
+            "the coordinators of this cluster share no database, so each has only the experiments and costs \
+             recorded while it was leader; start them all with the same --database"
         );
         tracking = tracking.into_partial();
     }

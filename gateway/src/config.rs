@@ -23,7 +23,7 @@ pub struct GatewayConfig {
     /// Rate limit per tenant, or `None` for no limit.
     pub requests_per_second: Option<NonZeroU32>,
     pub max_body_bytes: u64,
-    /// Maximum number of concurrent requests. Defaults to the connection limit, which only HTTP/2 can exceed.
+    /// Maximum concurrent requests. Defaults to the connection limit; only HTTP/2 has more requests than connections.
     pub max_requests: u32,
     /// Time after which a connection is closed if the client neither sends a request nor reads a response.
     pub idle_timeout: Duration,
@@ -66,7 +66,7 @@ pub fn check_address(address: SocketAddr, has_certificate: bool) -> Result<(), G
 /// File descriptors reserved for uses other than client and replica connections.
 const RESERVED_FDS: u64 = 128;
 
-/// File descriptors that each runtime needs for polling, wake-ups and signals.
+/// File descriptors that each thread's async runtime needs for polling, wake-ups and signals.
 const FDS_PER_THREAD: u64 = 4;
 
 /// Upper bound on client connections, each of which uses about 20 KiB of memory.

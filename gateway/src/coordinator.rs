@@ -14,13 +14,13 @@ use platform_transport::{SERVER_NAME, anonymous_client_config};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// The long-poll duration plus a margin, after which the coordinator is considered down.
+/// Timeout for a routing table request: the long-poll duration plus a margin.
 const ROUTES_TIMEOUT: Duration = Duration::from_millis(ROUTES_WAIT_MS + 10_000);
-/// Timeout for validating a token. A client is waiting, but a follower coordinator needs time to find the leader.
+/// Timeout for validating a token. Leaves a follower coordinator time to find the leader.
 const WHOAMI_TIMEOUT: Duration = Duration::from_secs(2);
 const REPLICA_END_TIMEOUT: Duration = Duration::from_millis(REPLICA_END_WAIT_MS + 1_000);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Fits a routing table with 100,000 replicas.
+/// Size limit for a coordinator response. Large enough for a routing table with 100,000 replicas.
 const MAX_RESPONSE_BYTES: usize = 32 << 20;
 
 /// An HTTP client that fails over between coordinators.
@@ -114,7 +114,7 @@ impl CoordinatorClient {
         Err(failure)
     }
 
-    /// Resolves an `Authorization` header to its caller.
+    /// Asks the coordinator which user an `Authorization` header belongs to.
     pub async fn whoami(&self, bearer: &HeaderValue) -> Validation {
         let response = self
             .send(

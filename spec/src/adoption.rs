@@ -11,7 +11,7 @@ pub struct OffPlatformTotal {
     pub user: String,
     /// Command name, which Linux truncates to 15 characters.
     pub command: String,
-    /// Number of nodes on which it ran.
+    /// Number of nodes on which the command ran.
     pub nodes: u64,
     /// GPU time in microseconds.
     pub gpu_us: u64,

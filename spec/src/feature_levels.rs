@@ -67,8 +67,8 @@ pub const PIPELINES_LEVEL: u32 = 12;
 /// Notifications, SSO, the platform time zone, cost centres and adoption report data.
 pub const PEOPLE_LEVEL: u32 = 13;
 
-/// In time-sharing pools: level-based preemption between borrowing tenants, migration of small runs to make room, and
-/// round-robin among overdue runs.
+/// In time-sharing pools: preemption between borrowing tenants by GPU time used, migration of small runs to make room,
+/// and round-robin among runs that have waited too long.
 pub const TIME_SHARING_LEVEL: u32 = 14;
 
 /// This build's feature level. Coordinators and agents exchange it to avoid using unsupported features.

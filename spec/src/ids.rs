@@ -119,7 +119,6 @@ macro_rules! name_type {
                 }
             }
 
-            /// Returns the name as a string slice.
             pub fn as_str(&self) -> &str {
                 &self.0.whole
             }

@@ -70,7 +70,7 @@ pub enum Repeat {
     Weekly,
     /// Every second week.
     Fortnightly,
-    /// On the same weekday of every month, such as the second Tuesday. A fifth weekday means the last.
+    /// On the same weekday of every month, such as the second Tuesday. A fifth Tuesday repeats on the last Tuesday.
     Monthly,
 }
 

@@ -122,7 +122,7 @@ fn wire_and_stored_conversions_preserve_every_field() {
     let (mut wire, stored): (RunSpec, WorkloadSpec) =
         (full("wire/run_spec"), full("stored/run_spec"));
     assert_eq!(WorkloadSpec::from_wire(wire.clone()).unwrap(), stored);
-    // Responses spell out the default condition.
+    // Responses include a dependency's default condition, `:ok`, even if the request omitted it.
     wire.after[0].push_str(":ok");
     assert_eq!(RunSpec::from(&stored), wire);
 

@@ -7,7 +7,7 @@ import json
 import sqlite3
 import sys
 
-# Thousandths of a GPU times microseconds in a GPU-hour.
+# One GPU-hour in the ledger's unit, milli-GPU microseconds.
 GPU_HOUR = 1000 * 3_600_000_000
 
 

@@ -1,4 +1,4 @@
-"""Runs the FOCUS validator on files, and checks that each Parquet file has the values of the CSV file of its name.
+"""Runs the FOCUS validator on files, and checks that each Parquet file matches the CSV file of the same name.
 
 validate.py FILE...
 
@@ -37,7 +37,7 @@ CRITERIA = [
 
 
 def validate(path: pathlib.Path) -> dict[str, object]:
-    """The validator exits with 0 whatever it finds, so its report is read."""
+    """Runs the validator and parses its report, because its exit code is 0 even if rules fail."""
     sys.argv = ["focus-validator", "--data-file", str(path), "--validate-version", "1.2", "--block-download"]
     sys.argv += ["--applicability-criteria", ",".join(CRITERIA)]
     with contextlib.redirect_stdout(io.StringIO()) as output:

@@ -18,7 +18,7 @@ const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2048 });
 const provider = new Provider(issuer, {
   clients: [{
     client_id: "platform",
-    // With characters that the Basic header has to encode.
+    // The secret contains characters that HTTP Basic authentication must encode.
     client_secret: "a secret: 100%+",
     redirect_uris: [redirect],
     grant_types: ["authorization_code", "refresh_token", "urn:ietf:params:oauth:grant-type:device_code"],
@@ -45,6 +45,6 @@ provider.use(async (context, next) => {
   if (context.body?.device_code) context.body.interval = 1;
 });
 server.on("request", provider.callback());
-// Ends with the test, which holds standard input open.
+// Exit when the test does: the test holds this process's standard input open.
 process.stdin.on("end", () => process.exit()).resume();
 console.log(issuer);

@@ -78,7 +78,7 @@ where
         }
     }
 
-    /// Stops using the open connections, and tries the next coordinator first.
+    /// Discards the open connections, so that later requests try the next coordinator first.
     pub fn fail_over(&mut self) {
         self.connector.rotate();
         *self = self.with_new_pool();

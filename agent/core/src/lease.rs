@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Fenced ranks are stopped a quarter of the lease before it expires, but at most this long before.
+/// Fenced ranks are stopped early by a margin of a quarter of the lease's length. This caps that margin.
 const MAX_MARGIN_US: u64 = 5_000_000;
 
 /// Permission to run fenced ranks. Uses CLOCK_BOOTTIME, which keeps counting during suspend.

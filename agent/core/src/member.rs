@@ -324,7 +324,7 @@ impl Rank {
         }
     }
 
-    /// Sends the signal that is due: the warning, SIGTERM after the time to save, or SIGKILL after the grace period.
+    /// Sends the due signal: the warning, SIGTERM after the checkpoint wait, or SIGKILL after the grace period.
     fn signal_when_due(&mut self, now: Now, actions: &mut Vec<Action>) {
         let Phase::Running { .. } = self.phase else {
             return;

@@ -156,7 +156,7 @@ pub struct Workload {
     pub package_indexes: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "LaunchOptions::is_default")]
     pub launch: LaunchOptions,
-    /// Size limit for uploaded outputs. If `None`, the coordinator accepts no outputs, checkpoints or activity.
+    /// Size limit for uploaded outputs. `None` if the coordinator takes no outputs, checkpoints or activity reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outputs_limit_bytes: Option<u64>,
 }

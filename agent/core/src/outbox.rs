@@ -6,7 +6,7 @@
 use crate::model::{Key, RankReport};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Enough to keep sending while the coordinator commits a batch. More would mean more resends after a disconnect.
+/// Limit on unacknowledged batches: enough to keep sending during a commit, but few to resend after a disconnect.
 const MAX_BATCHES_IN_FLIGHT: usize = 4;
 /// Limits a batch to about 100 KiB, well below the 4 MiB message limit.
 const MAX_BATCH_RANKS: usize = 1024;

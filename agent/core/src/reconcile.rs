@@ -208,7 +208,8 @@ impl Core {
                     rank.assignment.taken_us = Some(now.boottime_us);
                     actions.push(Action::Prepare(key));
                 }
-                // Report again: the coordinator has missed the end, or ignored reports with the older epoch.
+                // Report the rank again: the coordinator missed that it ended, or ignored reports with the older
+                // epoch.
                 if rank.ended() || is_new_epoch {
                     self.outbox.mark_changed(key);
                 }

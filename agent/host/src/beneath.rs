@@ -32,7 +32,7 @@ pub fn open(folder: &Dir, name: &(impl AsRef<Path> + ?Sized)) -> io::Result<File
 
 /// Appends to a file, replacing any entry of that name that is not a regular file.
 pub fn append(folder: &Dir, name: &str, content: &[u8]) -> io::Result<()> {
-    let _crash_point = crate::crash_points::around("add to", name);
+    let _crash_point = crate::crash_points::around("append to", name);
     let mut options = OpenOptions::new();
     options.create(true).append(true);
     let file = match open_regular(folder, name, &mut options) {

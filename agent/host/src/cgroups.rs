@@ -27,7 +27,7 @@ pub fn enable_controllers(top: &Path, group: &Path, controllers: &[&str]) {
         let has = |list: &str, name: &str| list.split_whitespace().any(|one| one == name);
         for name in controllers {
             if has(&available, name) && !has(&enabled, name) {
-                // Write one at a time, because a combined write fails if any controller is rejected.
+                // Enable one controller at a time, because a combined write fails if any controller is rejected.
                 let file = File::options()
                     .append(true)
                     .open(folder.join(SUBTREE_CONTROL));

@@ -38,7 +38,7 @@ mod watched {
     use std::io::Write;
     use std::sync::{Mutex, OnceLock, PoisonError};
 
-    /// Only the first hits of a recurring operation count as distinct crash points.
+    /// How many repetitions of the same operation count as distinct crash points.
     const MAX_HITS: u32 = 3;
 
     struct CrashConfig {
@@ -64,7 +64,11 @@ mod watched {
         let Some(config) = config() else { return };
         // Leave content hashes out of crash point names, which must be the same in every test run.
         let is_hash = target.len() >= 32 && target.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let target = if is_hash { "what a hash names" } else { target };
+        let target = if is_hash {
+            "a content-addressed file"
+        } else {
+            target
+        };
         let name = format!("{when} {kind} {target}");
         let mut hits = config.hits.lock().unwrap_or_else(PoisonError::into_inner);
         let count = hits.entry(name.clone()).or_default();

@@ -55,7 +55,7 @@ impl FileLock {
 
 impl Drop for FileLock {
     fn drop(&mut self) {
-        // If this fails, closing the file still releases the lock, only later.
+        // If unlocking fails, the lock is still released later, when the file is closed.
         let _ = flock(&self.0, FlockOperation::Unlock);
     }
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 /// Buffer size, large enough to read the environment of most processes in one call.
 const READ_BYTES: usize = 128 << 10;
 const EXEC_WINDOW_US: u64 = 1_000_000;
-/// Bounds the retries, so that processes with an empty environment cannot stall a scan.
+/// How often to read an empty process environment. Limited, so that processes without variables cannot stall a scan.
 const MAX_EMPTY_READS: u32 = 4;
 const RETRY_INTERVAL: Duration = Duration::from_micros(200);
 /// Task flags from the kernel's sched.h.
@@ -135,7 +135,7 @@ pub fn is_in_process_group(process: &Path, group: u32) -> bool {
     field(&stat, 5) == Some(group.into()) && !is_dead
 }
 
-/// Resets the negative OOM score that a child inherits, which would make the kernel kill runs before that child.
+/// Resets a child's inherited negative OOM score. Otherwise the kernel would kill runs rather than that child.
 pub fn reset_oom_score(process: Option<u32>) {
     let Some(process) = process else { return };
     let score = format!("/proc/{process}/oom_score_adj");
@@ -204,7 +204,7 @@ fn has_empty_environment(process: &Path) -> bool {
     ends != 0 && begins == ends
 }
 
-/// Reads the environment in one call if possible, because an `exec` between reads would truncate it.
+/// Reads a process's environment in one call if possible, because an `exec` between reads would truncate it.
 fn read_environment(process: &Path) -> Option<Vec<u8>> {
     let mut file = File::open(process.join("environ")).ok()?;
     let mut environment = vec![0; READ_BYTES];

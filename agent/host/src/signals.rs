@@ -130,7 +130,7 @@ fn spare_readers(targets: &mut Vec<Pid>) {
     let (mut writers, mut others): (Vec<Pid>, Vec<Pid>) = targets
         .iter()
         .partition(|process| has_handler(**process, Signal::TERM));
-    // Follow the pipeline transitively.
+    // Also spare the readers further down the pipeline.
     loop {
         let pipes: Vec<PathBuf> = writers.iter().copied().flat_map(output_pipes).collect();
         let is_needed =

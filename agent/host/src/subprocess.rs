@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-/// Keeps a command that hangs, for example in a driver, from blocking the agent.
+/// Time limit for a command, so that a hang (in a driver, for example) cannot block the agent.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs a command with the given standard input and waits for it to exit.
@@ -26,7 +26,7 @@ async fn run_with_timeout(
     let ended = async {
         let mut child = command.stdin(Stdio::piped()).kill_on_drop(true).spawn()?;
         if let Some(mut input) = child.stdin.take() {
-            // If the child has already exited, its status explains why.
+            // Ignore write errors: if the child has already exited, its exit status explains why.
             let _ = input.write_all(stdin_text.as_bytes()).await;
         }
         child.wait_with_output().await

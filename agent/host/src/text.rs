@@ -11,7 +11,7 @@ pub enum DecodeError {
         line: usize,
     },
     /// A binary file, or one to which PowerShell's `>>` has appended UTF-16.
-    #[error("line {line} has zero bytes: it is a binary file, or text in two encodings")]
+    #[error("line {line} contains NUL bytes: the file is binary, or mixes two text encodings")]
     NulBytes {
         /// Line number, starting at 1.
         line: usize,

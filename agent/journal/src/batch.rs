@@ -24,7 +24,7 @@ pub struct RecordBatch {
     pub records: u64,
     /// Sequence number of the last record, or the starting watermark if there is none.
     pub last_sequence: u64,
-    /// Byte offset of the first line held back until a later line confirms its jump in sequence numbers, if any.
+    /// Byte offset of the first line held back, if any. Its sequence number jumps, which a later line must confirm.
     pub deferred_from: Option<usize>,
     /// Lines that the store can never accept.
     pub skipped: Vec<SkippedLine>,
@@ -47,7 +47,7 @@ pub enum Lookahead {
 pub struct SkippedLine {
     /// Zero-based line index in the input.
     pub line: usize,
-    /// Sequence number of the `lost` record that replaces it, or `None` if no sequence number is missing.
+    /// Sequence number of the `lost` record sent in place of the line, or `None` if no sequence number is missing.
     pub sequence: Option<u64>,
     pub reason: String,
 }

@@ -330,7 +330,7 @@ mod tests {
             if closed {
                 fs::write(folder.path().join(CLOSED), b"").unwrap();
             }
-            // One `lost` record covers 2 to 4.
+            // One `lost` record covers sequence numbers 2 to 4.
             let rest = sent(&folder, &mut cursor, !closed);
             assert_eq!(rest, (vec![2, 5], 1), "closed: {closed}");
         }

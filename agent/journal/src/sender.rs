@@ -182,7 +182,7 @@ fn record_results(folder: &Dir, watermark: u64, results: &[String]) -> io::Resul
     }
     let mut text = String::new();
     for result in results {
-        // Results up to the watermark were already saved before a resend.
+        // Skip results up to the watermark: they were saved when their records were first sent.
         let new = serde_json::from_str::<RecordResult>(result)
             .is_ok_and(|parsed| parsed.sequence > watermark);
         if new {

@@ -299,7 +299,7 @@ mod tests {
             }
         }
 
-        /// Returns the sequences that were sent.
+        /// Returns the sequence numbers of the records that were sent.
         fn drain(&mut self, sender: &mut Sender) -> Result<Vec<u64>, SendError<()>> {
             self.records.clear();
             let folder = self.writer.open()?.unwrap();
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn resends_from_store_watermark() {
+    fn resends_records_that_the_store_is_missing() {
         let lines: String = (1..=4)
             .map(|s| format!("{{\"s\":{s},\"k\":\"tags\",\"tags\":{{}}}}\n"))
             .collect();

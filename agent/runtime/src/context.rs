@@ -79,7 +79,7 @@ pub struct WorkloadLayout<'a> {
     pub coordinators: &'a str,
 }
 
-/// Whether other runs may share the device's memory. Its size is parsed from the GPU model name, e.g. `A100-80G`.
+/// Whether other runs may share the GPU's memory. Total memory is parsed from the GPU model name, e.g. `A100-80G`.
 fn is_fractional(device: &GrantedDevice) -> bool {
     let total_gib = device.model.rsplit_once('-');
     let total_gib = total_gib.and_then(|(_, memory)| memory.strip_suffix('G')?.parse::<u64>().ok());
@@ -231,7 +231,7 @@ fn defaults(assignment: &Assignment, layout: WorkloadLayout<'_>) -> Variables {
         (TORCHRUN_NPROC_VARIABLE, processes.to_string()),
         ("PET_MASTER_PORT", rendezvous_port(assignment).to_string()),
     ];
-    // Pass on the agent's default interval for system metrics, because the SDK tells the agent which to use.
+    // Give the node's default system metrics interval to the SDK, which tells the agent what interval to use.
     if let Ok(interval) = std::env::var(SYSTEM_METRICS) {
         variables.push((SYSTEM_METRICS, interval));
     }
@@ -270,7 +270,7 @@ fn path_variables(layout: WorkloadLayout<'_>) -> Variables {
     present.collect()
 }
 
-/// Prefers indices to UUIDs, because DeepSpeed and vLLM parse `CUDA_VISIBLE_DEVICES` as integers.
+/// Returns the variables that select GPUs. Prefers indices to UUIDs, which DeepSpeed and vLLM cannot parse.
 fn device_variables(devices: &[GrantedDevice], indices: Option<Vec<String>>) -> Variables {
     let descriptions = devices.iter().map(|device| {
         serde_json::json!({

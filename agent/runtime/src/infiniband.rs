@@ -36,7 +36,7 @@ fn nearest_adapters_in(root: &Path, devices: &[&str]) -> Vec<String> {
 #[derive(Debug, PartialEq, Eq)]
 struct PciLocation {
     path: PathBuf,
-    /// -1 on machines with a single NUMA node.
+    /// The device's NUMA node, or -1 on a machine that has only one.
     numa_node: String,
 }
 

@@ -7,19 +7,19 @@ use agent_core::Assignment;
 /// Sets `torchrun --nproc-per-node`, which defaults to 1.
 pub(super) const TORCHRUN_NPROC_VARIABLE: &str = "PET_NPROC_PER_NODE";
 const OPENMP: &str = "OMP_NUM_THREADS";
-/// Variables that default to `OMP_NUM_THREADS`, even if the user has set it.
+/// Thread count variables of BLAS libraries. They default to `OMP_NUM_THREADS`, including a value set by the user.
 const BLAS: [&str; 3] = [
     "MKL_NUM_THREADS",
     "OPENBLAS_NUM_THREADS",
     "BLIS_NUM_THREADS",
 ];
-/// Pool sizes that do not follow `OMP_NUM_THREADS`, because users set that to 1 to run one joblib worker per CPU.
+/// Variables that size worker pools. They ignore `OMP_NUM_THREADS`, which users set to 1 to run a worker per CPU.
 const WORKER_POOLS: [&str; 3] = [
     "LOKY_MAX_CPU_COUNT",
     "RAYON_NUM_THREADS",
     "POLARS_MAX_THREADS",
 ];
-/// NumExpr reports an error above this number.
+/// NumExpr reports an error if it is given more threads than this.
 const MAX_NUMEXPR_THREADS: u64 = 64;
 /// Programs and modules that start several workers on a node.
 const LAUNCHERS: [&str; 7] = [

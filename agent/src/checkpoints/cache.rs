@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 const FOLDER: &str = "snapshots";
-/// Smaller files download quickly and are not worth caching.
+/// Minimum size of a cached checkpoint file. Smaller files are quick to download again.
 const MIN_FILE_BYTES: u64 = 8 << 20;
 const MAX_AGE: Duration = Duration::from_secs(30 * 60);
 /// The ranks of a run write the shards of one checkpoint within this time. Older entries are superseded.

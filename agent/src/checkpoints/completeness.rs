@@ -58,7 +58,7 @@ pub(super) fn files_of_similar_size(previous: &Listing, save: &Listing) -> BTree
 pub(super) struct SaveCadence {
     changed_us: u64,
     polled_us: u64,
-    /// Expiry and length of recent pauses. `None` before the first change.
+    /// Recent pauses between writes, each as (expiry time, length). `None` until the folder first changes.
     pauses: Option<Vec<(u64, u64)>>,
     /// The entry of `pauses` for the time from the script's start to its first write.
     start_up: (u64, u64),
@@ -88,7 +88,7 @@ impl SaveCadence {
                     });
                     pauses.push((now_us + PAUSE_WINDOW_US, pause_us));
                 }
-                // The first pause includes start-up. Expire it early, so that it does not delay frequent saves.
+                // The pause before the first write includes start-up. Expire it early, or it delays frequent saves.
                 None => {
                     let pause_us = pause_us.max(MIN_FIRST_PAUSE_US);
                     self.start_up = (now_us + pause_us.min(2 * MAX_QUIET_US), pause_us);
@@ -103,7 +103,7 @@ impl SaveCadence {
         self.polled_us = now_us;
     }
 
-    /// Discards the start-up pause after saves of two training steps, which show the real interval between saves.
+    /// Forgets the pause before the first write once two steps are saved, because the real interval is then known.
     pub(super) fn observe_steps(&mut self, written: &Listing) {
         let steps: BTreeSet<i64> = written.keys().filter_map(|path| parse_step(path)).collect();
         self.first_step = self.first_step.or(steps.first().copied());
@@ -151,7 +151,7 @@ pub(super) fn incomplete_reason(
     save: &Listing,
     verified: &BTreeSet<String>,
 ) -> Option<String> {
-    // Digits in a file name may be a shard or a step. Digits in a folder name are a step.
+    // A number in a file name may be a shard index or a training step. In a folder name it is a training step.
     let in_series = |path: &str| match path.rsplit_once('/') {
         Some((folder, name)) => format!("{}/{name}", series_of(folder)),
         None => path.to_owned(),
@@ -188,7 +188,7 @@ pub(super) fn incomplete_reason(
     Some(format!("{path} is smaller than its previous version"))
 }
 
-/// Parses the step from a path such as `checkpoint-500/model.pt`.
+/// Parses the training step from a path such as `checkpoint-500/model.pt`.
 pub(super) fn parse_step(path: &str) -> Option<i64> {
     let after = |label: &str| {
         path.match_indices(label).find_map(|(at, _)| {

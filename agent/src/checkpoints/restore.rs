@@ -17,7 +17,7 @@ use std::io::{self, Cursor, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-/// Spool file with the SDK's checkpoint settings. Files not modified after this one count as uploaded code.
+/// Spool file with the SDK's checkpoint settings. Working files that are no newer than it count as uploaded code.
 const SETTINGS: &str = "checkpoints.json";
 /// Spool folder for downloaded files, each named by its index in the restore plan. Files that belong outside the
 /// working directory stay here until the SDK moves them with the run's permissions.
@@ -111,7 +111,7 @@ fn files_to_restore(attempt: &Attempt, work: &Dir, files: &[CheckpointFile]) -> 
         let was_written = file.modified_us != super::snapshots::SOURCE_FILE_MTIME_US;
         if was_written && has_other_code {
             attempt.log_notice(&format!(
-                "the checkpoint replaces the uploaded {:?}",
+                "the uploaded file {:?} is replaced by its version from the checkpoint",
                 file.path
             ));
         }

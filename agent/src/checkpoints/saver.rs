@@ -16,9 +16,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 const DEFAULT_INTERVAL_MS: u64 = 300_000;
-/// Not a round number, so that polls do not synchronize with the script's loop.
+/// How often the checkpoint folder is polled. Not a round number, so polls do not keep step with the script's loop.
 const POLL_INTERVAL: Duration = Duration::from_millis(97);
-/// Ratio of sleep time to scan and copy time, which leaves disk bandwidth for training.
+/// The saver sleeps this many times as long as it scanned and copied, to leave disk bandwidth for training.
 const IDLE_FACTOR: u32 = 4;
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -171,7 +171,7 @@ impl SaverState {
             if stored.insert(file.sha256.clone()) {
                 let content = File::open(snapshots::store(attempt).join(&file.sha256))?;
                 self.transfer.put(file.sha256.clone(), content).await?;
-                // A failure here only causes a repeated upload.
+                // If recording the upload fails, the file is merely uploaded again.
                 let _ = uploads::add(attempt, std::slice::from_ref(file));
             }
         }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 pub(super) struct Scan {
     pub(super) files: Listing,
     pub(super) logs: Listing,
-    /// Links to folders, such as `latest`, with their targets. A link to a file counts as a copy of it.
+    /// Symlinks to folders, such as `latest`, with their targets. A symlink to a file is treated as a regular file.
     pub(super) links: BTreeMap<String, String>,
     /// Entries that cannot be copied.
     pub(super) skipped: Vec<PathBuf>,

@@ -26,7 +26,7 @@ pub(crate) const STATE: &str = "snapshot.json";
 const EXIT: &str = "workload-exit.json";
 /// A save that looks partial is accepted if the script keeps running this long.
 const ACCEPT_PARTIAL_AFTER_US: u64 = 30_000_000;
-/// Delay before a closed file is trusted: a dying process closes its files before its exit is observed.
+/// How long after closing a file counts as fully written. A dying process also closes files before its exit is seen.
 const CLOSED_AFTER_US: u64 = 2_000_000;
 /// Warn in the run's log once snapshots have been blocked this long.
 const WARN_AFTER_US: u64 = 60_000_000;

@@ -59,7 +59,7 @@ pub struct RunningProcess {
     pub started_boottime_us: u64,
     /// Start time on the wall clock.
     pub at_us: u64,
-    /// Mechanisms that enforce its [`FileRules`]; `None` if it has no rules or the launcher predates them.
+    /// Mechanisms that enforce the workload's [`FileRules`]. `None` without rules, or if the launcher is too old.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confined_by: Option<SandboxSupport>,
 }

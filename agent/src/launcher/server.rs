@@ -40,7 +40,7 @@ const NOTIFY_INTERVAL: Duration = Duration::from_secs(10);
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Limits the forks per loop iteration, about a millisecond each, so that child exits are handled promptly.
 const MAX_STARTS_PER_ITERATION: usize = 4;
-/// An agent with more unsent data queued for it is disconnected. On reconnect it gets the full process table.
+/// Maximum unsent data queued for an agent. Beyond it the agent is disconnected, and resyncs when it reconnects.
 const MAX_BACKLOG_BYTES: usize = 64 << 20;
 const DEFAULT_GRACE: Duration = Duration::from_secs(30);
 /// `RLIMIT_NOFILE` for workloads, capped by the hard limit.
@@ -151,14 +151,14 @@ impl Launcher {
             let Some(notify_alive) = notify_alive else {
                 return Ok(None);
             };
-            // Report readiness so that the agent can start. It uses the existing launcher in the meantime.
+            // Report readiness now so that the agent can start. Meanwhile it uses the launcher that holds the lock.
             notify_alive();
             std::thread::sleep(LOCK_RETRY_INTERVAL);
         }
         // Bind the watchdog first: an agent sends its lease right after connecting, before any start request.
         let watchdog = Watchdog::open(socket)?;
         ignore_missing(fs::remove_file(&short))?;
-        // Must be written before the agent can connect.
+        // Write the launcher's capabilities before the agent can connect.
         fs::write(short.with_file_name(CAPABILITIES_FILE), FILE_RULES)?;
         cgroup::init(&short, notify_alive.is_some())?;
         let listener = UnixListener::bind(&short)?;
@@ -268,7 +268,7 @@ impl Launcher {
                 }
             }
             if self.shutdown_deadline.is_some() {
-                // The agent resends these requests to the next launcher.
+                // Drop the queued start requests. The agent resends them to the next launcher.
                 self.queue.clear();
             }
             for _ in 0..MAX_STARTS_PER_ITERATION {
@@ -436,7 +436,7 @@ impl Launcher {
         for child in fenced {
             let _ = writeln!(
                 io::stderr(),
-                "launcher: {} is fenced: the node's lease is expiring and the agent has not stopped it",
+                "launcher: fencing {}: the node's lease is expiring and the agent has not stopped this workload",
                 child.running.name
             );
             watchdog::mark_fenced(&child.folder);
@@ -582,7 +582,7 @@ impl Launcher {
             code: status.exit_status(),
             signal: status.terminating_signal(),
             // Report "lost" even for exit code 0: the workload may have checkpointed without finishing.
-            lost: is_stopping.then(|| "its node was being stopped".to_owned()),
+            lost: is_stopping.then(|| "the run's node was being stopped".to_owned()),
             ..empty_exit_record()
         };
         if let Err(error) = write_exit(&child.folder, &exit) {
@@ -688,7 +688,7 @@ fn recorded_exit_event(request: StartRequest) -> Event {
         None => Event::Ended {
             name: request.name,
             exit: ExitRecord {
-                lost: Some("the launcher that started it died".to_owned()),
+                lost: Some("the run's launcher process died".to_owned()),
                 ..empty_exit_record()
             },
         },

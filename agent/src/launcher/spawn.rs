@@ -42,7 +42,7 @@ pub(super) fn spawn(
             return (node_failure(message), None);
         }
     };
-    // Best effort: disk space may be available again at exit.
+    // Ignore a failure to reserve space for the exit record: the disk may have room again when the workload exits.
     let _ = reserve_exit_space(&request.folder);
     (fork(request, launcher, sandbox_support), Some(started))
 }
@@ -195,7 +195,9 @@ fn classify_exec_error(request: &StartRequest, program: &str, error: &io::Error)
             false,
         ),
         _ if error.raw_os_error() == Some(rustix::io::Errno::NOEXEC.raw_os_error()) => (
-            format!("cannot run {program:?}: not a program and no \"#!\" line"),
+            format!(
+                "cannot run {program:?}: the file is not a binary executable and has no \"#!\" line"
+            ),
             false,
         ),
         _ => (format!("cannot start {program:?}: {error}"), true),

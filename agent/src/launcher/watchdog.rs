@@ -87,7 +87,7 @@ pub(super) enum FenceAction {
 
 pub(super) struct Watchdog {
     pub(super) socket: UnixDatagram,
-    /// Uses `CLOCK_BOOTTIME`, so a machine suspended past its lease fences as soon as it resumes.
+    /// The lease timer. It uses `CLOCK_BOOTTIME`, so it fires on resume if the lease expired during a suspend.
     pub(super) timer: OwnedFd,
     watch: Option<WatchdogUpdate>,
     last_action: Option<FenceAction>,

@@ -24,7 +24,7 @@ use tokio::net::UdpSocket;
 use tokio_util::sync::CancellationToken;
 
 const FILE: &str = "member.json";
-/// Renewal polls the wall clock, because timers do not advance while the node is suspended.
+/// How often to check whether the certificate needs renewal. A single timer would pause while the node is suspended.
 const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(300);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The protocol feature level of an agent. Agents only need the base level.
@@ -161,7 +161,7 @@ impl Membership {
         self.certificate_age() >= CERTIFICATE_LIFETIME
     }
 
-    /// Returns the node name in the certificate. Coordinators accept no other.
+    /// Returns the node name in the certificate, which is the only name that coordinators accept from this node.
     pub fn node(&self) -> Option<String> {
         match self.identity.subject()?.party {
             Party::Agent(node) => Some(node),

@@ -6,7 +6,7 @@ use cap_std::fs::Dir;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Destination of rescued files, within the working directory.
+/// Subfolder of the working directory that receives the files which the script wrote to `..`.
 const FOLDER: &str = "_parent";
 /// The agent's own files in an attempt folder, optionally suffixed `.new` or `.part`. A name missing here shows up as
 /// an artifact in the end-to-end tests.

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 const BASELINE: &str = "baseline.json";
 /// Maximum number of files uploaded automatically. Each costs a round trip and a sync.
 const MAX_FILES: usize = 10_000;
-/// Caches, and files that usually hold credentials.
+/// Names that are not uploaded as outputs: caches, and files that usually hold credentials.
 const IGNORED: [&str; 16] = [
     ".cache",
     ".git",
@@ -36,15 +36,15 @@ const IGNORED: [&str; 16] = [
 ];
 /// Entries that mark their folder as a virtual environment or a cache.
 const MARKERS: [&str; 3] = ["pyvenv.cfg", "conda-meta", "CACHEDIR.TAG"];
-/// Shorter secrets are searched for only in text files, because they occur in any large binary file by chance.
+/// Minimum length of a secret that binary files are scanned for. Shorter byte strings occur there by chance.
 const MIN_BINARY_SECRET_BYTES: usize = 6;
-/// Smaller files are hashed to detect changes, because they can be rewritten too quickly for the mtime to change.
+/// Files below this size are hashed to detect changes: they can be rewritten too quickly for the mtime to change.
 const TRUST_STAMP_BYTES: u64 = 16 << 20;
 
 type Baseline = BTreeMap<String, Stamp>;
 
-/// Records the working directory's files before the workload starts. On the first node, `restored` files count as
-/// outputs in case their node was lost, unless they come from another run and may hold that run's secrets.
+/// Records the working directory's files before the workload starts. On rank 0, `restored` files count as outputs,
+/// since the node that wrote them may be lost. Files from another run do not count: they may hold its secrets.
 pub(crate) fn record_baseline(attempt: &Attempt, restored: &[CheckpointFile]) -> io::Result<()> {
     let Some(work) = attempt.open_work()? else {
         return Ok(());
@@ -64,7 +64,7 @@ pub(crate) fn record_baseline(attempt: &Attempt, restored: &[CheckpointFile]) ->
     state::save(attempt, BASELINE, &baseline)
 }
 
-/// Returns all outputs, ignoring the size limit. No file may be uploaded if `secrets` is unavailable to scan for.
+/// Returns all outputs, ignoring the size limit. Without `secrets` to scan for leaks, no file may be uploaded.
 pub(super) fn outputs(
     attempt: &Attempt,
     secrets: Option<&secrets::SecretValues>,

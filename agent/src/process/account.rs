@@ -160,7 +160,7 @@ impl Account {
         }
     }
 
-    /// Points MLflow clients at the platform. Empty if the run sets its own server, which must not get the token.
+    /// Points MLflow clients at the platform, unless the run sets its own server, which must not get the run token.
     fn mlflow_variables(&self, attempt: &Attempt) -> BTreeMap<String, String> {
         let workload = &attempt.assignment.workload;
         let mut own = workload.environment.keys();

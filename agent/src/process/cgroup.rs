@@ -108,7 +108,7 @@ impl Cgroups {
         let quota_us = assignment.cpu_milli * PERIOD_US / 1000;
         let mut files = Vec::new();
         let mut limit = |root: &Path, settings: &[(&str, String)]| {
-            let _crash_point = agent_host::crash_points::around("persist", "a control group");
+            let _crash_point = agent_host::crash_points::around("persist", "a cgroup");
             let folder = root.join(&name);
             let outcome = fs::create_dir_all(&folder).and_then(|()| {
                 settings

@@ -41,7 +41,7 @@ pub(super) enum Command {
 /// A rank that was sent to the launcher and has not ended.
 struct TrackedRank {
     attempt: Arc<Attempt>,
-    /// Retained until acknowledged, so that it can be resent to a new launcher.
+    /// The start request, kept until it is acknowledged so that it can be resent to a new launcher.
     request: Option<Box<StartRequest>>,
     running: bool,
 }
@@ -154,7 +154,7 @@ impl Connection {
         loop {
             self.encode_commands(pending, &table, &mut output)?;
             if !output.is_empty() {
-                let _crash_point = agent_host::crash_points::around("send", "to the launcher");
+                let _crash_point = agent_host::crash_points::around("send", "a launcher request");
                 writer.write_all(&output).await?;
                 output.clear();
             }
@@ -411,7 +411,8 @@ impl Connection {
                     {
                         Exit::OutOfMemory {
                             message: format!(
-                                "killed by the kernel: it used more than its limit of {} MiB of memory; ask for more with --memory",
+                                "killed by the kernel: the run exceeded its memory limit of {} MiB; request \
+                                 more with --memory",
                                 attempt.assignment.memory_mib
                             ),
                         }
@@ -468,12 +469,12 @@ fn recover_event(attempt: &Attempt, running: Option<&RunningProcess>) -> Option<
                 failed: None,
                 node_fault: false,
                 lost: Some(format!(
-                    "the launcher that watched it died; {killed} remaining processes were killed"
+                    "the run's launcher process died; {killed} remaining processes were killed"
                 )),
                 at_us: now.wall_us,
                 boottime_us: Some(now.boottime_us),
             };
-            // Persist the exit, so that a restarted agent reports the same one.
+            // Persist the exit record, so that a restarted agent reports the same outcome.
             let _ = write_exit(&attempt.folder, &exit);
             Some(Event::Ended { name, exit })
         }

@@ -28,7 +28,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{mpsc, oneshot};
 
-/// The only agent variables that workloads inherit. Others may contain tokens.
+/// The only environment variables that workloads inherit from the agent. Others may contain tokens.
 const INHERITED_VARIABLES: &[&str] = &[
     "PATH",
     "USER",

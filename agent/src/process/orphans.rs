@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-/// Tags installer processes with their target folder.
+/// Environment variable that tags installer processes with the folder that they install into.
 pub(super) const INSTALL_TARGET_VARIABLE: &str = "PLATFORM_INSTALLS_INTO";
 /// Minimum time between process scans. Each takes milliseconds, and hundreds of runs may end per second.
 const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 const SPOOL_VARIABLE: &str = "PLATFORM_SPOOL";
-/// A killed process can take a while to exit if it is blocked on a slow disk.
+/// How long to wait for a killed process to exit. That can take a while if it is blocked on a slow disk.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Kills processes that escaped the process group of an ended attempt. One scan handles all queued attempts.
@@ -32,7 +32,7 @@ pub(super) fn sweep(ended: &mpsc::Receiver<PathBuf>) {
     }
 }
 
-/// Kills all processes tagged with this spool, and returns their number.
+/// Kills all processes whose environment names this spool folder, and returns how many there were.
 pub(super) fn kill(spool: &Path) -> usize {
     kill_marked(SPOOL_VARIABLE, |marked| marked == spool)
 }

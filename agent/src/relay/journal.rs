@@ -19,7 +19,7 @@ use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-/// Files upload concurrently because each waits for an fsync on the coordinator, and a run may log thousands.
+/// Maximum files uploaded at once. Each upload waits for an fsync on the coordinator, and a run may log thousands.
 const MAX_CONCURRENT_UPLOADS: usize = 8;
 
 /// Upload state of an attempt's journals. Rebuilt from disk after a restart; the store skips duplicates.
@@ -260,7 +260,7 @@ impl WriterContext<'_> {
                     .map(|()| size_bytes)
             }
             Err(error) if is_transient(&error) => Err(error.into()),
-            // Reject even if the store has the blob: knowing a hash must not grant access to it.
+            // Reject an unreadable file even if the store has it: knowing a hash must not grant access.
             Err(_) => Err(TransferError::Rejected(
                 "the run has no such file".to_owned(),
             )),

@@ -34,7 +34,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from
 const UNKNOWN_RUN_RETRY_INTERVAL: Duration = Duration::from_secs(3600);
 /// How often journals are polled, in case inotify is unavailable or misses events.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// Keeps one workload from exhausting the node's inotify watches.
+/// Limit on an attempt's inotify watches, so that one workload cannot use up all those of the node.
 const MAX_WATCHES_PER_ATTEMPT: usize = 1024;
 /// Folder levels watched below the spool, enough for `SPOOL/RUN/WRITER`.
 const MAX_WATCH_DEPTH: usize = 2;
@@ -374,7 +374,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
                     tracing::warn!(run = %key, %reason, "keeping the journal and log in {folder}: the coordinator does not know the run");
                     metrics::counter!("agent_relay_refused_total").increment(1);
                 }
-                // Also retried on the next session, whose coordinator may know the run.
+                // The upload is also retried in the next session, whose coordinator may know the run.
                 entry.failures = entry.failures.saturating_add(1);
                 UNKNOWN_RUN_RETRY_INTERVAL
             }
@@ -408,7 +408,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
         }
     }
 
-    /// Drops the attempt and queues its folder for removal once it is both drained and retired.
+    /// Once an attempt is fully uploaded and retired by the coordinator, drops it and queues its folder for removal.
     fn finish(&mut self, key: Key, to_remove: &mut Vec<PathBuf>) {
         let done = self
             .entries

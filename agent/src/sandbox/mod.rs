@@ -82,9 +82,9 @@ const DROPPED_CAPABILITIES: [CapabilitySet; 9] = [
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SignalScope {
-    /// Any process that its user may signal.
+    /// The program may signal any process that its OS user may signal.
     Unrestricted,
-    /// Only itself and its descendants. Enforced since Linux 6.12.
+    /// The program may signal only itself and its descendants. Enforced since Linux 6.12.
     Descendants,
 }
 
@@ -213,7 +213,7 @@ impl Sandbox {
                 // SAFETY: only this thread's file system attributes are unshared; the descriptor table stays shared.
                 #[allow(
                     unsafe_code,
-                    reason = "a thread that shares its root cannot change its mounts"
+                    reason = "unshare(CLONE_FS) has no safe API, and the thread needs it to change its mounts"
                 )]
                 unsafe { unshare_unsafe(UnshareFlags::FS) }?;
                 enter(&mounts)?;
@@ -252,7 +252,7 @@ impl Sandbox {
             rustix::process::chdir(folder.as_c_str())?;
         }
         for capability in DROPPED_CAPABILITIES {
-            // A process that cannot drop capabilities, such as the node service, has none that matter.
+            // Ignore errors: a process that cannot drop capabilities has no dangerous ones to begin with.
             let _ = remove_capability_from_bounding_set(capability);
         }
         // Landlock goes last, because it forbids the preceding steps.

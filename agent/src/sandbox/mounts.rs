@@ -27,7 +27,7 @@ struct BindMount {
     folders: Vec<CString>,
     /// Whether a file must be created as the mount point.
     is_file: bool,
-    /// `None` keeps the existing flags.
+    /// Flags to remount the path with, or `None` to keep the existing flags.
     remount_flags: Option<MountFlags>,
     /// Detached clone of the source, taken before anything is hidden.
     tree: Option<OwnedFd>,

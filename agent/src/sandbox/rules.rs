@@ -91,7 +91,7 @@ fn grant(
         return;
     }
     for entry in fs::read_dir(path).into_iter().flatten().flatten() {
-        // Symlink targets are covered by their own paths.
+        // Skip symlinks: access to a target is decided by the target's own path.
         if entry.file_type().is_ok_and(|kind| kind.is_symlink()) {
             continue;
         }

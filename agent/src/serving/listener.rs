@@ -32,7 +32,7 @@ use tokio_rustls::rustls::ServerConnection;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// A fixed port, so that firewalls can allow it.
+/// Default port on which gateways connect. It is fixed so that firewalls can allow it.
 const DEFAULT_PORT: u16 = 7481;
 /// Maximum open gateway connections. Each gateway keeps a few dozen per replica.
 const MAX_CONNECTIONS: usize = 8_192;
@@ -246,7 +246,7 @@ impl ConnectionHandler {
                 auth_cache().remove(&credential);
                 false
             }
-            // Fail open: the certificate is valid, and serving must survive a coordinator outage.
+            // The token cannot be checked. Trust the certificate, so that serving survives a coordinator outage.
             None => true,
         }
     }

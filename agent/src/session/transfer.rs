@@ -64,7 +64,7 @@ fn classify_status(status: &tonic::Status) -> TransferError {
         },
         // The request is invalid or too large.
         Code::InvalidArgument | Code::OutOfRange => TransferError::Rejected(text),
-        // Includes authentication failures, which an operator can fix.
+        // Retry all other errors, including authentication failures, which an operator can fix.
         _ => TransferError::Unavailable(text),
     }
 }

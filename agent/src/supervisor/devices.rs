@@ -307,7 +307,7 @@ impl Supervisor {
         holders
     }
 
-    /// Defers a failed exit until the next sample, which shows whether a GPU fault caused it. Returns true if deferred.
+    /// Delays reporting a failed exit until the next GPU sample, which may show a fault. Returns true if delayed.
     pub(super) fn defer_suspect_exit(&mut self, key: Key, observation: &Observation) -> bool {
         let is_crash = match observation {
             Observation::Ended { exit, .. } => match exit {
@@ -501,7 +501,8 @@ impl Supervisor {
             let held_mib = self.devices.peak_memory_mib.get(&key).copied().unwrap_or(0);
             Exit::OutOfMemory {
                 message: format!(
-                    "exceeded GPU memory cap: used {held_mib} MiB of GPU {} and wanted more, allowed {} MiB",
+                    "exceeded GPU memory cap: used {held_mib} MiB of GPU {} and tried to allocate more, \
+                     allowed {} MiB",
                     cap.index, cap.memory_mib
                 ),
             }
@@ -532,8 +533,8 @@ enum CapEnforcer {
 fn describe_cap(cap_mib: u64, mechanism: Option<MemoryCap>, enforcer: CapEnforcer) -> String {
     let mechanism = match (mechanism, enforcer) {
         (None, _) => "not enforced on simulated devices",
-        (Some(MemoryCap::Slice), _) => "enforced by its own MIG instance",
-        (Some(_), CapEnforcer::Driver) => "enforced by the driver for its cgroup",
+        (Some(MemoryCap::Slice), _) => "enforced by the run's own MIG instance",
+        (Some(_), CapEnforcer::Driver) => "enforced by the driver for the run's cgroup",
         (Some(_), CapEnforcer::Mps) => {
             "enforced by MPS for each process that keeps its CUDA_MPS_ variables, and by polling"
         }
@@ -544,7 +545,7 @@ fn describe_cap(cap_mib: u64, mechanism: Option<MemoryCap>, enforcer: CapEnforce
     };
     #[expect(
         clippy::cast_precision_loss,
-        reason = "a device has far less than 2^52 MiB"
+        reason = "GPU memory in MiB is far below 2^52, so the cast is exact"
     )]
     let gib = (cap_mib as f64 / 1024.0 * 10_000.0).round() / 10_000.0;
     format!("device memory cap {gib} GiB, {mechanism}")
@@ -626,13 +627,13 @@ mod tests {
                 20_480,
                 Some(Slice),
                 CapEnforcer::AgentOnly,
-                "device memory cap 20 GiB, enforced by its own MIG instance",
+                "device memory cap 20 GiB, enforced by the run's own MIG instance",
             ),
             (
                 7_680,
                 Some(ControlGroup),
                 CapEnforcer::Driver,
-                "device memory cap 7.5 GiB, enforced by the driver for its cgroup",
+                "device memory cap 7.5 GiB, enforced by the driver for the run's cgroup",
             ),
             (1_024, Some(ControlGroup), CapEnforcer::AgentOnly, watching),
             (1_024, Some(Watch), CapEnforcer::AgentOnly, watching),

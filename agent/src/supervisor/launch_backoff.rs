@@ -12,7 +12,7 @@ pub(crate) const BACKOFF_FILE: &str = "launches.json";
 const INITIAL_BACKOFF_US: u64 = 5_000_000;
 const BACKOFF_FACTOR: u64 = 4;
 const MAX_BACKOFF_EXPONENT: u32 = 4;
-/// Interval between probes after a probe has failed.
+/// Delay before another test launch (a probe) after one has failed.
 const PROBE_INTERVAL_US: u64 = 5_000_000;
 
 /// Node-caused launch failures since the last successful launch.
@@ -24,7 +24,7 @@ pub(crate) struct LaunchBackoff {
     in_container: bool,
     words: String,
     trial: ProbeState,
-    /// Whether a probe has reproduced the failure.
+    /// Whether a test launch has reproduced the failure.
     is_shown: bool,
 }
 
@@ -60,7 +60,7 @@ impl LaunchBackoff {
             until_boottime_us: now.boottime_us.saturating_add(wait_us),
             in_container,
             words: format!(
-                "the node accepts no new runs for {} s because it caused a launch failure: {reason}",
+                "the node accepts no new runs for {} s because a node fault made a launch fail: {reason}",
                 wait_us / 1_000_000
             ),
             ..Self::default()
@@ -137,8 +137,7 @@ mod tests {
         assert!(!is_cordoned(100, 105));
         assert!(!is_cordoned(105, 125));
         assert!(!is_cordoned(125, 205));
-        let message =
-            "the node accepts no new runs for 320 s because it caused a launch failure: no room";
+        let message = "the node accepts no new runs for 320 s because a node fault made a launch fail: no room";
         backoff.record_failure("no room", true, at(205));
         assert_eq!(backoff.cordon_reason(at(206)), Some(message));
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 pub(crate) const LEASE_FILE: &str = "lease.json";
-/// Lease assumed when the lease file is corrupt. It is long enough for a reachable coordinator to renew it.
+/// Lease length assumed if the lease file is corrupt: long enough for a reachable coordinator to renew the lease.
 const FALLBACK_LEASE: Duration = Duration::from_secs(10);
 
 /// The contents of `lease.json`.

@@ -57,7 +57,7 @@ impl Supervisor {
         let folder = &parts.config.data_folder;
         let mut lease_record = LeaseRecord::read(folder, &parts.host.boot_id);
         if lease_record.boot_id != parts.host.boot_id {
-            // Discard a lease from before a reboot: its clock was reset, and no workload is left to stop.
+            // Discard a lease from before a reboot: CLOCK_BOOTTIME was reset, and no workload is left to stop.
             lease_record.boot_id.clone_from(&parts.host.boot_id);
             lease_record.lease = None;
         }

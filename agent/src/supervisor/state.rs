@@ -129,7 +129,7 @@ pub(super) struct DeviceState {
     pub(super) suspect_exits: Vec<SuspectExit>,
     /// Devices on which a rank has a memory cap.
     pub(super) capped: BTreeSet<String>,
-    /// Ranks whose caps the driver enforces.
+    /// Ranks whose GPU memory caps the driver enforces.
     pub(super) driver_limited: BTreeSet<Key>,
     /// Ranks whose caps MPS enforces.
     pub(super) mps_limited: BTreeSet<Key>,

@@ -22,7 +22,7 @@ const GPU_METRICS: [(Quantity, &str); 3] = [
     (Quantity::Power, "power_usage_watts"),
 ];
 
-/// Appends one point per reading of the attempt's devices. The step is the number of earlier records.
+/// Appends one metric point per reading of the attempt's GPUs. Its step is the number of records written so far.
 pub(crate) fn append(attempt: &Attempt, devices: &[DeviceSample], at_us: u64) -> io::Result<()> {
     write(attempt, &points(attempt, devices), at_us)
 }

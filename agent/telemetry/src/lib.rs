@@ -40,7 +40,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-/// The driver averages its values over up to one second, so faster sampling gains nothing.
+/// How often GPUs are sampled. The driver averages over up to one second, so sampling faster gains nothing.
 const DRIVER_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Samples are aggregated over this interval to limit the coordinator's load in large clusters.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -75,7 +75,7 @@ pub trait Telemetry: Send + Sync + 'static {
     /// Returns the driver and CUDA versions for display, or an empty string without a driver.
     fn driver_version(&self) -> String;
 
-    /// Returns whether devices have appeared since start-up, or `None` if none are missing. Can block like [`open`].
+    /// Returns whether devices have appeared since start-up, or `None` if no device is missing. May block.
     fn has_new_devices(&self) -> Option<bool>;
 
     fn sample_interval(&self) -> Duration;

@@ -68,7 +68,7 @@ fn sanitize(word: &str) -> String {
 }
 
 fn memory_gib(labelled_gib: Option<u32>, memory_mib: u64) -> u64 {
-    // Ignore a size in the name if the driver's is very different: a "GH200 480GB" has only 96 GB on the GPU.
+    // Ignore the memory size in the name if the driver reports a very different one: a "GH200 480GB" has 96 GB.
     if let Some(gib) = labelled_gib.map(u64::from)
         && memory_mib.abs_diff(gib * 1024) * 100 <= gib * 1024 * 15
     {

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn retains_previous_hour_and_caps_sample_gaps() {
+    fn keeps_usage_of_previous_hour_and_limits_time_counted_per_sample() {
         let sample = used(&[("GPU-1", "ada", "python3")]);
         let mut count = OffPlatformUsage::default();
         let hours = |count: &OffPlatformUsage| -> Vec<_> {

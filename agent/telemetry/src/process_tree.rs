@@ -52,7 +52,7 @@ impl ProcessTree {
         });
         let mut all = Self(all.collect());
         let root_ids: BTreeSet<u32> = roots.keys().copied().collect();
-        // Skip processes that started before every run, to avoid reading their environments.
+        // Skip processes older than the oldest run, to avoid reading their environments.
         let starts = root_ids.iter().filter_map(|id| all.0.get(id));
         let oldest_us = starts.map(|stat| stat.started_us).min().unwrap_or(u64::MAX);
         all.0.retain(|_, stat| stat.started_us >= oldest_us);
@@ -93,7 +93,7 @@ impl ProcessTree {
         self.0.iter().map(new_us).sum()
     }
 
-    /// Returns resident memory. With several processes it sums their PSS, because forked workers share most pages.
+    /// Returns resident memory. Several processes are summed by proportional set size, as forked workers share pages.
     pub fn memory_kib(&self) -> u64 {
         let of_process = |id: &u32| {
             let read = |file: &str, name: &str| -> Option<u64> {

@@ -101,7 +101,7 @@ impl Quantity {
     /// Cumulative driver counters that are reported as per-second rates.
     pub(crate) const TRAFFIC: [Self; 2] = [Self::NvlinkSent, Self::NvlinkReceived];
 
-    /// Returns whether the value is specific to a MIG instance and cannot be inherited from its board.
+    /// Returns whether each MIG instance has its own value, rather than inheriting that of its physical GPU.
     pub(crate) fn is_per_instance(self) -> bool {
         matches!(self, Self::Utilization | Self::MemoryUtilization)
     }

@@ -28,7 +28,7 @@ enum Trigger {
 const CRASH_POINTS: [(&str, Trigger); 5] = [
     ("persist log.noted", Trigger::Notice),
     ("persist notice", Trigger::Notice),
-    ("add to results.ndjson", Trigger::Model),
+    ("append to results.ndjson", Trigger::Model),
     ("persist log.cuts", Trigger::Flood),
     ("persist exit.json", Trigger::Launcher),
 ];

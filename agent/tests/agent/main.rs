@@ -282,7 +282,7 @@ async fn launch_failures_are_attributed_to_user_or_node() {
         (1, false, "command not found: \"no-such-command\""),
         (2, true, "Docker daemon on this node is not responding"),
         (3, false, "not in the store"),
-        (4, false, "is a binary file"),
+        (4, false, "the file is binary"),
     ] {
         coordinator
             .wait_until("the run to end", |seen| seen.ended(run))
@@ -502,7 +502,7 @@ async fn runs_start_exactly_once_despite_agent_sigkill() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn launcher_crash_loses_its_runs_and_new_runs_start() {
+async fn after_launcher_crash_its_runs_are_lost_but_new_runs_start() {
     let coordinator = FakeCoordinator::start().await;
     let node = Node::start(&coordinator);
     coordinator

@@ -25,7 +25,7 @@ use tonic::transport::Endpoint;
 
 const AGENTS: [usize; 3] = [200, 1_000, 2_000];
 const STEADY_DURATION: Duration = Duration::from_secs(30);
-/// Wait after a failover until the new leader has found all expired leases: the 30 s lease, its margin and a scan.
+/// Time for a new leader to find all expired leases: the 30 s lease, a safety margin and one scan for expiry.
 const AFTER_FAILOVER: Duration = Duration::from_secs(45);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of concurrent joins. Each join writes two log entries.

@@ -26,7 +26,7 @@ const MEASURE_DURATION: Duration = Duration::from_secs(5);
 const METRICS: u64 = 10;
 const RUNS: u64 = 10_000;
 const PAGE_SIZE: u64 = 100;
-/// Repetitions per search. A slow search stops after [`MEASURE_DURATION`], but not before [`MIN_ROUNDS`].
+/// Maximum repetitions per search. After [`MIN_ROUNDS`], repetition stops once [`MEASURE_DURATION`] has passed.
 const MAX_ROUNDS: usize = 41;
 const MIN_ROUNDS: usize = 5;
 /// Search queries as (name, filter, order).

@@ -1,4 +1,4 @@
-"""Writes runs into the SQLite file of `mlflow server`, whose API would take too long.
+"""Writes runs into the SQLite file of `mlflow server`, because creating them through its API is too slow.
 
 The arguments are the file and the id of an experiment. Standard input has the runs as a JSON list. The rows are those that
 `runs/create` and `runs/log-batch` make.

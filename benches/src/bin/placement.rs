@@ -105,7 +105,7 @@ fn shape(devices: u32, share_milli: u32) -> Shape {
     }
 }
 
-/// Issues requests until their total reaches the capacity. Returns the decision count and the placed milli-GPUs.
+/// Requests GPUs until the total reaches the cluster's capacity. Returns the decision count and the milli-GPUs placed.
 fn fill(inventory: &mut Inventory, nodes: usize) -> (u64, u64) {
     let capacity_milli = nodes as u64 * u64::from(GPUS_PER_NODE) * 1_000;
     let shapes: Vec<(Shape, usize)> = MIX.iter().map(request_shape).collect();

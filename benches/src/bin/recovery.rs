@@ -121,7 +121,7 @@ async fn measure(ended: u64, live: u64) -> Result<()> {
     let second = Instant::now();
     let (file, max_latency) = with_concurrent_submits(&driver, driver.snapshot()).await?;
     let (file, second) = (file?, second.elapsed());
-    // Baseline: the same duration without a snapshot shows the disk's own stalls.
+    // Baseline: submit for the same duration without a snapshot, to measure stalls caused by the disk alone.
     let ((), baseline) = with_concurrent_submits(&driver, tokio::time::sleep(second)).await?;
     let bytes = file.metadata()?.len();
     drop((driver, thread));

@@ -5,7 +5,7 @@ use http::Method;
 use platform_proto::http::AuthorityView;
 use platform_transport::{call, connector, pinned_client_config};
 
-/// Fetches the CA certificate matching `fingerprint` from the first reachable coordinator certified by that CA.
+/// Fetches the CA certificate with this `fingerprint`. Uses the first reachable coordinator that the CA has certified.
 pub async fn fetch_ca_certificate(urls: &str, fingerprint: &str) -> Result<String, Failure> {
     let mut last_error = Failure::usage(format!(
         "--ca-fingerprint requires an https URL, but got {urls}"

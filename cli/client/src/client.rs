@@ -44,7 +44,7 @@ pub fn last_endpoint() -> Option<Endpoint> {
 #[derive(Clone)]
 pub struct Client {
     http: HttpClient<Body>,
-    /// Base URL of requests. With several coordinators, a placeholder that the connector maps to one of them.
+    /// Base URL of requests. For a cluster, this is a placeholder that the connector resolves to one coordinator.
     base: String,
     endpoint: Endpoint,
     timeout: Duration,
@@ -544,7 +544,7 @@ fn check_url(url: &str, has_ca: bool) -> Result<http::Uri, Failure> {
         Failure::usage(format!("cannot use the address `{url}`: {reason}"))
             .allowed("http://127.0.0.1:PORT, or https://HOST:PORT for a cluster")
     };
-    let uri: http::Uri = url.parse().map_err(|_| invalid("it is not a URL"))?;
+    let uri: http::Uri = url.parse().map_err(|_| invalid("not a valid URL"))?;
     let is_encrypted = match uri.scheme_str() {
         Some("http") => false,
         Some("https") if has_ca => true,
@@ -553,7 +553,7 @@ fn check_url(url: &str, has_ca: bool) -> Result<http::Uri, Failure> {
                 "platform login --url {url} --ca-fingerprint FINGERPRINT (`platform cluster status` prints the fingerprint)"
             )));
         }
-        _ => return Err(invalid("it does not start with http:// or https://")),
+        _ => return Err(invalid("the URL must start with http:// or https://")),
     };
     if uri.path() != "/" && !uri.path().is_empty() || uri.query().is_some() {
         return Err(invalid("the URL must not include a path"));

@@ -33,7 +33,7 @@ pub struct Global {
     pub color: Colour,
 }
 
-/// Token read from a prompt or standard input. Kept for when the CLI re-executes itself, as it can be read only once.
+/// Token from a prompt or standard input. That input cannot be read twice, so it is kept in case the CLI re-executes.
 pub static TYPED_TOKEN: OnceLock<String> = OnceLock::new();
 
 impl Global {

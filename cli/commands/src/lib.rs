@@ -14,5 +14,8 @@ pub mod tracking;
 
 #[cfg(test)]
 #[path = "../../views/src/tests/fixtures.rs"]
-#[allow(dead_code, reason = "the tests of the views use the rest")]
+#[allow(
+    dead_code,
+    reason = "some of these shared fixtures are used only by cli-views"
+)]
 mod fixtures;

@@ -51,10 +51,10 @@ const NEEDRESTART_CONFIG: &str = "# Runs of the ML platform live in this service
 /// Hint shown if non-container runs execute as root. It links to the docs because the fix has several ordered steps.
 pub const CONTAINERS_ONLY_HINT: &str =
     "to run only containers: docs/security.md, \"Nodes that run only containers\"";
-/// Hint shown if the launcher (`platform-watchdog`) is outdated. Restarting it kills runs, hence the drain.
+/// Hint shown if the launcher (`platform-watchdog`) is outdated. It says to drain first, because a restart kills runs.
 pub const RESTART_WATCHDOG_HINT: &str =
     "drain this node, then: systemctl restart platform-watchdog";
-/// The installed agent's data folder. Not configurable, because its systemd unit may not write anywhere else.
+/// The installed agent's data folder. Not configurable, because systemd does not let the agent write anywhere else.
 const DATA_FOLDER: &str = "var/lib/engineersofai-platform/data/agent";
 
 /// Returns the data folder of the installed agent service, or `None` if there is none or `PLATFORM_HOME` is set.
@@ -89,7 +89,7 @@ struct InstallFile {
     preserve_existing: bool,
 }
 
-/// Installs the agent service, and starts it unless `--root` points elsewhere.
+/// Installs the agent service and starts it. With a custom `--root`, the service is not started.
 pub async fn run(global: &Global, printer: &Printer, install: Install) -> Outcome {
     let token = join_token(printer, install.join.clone(), install.join_file.as_deref())?;
     let url = global.url.as_deref();

@@ -1,4 +1,4 @@
-//! TOML settings files of the services. Each key is a command-line flag, and reuses its validation and help text.
+//! TOML settings files of the services. Each key corresponds to a flag, and shares that flag's validation and help.
 
 use crate::args::Service;
 use clap::{Arg, Args, Command, CommandFactory, Parser};

@@ -53,7 +53,7 @@ pub fn spreadsheet(sheet: &Sheet) -> Vec<u8> {
 }
 
 fn text_cell(text: &str) -> String {
-    // Write `="TEXT"`, or Excel reads `2026-11` as a date and `0042` as a number. Plain characters need no escaping.
+    // `="TEXT"` stops Excel from reading `2026-11` as a date or `0042` as a number. These characters need no escaping.
     let is_plain = |ch: char| ch.is_ascii_alphanumeric() || "-./:".contains(ch);
     if text.starts_with(|first: char| first.is_ascii_digit()) && text.chars().all(is_plain) {
         return format!("=\"{text}\"");

@@ -221,7 +221,7 @@ fn has_package_in_src(folder: &Path, table: &Table, project: &Table) -> bool {
 
 /// Returns whether the existing file `name` declares dependencies.
 fn declares_dependencies(folder: &Path, name: &str) -> bool {
-    // Count setup.cfg only if it has `install_requires`, and there is no setup.py that gets the same warning.
+    // setup.cfg counts only if it has `install_requires`. Skip it if setup.py exists, to avoid a duplicate warning.
     let has_list = || {
         let text = read_text(&folder.join(name)).unwrap_or_default();
         text.contains("install_requires") && !folder.join("setup.py").is_file()

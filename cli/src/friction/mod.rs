@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 const PENDING_FILE: &str = "friction.jsonl";
-/// The file of unsent events gets this name during an upload, and keeps it if the upload fails.
+/// Name of the event file while it is being uploaded. The file keeps this name if the upload fails.
 const SENDING_FILE: &str = "friction-sending.jsonl";
 /// Size limit of the file of unsent events, about 400 events. Further events are dropped.
 const MAX_FILE_BYTES: u64 = 32 * 1024;

@@ -9,10 +9,10 @@ macro_rules! pages {
     };
 }
 
-/// Search weight of pages for people who train and serve models. Higher, because they ask most questions.
+/// Search weight of the pages for users who train and serve models. Boosted, because those users ask most questions.
 const USERS: f64 = 1.25;
 const OTHERS: f64 = 1.0;
-/// Search weight of benchmark results. Lower, because they mention every feature without explaining its use.
+/// Search weight of the benchmark pages. Reduced, because they mention every feature without explaining how to use it.
 const FIGURES: f64 = 0.5;
 
 /// Each page's name, search weight and content. A test checks that every page in docs/ is listed.

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Maximum cached Python environments for `--dev`. The agent has its own cache, so neither evicts the other's.
+/// Maximum number of Python environments cached for `--dev`. This cache is separate from the agent's.
 const MAX_ENVIRONMENTS: usize = 20;
 
 /// Runs the spec locally and returns the workload's exit code.

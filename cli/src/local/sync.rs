@@ -25,7 +25,7 @@ $PLATFORM_HOME/spool. `platform sync` sends them. Running it again creates no du
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Sync {
-    /// Spool to send [default: $PLATFORM_SPOOL, else $PLATFORM_HOME/spool]
+    /// Folder of offline tracking data to send [default: $PLATFORM_SPOOL, else $PLATFORM_HOME/spool]
     #[arg(long, value_name = "DIR")]
     pub spool: Option<PathBuf>,
     /// Send only this run's data
@@ -285,7 +285,7 @@ impl Destination for HttpDestination<'_> {
 
     fn finish(&mut self, folder: &Dir, piece: &JournalChunk) -> std::io::Result<()> {
         let (batch, path) = (&piece.batch, self.writer.folder.join(&piece.name));
-        // Report only skipped lines with no sequence number. The rest were sent as `lost`; the server reports those.
+        // Skipped lines with a sequence number were sent as `lost`, so the server reports them. Report the others.
         for skipped in batch.skipped.iter().filter(|line| line.sequence.is_none()) {
             let (line, path) = (piece.line_number(folder, skipped)?, path.display());
             self.sent.refused += 1;

@@ -150,7 +150,7 @@ fn replay_with_progress(
     replayed
 }
 
-/// Counts rejected runs by reason. With proposed quotas, counts only the rejections that they add.
+/// Counts rejected runs by reason. When simulating proposed quotas, omits runs that the current quotas also reject.
 fn count_rejections(
     current: &ReplayResult,
     proposed: Option<&ReplayResult>,

@@ -34,7 +34,7 @@ pub struct Placement {
     /// Pods, as CSV with name, cpu_milli, memory_mib, num_gpu, gpu_milli and optionally gpu_spec
     #[arg(long, value_name = "FILE")]
     pub pods: PathBuf,
-    /// Arrivals, one pod name on each line [default: standard input, one at a time]
+    /// File of pod names in arrival order, one per line [default: standard input, one at a time]
     #[arg(long, value_name = "FILE", requires = "out")]
     pub order: Option<PathBuf>,
     /// Output CSV file for the placements of --order
@@ -80,7 +80,7 @@ struct PlacementSummary {
     gpus: f64,
     arrived_pct: f64,
     allocated_pct: f64,
-    /// One-time cost of reading the trace and computing prices for its workload mix.
+    /// One-time setup: reading the trace and computing the placement algorithm's prices for its workload mix.
     prepared_ms: f64,
     decision_us: f64,
 }
@@ -102,8 +102,8 @@ impl PlacementSummary {
 
     fn text(&self) -> String {
         format!(
-            "{} pods requested {} % of {} GPUs, and {} % are allocated; {} pods did not fit.\n\
-             Prepared in {} ms, then {} µs per decision.",
+            "{} pods requested {} % of {} GPUs, and {} % are allocated; {} pods did not fit.\nSetup took {} \
+             ms, and each placement decision {} µs.",
             self.arrivals,
             self.arrived_pct,
             self.gpus,
@@ -216,7 +216,7 @@ mod tests {
         assert_eq!(
             summary.text(),
             "4 pods requested 110 % of 8 GPUs, and 97.63 % are allocated; 1 pods did not fit.\n\
-             Prepared in 120 ms, then 12.5 µs per decision."
+             Setup took 120 ms, and each placement decision 12.5 µs."
         );
     }
 }

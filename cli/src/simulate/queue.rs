@@ -59,7 +59,8 @@ pub struct Queue {
     /// How the pool orders runs, as in `platform pools set`
     #[arg(long, value_name = "ORDER", default_value = "least-attained", value_parser = ["fifo", "shortest-predicted", "least-attained"])]
     pub order: String,
-    /// Wait time after which a run moves to the front of the queue; 12d for the policy `least-attained` [default: 1d]
+    /// Wait time after which a run moves to the front of the queue [default: 1d, or 12d for the policy
+    /// `least-attained`]
     #[arg(long = "age-bound", value_name = "TIME", value_parser = parse::duration_ms)]
     pub age_bound_ms: Option<u64>,
 }
@@ -189,7 +190,7 @@ fn summary(report: &Report, paint: Paint) -> String {
         (
             "quotas",
             format!(
-                "at least {} satisfied, violated at most {} of the time",
+                "every quota was at least {} satisfied, and violated at most {} of the time",
                 percent(report.least_quota_satisfaction),
                 percent(report.worst_quota_violation_share)
             ),

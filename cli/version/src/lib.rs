@@ -13,7 +13,7 @@ use std::path::Path;
 pub fn version(_: TokenStream) -> TokenStream {
     let mut version = env!("CARGO_PKG_VERSION").to_owned();
     let mut includes = String::new();
-    // During macro expansion, this variable is the calling crate's folder, one level below the workspace root.
+    // During macro expansion, `CARGO_MANIFEST_DIR` is the calling crate's folder, directly below the workspace root.
     let caller = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default();
     if let Some(head) = Path::new(&caller).parent().and_then(head::read) {
         version += &format!(" ({})", head.commit);

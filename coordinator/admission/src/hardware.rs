@@ -71,7 +71,7 @@ impl DeviceTopology {
 pub type NodeShapes = BTreeMap<Arc<NodeDescription>, u32>;
 
 impl NodeDescription {
-    /// Returns the node's shape: its description without identifying fields. Equal shapes have equal capacity.
+    /// Returns the node's shape: its description without identifying fields. Nodes of one shape have equal capacity.
     pub fn shape(&self) -> Self {
         let empty_id = DeviceId("".into());
         Self {

@@ -16,7 +16,7 @@ export function resolveColour(name) {
 export const paletteColour = (index) => `c${index % PALETTE_SIZE}`;
 
 /**
- * After the colours have been used once, curves are dashed, and then dotted.
+ * When a chart has more curves than colours, the extra curves are dashed, and then dotted.
  *
  * @param {number} index
  */

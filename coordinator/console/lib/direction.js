@@ -1,8 +1,8 @@
-// Whether lower or higher values of a metric are better. Without that knowledge no run is called the best.
+// Whether lower or higher values of a metric are better. If this is unknown, no run is marked as the best.
 
 /** @typedef {"lower" | "higher"} Direction */
 
-/** Words that say where or how a metric was averaged, and cannot reverse it. */
+/** Words in a metric's name, such as `train` or `val`, that do not affect whether lower or higher is better. */
 const QUALIFIER = /^(train|training|val|valid|validation|eval|test|dev|final|best|epoch|step|mean|avg|macro|micro|weighted|top\d*)$/;
 const LOWER = new Set(["loss", "log loss", "logloss", "cross entropy", "nll", "error rate", "squared error", "absolute error", "mse", "rmse", "mae", "mape", "wer", "cer", "word error rate", "perplexity", "ppl"]);
 const HIGHER = new Set(["accuracy", "acc", "balanced accuracy", "f1", "f1 score", "precision", "recall", "auc", "roc auc", "auroc", "r2", "r2 score", "bleu", "ndcg", "mrr"]);

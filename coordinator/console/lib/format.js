@@ -80,7 +80,7 @@ export function distinctFormatter(values) {
   return format;
 }
 
-/** A parameter or tag, never rounded. @param {unknown} value */
+/** Formats the value of a parameter or tag without rounding it. @param {unknown} value */
 export function plain(value) {
   if (value === "") return '""';
   return typeof value === "string" ? value : JSON.stringify(value) ?? "";

@@ -14,7 +14,7 @@
 export function months(count, offsets, now = Date.now()) {
   const spans = (offsets.length ? offsets : [{ from_us: 0, seconds: 0 }])
     .map(({ from_us, seconds }, index) => ({ from: from_us / 1000, until: (offsets[index + 1]?.from_us ?? Infinity) / 1000, ahead: seconds * 1000 }));
-  // The first moment at which the zone's clocks show this time or a later one.
+  // Converts a local time to UTC: the first instant at which the zone's clocks show `local` or later.
   const toUtc = (/** @type {number} */ local) => Math.min(...spans.filter(({ until, ahead }) => local - ahead < until)
     .map(({ from, ahead }) => Math.max(from, local - ahead)));
   const date = new Date(now + (spans.find(({ until }) => now < until)?.ahead ?? 0));

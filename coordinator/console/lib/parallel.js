@@ -8,7 +8,7 @@ import { distinctFormatter, plain } from "./format.js";
  *   `values`: the distinct values, ascending
  */
 
-/** Ratio of maximum to minimum from which an axis is logarithmic. */
+/** An axis is logarithmic if its maximum is at least this many times its minimum. */
 const MIN_LOG_RATIO = 50;
 /** Height of a tick label, as a fraction of the axis. */
 const TICK_HEIGHT = 0.08;
@@ -18,7 +18,7 @@ export function axis(key, values) {
   const present = values.filter((value) => (key.startsWith("metrics.") ? typeof value === "number" : value !== undefined));
   const names = [...new Set(present.map(plain))].sort((a, b) => a.localeCompare(b, undefined, { numeric: true }));
   const numbers = [...new Set(names.map(Number))].sort((a, b) => a - b);
-  // Values that a float would round or merge, such as 64-bit seeds, are treated as names.
+  // Values that a float would round or merge, such as 64-bit seeds, are plotted as categories.
   const isExact = numbers.length === names.length && !names.some((name) => /^-?\d{16,}$/.test(name));
   if (numbers.length && numbers.every(Number.isFinite) && (isExact || key.startsWith("metrics."))) {
     const [low, high] = [Math.min(...numbers), Math.max(...numbers)];
@@ -55,7 +55,7 @@ export function ticks(axis) {
 }
 
 /**
- * Returns whether a line passes through every brushed range.
+ * Returns whether a run's line passes through every range that the user has selected on the axes.
  *
  * @param {(number | undefined)[]} positions
  * @param {Record<number, [number, number]>} brushes  by index of the axis

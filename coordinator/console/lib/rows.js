@@ -44,7 +44,7 @@ export function row(job, tracked) {
   };
 }
 
-/** The search box takes a filter, or else part of a name. @param {string} input */
+/** Interprets the search box's text as a filter expression or as part of a run name. @param {string} input */
 export function asSearch(input) {
   const trimmed = input.trim();
   // Names such as `lr=0.1` are common, so an operator alone does not make a filter.
@@ -75,7 +75,7 @@ export function keysOf(rows, kind) {
 
 /** Returns the params whose values differ between runs. @param {Row[]} rows */
 export function differingParams(rows) {
-  // A run that has not started could not log a parameter yet, so its absence is no difference.
+  // A missing parameter does not count as a difference if the run has not started yet.
   const known = (/** @type {string} */ key) => rows.filter((one) => !one.isJob || one.startedUs || key in one.params);
   return keysOf(rows, "params").filter((key) => new Set(known(key).map((one) => plain(one.params[key]))).size > 1);
 }

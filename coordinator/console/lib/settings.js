@@ -16,7 +16,7 @@ export function write(key, value) {
   try {
     localStorage.setItem(key, JSON.stringify(value));
   } catch {
-    // Storage can be full or switched off. The choice lasts until the page is closed.
+    // If storage is full or disabled, the setting lasts only until the page is closed.
   }
 }
 

@@ -12,7 +12,7 @@ import { Queue } from "../parts/queue.js";
 
 /** @import { Alert, NodeView, RunView } from "../lib/types.js" */
 
-/** Larger clusters use a dense layout without node names. */
+/** Clusters with more nodes than this use a dense layout without node names. */
 const MAX_LABELLED_NODES = 60;
 /** Maximum alerts shown of each kind. */
 const MAX_ALERTS = 8;
@@ -64,7 +64,7 @@ function Devices({ nodes, runs }) {
     })}`;
 }
 
-/** Every running run: alerts and the colours of devices need all of them. @param {AbortSignal} signal */
+/** Fetches all running runs, which determine the alerts and the GPU colours. @param {AbortSignal} signal */
 async function allRunning(signal) {
   /** @type {RunView[]} */
   const runs = [];

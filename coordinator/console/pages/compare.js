@@ -18,7 +18,7 @@ import { OverlayChart } from "../parts/overlay-chart.js";
 /** @import { Row } from "../lib/rows.js" */
 /** @import { Direction } from "../lib/direction.js" */
 
-/** Charts with more curves are unreadable. */
+/** Maximum runs shown. A chart with more curves would be unreadable. */
 const MAX_ROWS = 100;
 const MAX_RESULTS = 6;
 
@@ -62,7 +62,7 @@ function BestRun({ rows, total, by, direction }) {
 }
 
 /**
- * Returns the series of one chart. Those of active runs are refetched when their value changes.
+ * Returns the series of one chart. An active run's series is refetched when the metric's value changes.
  *
  * @param {Row[]} rows
  * @param {string} key
@@ -79,7 +79,7 @@ export default function Compare({ query }) {
   const [live, setLive] = useState(true);
   const metric = query.get("by") ?? "";
   const [stored, store] = useSetting("directions", /** @type {Record<string, unknown>} */ ({}));
-  // The link carries the direction, so that a colleague sees the same ranking.
+  // The URL says whether lower or higher is better, so that a shared link shows the same ranking.
   const directions = query.has("better") ? { ...stored, [metric]: query.get("better") } : stored;
   const scope = array ? { array } : { runs: ids };
   const { value, error, stale } = usePolling((signal) => load(scope, metric, directions, signal), [scope, metric, directions], { every: live ? 5000 : 0 });
@@ -107,7 +107,7 @@ export default function Compare({ query }) {
   const missing = array || stale ? 0 : new Set(ids).size - total;
   const columns = results.map((key) => {
     const values = rows.map((one) => one.metrics[key]).filter((each) => typeof each === "number");
-    // The best value of another metric may belong to a run that is not shown.
+    // If some runs are not shown, the best value is known only for the ranking metric.
     const better = key === by ? direction : isComplete && directionOf(key, directions);
     return { key, format: distinctFormatter(values), best: better && total > 1 ? (better === "lower" ? Math.min : Math.max)(...values) : null };
   });

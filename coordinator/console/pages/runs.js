@@ -15,7 +15,7 @@ import { RunsTable } from "../parts/runs-table.js";
 /** @import { Whoami } from "../lib/types.js" */
 
 const PAGE_SIZE = 100;
-/** The server's limit for one request. */
+/** Maximum runs that the server returns for one request. */
 const MAX_RUNS = 1000;
 /** The filter for each choice of state. @type {Record<string, string>} */
 const STATES = { running: "state = 'running'", waiting: "status = 'scheduled'", failed: "state = 'failed'" };
@@ -67,7 +67,7 @@ export default function Runs({ query, whoami }) {
   const shown = last.current;
   const rows = shown?.rows ?? [];
   const [chosen, choose] = useSetting("columns", /** @type {string[] | null} */ (null));
-  // Decided once for each filter: columns that come and go while runs start would make the table jump.
+  // Choose the default columns once per filter, so that the table's layout does not shift as runs start.
   const defaults = useRef({ of: "", columns: /** @type {string[]} */ ([]) });
   if (!defaults.current.columns.length || defaults.current.of !== text) defaults.current = { of: text, columns: defaultColumns(rows) };
   const preferred = chosen ?? defaults.current.columns;

@@ -52,7 +52,7 @@ export function Command({ children }) {
       setCopied(true);
       setTimeout(() => setCopied(false), 1500);
     } catch {
-      // The clipboard API needs a secure context. The text can still be selected.
+      // Copying fails outside a secure context (HTTPS). The user can still select the text.
     }
   };
   return html`<span class="command"><code tabindex="0">${children}</code>

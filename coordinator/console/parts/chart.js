@@ -46,7 +46,7 @@ function chartData(lines, { log, smoothing }) {
 function isolated(chart, series) {
   /** @type {(number | null | undefined)[]} */
   const ys = chart.data[series];
-  // `undefined` is a position that only other curves have.
+  // Skip `undefined` entries, which mark x positions where only other curves have a value.
   const own = [...ys.keys()].filter((at) => ys[at] !== undefined);
   const has = (/** @type {number} */ index) => typeof ys[own[index] ?? -1] === "number";
   return own.filter((_, index) => has(index) && !has(index - 1) && !has(index + 1));
@@ -127,7 +127,7 @@ function options({ lines, view, height, width, readout, chosen, current }) {
     ],
     cursor: {
       y: false, points: { size: 7, width: 1.5 }, drag: { x: true, y: false }, sync: { key: `by-${view.by}`, setSeries: false },
-      // Curves have values at different steps: each shows its nearest one.
+      // Curves have values at different steps: each curve shows its value nearest to the cursor.
       dataIdx: (/** @type {any} */ chart, /** @type {number} */ serie, /** @type {number} */ at) => nearest(chart.data[serie], at),
     },
     hooks: { setCursor: [read], draw: [(/** @type {any} */ chart) => markNonFinite(chart, current())] },
@@ -198,7 +198,7 @@ export function Chart({ title, lines, view, height = 180, idleText = "", aimed =
   }, [shape]);
   useEffect(() => {
     const plot = chart.current;
-    // A chart that was just made has these lines already.
+    // Skip the update if these lines are already drawn, as in a newly created chart.
     if (!plot || drawn.current === lines) return;
     drawn.current = lines;
     const { min, max } = plot.scales.x;

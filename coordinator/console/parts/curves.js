@@ -12,7 +12,7 @@ import { OverlayChart } from "./overlay-chart.js";
 /** @import { View } from "./chart.js" */
 /** @import { MetricLatest } from "../lib/types.js" */
 
-/** Enough for every pixel of a small chart. The large view loads all that the server gives. */
+/** Points fetched for a small chart, enough for every pixel. An enlarged chart fetches the server's maximum. */
 const SMALL_CHART_POINTS = 1500;
 const LARGE_CHART_POINTS = 100_000;
 
@@ -61,7 +61,7 @@ function EnlargedChart({ run, name, latest, close }) {
   </dialog>`;
 }
 
-/** Up to this number, charts need no headings. */
+/** Charts are grouped under headings only if there are more than this many. */
 const MAX_UNGROUPED_CHARTS = 12;
 
 /** Sort key: evaluation metrics first, then losses, then the rest. @param {string} key */
@@ -87,7 +87,7 @@ const GPU_METRIC = /^system\/(?:member_(\d+)\/)?gpu_(\d+)_(.+)$/;
 /** @type {Record<string, string>} */
 const GPU_METRIC_TITLES = { utilization_percentage: "GPU utilization, %", memory_usage_megabytes: "GPU memory, MB", power_usage_watts: "GPU power, W" };
 
-/** A chart for each quantity, with a curve for each device. @param {{run: string, metrics: Record<string, MetricLatest>, view: View}} props */
+/** One chart per GPU metric, with one curve per device. @param {{run: string, metrics: Record<string, MetricLatest>, view: View}} props */
 function Devices({ run, metrics, view }) {
   /** @type {Map<string, import("./overlay-chart.js").Entry[]>} */
   const charts = new Map();

@@ -10,7 +10,7 @@ import { Icon } from "./icons.js";
 
 /** @import { Artifact } from "../lib/types.js" */
 
-/** Larger files can only be downloaded. */
+/** Size limit for previews. Larger files can only be downloaded. */
 const MAX_PREVIEW_BYTES = 8 << 20;
 const MAX_PREVIEW_ROWS = 100;
 

@@ -9,7 +9,7 @@ import { valueOf } from "../lib/rows.js";
 
 const HEIGHT = 250;
 const [TOP, BOTTOM, SIDE] = [30, 12, 64];
-/** Enough for every digit of a 64-bit number. */
+/** Maximum label length, enough for every digit of a 64-bit number. */
 const MAX_LABEL = 24;
 const CHARACTER_WIDTH = 7;
 
@@ -70,7 +70,7 @@ export function ParallelCoordinates({ rows, columns, metric, direction, point, a
             setBrushes((before) => ({ ...before, [index]: [Math.min(from, at) - 0.01, Math.max(from, at) + 0.01] }));
           }}
           onPointerUp=${(/** @type {any} */ event) => {
-            // A click without a drag clears the brush.
+            // A click without a drag clears the range selected on the axis.
             if (drag.current && Math.abs(pointerPosition(event) - drag.current.from) < 0.015) setBrushes(({ [index]: _, ...rest }) => rest);
             drag.current = null;
           }}><title>Drag to filter runs, click to clear</title></rect>

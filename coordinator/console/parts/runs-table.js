@@ -1,4 +1,4 @@
-// The table of runs. Rows that have not changed are not drawn again, so a thousand of them can be live.
+// The table of runs. Only changed rows are re-rendered, so live updates stay fast with a thousand rows.
 
 import { Component, html, useEffect, useRef, useState } from "../vendor/preact-htm.js";
 import { directionOf } from "../lib/direction.js";

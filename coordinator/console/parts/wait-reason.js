@@ -1,4 +1,4 @@
-// Why a run waits, when it will start, and what would start it now.
+// Shows why a run is queued, its estimated start time, and which changes would let it start now.
 
 import { html } from "../vendor/preact-htm.js";
 import { get, encodeSegment } from "../lib/api.js";

@@ -9,7 +9,7 @@ use ring::hmac;
 pub struct SigningKey(hmac::Key);
 
 impl SigningKey {
-    /// Reads 24 to 64 bytes in base64, with or without the prefix `whsec_`.
+    /// Parses a signing secret: 24 to 64 bytes in base64, with or without the prefix `whsec_`.
     pub fn parse(secret: &str) -> Result<Self, DeliveryError> {
         // Remove whitespace, because base64 tools wrap long lines.
         let secret: String = secret.split_whitespace().collect();

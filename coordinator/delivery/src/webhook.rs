@@ -22,7 +22,7 @@ use url::{Position, Url};
 
 const MAX_REDIRECTS: usize = 3;
 const MAX_URL_BYTES: usize = 2_000;
-/// Connect timeout per address, so that an unresponsive one leaves time for the next.
+/// Connect timeout for each of a host's addresses, so that there is time to try another if the first hangs.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 static TLS: LazyLock<TlsConnector> = LazyLock::new(|| Arc::new(external_client_config()).into());
@@ -69,7 +69,7 @@ async fn resolve(url: &Url, allowed: &AllowedNetworks) -> Result<Vec<SocketAddr>
         match allowed.check(address.ip(), url.scheme() == "https") {
             Ok(()) => passed.push(address),
             Err(error) => {
-                rejection = failed(url, "may not connect to", &error);
+                rejection = failed(url, "not allowed to connect to", &error);
                 rejection.hint = error.hint;
             }
         }

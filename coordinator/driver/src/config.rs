@@ -68,8 +68,8 @@ impl DriverConfig {
                 assert!(messages.is_empty(), "a single-member cluster has no peers")
             }),
             on_fatal: Box::new(|reason| {
-                tracing::error!(reason, "the coordinator stops");
-                eprintln!("error: the coordinator stops: {reason}");
+                tracing::error!(reason, "the coordinator is exiting");
+                eprintln!("error: the coordinator is exiting: {reason}");
                 // EX_IOERR of sysexits.h.
                 std::process::exit(74);
             }),

@@ -188,7 +188,7 @@ struct Driver {
     low_disk_bytes: Option<u64>,
     /// Time of the last leadership transfer caused by a full disk.
     last_transfer_at: Option<Instant>,
-    /// Effects that could not be persisted because the disk is full.
+    /// Raft output that could not be persisted because the disk is full.
     unpersisted: Option<coordinator_replica::Effects>,
     /// Inputs deferred until `unpersisted` has been written.
     deferred_inputs: Vec<Input>,
@@ -380,7 +380,7 @@ impl Driver {
         }
     }
 
-    /// Fails while disk space is low or effects are unpersisted. Raft accepts no input until they are persisted.
+    /// Fails while disk space is low or Raft's last output is not yet on disk. Until then, Raft accepts no input.
     fn check_writable(&self) -> Result<(), ProposeError> {
         if self.low_disk_bytes.is_none() && self.unpersisted.is_none() {
             return Ok(());
@@ -520,7 +520,7 @@ impl Driver {
                 if let Some(waiting) = entry.token.and_then(|token| self.waiting.remove(&token)) {
                     replies.push((waiting, applied.clone()));
                 }
-                // Sending fails if there are no subscribers.
+                // Ignore the send error, which only means that there are no subscribers.
                 let _ = self.events.send(applied);
             }
             self.applied.send_if_modified(|applied| {

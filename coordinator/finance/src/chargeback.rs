@@ -36,7 +36,7 @@ pub struct Chargeback {
 }
 
 impl Statement {
-    /// Computes each cost centre's charges. With `unallocated`, they sum exactly to the ledger plus the shared cost.
+    /// Computes each cost centre's charges. These plus `unallocated` equal the ledger total plus the shared cost.
     pub fn chargeback(&self) -> Chargeback {
         let policy = &self.month.rules.policy;
         let mut centres: BTreeMap<Option<String>, CentreCost> = BTreeMap::new();

@@ -265,7 +265,7 @@ impl Row<'_> {
         })
     }
 
-    /// Returns the resource's name, or its ID if the name is not ASCII, which the FOCUS validator requires.
+    /// Returns the resource's name. The FOCUS validator requires ASCII, so a non-ASCII name is replaced by the ID.
     fn resource_name(&self) -> Option<String> {
         let name = self.run().map(|(name, _)| name);
         let name = name.filter(|name| name.is_ascii() && !name.is_empty());

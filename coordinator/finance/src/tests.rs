@@ -1,4 +1,4 @@
-//! Tests statements with round figures that can be checked by hand, and with irregular rows that must reconcile.
+//! Tests billing statements, both with round numbers and with irregular rows whose totals must match the ledger.
 
 use crate::chargeback::apportion;
 use crate::*;

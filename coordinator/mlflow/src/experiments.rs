@@ -174,7 +174,7 @@ pub async fn find(app: &App, identity: &Identity, id: &str) -> Result<Experiment
     }
 }
 
-/// Returns the scope under which an experiment's documents are stored. Includes the tenant, since id `0` is shared.
+/// Returns the storage scope of an experiment's documents. It includes the tenant, since each has an experiment `0`.
 pub fn scope(call: &Call, experiment: &str) -> String {
     format!("{experiment}/{}", call.identity.tenant)
 }
@@ -195,7 +195,6 @@ async fn list_all(app: &App, identity: &Identity) -> Result<Vec<Experiment>, Mlf
     Ok(found)
 }
 
-/// Arguments of `experiments/create`.
 #[derive(Deserialize)]
 pub struct NewExperiment {
     name: String,
@@ -297,7 +296,6 @@ pub async fn by_name(Args(call, args): Args<ByName>) -> Result<Json<Value>, Mlfl
     ))
 }
 
-/// Arguments of `experiments/search`.
 #[derive(Deserialize)]
 pub struct Search {
     filter: Option<String>,
@@ -428,7 +426,6 @@ fn reject_default(id: &str, action: &str) -> Result<(), MlflowError> {
     Ok(())
 }
 
-/// Arguments of `experiments/update`.
 #[derive(Deserialize)]
 pub struct Rename {
     experiment_id: String,

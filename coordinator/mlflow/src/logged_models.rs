@@ -272,7 +272,6 @@ pub async fn create(Args(call, new): Args<NewLoggedModel>) -> Result<Json<Value>
     Ok(model_response(&find(&call, &id).await?))
 }
 
-/// Identifies a logged model by id.
 #[derive(Deserialize)]
 pub struct ModelId {
     model_id: String,
@@ -482,7 +481,6 @@ pub struct OrderBy {
     dataset: Option<Dataset>,
 }
 
-/// Arguments of `logged-models/search`.
 #[derive(Deserialize)]
 pub struct Search {
     #[serde(default)]

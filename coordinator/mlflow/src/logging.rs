@@ -79,7 +79,6 @@ async fn log(
     Ok(respond(json!({})))
 }
 
-/// Arguments of `runs/log-metric`.
 #[derive(Deserialize)]
 pub struct LogMetric {
     #[serde(flatten)]

@@ -211,7 +211,7 @@ pub async fn create(Args(call, args): Args<CreateVersion>) -> Result<Json<Value>
         };
     })
     .await?;
-    // With a valid platform model name, assigning the version number already wrote an audit entry.
+    // Audit here only if the name is not a valid platform model name. Otherwise, numbering the version was audited.
     if ModelName::new(&name).is_err() {
         call.audit("model.register", &subject(&name, number), &[])
             .await?;

@@ -9,7 +9,7 @@ use serde::de::{DeserializeOwned, Deserializer, Error as _};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, HashSet};
 
-/// Maximum JSON nesting in a request. Parts are stored inside other JSON, and `serde_json` reads only 128 levels.
+/// Maximum JSON nesting in a request. Well below `serde_json`'s limit of 128, because storing the data adds levels.
 const MAX_DEPTH: usize = 64;
 /// Maximum length of a list in a request, because each item may become a parameter of one SQL statement.
 const MAX_LIST_ITEMS: usize = 10_000;

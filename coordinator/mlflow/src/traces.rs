@@ -68,7 +68,8 @@ pub struct Trace {
     scope: String,
     #[serde(flatten)]
     info: TraceInfo,
-    /// The user who logged the trace. `owner` and `assessors` must follow `info` to override client-supplied fields.
+    /// The user who logged the trace. Keep `owner` and `assessors` declared after `info`, so that they override any
+    /// client-supplied fields with the same names.
     #[serde(default, rename = "platform_owner")]
     owner: String,
     /// The user who added each assessment, by assessment id. Unlisted assessments belong to the trace's owner.

@@ -21,7 +21,7 @@ pub struct FileLocations {
     files: BTreeSet<FileId>,
 }
 
-/// A summary of a [`FileLocations`]. Only copies on coordinators that responded count.
+/// How well the stored files are replicated, counting only copies on coordinators that responded.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Health {
     pub total: usize,
@@ -32,7 +32,7 @@ pub struct Health {
     pub unavailable: usize,
     /// How many more coordinators can be lost without losing a file.
     pub may_fail: usize,
-    /// Files that each responding coordinator lacks.
+    /// Number of files that each responding coordinator lacks.
     pub missing: BTreeMap<u64, usize>,
 }
 
@@ -81,7 +81,8 @@ impl FileLocations {
             .filter(|file| self.holders(file).next().is_none())
     }
 
-    /// The files that a member has to pull, each with its sources. Files with the fewest copies come first.
+    /// Lists the files that `member` lacks, with the coordinators that have them. Files with the fewest copies go
+    /// first.
     pub fn repairs(&self, member: u64) -> Vec<(FileId, Vec<u64>)> {
         let mut repairs = Vec::new();
         for file in &self.files {

@@ -80,7 +80,7 @@ pub struct MemberStatus {
     pub is_voter: bool,
     /// Highest log index known to be stored on the member. A follower reports `None` for other members.
     pub matched_index: Option<u64>,
-    /// Whether the member sent a message recently. A follower knows this for peers only while there is no leader.
+    /// Whether the member sent a message recently. A follower that has a leader reports `None` for its peers.
     pub is_active: Option<bool>,
 }
 

@@ -108,9 +108,9 @@ pub enum Input {
     },
     /// A peer is unreachable, so Raft probes it before resuming replication.
     Unreachable(u64),
-    /// A peer's host refuses connections, so its process has exited. Starts an election at once if that peer was the
-    /// leader. Also does so if there is no leader and this member has not voted, as happens when the last candidate's
-    /// log was out of date. A false report costs only one election.
+    /// A peer refuses connections, so its process has exited. This member starts an election at once if the peer was
+    /// the leader, or if there is no leader and this member has not voted (for example, after rejecting a candidate
+    /// with an outdated log). A false report costs only one election.
     PeerDown(u64),
     /// Start an election without waiting for the timeout.
     Campaign,

@@ -70,7 +70,7 @@ fn lost_gpu_us(run: &Run, now_us: u64) -> u64 {
     u64::try_from(run.unsaved_work(now_us) / 1000).unwrap_or(u64::MAX)
 }
 
-/// Returns whether the decision took effect in `state`. Stale plan items do not.
+/// Returns whether the decision took effect in `state`. A decision that was outdated when applied has no effect.
 pub fn was_applied(state: &State, decision: &Decision) -> bool {
     let attempt = |number: u32| state.runs().get(&decision.run?)?.attempt(number);
     match &decision.verdict {

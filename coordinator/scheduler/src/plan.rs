@@ -7,8 +7,8 @@ use platform_spec::RunId;
 /// Maximum placements per plan. Keeps log entries small and lets the next plan see the results.
 pub const MAX_PLACEMENTS: usize = 256;
 
-/// Maximum blocked queues per tenant before a pass skips that tenant. Each costs one search of the pool, and users
-/// typically request only a few dozen shapes.
+/// A pass skips a tenant once this many of its queues (one per distinct resource request) are blocked. Each blocked
+/// queue costs one search of the pool, and users typically make only a few dozen distinct requests.
 pub const MAX_BLOCKED_QUEUES: usize = 256;
 
 /// Proposed scheduling changes that have not been applied yet.

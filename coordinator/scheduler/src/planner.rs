@@ -82,7 +82,7 @@ impl Planner {
         let mut searches = 0;
         for (pool, (mut pass, occupancy)) in passes {
             searches += pass.searches();
-            // Preemption does not see this plan's placements, so pools that they affect wait for the next plan.
+            // The search for victims ignores this plan's placements, so skip pools that those placements change.
             if !changed.contains(pool) {
                 let before = plan.preemptions.len();
                 let waiting = (pass.blocked_heads(), pass.nominated());

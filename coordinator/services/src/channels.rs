@@ -9,7 +9,7 @@ use coordinator_delivery::{
 };
 use platform_spec::TenantName;
 
-/// Encryption labels of channel secrets contain `/`. Tenants' secret names cannot, so no run can request them.
+/// Label under which the mail password is encrypted. No run can request it, as secret names cannot contain `/`.
 const PASSWORD_LABEL: &str = "notifications/mail-password";
 const CHANNEL_LABEL: &str = "notifications/channel";
 

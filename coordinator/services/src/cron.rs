@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use platform_spec::Triggers;
 
-/// An occurrence noticed more than this long after it was due counts as missed. Longer than a leader change.
+/// A scheduled time counts as missed if it is noticed more than this late. A leader change takes less time.
 const MISFIRE_THRESHOLD_US: u64 = 10_000_000;
 
 /// A schedule's time zone, and its cron expression if it has one.

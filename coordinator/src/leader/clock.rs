@@ -5,7 +5,7 @@ use super::context::{Leader, every};
 use coordinator_core::commands::Command;
 use std::time::Duration;
 
-/// Precise enough for prices and budgets, which have day granularity.
+/// How often to check whether a `Tick` is due. Prices and budget periods change only at day boundaries.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub async fn run(leader: &Leader) {

@@ -50,7 +50,9 @@ fn warn_on_error(
     result: Result<AppliedCommand, ProposeError>,
 ) -> Option<AppliedCommand> {
     result
-        .inspect_err(|error| tracing::warn!(%error, action, "leader proposal failed"))
+        .inspect_err(
+            |error| tracing::warn!(%error, action, "the leader failed to commit a command"),
+        )
         .ok()
 }
 

@@ -7,7 +7,7 @@ use coordinator_core::commands::{self, Command};
 use coordinator_scheduler::monitors::idle::IdleMonitor;
 use std::time::Duration;
 
-/// Keeps up with simulated GPUs, which report twice a second. Real GPUs are read every ten seconds.
+/// How often to check for GPU readings. Simulated GPUs report twice a second, and real GPUs every ten seconds.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub async fn run(leader: &Leader) {

@@ -82,8 +82,8 @@ pub(super) async fn run(leader: &Leader) {
     }
 }
 
-/// Records for later leaders which ranks on an unresponsive node may have data left to upload: all live ranks, plus the
-/// ended ranks that the node reported. If the node never reported, recently ended ranks are assumed.
+/// Records, for later leaders, which ranks on an unresponsive node may have data left to upload. These are all live
+/// ranks, plus the ended ranks in the node's last report or, without a report, all recently ended ranks.
 async fn record_unsent(leader: &Leader, node: &NodeName, silent_since_us: u64) {
     let reported = leader.sessions.unsent_on(node);
     let unsent = leader.read(|state| {
@@ -154,7 +154,7 @@ pub fn due_commands(
         .collect()
 }
 
-/// Returns whether this process was paused between polls. Heartbeats may then be unread, so leases restart.
+/// Returns whether this process was paused between polls. If so, it may have missed heartbeats, so leases restart.
 fn was_paused(last_poll: Instant, now: Instant) -> bool {
     now.saturating_duration_since(last_poll) > MARGIN
 }

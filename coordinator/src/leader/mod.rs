@@ -112,8 +112,8 @@ async fn run_task(task: LeaderTask, leader: Arc<Leader>, shutdown: CancellationT
     tokio::select! {
         () = shutdown.cancelled() => {}
         ended = work => if ended.is_err() {
-            // Exit, or the coordinator would look healthy while scheduling nothing. Acknowledged writes are on disk,
-            // so a restart loses nothing.
+            // Exit after a task panics, or the coordinator would look healthy while scheduling nothing. Acknowledged
+            // writes are on disk, so a restart loses nothing.
             tracing::error!("leader task panicked; exiting");
             eprintln!("error: coordinator is exiting because a leader task panicked");
             // EX_SOFTWARE of sysexits.h.

@@ -9,7 +9,7 @@ use coordinator_services::decisions::{VERSION, record_decisions};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Delay after a fully rejected plan, caused by a backward clock step or a concurrent change.
+/// Delay before replanning if a whole plan was rejected, as after a backward clock step or a concurrent change.
 const RETRY_DELAY_US: u64 = 100_000;
 
 pub async fn run(leader: &Leader) {

@@ -45,7 +45,7 @@ mod tests {
     use platform_spec::LEADER;
 
     #[test]
-    fn rules_level_follows_oldest_coordinator() {
+    fn feature_level_is_limited_by_oldest_coordinator_version() {
         let mut state = State::default();
         let mut index = 0;
         let mut apply = |state: &mut State, command| {

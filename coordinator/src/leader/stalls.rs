@@ -64,7 +64,7 @@ pub async fn run(leader: &Leader) {
     }
 }
 
-/// Returns the time since the run's last metric. MLflow clients bypass the agent, so it cannot see that activity.
+/// Returns the time since the run's last metric, including MLflow metrics, which the node's agent never sees.
 async fn since_last_metric_us(tracking: &Tracking, run: RunId) -> Option<u64> {
     let (metrics, _) = tracking.latest(&run.to_string()).await.ok()?;
     let user_metrics = metrics

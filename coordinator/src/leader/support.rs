@@ -18,10 +18,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
-/// Short enough to see a failed release before a user replaces it by redeploying.
+/// How often to read the state. Often enough to see a failed release before its user replaces it by redeploying.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
-/// Bounds how long a new leader holds the state lock.
+/// Maximum runs read per poll, so that a new leader does not hold the state lock for long.
 const MAX_RUNS_PER_POLL: usize = 20_000;
 
 pub async fn assign_buddies(leader: &Leader) {
@@ -279,7 +279,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unserved_release_is_abandoned_after_one_week() {
+    fn release_that_never_served_counts_as_abandoned_after_one_week() {
         use FrictionCause::{
             AbandonedAfterFailure, AbandonedWhileStarting, AbandonedWithoutApproval,
         };

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
-/// Bounded because a user's groups are written to the replicated log on every refresh.
+/// Maximum groups per user, because the groups are written to the replicated log on every refresh.
 const MAX_GROUPS: usize = 1_000;
 
 /// A user's identity as asserted by the provider.

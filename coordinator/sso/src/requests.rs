@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// About ten times the size of a token with 1,000 groups.
+/// Size limit for a provider's response: about ten times the size of a token with 1,000 groups.
 const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
 
 fn is_loopback(url: &Url) -> bool {
@@ -54,7 +54,7 @@ pub fn check_public_url(text: &str) -> Result<String, SsoError> {
     let url = secure_url("the public URL", text)?;
     if url.path() != "/" || url.query().or(url.fragment()).is_some() || text.contains(',') {
         return Err(Invalid(format!(
-            "the public URL {text:?} must be one host, without a path"
+            "the public URL {text:?} must name a single host, without a path"
         )));
     }
     Ok(url.origin().ascii_serialization())

@@ -171,7 +171,7 @@ async fn parent_tenant_admin_reads_child_tenant_models() {
 }
 
 #[tokio::test]
-async fn run_token_depends_on_submitter_not_same_named_admin() {
+async fn run_token_ends_with_submitters_access_even_if_an_admin_has_same_name() {
     let platform = Platform::start().await;
     let admin = platform.coordinator.admin_token.clone().unwrap();
     let tenant = json!({"name": "nlp"});

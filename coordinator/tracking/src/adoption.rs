@@ -32,7 +32,7 @@ pub struct LoggedRun {
 pub type OffPlatformHours = BTreeMap<(String, String, String), BTreeMap<u64, u64>>;
 
 impl Tracking {
-    /// Collects milestones by scanning the audit log, because the state has only each version's latest deployment.
+    /// Reads logins and deployments from the audit log. The replicated state has only a version's latest deployment.
     pub async fn milestones(&self) -> Result<Milestones, TrackingError> {
         let rows: Vec<(i64, String, String, String)> = self
             .read()
@@ -68,7 +68,7 @@ impl Tracking {
         Ok(result)
     }
 
-    /// Returns the runs started since `since_us`, plus each user's last earlier off-platform run (id left empty).
+    /// Returns the runs started since `since_us`, and each user's last off-platform run before that, with an empty id.
     pub async fn logged_runs(&self, since_us: u64) -> Result<Vec<LoggedRun>, TrackingError> {
         let statement = format!(
             "SELECT run, user_name, started_us {LOGGED} AND started_us >= $1 UNION ALL \

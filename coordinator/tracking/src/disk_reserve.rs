@@ -47,7 +47,7 @@ impl DiskSpace {
     }
 }
 
-/// Decides whether a write to a folder leaves enough space for the Raft log. Clones share the bytes in flight.
+/// Decides whether a write leaves enough disk space for the Raft log. Clones share one count of pending bytes.
 #[derive(Debug, Clone)]
 pub struct DiskReserve {
     folder: PathBuf,
@@ -85,7 +85,7 @@ impl DiskReserve {
         })
     }
 
-    /// Halves the headroom, so that metrics can still be stored after file uploads are rejected.
+    /// Halves the headroom kept for the Raft log, so that metrics can still be stored once uploads are rejected.
     pub(crate) fn with_half_headroom(mut self) -> Self {
         self.reserve_bytes -= self.reserve_bytes.saturating_sub(self.log_floor_bytes) / 2;
         self

@@ -198,7 +198,10 @@ impl<'a> DumpReader<'a> {
             DumpLine::Row(values) if values.len() == self.columns => self.rows += 1,
             DumpLine::Row(_) => return Err(invalid("a row has the wrong number of columns")),
             DumpLine::End { rows } if *rows != self.rows => {
-                return Err(invalid(format!("it has {} of {rows} rows", self.rows)));
+                return Err(invalid(format!(
+                    "found {} rows, expected {rows}",
+                    self.rows
+                )));
             }
             DumpLine::Start { .. } | DumpLine::End { .. } => {}
         }

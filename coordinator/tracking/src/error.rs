@@ -7,7 +7,7 @@ use sqlx::migrate::MigrateError;
 pub enum TrackingError {
     /// The journal lines skip a sequence number. Resend from `watermark + 1`.
     #[error(
-        "sequence {given} of writer {writer} does not follow {watermark}; send again from {}",
+        "writer {writer} sent sequence number {given}, but the last stored one is {watermark}; send again from {}",
         watermark + 1
     )]
     Gap {

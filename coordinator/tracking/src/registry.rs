@@ -33,7 +33,7 @@ pub(crate) struct VersionInsert<'a> {
     pub framework: &'a str,
     pub manifest: &'a str,
     pub files: &'a [Artifact],
-    /// Version number assigned by the replicated state. The audit log already names it, so it is used unless taken.
+    /// Version number that the replicated state assigned and the audit log records. Used unless it is already taken.
     pub number: Option<u64>,
     /// If `number` is missing or taken, the version gets a number above this value and above all stored versions.
     pub above: u64,

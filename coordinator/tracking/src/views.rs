@@ -29,7 +29,7 @@ pub struct Registration {
 pub struct AttemptFence {
     /// When the attempt lost its devices, by its node's clock. Later records are rejected.
     pub until_us: Option<u64>,
-    /// Whether a newer attempt has started. If so, this attempt cannot overwrite the newer attempt's values.
+    /// Whether a newer attempt has started. If so, the ended attempt cannot overwrite the newer attempt's values.
     pub is_superseded: bool,
 }
 

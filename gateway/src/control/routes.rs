@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// The maximum delay bounds the time to reconnect after a coordinator restart.
+/// Backoff between failed polls. Its maximum bounds the time to reconnect after a coordinator restart.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
-/// A rejected token needs operator action, so retry slowly.
+/// Delay after the coordinator rejects the gateway's token. Long, because an operator has to fix the token.
 const REJECTED_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Keeps the routing table current until shutdown. The last table stays in use during a coordinator outage.

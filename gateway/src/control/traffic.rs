@@ -39,7 +39,7 @@ pub async fn report(shared: Arc<Shared>, shutdown: CancellationToken) {
                 versions: std::mem::take(&mut unreported),
             };
             if let Err(error) = shared.coordinator.report(&report).await {
-                tracing::debug!(%error, "failed to report traffic; retrying with the next report");
+                tracing::debug!(%error, "failed to report traffic to the coordinator; will retry with the next report");
                 unreported = report.versions;
             }
         }

@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark(u64);
 
-/// Request and response activity on one connection. Counts events so that requests need not read the clock.
+/// Request and response activity on one connection. An event counter stands in for time, to avoid clock reads.
 #[derive(Debug, Default)]
 pub struct Activity {
     latest: Mark,
-    /// Number of requests with no response data ready. These have their own timeouts.
+    /// Number of requests that are waiting for response data. Each such request has its own timeout.
     waiting: usize,
-    /// When each response chunk that is still unwritten was queued.
+    /// The time at which each unsent response chunk was queued.
     unsent: BTreeSet<Mark>,
 }
 
@@ -56,7 +56,7 @@ impl Activity {
         self.is_inactive(since) && self.unsent.is_empty()
     }
 
-    /// Returns whether any chunk has been left unread since `since`, regardless of other streams.
+    /// Returns whether a response chunk has stayed unsent since `since`, even if other requests made progress.
     pub fn is_stalled(&self, since: Mark) -> bool {
         self.unsent.first().is_some_and(|queued| *queued <= since)
     }

@@ -12,7 +12,7 @@ const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
 const MAX_REQUEST_ID_LEN: usize = 128;
 
-/// The client side of a request, for the `x-forwarded-*` headers.
+/// Where a request came from, as reported in the `x-forwarded-*` headers.
 #[derive(Debug, Clone)]
 pub struct Origin {
     pub address: HeaderValue,
@@ -138,7 +138,7 @@ fn remove_connection_options(headers: &mut HeaderMap, message: &HeaderMap) {
             if name.eq_ignore_ascii_case(b"keep-alive") {
                 continue;
             }
-            // Removing these would let an attacker change how the message is parsed.
+            // Keep these headers even if `Connection` lists them: removing them changes how the message is parsed.
             let protected = [header::HOST, header::CONTENT_LENGTH, header::CONTENT_TYPE];
             if let Ok(name) = HeaderName::from_bytes(name)
                 && !protected.contains(&name)

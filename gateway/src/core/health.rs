@@ -5,7 +5,7 @@ use super::SECOND_US;
 /// How long a replica is ejected after its first failure: enough for a restart. Doubles with each further failure.
 const BASE_EJECTION_US: u64 = SECOND_US / 4;
 const MAX_EJECTION_US: u64 = 30 * SECOND_US;
-/// Time without failures after which the ejection time resets.
+/// Time without failures after which the ejection duration returns to `BASE_EJECTION_US`.
 const FAILURE_RESET_US: u64 = 60 * SECOND_US;
 /// Number of consecutive model errors that suggests a broken replica rather than bad input.
 const MAX_CONSECUTIVE_ERRORS: u32 = 5;
@@ -32,7 +32,7 @@ pub struct ReplicaHealth {
     ejected_until_us: Option<u64>,
     /// Whether a request is in flight to test for recovery.
     is_probing: bool,
-    /// Avoid the replica until this time, after it rejected a request. Fast rejections make it look the least loaded.
+    /// Until when to avoid a replica that rejected a request. Rejections are fast, so it would look least loaded.
     backoff_until_us: u64,
 }
 
@@ -92,7 +92,7 @@ impl ReplicaHealth {
         peers: PeerHealth,
     ) {
         self.in_flight = self.in_flight.saturating_sub(1);
-        // Requests that were in flight at the time of the ejection carry no new information.
+        // Ignore the outcome of a request that started before the replica was ejected.
         if self.is_ejected() && started_us < self.failed_us {
             return;
         }
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn ejected_replica_gets_one_probe_at_a_time_and_another_if_cancelled() {
+    fn ejected_replica_gets_one_probe_at_a_time() {
         let mut health = ReplicaHealth::default();
         record_request(&mut health, Outcome::Unreachable, 0, ONE_HEALTHY_PEER);
         let now_us = BASE_EJECTION_US;
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn picks_least_loaded_replica_and_ejected_as_last_resort() {
+    fn picks_least_loaded_replica_and_uses_ejected_replicas_last() {
         let busy = |in_flight| ReplicaHealth {
             in_flight,
             ..ReplicaHealth::default()

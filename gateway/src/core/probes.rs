@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 /// Request rate at which a version can be evaluated within a minute. No probes are sent at or above it.
 const TARGET_REQUESTS_PER_SECOND: usize = 20;
-/// Pause in probing after a version reports no example input. Long, because that rarely changes.
+/// How long to stop probing a version that has no example input. Long, because it is unlikely to gain an example.
 const NO_EXAMPLE_BACKOFF_US: u64 = 60 * SECOND_US;
 
 /// The recent traffic and probe state of one version.
@@ -38,7 +38,7 @@ impl ProbeSchedule {
         self.is_probing = true;
     }
 
-    /// Ends a probe, then pauses for as long as it took, so that probes use at most half of a slow model's time.
+    /// Ends a probe and delays the next by this probe's duration, so probes keep a model busy at most half the time.
     pub fn end_probe(&mut self, started_us: u64, now_us: u64, has_example: bool) {
         self.is_probing = false;
         let delay_us = match has_example {
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn probes_use_at_most_half_of_slow_model_time() {
+    fn probes_keep_slow_model_busy_at_most_half_the_time() {
         assert_eq!(
             count_probes(&mut ProbeSchedule::default(), 60, SECOND_US, 0),
             30

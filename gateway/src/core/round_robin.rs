@@ -1,4 +1,4 @@
-//! Smooth weighted round-robin over model versions. Picks are interleaved, and every 100 match the weights exactly.
+//! Smooth weighted round-robin over model versions. Any 100 consecutive picks match the weights exactly.
 
 pub struct Share<'a> {
     /// Relative weight. A candidate with weight 0 is never picked.

@@ -12,7 +12,7 @@ const REFRESH_AFTER_US: u64 = 20 * SECOND_US;
 const OUTAGE_TTL_US: u64 = 600 * SECOND_US;
 /// Minimum time between refresh attempts for one token.
 const REFRESH_INTERVAL_US: u64 = SECOND_US;
-/// Rejections are cached so that repeating an invalid token does not flood the coordinator.
+/// How long a rejection is cached, so that repeated use of an invalid token does not flood the coordinator.
 const NEGATIVE_TTL_US: u64 = 5 * SECOND_US;
 /// Maximum entries in each of the two caches (valid and rejected tokens). The oldest entries are evicted.
 const MAX_ENTRIES: usize = 10_000;

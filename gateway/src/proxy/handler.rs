@@ -34,9 +34,9 @@ const COLD_START_TIMEOUT: Duration = Duration::from_secs(60);
 const AGENT_RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 /// Delay between attempts to connect to a restarting agent.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
-/// Maximum number of replicas tried per request. Further ones would probably fail too.
+/// Maximum number of replicas tried per request. After this many failures, other replicas would probably fail too.
 const MAX_ATTEMPTS: usize = 4;
-/// Matches hyper's default limit for HTTP/1.1.
+/// Maximum number of request headers. Matches hyper's default limit for HTTP/1.1.
 const MAX_HEADERS: usize = 100;
 
 pub async fn handle(

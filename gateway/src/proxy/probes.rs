@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Matches the maximum rate of 20 probes per second and version.
+/// How often to check for due probes. Allows the maximum rate of 20 probes per second for each version.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Sends probes as they become due, until shutdown.

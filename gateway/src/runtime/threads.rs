@@ -11,7 +11,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// All worker threads share the routing lock, so additional threads would mostly wait for that lock.
+/// Maximum number of worker threads. They share the routing lock, so more threads would mostly wait for it.
 const MAX_THREADS: usize = 16;
 
 thread_local! {

@@ -26,13 +26,13 @@ use tokio_util::sync::CancellationToken;
 
 /// Limit on the request line plus headers. Leaves room for cookies and tokens added by corporate proxies.
 const MAX_HEAD_BYTES: u32 = 32 * 1024;
-/// Concurrent requests on one HTTP/2 connection; RFC 9113 recommends no fewer.
+/// Maximum concurrent requests on one HTTP/2 connection. RFC 9113 recommends at least 100.
 const MAX_STREAMS: u32 = 100;
 /// HTTP/2 flow control window: the body bytes that a client may send before the gateway reads them.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 20;
-/// A fraction of the connection window, so that one stalled upload does not block the others.
+/// Flow control window per request. Smaller than the connection's, so one stalled upload cannot block the others.
 const STREAM_WINDOW_BYTES: u32 = CONNECTION_WINDOW_BYTES / 4;
-/// Time for an idle HTTP/2 client to acknowledge GOAWAY. Blocking clients never reply: they do not read while idle.
+/// How long to wait for an idle HTTP/2 client to acknowledge GOAWAY. Clients that use blocking I/O never do.
 const GOAWAY_TIMEOUT: Duration = Duration::from_secs(1);
 const ALPN_HTTP2: &[u8] = b"h2";
 
@@ -74,8 +74,7 @@ impl Connection {
         let served = async {
             match tls {
                 None => self.serve_http1(stream).await,
-                // Boxed, or the future of every plain connection would be as large as that of a TLS and HTTP/2
-                // connection.
+                // Box the large TLS future, so that it does not increase the memory used by plaintext connections.
                 Some(tls) => Box::pin(self.serve_tls(stream, tls)).await,
             }
         };

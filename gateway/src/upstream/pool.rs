@@ -35,7 +35,7 @@ const MAX_IDLE_CONNECTIONS: usize = 64;
 
 /// Time to connect to a node before trying another replica.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Fails requests to a dead machine once data stays unacknowledged, without waiting for the response timeout.
+/// How long sent data may stay unacknowledged. Detects a dead machine sooner than the response timeout would.
 const TCP_USER_TIMEOUT_MS: u32 = 5_000;
 
 type Socket = TokioIo<Either<UnixStream, Box<TlsStream<TcpStream>>>>;

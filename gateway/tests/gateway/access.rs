@@ -132,7 +132,7 @@ async fn forwards_path_and_headers_but_not_token() {
 }
 
 #[tokio::test]
-async fn not_found_response_lists_served_alternatives() {
+async fn not_found_response_lists_available_models_and_versions() {
     let folder = tempfile::tempdir().unwrap();
     let (coordinator, replica) = setup(folder.path()).await;
     let running = TestGateway::start(config(&coordinator)).await;

@@ -345,7 +345,7 @@ async fn draining_sends_goaway_and_completes_in_flight_requests() {
     assert!(error.is_go_away() && error.reason() == Some(Reason::NO_ERROR));
     fixture.replica.state.is_open.send_replace(true);
     assert_eq!(read(last).await.unwrap().replica(), "a");
-    // During the linger period, new connections are accepted but fail the health check.
+    // For a short time after shutdown starts, the gateway accepts new connections but fails its health check.
     let health = anonymous("/healthz").method(Method::GET);
     let response = fixture.connect().await.fetch(health, "").await;
     assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE);

@@ -198,7 +198,7 @@ async fn retries_in_flight_request_unless_replica_crashed_or_is_stateful() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn shadow_receives_its_share_without_delaying_clients() {
+async fn shadow_version_gets_mirrored_requests_without_delaying_clients() {
     let folder = tempfile::tempdir().unwrap();
     let coordinator = MockCoordinator::start().await;
     let running = TestGateway::start(config(&coordinator)).await;

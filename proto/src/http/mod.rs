@@ -44,7 +44,7 @@ pub use platform_spec::{estimates::*, tracking::*};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Header that names the agent that sent a forwarded request. The forwarding coordinator has verified its certificate.
+/// Header on a forwarded request that names the sending agent, as authenticated by the forwarding coordinator.
 pub const ON_BEHALF_OF: &str = "platform-on-behalf-of";
 
 /// Header that marks a request as forwarded, so that it is not forwarded again.

@@ -200,7 +200,7 @@ def _restored_paths() -> set[str]:
 
 
 def _came_with_code(path: str) -> bool:
-    """Whether the file came with the submitted code. A run that resumes from this run keeps its own copy of it."""
+    """Whether the file is part of the submitted code. Resuming in a new run does not overwrite such files."""
     name = _portable(path)
     if name.startswith(("/", "~/", "../")) or name in _restored_paths():
         return False

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 _INERT_FORMATS = {"ubj", "json", "text", "onnx"}
 # Safe file types in a Transformers folder. Others may contain pickles or Python code.
 _INERT_FILES = {".json", ".txt", ".safetensors", ".model", ".jinja", ".md"}
-# A partial download of this age was left by a killed process.
+# Age after which a partial download is assumed to be left over from a killed process.
 _STALE_SECONDS = 24 * 3600
 
 
@@ -127,7 +127,7 @@ def _version(api_client: ApiClient, name: str, version: Optional[int]) -> dict[s
     chosen = max(versions, default=None) if version is None else version
     if chosen not in versions:
         raise PlatformError(
-            f"model {name!r} has no version {version}; it has {', '.join(map(str, versions)) or 'none'}"
+            f"model {name!r} has no version {version}; available: {', '.join(map(str, versions)) or 'none'}"
         )
     found: dict[str, Any] = versions[chosen]
     return found
@@ -153,7 +153,7 @@ def _cached(api_client: ApiClient, name: str, view: dict[str, Any]) -> str:
                     fetch(api_client, file, incoming)
                 os.rename(incoming, folder)
     except OSError as error:
-        # Without file locking, another process may have won the race.
+        # Without file locking, another process may have finished the same download first.
         if not os.path.isdir(folder):
             raise PlatformError(
                 f"cannot cache model {name!r} in {models} ({reason(error)}); set XDG_CACHE_HOME to a folder with free "

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     T = TypeVar("T")
 
-# A longer traceback is truncated at the start, because the cause is at the end.
+# Maximum traceback length. A longer traceback loses its start, because the cause is at the end.
 TRACEBACK_CHARACTERS = 64 * 1024
 
 lock = threading.RLock()

@@ -93,7 +93,7 @@ def server() -> Optional[Server]:
     authority = config.get("authority")
     authority = authority if isinstance(authority, str) else None
     if url:
-        # A token is only ever sent to the server it was made for.
+        # Send the token from `client.json` only to the server that the same file names.
         if isinstance(config_url, str) and config_url.rstrip("/") == url.rstrip("/") and isinstance(config_token, str):
             return Server(url, token or config_token, authority)
         return Server(url, token, authority)

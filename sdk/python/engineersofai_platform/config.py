@@ -117,7 +117,7 @@ def read(path: Path, settings: Mapping[str, Setting]) -> dict[str, Any]:
                 problems.append(f"{location}: {name} is {given}; it must be {settings[name].allowed}")
     for name, setting in settings.items():
         if name not in values:
-            problems.append(f"{path.name} lacks {name}; set it to {setting.allowed}")
+            problems.append(f"{path.name} is missing the setting {name}; set it to {setting.allowed}")
     if problems:
         raise PlatformError("\n".join(problems))
     return values

@@ -63,7 +63,7 @@ def _torchrun(program: Program, _topology: Topology) -> None:
 
 
 def _deepspeed(program: Program, topology: Topology) -> None:
-    """Gives workers the variables and the argument of DeepSpeed's launcher.
+    """Starts workers with the environment variables and argument that DeepSpeed's launcher would pass.
 
     That launcher is not used: it stops ranks and their data loaders one by one, so they could not save together.
     """
@@ -99,7 +99,7 @@ def _accelerate(program: Program, topology: Topology) -> None:
         notify(f"using the Accelerate config file {config}")
         options.append(f"--config_file={config}")
     elif not os.path.isfile(accelerate.default_config_file):
-        # Accelerate warns about each default that it has to assume.
+        # Pass the defaults explicitly, because Accelerate warns about each option that is left unset.
         options += ["--mixed_precision=no", "--dynamo_backend=no"]
 
     def become_worker(parsed: Any) -> None:
@@ -151,7 +151,7 @@ def _launch(name: str, program: Program) -> int:
     except errors.ChildFailedError as error:
         with contextlib.suppress(OSError):
             failures.record(error, None)
-        # torchrun has logged which worker failed. Its own traceback would only bury the worker's.
+        # Exit without torchrun's traceback, which would bury the worker's. torchrun has logged which one failed.
         code = int(error.get_first_failure()[1].exitcode)
         return code if code > 0 else 128 - code
     return 0
@@ -171,7 +171,7 @@ def main(arguments: list[str]) -> int:
 
 
 if __name__ == "__main__":
-    # `python -m` puts the project first on the path, where a folder of configs named `deepspeed` would pass for the package.
+    # Keep the project off sys.path here: a project folder named `deepspeed` would be mistaken for the package.
     if sys.path[0] == os.getcwd():
         del sys.path[0]
     sys.exit(main(sys.argv[1:]))

@@ -74,7 +74,7 @@ def _execute(notebook: Any, path: str, kernel: Optional[str]) -> int:
             except NoSuchKernel:
                 if kernel is not None or named == "python3":
                     raise
-                # Notebooks carry the kernel name of the laptop they were written on.
+                # A notebook names the kernel of the machine it was written on, which this node may not have.
                 notify(f"kernel {named!r} is not installed here; using python3")
                 _client(notebook, path, "python3", sockets).execute()
     except CellExecutionError as error:

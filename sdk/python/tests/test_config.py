@@ -27,7 +27,7 @@ def test_all_problems_are_reported_together(tmp_path):
         "line 2 of config.yaml: ignored is 'a, b'; it must be a list such as [a, b]",
         "line 3 of config.yaml: rate is '20'; it must be a number above 0 and below 1",
         "line 5 of config.yaml: again is set twice; remove one",
-        "config.yaml lacks target; set it to a string",
+        "config.yaml is missing the setting target; set it to a string",
     ]
 
 

@@ -350,7 +350,7 @@ def test_code_hash_covers_only_code_that_the_step_uses(file, before, after, coun
     assert (hashed(project) != hashed({**project, file: project[file].replace(before, after)})) == counts
 
 
-def test_fingerprint_follows_content_for_paths_globs_and_urls(tmp_path):
+def test_fingerprint_of_path_glob_or_url_changes_with_content(tmp_path):
     handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=str(tmp_path))
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
     threading.Thread(target=server.serve_forever, daemon=True).start()

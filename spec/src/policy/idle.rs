@@ -17,8 +17,9 @@ pub struct IdlePolicy {
 }
 
 impl Default for IdlePolicy {
-    /// Warning after 30 minutes tolerates a lunch break; a run idle for two hours is probably abandoned. At 5 %, one
-    /// fully busy sample in twenty still counts as use. An exemption lasts long enough for a one-day experiment.
+    /// The 30 minutes before a warning allow for a lunch break, and a run idle for two hours is probably abandoned.
+    /// With a 5 % threshold, a GPU that is busy in one sample of twenty is not idle. Exemptions can cover a one-day
+    /// experiment.
     fn default() -> Self {
         Self {
             below_percent: 5,
@@ -39,7 +40,7 @@ pub struct Idleness {
     pub warned_us: Option<u64>,
 }
 
-/// Reason why the GPUs of a run may be idle.
+/// A user's reason for leaving a run's GPUs idle, which temporarily exempts the run from the idle policy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "JustificationView")]
 pub struct Justification {
@@ -49,7 +50,7 @@ pub struct Justification {
     pub reason: String,
     /// When it was given.
     pub at_us: u64,
-    /// Until when the GPUs may be idle.
+    /// Time at which the exemption expires.
     pub until_us: u64,
 }
 

@@ -46,7 +46,7 @@ pub struct Pool {
     /// Queue order among runs with the same tenant and priority.
     #[serde(default)]
     pub order: PoolOrder,
-    /// Total wait after which a run goes first among those of its tenant and priority, regardless of `order`.
+    /// Total waiting time after which a run overtakes others of the same tenant and priority, regardless of `order`.
     #[serde(default = "Pool::default_age_bound_ms")]
     pub age_bound_ms: u64,
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const PRIORITY_BOUND: i32 = 100;
 
 dual_struct! {
-    /// A priority class. It applies to its own priority and the lower ones down to the next class.
+    /// A named priority. Its restrictions also apply to lower numeric priorities, down to the next class.
     #[derive(Eq)]
     pub struct PriorityClassView = from(stored);
 
@@ -22,10 +22,10 @@ dual_struct! {
         pub priority: i32,
     }
     wire {
-        /// Lowest role that may use it. Absent: everyone who may submit runs.
+        /// Lowest role that may use this class. Absent: everyone who may submit runs.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub role: Option<String> = stored.role.map(|role| role.as_str().to_owned()),
-        /// Tenants that may use it, with all tenants below them. Empty: all tenants.
+        /// Tenants that may use this class, including their descendants. Empty: all tenants.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub tenants: Vec<String> = stored.tenants.iter().map(ToString::to_string).collect(),
         /// Whether runs of this class may preempt lower-priority runs of the same tenant.
@@ -40,7 +40,7 @@ dual_struct! {
         /// Tenants allowed to use the class, including their descendants. Empty allows all.
         #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
         pub tenants: BTreeSet<TenantName> = wire.tenants.iter().map(|name| name.parse()).collect::<Result<_, _>>()?,
-        /// Whether runs of this class only queue ahead, without preempting runs of their tenant.
+        /// If true, runs of this class go ahead in the queue but never preempt other runs of their tenant.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub never_preempts: bool = !wire.preempts,
     }

@@ -43,7 +43,7 @@ impl ServingPolicy {
 }
 
 impl Default for ServingPolicy {
-    /// Two replicas tolerate one failure. The resources suit most models of a few GB.
+    /// With two replicas, a deployment survives the loss of one. The default CPU and memory suit models of a few GB.
     fn default() -> Self {
         Self {
             replicas: 2,

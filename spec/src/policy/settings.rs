@@ -296,13 +296,12 @@ impl Default for Policy {
 }
 
 impl Policy {
-    /// Gives a run time to load a model and save progress before preemption, yet lets a tenant reclaim quota in a
-    /// minute.
+    /// One minute lets a run load a model and save progress before preemption, yet tenants reclaim their quota quickly.
     fn default_minimum_run_ms() -> u64 {
         30_000
     }
 
-    /// Waiting five minutes to reserve GPUs for a large run lets short runs use them, and bounds the large run's delay.
+    /// GPUs are reserved for a waiting large run after five minutes. Until then, short runs can use them.
     fn default_reservation_after_ms() -> u64 {
         300_000
     }
@@ -350,7 +349,7 @@ impl Policy {
         })
     }
 
-    /// Returns the discounted price per GPU-hour of a device model.
+    /// Returns the discounted hourly price of a GPU model.
     pub fn charged_price_micro(&self, device_model: &str, discount_percent: u32) -> u64 {
         discounted_micro(
             self.price_per_gpu_hour_micro(device_model),

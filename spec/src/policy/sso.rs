@@ -17,7 +17,7 @@ dual_struct! {
         pub issuer: String,
         /// Client id of the platform at the provider.
         pub client_id: String,
-        /// Address at which browsers reach the platform. The redirect URL is this with `/v1/sign-on/callback`.
+        /// URL at which browsers reach the platform. The OAuth redirect URL is this URL plus `/v1/sign-on/callback`.
         pub public_url: String,
         /// OAuth scopes to request besides `openid`. If sent empty, defaults to whichever of `profile`, `email`,
         /// `groups` and `offline_access` the provider supports.
@@ -28,7 +28,7 @@ dual_struct! {
         pub user_claim: String,
         /// Claim that lists the groups of a person.
         pub groups_claim: String,
-        /// How long a token is valid after the provider has last confirmed its owner.
+        /// How long a platform token stays valid after the SSO provider last confirmed the user's identity.
         pub token_life_ms: u64,
     }
     wire {

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// One change. Each entry holds the hash of the entry before it, so that later edits are detected.
+/// An audit log entry, which records one change. It holds the previous entry's hash, so that tampering is detected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEntry {
     /// Sequence number, starting at 1 with no gaps.

@@ -28,24 +28,24 @@ pub struct CheckpointFile {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Shard {
-    /// Attempt that saved it; 0 if it was inherited from another run.
+    /// Attempt that saved the shard, or 0 if the shard was inherited from another run.
     pub attempt: u32,
     /// Index of the node within the run.
     pub member: u32,
     pub rank: u32,
     /// Training step, if known.
     pub step: Option<i64>,
-    /// Distinguishes consecutive checkpoints with the same step, or with none.
+    /// Distinguishes consecutive checkpoints that have the same step number or no step number.
     pub sequence: u32,
     /// Number of ranks that save a shard. A lower bound unless `is_count_exact`.
     pub count: u32,
     /// Whether the script specified `count` explicitly.
     pub is_count_exact: bool,
-    /// When it was saved, by the node's clock.
+    /// When the shard was saved, by the node's clock.
     pub saved_us: u64,
     /// When the attempt started. Older files were restored from a checkpoint, not written by this attempt.
     pub started_us: u64,
-    /// Set for a snapshot of `--checkpoint-dir`: other nodes' snapshots within this time belong to the same checkpoint.
+    /// For a `--checkpoint-dir` snapshot: maximum time between snapshots of different nodes that form one checkpoint.
     pub tolerance_us: Option<u64>,
     pub retain: Option<u32>,
     /// Files and folders as they were logged. Empty: the script saves to its own storage.
@@ -74,7 +74,7 @@ pub struct CheckpointView {
     pub size_bytes: u64,
 }
 
-/// The starting point of an attempt.
+/// The checkpoint, if any, from which an attempt resumed.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ResumeView {
     /// Number of the attempt.

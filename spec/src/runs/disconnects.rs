@@ -18,8 +18,8 @@ pub struct DisconnectSpec {
 
 /// Behaviour of a run when its node disconnects.
 ///
-/// No mode both leaves the attempt running and reschedules the run, as service schedulers do: two concurrent attempts
-/// would overwrite each other's checkpoints.
+/// A run is never rescheduled while its old attempt may still be running, because two concurrent attempts would
+/// overwrite each other's checkpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnDisconnect {
@@ -36,7 +36,7 @@ pub enum OnDisconnect {
 }
 
 impl OnDisconnect {
-    /// Default wait for the node. One hour covers a reboot with a disk check, or an on-call response.
+    /// Default wait for a disconnected node. An hour is enough for a slow reboot, or for an operator to respond.
     pub const DEFAULT_WAIT_MS: u64 = 3_600_000;
 
     pub fn is_default(&self) -> bool {

@@ -44,7 +44,7 @@ pub struct Position {
     pub turn: u64,
     /// Number of tenants with waiting runs in the pool.
     pub turns: u64,
-    /// Reason why the preceding tenant is ahead. Absent if the run's tenant is first.
+    /// Why another tenant is scheduled before the run's tenant. Absent if the run's tenant is first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
 }

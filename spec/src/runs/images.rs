@@ -7,7 +7,7 @@ pub const EXAMPLE: &str = "registry.example/team/image:tag, or one with @sha256:
 
 const MAX_REPOSITORY_BYTES: usize = 255;
 const MAX_TAG_BYTES: usize = 128;
-/// Hex digits of SHA-256, the shortest digest in use.
+/// Minimum number of hex digits in a digest. SHA-256 is the shortest digest in use.
 const MIN_DIGEST_DIGITS: usize = 64;
 
 /// A parsed image reference.

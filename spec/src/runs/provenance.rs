@@ -41,7 +41,7 @@ pub struct RankFailure {
     pub member: u32,
     /// Rank of the process, if known.
     pub rank: Option<u32>,
-    /// When it failed, by the node's clock.
+    /// When the rank failed, by the node's clock.
     pub at_us: u64,
     /// End of the traceback, or how the process ended.
     pub message: String,

@@ -156,9 +156,9 @@ dual_struct! {
         /// The run's role in a deployment, if any. Set only by deployments, never by users.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub serving: Option<Serving> = None,
-        /// Set by the server. Before admission: the run may be queued although no node has joined yet. After admission:
-        /// it was queued that way. Log entries from before [`FIRST_NODE_LEVEL`](crate::FIRST_NODE_LEVEL) lack the
-        /// field, so replay still rejects such runs.
+        /// Lets the run be queued before any node has joined. Set by the server, and still true after admission only if
+        /// there was no node. Log entries from before [`FIRST_NODE_LEVEL`](crate::FIRST_NODE_LEVEL) lack the field, so
+        /// replaying them still rejects a run that was submitted to an empty cluster.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub precedes_nodes: bool = false,
     }

@@ -21,7 +21,7 @@ pub struct StepOptions {
     pub cpu_milli: Option<u64>,
     /// Memory to reserve, in MiB.
     pub memory_mib: Option<u64>,
-    /// Size of `/dev/shm` in its container, in MiB.
+    /// Size of `/dev/shm` in the step's container, in MiB.
     pub shm_size_mib: Option<u64>,
     /// Pool to run in.
     pub pool: Option<String>,

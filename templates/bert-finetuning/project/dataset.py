@@ -23,7 +23,7 @@ class Row(NamedTuple):
 def read_rows(path: Path, text_column: str, label_column: str) -> list[Row]:
     """Returns each text once, without rows that lack a text or a label."""
     if not path.is_file():
-        raise TableError(f"there is no file {path}; correct dataset_path in config.yaml")
+        raise TableError(f"file {path} not found; correct dataset_path in config.yaml")
     content = decode(path.read_bytes(), str(path))
     if content.lstrip()[:1] in ("{", "["):
         records = _read_jsonl(content, path)
@@ -46,9 +46,9 @@ def read_rows(path: Path, text_column: str, label_column: str) -> list[Row]:
         if text and label:
             labels.setdefault(text, label)
     if not labels:
-        raise TableError(f"{path} has no row with a text and a label; add some")
+        raise TableError(f"{path} needs rows with both a text and a label")
     if len(labels) < count:
-        print(f"left out {count - len(labels)} of {count} rows: repeated, or no text or label")
+        print(f"skipped {count - len(labels)} of {count} rows (duplicate, or no text or label)")
     return [Row(text, label) for text, label in labels.items()]
 
 
@@ -66,7 +66,7 @@ def split(rows: list[Row], seed: int) -> tuple[list[Row], list[Row]]:
         test += group[:size]
         train += group[size:]
     if not test:
-        raise TableError(f"{len(rows)} rows are too few to test the model; add some for each label")
+        raise TableError(f"too few rows to test the model ({len(rows)}); add rows for each label")
     return train, test
 
 
@@ -79,9 +79,7 @@ def _read_jsonl(content: str, path: Path) -> Iterator[dict[str, Any]]:
         except ValueError:
             record = None
         if not isinstance(record, dict):
-            raise TableError(
-                f"line {number} of {path} is not a JSON object; write one in each line"
-            )
+            raise TableError(f"line {number} of {path} is not a JSON object; expected one per line")
         yield record
 
 

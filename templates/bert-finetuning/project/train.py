@@ -88,7 +88,7 @@ class Reporter(TrainerCallback):
 
 
 def measure(prediction: EvalPrediction) -> dict[str, float]:
-    """Returns the accuracy, and the F1 score averaged over labels, so that rare ones count too."""
+    """Returns the accuracy, and the F1 score averaged over labels, so rare labels count too."""
     answers, labels = prediction.predictions.argmax(axis=1), prediction.label_ids
     scores = []
     for label in np.union1d(answers, labels):
@@ -97,7 +97,7 @@ def measure(prediction: EvalPrediction) -> dict[str, float]:
     return {
         "accuracy": float(np.mean(answers == labels)),
         "f1_macro": float(np.mean(scores)),
-        # The quality gate of a deployment reads these two.
+        # The quality gate of a deployment reads the next two metrics.
         "min_class_recall": min(
             float(np.mean(answers[labels == one] == one)) for one in set(labels)
         ),
@@ -120,7 +120,7 @@ def main() -> None:
     if len(labels) != config["num_labels"] or len(labels) < 2:
         some = ", ".join(labels[:10]) + (", ..." if len(labels) > 10 else "")
         raise platform.PlatformError(
-            f"num_labels is {config['num_labels']}, and {path} has {len(labels)} labels ({some}); "
+            f"num_labels is {config['num_labels']}, but {path} has {len(labels)} labels ({some}); "
             "correct config.yaml or the data"
         )
     train, test = split(rows, config["seed"])

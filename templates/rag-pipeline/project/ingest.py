@@ -34,10 +34,10 @@ def read_passages(folder: Path, limit: int) -> list[Passage]:
             Passage(name, title, part) for title, text in sections for part in split(text, limit)
         ]
         if not found:
-            print(f"left out {name}: it has no text", file=sys.stderr)
+            print(f"skipped {name}: the file has no text", file=sys.stderr)
         passages += found
     if not passages:
-        raise DocumentError(f"{folder} has no text in {', '.join(KINDS)} files; add some")
+        raise DocumentError(f"{folder} has no {', '.join(KINDS)} files that contain text")
     return passages
 
 

@@ -23,7 +23,7 @@ from transformers import (
     PreTrainedTokenizerBase,
 )
 
-# The same weights are often there in several formats; one is enough.
+# Model repositories often hold the weights in several formats. Download only one format.
 NEEDED = ["*.json", "*.txt", "*.jinja", "*.model", "*.safetensors"]
 UNUSED = ["onnx/*", "openvino/*", "runs/*"]
 ANSWER_TOKENS = 80  # longest answer of a local LLM

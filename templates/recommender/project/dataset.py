@@ -39,14 +39,14 @@ def read_interactions(
         count = len(set(table.columns[name]))
         if count < MIN_DIFFERENT:
             raise TableError(
-                f"the column {name!r} has {count} different values; "
+                f"the column {name!r} has only {count} distinct values; "
                 f"recommendations need at least {MIN_DIFFERENT}"
             )
     kind = table.formats[time].kind
     if kind == "number":
         times = (times * SECONDS_PER_DAY).astype("int64")
     elif kind != "date":
-        raise TableError(f"column_types makes {time!r} {kind}; it must be a date or a number")
+        raise TableError(f"column_types sets {time!r} to {kind}; expected a date or a number")
     # Dates in ISO 8601 sort by time, including their fractions of a second.
     order = np.argsort(times, kind="stable")
     return users[order], items[order], times[order].astype("datetime64[s]")

@@ -39,7 +39,7 @@ class Recommender(BaseEstimator):
         self.seed = seed
 
     def fit(self, users: np.ndarray, items: np.ndarray, times: np.ndarray) -> Recommender:
-        """Takes interactions in the order of their time.
+        """Trains on interactions, which must be sorted by time.
 
         The ranking learns which candidates, retrieved from the older interactions, were taken in
         the newer ones. Then the retrieval is repeated with all interactions.
@@ -59,8 +59,8 @@ class Recommender(BaseEstimator):
             labels += [(batch[row], item) in taken for row, item in pairs]
         if len(set(labels)) < 2:
             raise ValueError(
-                "none of the newest interactions is with an item that was retrieved from the older "
-                "ones; give more interactions, or set recommend_again to true in config.yaml"
+                "no candidate item retrieved from the older interactions appears in the newest "
+                "ones; add more interactions, or set recommend_again to true in config.yaml"
             )
         self.ranker_ = HistGradientBoostingClassifier(
             max_iter=100, learning_rate=0.05, max_leaf_nodes=15, random_state=self.seed

@@ -49,7 +49,7 @@ class Retriever:
         self.seed = seed
 
     def fit(self, users: np.ndarray, items: np.ndarray, times: np.ndarray) -> Retriever:
-        """Takes interactions in the order of their time."""
+        """Trains on interactions, which must be sorted by time."""
         user_ids, user_at = np.unique(users, return_inverse=True)
         self.items, item_at = np.unique(items, return_inverse=True)
         self.user_at = {user: place for place, user in enumerate(user_ids.tolist())}

@@ -31,7 +31,7 @@ def read_dataset(
     labels = pd.Series(table.columns.pop(target), name=target)
     check_labels(labels)
     if not table.columns:
-        raise TableError(f"{path} has no column beside {target!r} to learn from; add some")
+        raise TableError(f"{path} has no feature columns, only the target {target!r}")
     return table, labels
 
 
@@ -45,7 +45,7 @@ def check_labels(labels: pd.Series) -> None:
         )
     if len(counts) > MAX_CLASSES:
         raise TableError(
-            f"the target column {labels.name!r} has {len(counts)} different values, and at most "
+            f"the target column {labels.name!r} has {len(counts)} different values, but at most "
             f"{MAX_CLASSES} can be predicted; choose another column, or group its values"
         )
     rare = counts[counts < MIN_ROWS_PER_CLASS]

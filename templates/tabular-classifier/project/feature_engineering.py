@@ -44,7 +44,7 @@ class Features(TransformerMixin, BaseEstimator):
         for name in table.columns:
             values = table[name].dropna()
             if values.nunique() < 2:
-                self.unused_[name] = "it has fewer than two different values"
+                self.unused_[name] = "the column is constant or empty"
             elif is_numeric_dtype(values):
                 self.numbers_.append(name)
             elif name in self.dates:
@@ -55,11 +55,9 @@ class Features(TransformerMixin, BaseEstimator):
                 if frequent.sum() >= len(values) / 10:
                     self.categories_[name] = sorted(frequent.index)
                 else:
-                    self.unused_[name] = "it is text that rarely repeats"
+                    self.unused_[name] = "the column is mostly unique text"
         if not (self.numbers_ or self.dates_ or self.categories_):
-            raise ValueError(
-                "no column has numbers, dates or repeated text, so nothing can be learned"
-            )
+            raise ValueError("no usable features: no column has numbers, dates or repeated text")
         return self
 
     def transform(self, table: pd.DataFrame) -> pd.DataFrame:

@@ -5,7 +5,7 @@ use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 
-/// Returns the repository root. Prefers Cargo's run-time variable, as the build may be from another checkout.
+/// Returns the repository root, looked up at run time if possible: the binary may have been built in another checkout.
 pub fn root() -> PathBuf {
     let folder = std::env::var("CARGO_MANIFEST_DIR");
     let folder = Path::new(folder.as_deref().unwrap_or(env!("CARGO_MANIFEST_DIR")));

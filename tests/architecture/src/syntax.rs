@@ -25,7 +25,7 @@ pub struct Syntax {
     pub macro_arguments: BTreeSet<String>,
     /// Flattened `use` declarations. Those inside functions come last.
     pub imports: Vec<Import>,
-    /// Paths in the code. A single lower-case word counts only if it is called, since it is usually a variable.
+    /// Paths used in the code. A lone lower-case identifier is taken for a variable and skipped, unless it is called.
     pub paths: BTreeSet<Vec<String>>,
     /// All identifiers, and each field access or method call as `receiver.name`.
     pub words: BTreeSet<String>,

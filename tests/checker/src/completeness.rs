@@ -47,8 +47,8 @@ pub fn check(
     }
 }
 
-/// Returns how many of the run's pools to check, in order of preference: all that it prefers to the pool it was placed
-/// in, or only the first pool if it is waiting for the runs that it preempted to stop.
+/// Returns how many leading entries of the run's pool list to check: those before the pool where it was placed. For a
+/// run that is waiting for its preemption victims to stop, only the first pool is checked.
 fn pools_to_check(
     run: &Run,
     placed: &AppliedPlacements<'_>,
@@ -91,7 +91,7 @@ fn has_same_shape(one: &Run, other: &Run) -> bool {
         && a.image.is_some() == b.image.is_some()
 }
 
-/// Counts the distinct resource requests among the tenant's queued runs. A scheduling pass tries a limited number.
+/// Counts the distinct resource requests of the tenant's queued runs. The planner limits how many it tries per pass.
 fn queued_shape_count(state: &State, run: &Run, (choice, pool): (usize, &PoolName)) -> usize {
     let mut distinct: Vec<&Run> = Vec::new();
     for other in state.runs().values() {
@@ -172,7 +172,7 @@ fn check_queued_run(
             })
         }
         Ok(true) => None,
-        // Runs that prefer this pool take precedence over runs that fall back to it, even if they borrow.
+        // A run that falls back to this pool may be overtaken by any run that prefers the pool, even a borrowing run.
         Ok(false) if choice > 0 => None,
         Ok(false) => {
             let borrowing: BTreeSet<RunId> = placed

@@ -8,8 +8,8 @@ use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use platform_spec::TenantName;
 
-/// Checks a request against the quotas and returns whether it borrows. Lending limits are checked against `granted`
-/// (allocated GPUs), guarantees and limits against `used`, which may also count pending preemptors.
+/// Checks a request against the quotas and returns whether it borrows. `granted` (allocated GPUs) is used for lending
+/// limits. `used`, which may also count runs waiting for a preemption, is used for guarantees and usage limits.
 pub fn check_quota(
     state: &State,
     run: &Run,

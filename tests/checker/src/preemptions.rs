@@ -167,7 +167,8 @@ fn check_well_formed<'a>(
     Some((victim, preemptor))
 }
 
-/// Checks a migration: in a time-sharing pool, a single-node run may move for a larger run if it fits elsewhere.
+/// Checks a migration. Time-sharing pools may move a single-node run that fits elsewhere, to make room for a larger
+/// run.
 fn migration_error(
     state: &State,
     allocations: &Allocations<'_>,
@@ -402,7 +403,7 @@ fn check_victim_set(
     violations
 }
 
-/// Whether a pending preemptor is certain to use this GPU model. Only then can it make a later preemption invalid.
+/// Whether a pending preemptor is certain to use this GPU model. Only certain usage can invalidate later preemptions.
 fn will_hold(state: &State, run: &Run, model: &str) -> bool {
     let mut variants = RankRequest::variants(state, run).into_iter();
     let first = variants.next();

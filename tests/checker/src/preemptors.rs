@@ -22,7 +22,7 @@ const MAX_LAYOUTS: usize = 1_000;
 pub struct PendingPreemptions<'a> {
     /// Queued preemptors that may be waiting for other runs to end, each with its stopping victims.
     pub preemptors: BTreeMap<RunId, (&'a Run, BTreeSet<RunId>)>,
-    /// Stopping runs without a queued preemptor: cancelled, evicted, or their preemptor was cancelled or started.
+    /// Stopping runs that no queued run waits for: they were cancelled or evicted, or their preemptor left the queue.
     pub leaving: BTreeSet<RunId>,
 }
 

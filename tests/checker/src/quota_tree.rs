@@ -170,9 +170,9 @@ impl<'a> QuotaTree<'a> {
         unlendable.max(below)
     }
 
-    /// Whether `owner` stays within its guarantees in this tree while it reclaims under another quota (pool total or
-    /// GPU model). Checks `owner` and its ancestors below the ancestor shared with `borrower`. If only the borrower's
-    /// side has quotas, checks the shared ancestor's unassigned quota.
+    /// Whether `owner` stays within this tree's guarantees when it reclaims under a different quota (pool-wide or per
+    /// GPU model). Checks `owner` and its ancestors, up to but excluding its common ancestor with `borrower`. If only
+    /// the borrower's branch of the tenant tree has quotas, checks the common ancestor's unassigned quota instead.
     pub fn stays_within_guarantee(
         &self,
         owner: &TenantName,

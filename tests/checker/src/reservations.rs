@@ -131,7 +131,7 @@ fn check_start_time(
     }
 }
 
-/// Checks that runs backfilled onto reserved devices end in time.
+/// Checks that runs placed on reserved devices (backfill) end before the reservation starts.
 fn check_backfill(
     state: &State,
     plan: &Plan,

@@ -1,4 +1,4 @@
-//! Time sharing: runs move to later levels as they use GPU time, and a queued run may preempt a run at a later level.
+//! Time sharing: a run's level rises with the GPU time it has used. Queued runs may preempt runs at a higher level.
 
 use coordinator_core::runs::{Attempt, Run};
 use coordinator_core::state::State;
@@ -28,7 +28,7 @@ pub fn may_restart(state: &State, run: &Run) -> bool {
 /// Compares the time-sharing levels of a queued and an active run. Returns `None` if the pool has no time sharing.
 pub fn compare(state: &State, waiting: &Run, live: &Run, now_us: u64) -> Option<Ordering> {
     let pool = state.pools().get(waiting.spec.pool.as_ref()?)?;
-    // Overdue runs sort first. A queued run is judged by the state's clock, which only advances with log entries.
+    // Runs that have waited too long sort first. Waiting is measured by the state's clock (the last log entry).
     let bound_us = pool.age_bound_ms.saturating_mul(1000);
     let sort_key = |run: &Run, at_us: u64| {
         (!is_overdue(state, run, bound_us, at_us)).then(|| level(run, at_us))

@@ -139,7 +139,7 @@ pub enum Violation {
         node: NodeName,
         start_us: u64,
     },
-    /// A run backfilled onto reserved devices may not end in time.
+    /// A run placed on reserved devices might still be running when the reservation starts.
     DelaysReservation {
         run: RunId,
         /// The backfilled run.
@@ -153,7 +153,7 @@ pub enum Violation {
     NotStoppable {
         run: RunId,
     },
-    /// A preemptor is not queued, or is placed by the same plan.
+    /// The run for which others are preempted (the preemptor) is not queued, or is placed by the same plan.
     InvalidPreemptor {
         run: RunId,
         preemptor: RunId,

@@ -34,7 +34,7 @@ const listed = async (...args) => (await cli("runs", "list", "--limit", "1000", 
 
 /** @param {string} path @param {Record<string, string>} query @param {string} selector */
 async function open(path, query, selector) {
-  // Another page in between, so that nothing of the previous query is read.
+  // Visit another page first, so that the test cannot read the previous query's results.
   await page.goto(`${url}/#/models`);
   await page.waitForSelector("h1:text-is('Models')");
   await page.goto(`${url}/#/${path}?${new URLSearchParams(query)}`);

@@ -30,7 +30,7 @@ function picture() {
   return Buffer.concat([Buffer.from([137, 80, 78, 71, 13, 10, 26, 10]), chunk("IHDR", header), chunk("IDAT", deflateSync(rows)), chunk("IEND", Buffer.alloc(0))]);
 }
 
-/** CRC-32. Node.js has one of its own only from version 22.2 on. @param {Buffer} content */
+/** Computes a CRC-32, which Node.js provides only from version 22.2 on. @param {Buffer} content */
 function checksum(content) {
   let sum = -1;
   for (const byte of content) {
@@ -47,7 +47,7 @@ async function upload(call, content) {
   return { sha256, size_bytes: content.length };
 }
 
-/** JSON in which a BigInt is a number with all its digits. @param {unknown} value */
+/** Serializes to JSON, writing each BigInt as an exact number. @param {unknown} value */
 const json = (value) => JSON.stringify(value, (_, each) => (typeof each === "bigint" ? `${each}n` : each)).replace(/"(\d+)n"/g, "$1");
 
 /** Appends records to a run's journal. @param {ReturnType<typeof client>} call @param {string} id @param {object[]} records */

@@ -120,7 +120,7 @@ test("NaN leaves a gap in a curve, with a note", async () => {
   await open(`#/runs/${id}`, ".chart:has-text('NaN first at step 20') canvas");
   const drawn = await page.waitForFunction(() => {
     const canvas = document.querySelector(".chart canvas");
-    // The grid is grey, and the shading is translucent.
+    // Detect a curve by its opaque, coloured pixels: the grid is grey, and the shading is translucent.
     const hasCurve = (part) => canvas.getContext("2d").getImageData(canvas.width * part, 30, 1, canvas.height - 60).data
       .some((red, at, data) => at % 4 === 0 && data[at + 3] > 100 && Math.abs(red - data[at + 2]) > 60);
     return hasCurve(0.9) && { inGap: hasCurve(0.5) };

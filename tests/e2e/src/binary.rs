@@ -1,6 +1,6 @@
-//! Finds the `platform` program that tests start, and rejects one that is older than its sources.
+//! Finds the `platform` binary that tests start, and fails if it is older than its sources.
 //!
-//! The program is not a Cargo dependency of the tests, so `cargo test` does not rebuild it.
+//! The binary is not a Cargo dependency of the tests, so `cargo test` does not rebuild it.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -364,7 +364,7 @@ impl Cluster {
         }
     }
 
-    /// Drops all packets from its peers to this coordinator, but not the reverse.
+    /// Drops all packets that this coordinator's peers send to it, but not the reverse.
     #[track_caller]
     pub fn drop_inbound(&self, id: u64) {
         for other in (1..=self.coordinators.len() as u64).filter(|other| *other != id) {

@@ -49,7 +49,7 @@ pub fn require_docker() -> bool {
 /// A `dockerd` process. Dropping it stops all of its containers.
 pub struct DockerDaemon {
     folder: TempDir,
-    /// The daemon's network namespace. If `None`, it gets a private one and containers have no network.
+    /// The daemon's network namespace. If `None`, the daemon gets a new namespace and containers have no network.
     namespace: Option<String>,
     /// Folder to prepend to the daemon's `PATH`.
     programs: Option<PathBuf>,
@@ -216,7 +216,7 @@ impl Drop for DockerDaemon {
             );
         }
         self.stop();
-        // dockerd leaves this mounted, which would prevent removing the folder.
+        // Unmount the network namespace file that dockerd leaves behind, or the folder could not be removed.
         let network = self.folder.path().join("exec/netns/default");
         let _ = Command::new("umount").arg("--quiet").arg(network).status();
     }

@@ -10,7 +10,7 @@ use std::time::Instant;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
-    /// A write of this value. Without a response, it may or may not have taken effect.
+    /// A write of this value. A write that got no response may or may not have taken effect.
     Write(u64),
     /// A read that returned this value.
     Read(u64),

@@ -10,8 +10,8 @@ pub fn free_address() -> SocketAddr {
     reserve().unwrap_or_else(|error| panic!("failed to reserve a port: {error}"))
 }
 
-/// Binds and leaks a socket without listening. Opening and closing a listener would be racy: the kernel can reassign
-/// its port, and a child forked by another thread keeps it listening until `exec`.
+/// Reserves a port by binding a socket that never listens or closes. A briefly opened listener would be racy: the
+/// kernel can reassign its port, and a child forked by another thread keeps it listening until `exec`.
 fn reserve() -> io::Result<SocketAddr> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;

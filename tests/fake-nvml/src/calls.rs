@@ -19,7 +19,7 @@ use std::io::Write;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-/// Number of event sets created, which is also the latest ID. IDs up to `FAILED_SETS` have failed permanently.
+/// Number of NVML event sets created so far, and thus the newest set's ID. Sets up to ID `FAILED_SETS` always fail.
 static SETS: AtomicUsize = AtomicUsize::new(0);
 static FAILED_SETS: AtomicUsize = AtomicUsize::new(0);
 
@@ -40,7 +40,7 @@ const UNAVAILABLE: c_ulonglong = c_ulonglong::MAX;
 /// `gpuInstanceId` for a process outside MIG or a board-wide error.
 const NO_INSTANCE: c_uint = c_uint::MAX;
 
-/// Applies any scripted hang or failure for `call`, then runs `handler`.
+/// Hangs or fails if `script.json` says so for `call`. Otherwise runs `handler`.
 fn respond(call: &str, handler: impl FnOnce(&Script) -> NvmlResult) -> nvmlReturn_t {
     respond_with_target(call, None, handler)
 }

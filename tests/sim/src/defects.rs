@@ -21,7 +21,7 @@ pub enum Defect {
     LostWithItsSession,
     /// An agent keeps its processes running after its lease expires.
     UnfencedAgent,
-    /// Reports from stale epochs are accepted.
+    /// A coordinator accepts an agent's report about an outdated attempt (a stale epoch).
     EpochUnchecked,
     /// An agent does not resend exit reports after reconnecting.
     EndToldOnce,
@@ -31,7 +31,7 @@ pub enum Defect {
     StartedAgain,
     /// A client retries with a new idempotency key.
     NewKeyForRetry,
-    /// A member serves reads from local state without a read index.
+    /// A coordinator serves reads from its local state without checking that it is up to date (Raft's read index).
     StaleRead,
     /// A resumed watch skips the events that the watcher missed.
     WatchBeginsNow,

@@ -18,7 +18,7 @@ pub struct Disk {
     snapshot: Option<(SnapshotMetadata, Vec<u8>)>,
     entries: Vec<Entry>,
     hard_state: HardState,
-    /// Last synced hard state, which a crash may revert to.
+    /// Last synced Raft hard state (term, vote and commit index). A crash may revert to it.
     synced_hard_state: HardState,
     in_flight: Option<PendingWrite>,
 }

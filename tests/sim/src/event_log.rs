@@ -16,7 +16,7 @@ impl World {
             SimEvent::MemberStart(member) => format!("member {} starts", self.members[*member].id),
             SimEvent::AgentStart(machine) => format!("the agent of node-{machine} starts"),
             SimEvent::Exit { key, exit, .. } => {
-                // Also logged if the process has already exited.
+                // An exit event is logged even if its process has already exited.
                 format!("{key} exits: {exit:?}")
             }
             SimEvent::ToCoordinator(session, message) => {

@@ -20,7 +20,7 @@ pub struct Guardrails {
 }
 
 impl Guardrails {
-    /// Checks a command's placements against the quotas and budgets, then records any change that it makes to those.
+    /// Checks a command's placements against the quotas and budgets, then records any quota or budget that it sets.
     pub fn check(
         &mut self,
         state: &State,

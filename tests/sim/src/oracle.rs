@@ -16,7 +16,7 @@ use raft::eraftpb::{Entry, EntryType};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Log entries between full-state checks. Members apply small batches, so they often stop at a multiple of this.
+/// Log entries between full-state checks. A coordinator is checked when a batch ends at a multiple of this number.
 const FULL_CHECK_INTERVAL: u64 = 16;
 
 /// An invariant that did not hold.
@@ -191,8 +191,8 @@ impl Oracle {
         }
     }
 
-    /// Checks invariant I2: a live process's resources are never freed. If an agent's report freed them, records I4
-    /// instead: agents never report a live process as ended, so a report about another attempt must have been accepted.
+    /// Checks that a live process's resources are never freed (invariant I2). If an agent's report freed them, the
+    /// violation counts as I4: the coordinator must have accepted a report about a different attempt.
     fn check_freed(&mut self, at_us: u64, command: &Command) {
         let freed = self.live.keys().find(|key| self.is_free(**key)).copied();
         let Some(key) = freed else { return };

@@ -33,7 +33,7 @@ pub struct SigningRequest {
 }
 
 impl SigningRequest {
-    /// Generates a key and its CSR. Fails if the OS random number generator does.
+    /// Generates a key and its CSR. Fails if the OS cannot provide random numbers.
     pub fn new() -> Result<Self, TransportError> {
         let key = KeyPair::generate()?;
         let request = CertificateParams::default().serialize_request(&key)?;
@@ -45,7 +45,7 @@ impl SigningRequest {
 }
 
 impl CertificateAuthority {
-    /// Generates a self-signed CA. Fails if the OS random number generator does.
+    /// Generates a self-signed CA. Fails if the OS cannot provide random numbers.
     pub fn new(now: SystemTime) -> Result<Self, TransportError> {
         let key = KeyPair::generate()?;
         let mut parameters = CertificateParams::default();

@@ -11,7 +11,7 @@ use rustls::{ClientConfig, Error};
 use std::sync::Arc;
 
 const DOMAIN: &str = ".replica.platform.internal";
-/// Wildcard name in every node's certificate. The subject URI identifies the node.
+/// Wildcard DNS name for replicas. All node certificates have it, so only their subject URI tells nodes apart.
 pub(crate) const REPLICA_WILDCARD: &str = "*.replica.platform.internal";
 
 /// Returns the SNI name for a replica such as `run-17-1-0`. Fails if the result is not a valid DNS name.

@@ -80,7 +80,7 @@ enum NodeMessage {
     Heartbeat(u8),
 }
 
-/// The complete model state. Attempts are bit flags, starting at 1.
+/// The complete model state. Sets of attempts are stored as bit flags, starting at 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct World {
     run: Run,

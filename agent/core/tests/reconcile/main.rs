@@ -204,7 +204,7 @@ fn duplicate_assignment_never_restarts_rank() {
 }
 
 #[test]
-fn end_report_is_resent_until_acknowledged_and_on_new_session() {
+fn rank_end_is_resent_until_acknowledged_and_after_reconnecting() {
     let mut core = running(assignment(1), 10);
     core.observe(key(1), exited(0), at(12));
     let (first, _) = core.next_report(at(13)).unwrap();
@@ -654,7 +654,7 @@ fn rank_prepared_after_lease_expiry_never_starts() {
 }
 
 #[test]
-fn watchdog_kill_reports_fenced_unless_already_stopping() {
+fn rank_killed_by_watchdog_is_reported_as_fenced_unless_already_stopping() {
     let fenced = || Observation::Ended {
         exit: Exit::Fenced,
         at: at(4),

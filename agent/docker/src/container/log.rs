@@ -150,7 +150,7 @@ fn split_at_error(chunks: Vec<Result<LogOutput, Error>>) -> (Vec<LogOutput>, Opt
 
 struct LogCopier<'a> {
     log: &'a Path,
-    /// Bytes that were already in the log.
+    /// Bytes of the container's output that were already in the attempt's log.
     copied_bytes: u64,
     resume: Option<ResumePoint>,
     last: LogPosition,

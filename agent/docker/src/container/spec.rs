@@ -44,7 +44,7 @@ const API: &str = "/platform/api";
 const CONTAINER_INTERFACE: &str = "eth0";
 /// Docker's conventional location for secrets.
 const SECRETS: &str = "/run/secrets";
-/// Backed by disk rather than memory, because training jobs unpack data there.
+/// The container's temporary folder. It is on disk rather than in memory, because training jobs unpack data there.
 const TEMPORARY: &str = "/tmp";
 /// Minor versions of Python 3 that images may have.
 const PYTHON_MINOR_VERSIONS: std::ops::Range<u32> = 9..20;
@@ -70,7 +70,7 @@ const HOST_NETWORK: &str = "host-network";
 const MANY_PROCESSES: &str = "many-processes";
 const INFINIBAND: &str = "infiniband";
 const INFINIBAND_DEVICES: &str = "/dev/infiniband";
-/// The smallest limit that Docker accepts.
+/// The smallest memory limit that Docker accepts.
 const MIN_MEMORY_MIB: u64 = 6;
 
 /// Returns the working folder inside the container. Fails if it is missing or outside the package.
@@ -200,7 +200,7 @@ pub(crate) fn container(
             .entry(name.to_owned())
             .or_insert_with(|| value.to_owned());
     }
-    // Only granted devices are visible, so renumber from 0. Some programs do not accept UUIDs.
+    // The container sees only its granted GPUs, so number them from 0. Some programs do not accept GPU UUIDs.
     if !real.is_empty() {
         let numbers: Vec<String> = (0..real.len()).map(|number| number.to_string()).collect();
         environment.insert("CUDA_VISIBLE_DEVICES".to_owned(), numbers.join(","));
@@ -285,7 +285,7 @@ pub(crate) fn sandbox_config(limits: Limits, capabilities: &Capabilities) -> Hos
     HostConfig {
         nano_cpus: nano_cpus(limits.cpu_milli, capabilities),
         memory: memory_bytes,
-        // Equal to the memory limit, which disables swap.
+        // Setting the memory-plus-swap limit to the memory limit disables swap.
         memory_swap: memory_bytes,
         pids_limit: Some(MAX_PROCESSES),
         cap_drop: Some(vec!["ALL".to_owned()]),
@@ -322,7 +322,7 @@ fn host_config(
         bind(&attempt.temporary(), TEMPORARY, false),
         bind(&context.sdk, SDK, true),
     ];
-    // Mount the folder, because the workload has not created the socket yet.
+    // Mount the serving socket's folder, because the workload has not created the socket itself yet.
     if let Some(folder) = attempt.socket().as_deref().and_then(Path::parent) {
         mounts.push(bind(folder, SERVE, false));
     }
@@ -561,7 +561,7 @@ pub(crate) fn enforcement(
         if requested > 0 {
             ""
         } else {
-            ", its share of the node"
+            ", the run's share of the node"
         }
     };
     let mut parts = vec!["container".to_owned()];
@@ -598,7 +598,7 @@ pub(crate) fn enforcement(
         parts.push(format!("no process limit{UNSUPPORTED_SUFFIX}"));
     }
     if GangNetwork::of(assignment).is_some() {
-        parts.push("its gang has a network of its own".to_owned());
+        parts.push("the gang has its own network".to_owned());
     } else {
         match network(assignment, capabilities) {
             "host" => parts.push("the node's network is shared".to_owned()),

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// Bridge network option that sets the host interface name.
 pub(crate) const BRIDGE_NAME_OPTION: &str = "com.docker.network.bridge.name";
-/// Short, so that an unresponsive daemon does not delay agent start-up.
+/// Timeout for connecting to Docker. It is short so that an unresponsive daemon does not delay agent start-up.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Default)]

@@ -275,7 +275,7 @@ impl Daemon {
     }
 
     pub(crate) async fn has_file(&self, id: &str, path: &str) -> Result<bool, LaunchFailure> {
-        let _crash_point = around(DAEMON_REQUEST, "look into");
+        let _crash_point = around(DAEMON_REQUEST, "check for a file");
         let options = ContainerArchiveInfoOptionsBuilder::default()
             .path(path)
             .build();

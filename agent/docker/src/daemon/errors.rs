@@ -4,7 +4,7 @@ use agent_runtime::attempt::LaunchFailure;
 use bollard::errors::Error;
 use std::time::Duration;
 
-/// Name prefix of the points around daemon requests at which tests can crash the agent.
+/// Name prefix of the crash points around Docker requests. A crash point lets a test crash the agent there.
 pub(crate) const DAEMON_REQUEST: &str = "call Docker to";
 /// Delay between requests to an unresponsive daemon, which may be restarting.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(1);

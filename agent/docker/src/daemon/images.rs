@@ -145,7 +145,7 @@ impl Daemon {
         let options = PruneImagesOptionsBuilder::default()
             .filters(&filters)
             .build();
-        let _crash_point = around(DAEMON_REQUEST, "remove what a build left");
+        let _crash_point = around(DAEMON_REQUEST, "prune intermediate images");
         for _ in 0..MAX_PRUNE_TRIES {
             match self.client().prune_images(Some(options.clone())).await {
                 // The daemon runs one prune at a time, and another is in progress.
@@ -189,7 +189,7 @@ impl Daemon {
     /// Yields an item for each image event. Ends when the daemon disconnects.
     pub(crate) fn image_changes(&self) -> impl Stream<Item = ()> {
         let filters = HashMap::from([("type", vec!["image"])]);
-        // The request is sent on the first poll, so include the events from now until then.
+        // The events request is not sent until the stream is first polled, so ask for all events since now.
         let since = (clock::now().wall_us / 1_000_000).to_string();
         let options = EventsOptionsBuilder::default();
         let options = options.filters(&filters).since(&since).build();

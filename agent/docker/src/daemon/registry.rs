@@ -53,7 +53,7 @@ impl Daemon {
             return false;
         }
         let login = credentials::for_image(name, self.credentials_file.clone()).await;
-        let _crash_point = around(DAEMON_REQUEST, "ask a registry for");
+        let _crash_point = around(DAEMON_REQUEST, "query a registry");
         let request = self.client().inspect_registry_image(name, login);
         let response = tokio::time::timeout(CONNECT_TIMEOUT, request).await;
         let found = response.ok().and_then(Result::ok);

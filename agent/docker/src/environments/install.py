@@ -29,7 +29,7 @@ def make() -> pathlib.Path:
     try:
         venv.create(ENVIRONMENT, system_site_packages=True, symlinks=True, with_pip=not has_pip)
     except subprocess.CalledProcessError:
-        sys.exit("the image has no pip, and nothing to make one from")
+        sys.exit("the image has no pip, and installing pip with ensurepip failed")
     packages = next(ENVIRONMENT.glob("lib/python*/site-packages"))
     if sys.prefix != sys.base_prefix:
         # The image's packages are in a virtual environment too, and one environment does not inherit from another.

@@ -1,4 +1,4 @@
-//! Packs the requirements files, wheels and projects that a run's requirements reference, at the run's own paths.
+//! Packs the files and projects that a run's requirements reference, under the paths that they have in the run.
 
 use crate::container::spec::WORK;
 use agent_runtime::attempt::{Attempt, LaunchFailure, storage_failure};
@@ -12,7 +12,7 @@ use tar::{Builder, EntryType, Header};
 
 /// UID and GID of the installer and the environment image.
 pub(crate) const NOBODY: u64 = 65534;
-/// Larger project files are treated as data and skipped.
+/// Project files larger than this are treated as data and not given to the installer.
 const MAX_SOURCE_BYTES: u64 = 1 << 20;
 /// Extensions of sources that are compiled during installation.
 const COMPILED_EXTENSIONS: [&str; 9] = ["c", "cc", "cpp", "cu", "f90", "go", "pyx", "rs", "swg"];

@@ -16,7 +16,7 @@ use tokio::process::Command;
 /// See RFC 7348, section 5.
 pub(crate) const VXLAN_PORT: u16 = 4789;
 pub(crate) const BRIDGE_PREFIX: &str = "plg-";
-/// Bounds how long the rules are missing after a firewall reload.
+/// How often the firewall rules are checked, and so the longest that they stay missing after a firewall reload.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const IPTABLES: &str = "iptables";
 const IP6TABLES: &str = "ip6tables";
@@ -71,7 +71,7 @@ pub(crate) async fn ensure_rules(capabilities: &Capabilities) -> Result<(), Laun
         let firewall = async |action: &str| {
             let mut command = Command::new(program);
             command.args(["--wait", "--table", "raw", action]);
-            let _crash_point = around("ask the firewall to", action);
+            let _crash_point = around("run firewall command", action);
             links::run_checked(command.args(rule.split(' ')), "").await
         };
         if firewall("--check").await.is_err()

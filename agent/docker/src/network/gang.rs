@@ -21,7 +21,7 @@ use sha2::{Digest, Sha256};
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
-/// 198.18.0.0/15 is reserved for benchmarking (RFC 2544), so it does not overlap with corporate networks.
+/// Start of the gang subnets. 198.18.0.0/15 is reserved for benchmarks (RFC 2544), so corporate networks avoid it.
 const FIRST_ADDRESS: u32 = 0xc612_0000;
 const ADDRESS_COUNT: u32 = 1 << 17;
 /// A VXLAN network identifier has 24 bits.
@@ -37,7 +37,7 @@ const TUNNEL_PREFIX: &str = "plx-";
 pub(crate) struct GangNetwork {
     vni: u64,
     subnet: String,
-    /// Unique per node, because each node routes its own rank's outbound traffic.
+    /// The gateway address differs on each node, because each node routes its own rank's outbound traffic.
     gateway: Ipv4Addr,
     address: Ipv4Addr,
     /// Address of rank 0.
@@ -195,7 +195,7 @@ pub(crate) async fn remove(daemon: &Daemon, name: &str) -> Result<(), LaunchFail
     Ok(())
 }
 
-/// Hashes the name, because interface names are limited to 15 characters.
+/// Derives a network interface name from a hash of `name`, because interface names are limited to 15 characters.
 fn link_name(kind: &str, name: &str) -> String {
     format!("{kind}{:08x}", digest(name))
 }

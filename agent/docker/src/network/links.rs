@@ -26,7 +26,7 @@ pub(crate) fn name(index: u32) -> Answer<String> {
 
 /// Runs an iproute2 program in batch mode.
 pub(crate) async fn run_batch(program: &str, lines: &str) -> Result<(), LaunchFailure> {
-    let _crash_point = around("change links by", program);
+    let _crash_point = around("configure network links with", program);
     run_checked(Command::new(program).args(["-batch", "-"]), lines).await
 }
 

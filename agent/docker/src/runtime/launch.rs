@@ -77,7 +77,7 @@ impl Shared {
                     )
                     .await?
             }
-            // Use the id, because the tag may change before the container is created.
+            // Refer to the image by id, because its tag may move before the container is created.
             None => base.id,
         };
         let prepared = PreparedImage {

@@ -362,7 +362,7 @@ impl Shared {
         });
     }
 
-    /// Signals the workload without the daemon, which would also signal data loaders. Returns true on success.
+    /// Signals the workload directly, because Docker would also signal its data loaders. Returns true on success.
     fn signal_directly(&self, key: Key, signal: Signal) -> bool {
         let (process, marker) = match self.ranks().get(&key) {
             Some(RankState::Running {
@@ -379,7 +379,7 @@ impl Shared {
             // A second SIGTERM would make a workload abort its checkpoint.
             Signal::Terminate if marker.exists() => true,
             Signal::Terminate | Signal::Kill => {
-                let _crash_point = around("tell", "a container to end");
+                let _crash_point = around("send", "a container stop request");
                 let is_sent =
                     signal == Signal::Terminate && children.next().is_some_and(signals::terminate);
                 // Write the marker even if the daemon sends the signal: Docker's events do not say who asked for a

@@ -11,7 +11,7 @@ use std::{fs, io};
 
 const FILE: &str = "container.json";
 
-/// The persisted start of a container.
+/// The record on disk of when a container started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerRecord {
     pub container: String,
@@ -45,7 +45,7 @@ impl ContainerRecord {
         }
     }
 
-    /// Creates a record for a container that was found without one.
+    /// Creates a record, dated now, for a container that was found without a record.
     pub fn now(container: &str) -> Self {
         let now = clock::now();
         Self {

@@ -11,7 +11,7 @@ use std::path::Path;
 pub const STARTED: &str = "started.json";
 /// Written by rename once the workload has ended.
 const EXIT: &str = "exit.json";
-/// [`write_exit`] writes here before it renames.
+/// Temporary file that [`write_exit`] writes and then renames to `exit.json`.
 const NEW_EXIT: &str = "exit.json.new";
 /// Disk space reserved for the exit record, more than any serialized [`ExitRecord`] needs.
 const EXIT_RESERVED_BYTES: usize = 4096;

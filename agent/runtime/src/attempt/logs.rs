@@ -93,8 +93,8 @@ impl DroppedRange {
     /// Returns the line that readers see in place of the dropped range.
     fn marker(self) -> String {
         let reason = match self.is_burst {
-            true => "it was written faster than the node's rate limit",
-            false => "it exceeded the node's size limit",
+            true => "the log was written faster than the node's rate limit",
+            false => "the log exceeded the node's size limit",
         };
         let dropped = self.length();
         format!("\n[platform: {dropped} bytes of this log were dropped here, {reason}]\n")
@@ -222,7 +222,7 @@ pub fn append_notice(log: &Path, text: &str) -> io::Result<()> {
     }
     let before = if last == *b"\n" { "" } else { "\n" };
     let line = format!("{before}[platform: {text}]\n");
-    // Update the count first, so that a crash here duplicates container output rather than loses it.
+    // Count the notice's bytes before writing it, so that a crash here can duplicate output but not lose it.
     let count = notice_bytes(log) + line.len() as u64;
     let folder = log.parent().unwrap_or(Path::new("."));
     agent_host::disk::replace(folder, NOTICE_BYTES_FILE, count.to_string().as_bytes())?;
@@ -443,7 +443,9 @@ mod tests {
         let last_length = enforce(folder, last_length, limits).unwrap();
         let text = read_all(folder);
         assert_eq!((last_length, markers(&text)), (1_020_000, 1));
-        assert!(text.contains("800000 bytes of this log were dropped here, it was written faster"));
+        assert!(
+            text.contains("800000 bytes of this log were dropped here, the log was written faster")
+        );
         assert_eq!(letters(&text[..170_000], 'a'), 120_000);
         assert!(text.ends_with(&"b".repeat(50_000)) && !text.contains('\0'));
         // Steady output reaches the size limit. The bytes dropped from the burst do not count towards it.
@@ -458,7 +460,7 @@ mod tests {
             2,
             "expected one burst marker and one size marker"
         );
-        assert!(text.contains("dropped here, it exceeded the node's size limit"));
+        assert!(text.contains("dropped here, the log exceeded the node's size limit"));
         assert!(text.starts_with(&"a".repeat(120_000)) && text.ends_with(&"c".repeat(200_000)));
         assert!(!text.contains('\0'));
         let on_disk = fs::metadata(folder.join("log")).unwrap().blocks() * 512;

@@ -42,7 +42,7 @@ struct VersionHeader {
 pub struct RecoveredAttempts {
     /// Attempts from this boot or with a recorded exit. Their runtime knows their state.
     pub adoptable: Vec<Arc<Attempt>>,
-    /// Attempts interrupted by a reboot, with their end, or `None` if they had not started.
+    /// Attempts interrupted by a reboot, each with how it ended (`None` if it had not started).
     pub interrupted: Vec<(Arc<Attempt>, Option<Observation>)>,
     /// Attempts released by the coordinator whose journals or logs still need uploading.
     pub retired: Vec<Arc<Attempt>>,
@@ -270,7 +270,10 @@ fn read(folder: &Path, key: Key) -> io::Result<Option<(Assignment, String)>> {
     let record: AssignmentRecord =
         serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
     if record.assignment.key != key {
-        return Err(damaged(format!("it belongs to {}", record.assignment.key)));
+        return Err(damaged(format!(
+            "the record belongs to {}",
+            record.assignment.key
+        )));
     }
     Ok(Some((record.assignment, record.boot_id)))
 }

@@ -130,7 +130,7 @@ impl std::fmt::Debug for SecretValues {
 
 /// Reads the attempt's secrets. Returns `None` if any is missing, e.g. after a reboot.
 pub fn values(attempt: &Attempt) -> Option<SecretValues> {
-    /// Limits the read, because the workload may have replaced a secret with a large file.
+    /// Maximum bytes read per secret, because the workload may have replaced a secret with a large file.
     const MAX_BYTES: u64 = 1 << 20;
     let read = |name: &String| {
         let folder = beneath::root(&path(&attempt.folder)).ok()??;

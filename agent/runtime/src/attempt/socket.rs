@@ -20,7 +20,7 @@ const FALLBACK_PREFIX: &str = "platform-serve-";
 /// Creates the socket folder. Idempotent.
 pub fn create_folder(attempt: &Path) -> io::Result<()> {
     let folder = attempt.join(FOLDER);
-    // Follows the symlink, whose target is gone after a reboot.
+    // `is_dir` follows the symlink into `/tmp`, so it is false once a reboot has removed the target.
     if folder.is_dir() {
         return Ok(());
     }

@@ -190,7 +190,8 @@ impl BlobCache {
                 let actual = hex::encode(hasher.finalize());
                 if actual == sha256 {
                     let _crash_point = agent_host::crash_points::around("persist", "a blob");
-                    // Sync before renaming: the name must imply the content, even after a power loss.
+                    // Sync before renaming, so that the content matches the hash in the file name even after a power
+                    // loss.
                     file.sync_all().map_err(storage)?;
                     return fs::rename(&temporary, self.folder.join(sha256)).map_err(storage);
                 }

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 const MAX_FILES: usize = 100_000;
 /// Maximum size of a file list, enough for 100,000 files with long names.
 const MAX_LIST_BYTES: u64 = 32 << 20;
-/// Matches the model registry's limit.
+/// Maximum length of a file's path, the same as in the model registry.
 const MAX_PATH_BYTES: usize = 1024;
 /// Linux's `NAME_MAX`.
 const MAX_NAME_BYTES: usize = 255;

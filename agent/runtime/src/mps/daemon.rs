@@ -15,7 +15,7 @@ const PROGRAM: &str = "nvidia-cuda-mps-control";
 /// A side-effect-free command that every daemon supports.
 const PING_COMMAND: &str = "get_default_active_thread_percentage\n";
 const FOLDER_PREFIX: &str = "platform-mps-";
-/// File in an attached attempt's folder that holds the path of the daemon's sockets.
+/// File in an attempt's folder that holds the socket path of the MPS daemon that the attempt uses.
 const MARKER_FILE: &str = "mps";
 
 /// Whether the MPS control program is on PATH.
@@ -29,7 +29,7 @@ pub fn is_installed() -> bool {
 pub struct Mps {
     folder: PathBuf,
     logs: PathBuf,
-    /// Memory cap mechanism of each device without MPS.
+    /// How each device's memory cap would be enforced if MPS were not used.
     caps: BTreeMap<String, MemoryCap>,
 }
 

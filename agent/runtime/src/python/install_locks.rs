@@ -24,7 +24,7 @@ impl InstallLocks {
 
     fn mutex(&self, key: &str) -> Arc<Gate<()>> {
         let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
-        // Holders and waiters keep their mutex alive, so there is never a second one for a key.
+        // Drop only mutexes that nobody holds or waits for, so that a key never has two mutexes.
         locks.retain(|_, mutex| mutex.strong_count() > 0);
         if let Some(mutex) = locks.get(key).and_then(Weak::upgrade) {
             return mutex;

@@ -26,7 +26,7 @@ class Hook:
         except ModuleNotFoundError:
             spec = None
         if spec is None:
-            sys.exit("this pip cannot be kept to the indexes of the platform's policy: install pip 20 or later")
+            sys.exit("this pip version cannot enforce the policy's package indexes: install pip 20 or later")
         if name == COMMANDS:
             sys.meta_path.insert(0, self)
             return None
@@ -62,7 +62,7 @@ def bind(finder: type) -> None:
             return search(self, project_name)
         urls, links = self.search_scope.index_urls, self.search_scope.find_links
         kept = list(urls), list(links)
-        # With --no-index there are none. Local files are trusted.
+        # With --no-index there are no index URLs. Local files are trusted.
         urls[:] = [index] if urls else []
         links[:] = [link for link in links if "://" not in link or link.startswith("file:")]
         try:
@@ -70,7 +70,7 @@ def bind(finder: type) -> None:
         finally:
             urls[:], links[:] = kept
         if not found:
-            print(f"{project_name} comes from {index} alone, by the platform's policy", file=sys.stderr, flush=True)
+            print(f"the platform's policy allows {project_name} only from {index}", file=sys.stderr, flush=True)
         return found
 
     finder.find_all_candidates = find_all_candidates

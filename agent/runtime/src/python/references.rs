@@ -66,7 +66,7 @@ impl References {
         let mut references = Self::default();
         let mut packages = Vec::new();
         references.follow(folder, file, text, &mut packages);
-        // pip resolves packages against its working directory: try the file's folder, then the project root.
+        // pip resolves package paths against its working directory. Try the requirements folder, then the root.
         let parent = file.parent().unwrap_or(Path::new("")).to_owned();
         let exists = |base: &Path| {
             packages.iter().all(|package: &String| {
@@ -85,7 +85,7 @@ impl References {
             match folder.metadata(or_dot(&path)) {
                 Ok(metadata) if metadata.is_dir() => references.projects.insert(path),
                 Ok(_) => references.files.insert(path),
-                // The installer reports missing files.
+                // Skip a missing file here: the installer will report it.
                 Err(_) => continue,
             };
         }
@@ -129,7 +129,7 @@ impl References {
         let Some(path) = resolve(parent, list) else {
             return self.external.push(list.to_owned());
         };
-        // The installer reports unreadable files.
+        // Skip an unreadable file here: the installer will report it.
         let Ok(bytes) = read(folder, &path) else {
             return;
         };
@@ -190,7 +190,7 @@ impl References {
     }
 }
 
-/// Returns the file without comments if those are in an unknown encoding, or `None` if it needs no rewrite.
+/// Returns a requirements file without its comments if they cannot be decoded, or `None` if it is fine as it is.
 pub fn strip_undecodable_comments(folder: &Dir, file: &Path) -> Option<String> {
     if is_archive(&file.to_string_lossy()) {
         return None;
@@ -493,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn base_is_requirements_folder_or_project_root() {
+    fn installer_runs_in_requirements_folder_or_project_root() {
         let place = Fixture::with(&[
             ("requirements/train.txt", "-e .\n./lib"),
             ("requirements/own.txt", "./own.whl"),

@@ -18,7 +18,7 @@ pub struct Requirements {
     /// Path of the requirements file, if any. The paths that it lists are relative to its folder.
     pub file: Option<PathBuf>,
     pub text: String,
-    /// Files of the package that the requirements refer to.
+    /// Files in the run's uploaded folder that the requirements refer to.
     pub references: References,
     /// Packages that the command needs.
     pub extras: &'static [&'static str],

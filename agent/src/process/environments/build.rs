@@ -34,7 +34,7 @@ const LISTS: &str = "lists";
 #[derive(Debug)]
 pub(crate) struct EnvironmentBuilder {
     interpreter: PathBuf,
-    /// Parent of the pip-only environments, one per interpreter.
+    /// Folder of the environments that contain only pip, one per interpreter.
     pip_root: PathBuf,
     pub(crate) interpreters: InterpreterCache,
     python: OnceCell<Python>,
@@ -350,7 +350,7 @@ async fn create(
     let Err(tail) = installers::run(create, log).await? else {
         return Ok(());
     };
-    // Report a user fault, because a node fault would cordon every node with this OS in turn.
+    // Report a user fault: a node fault would take each node with this OS out of service in turn.
     let patterns = ["ensurepip is not", "No module named ensurepip"];
     if patterns.iter().any(|pattern| tail.contains(pattern)) {
         return Err(LaunchFailure::user(

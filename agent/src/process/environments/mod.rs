@@ -66,7 +66,7 @@ pub struct Environments {
     install_locks: InstallLocks,
 }
 
-/// A file lock on an environment, as `platform run --dev` processes share a cache. Installers do not inherit it.
+/// Locks an environment across processes (`platform run --dev` shares the cache). Installers do not inherit it.
 #[derive(Debug)]
 struct EnvironmentLock {
     _lock: FileLock,
@@ -495,7 +495,7 @@ async fn create_overlay(
         .map_err(|error| storage_failure(&folder, &error))
 }
 
-/// Returns `None` if the environment is incomplete.
+/// Returns when the environment was last used, or `None` if it is incomplete.
 fn last_used(environment: &Path) -> Option<SystemTime> {
     fs::metadata(environment.join(COMPLETE_MARKER))
         .ok()?

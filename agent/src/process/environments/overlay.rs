@@ -24,7 +24,7 @@ const SHARED_PACKAGES: &str = "zzz-shared.pth";
 const PROGRAMS: &str = "programs";
 /// Variable through which script wrappers find the run's interpreter.
 const RUN_PYTHON_VARIABLE: &str = "PLATFORM_PYTHON";
-/// Larger files are assumed not to be entry point scripts.
+/// Maximum size of a file that is treated as an entry point script.
 const MAX_SCRIPT_BYTES: u64 = 64 << 10;
 
 /// The virtual environment of a run.
@@ -167,7 +167,7 @@ impl BaseLayer {
             let partial = format!("partial-{}", std::process::id());
             write(folder, &partial, &found)?;
             let partial = folder.join(partial);
-            // Another process may have won the race.
+            // Another process may have created the same folder first.
             if fs::rename(&partial, &programs).is_err() {
                 fs::remove_dir_all(&partial)?;
             }

@@ -47,7 +47,7 @@ def link(distribution: metadata.Distribution, source: Path) -> None:
             continue
         target.parent.mkdir(parents=True, exist_ok=True)
         if path.parent == source / "bin":
-            # Scripts name their environment's interpreter.
+            # Scripts contain the path of their environment's interpreter, so rewrite it.
             target.write_bytes(path.read_bytes().replace(os.fsencode(source), os.fsencode(sys.prefix)))
             shutil.copymode(path, target)
             continue
@@ -58,7 +58,7 @@ def link(distribution: metadata.Distribution, source: Path) -> None:
 
 
 def main(requirements: str, site: str, *environments: str) -> None:
-    """Uses a single environment, whose versions are known to work together."""
+    """Links packages from only one environment, because its versions are known to work together."""
     required = list(applicable(Path(requirements).read_text(errors="replace").splitlines()))
     pins = [one for one in required if any(part.operator == "==" for part in one.specifier)]
     source = Path(max(environments, key=lambda one: sum(find(Path(one, site), pin) is not None for pin in pins)))
@@ -76,7 +76,7 @@ def main(requirements: str, site: str, *environments: str) -> None:
             link(distribution, source)
             pending += applicable(distribution.requires or [], requirement.extras)
     if not (source / "complete").exists():
-        sys.exit("the environment was evicted meanwhile, so files may be missing")
+        sys.exit("the cached environment was evicted while being reused, so files may be missing")
 
 
 if __name__ == "__main__":

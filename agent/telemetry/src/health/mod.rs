@@ -24,7 +24,7 @@ const XID_PREFIX: &str = "xid-";
 const OFF_PLATFORM: &str = "off-platform";
 /// Maximum off-platform processes named in a fault message.
 const MAX_NAMED_PROCESSES: usize = 3;
-/// Maximum time between a device fault and an exit that is attributed to it.
+/// A workload's exit is blamed on a device fault only if it happens within this time of the fault.
 const ATTRIBUTION_WINDOW_US: u64 = 60_000_000;
 
 /// A fault of a node or of one of its devices.
@@ -65,7 +65,7 @@ pub struct HungProcess {
     pub process: u32,
 }
 
-/// Returns all current faults. Off-platform processes for which `is_exempt` returns true are ignored.
+/// Returns all current faults. GPU processes not started by the platform are ignored if `is_exempt` accepts them.
 fn detect_faults(
     sample: &Sample,
     problems: NodeProblems<'_>,
@@ -221,7 +221,7 @@ fn device_faults(sample: &DeviceSample) -> Vec<Fault> {
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
-        reason = "a mask of 64 bits, of which the lowest ten are used"
+        reason = "only the lowest ten bits of the 64-bit mask are used"
     )]
     let throttled = value(Quantity::ThrottleReasons) as u64;
     if throttled & THERMAL_SLOWDOWN != 0 {
@@ -277,7 +277,7 @@ struct TrackedFault {
     since_us: u64,
     /// CLOCK_BOOTTIME of the first detection. All durations use this monotonic clock.
     since_boottime_us: u64,
-    /// Time of the latest occurrence of a counted fault.
+    /// Time of the latest occurrence, for a fault whose occurrences are counted.
     #[serde(default)]
     happened_boottime_us: u64,
     seen_boottime_us: u64,
@@ -561,7 +561,7 @@ mod tests {
     }
 
     #[test]
-    fn off_platform_fault_ignores_graphics_and_exempt_processes() {
+    fn graphics_and_exempt_processes_are_not_reported_as_outside_gpu_use() {
         let process = |user: &str, is_computing| ForeignProcess {
             device: "GPU-1".to_owned(),
             process: 41,
@@ -605,7 +605,7 @@ mod tests {
     }
 
     #[test]
-    fn disk_full_threshold_is_five_percent_up_to_ten_gib() {
+    fn disk_is_full_when_free_space_is_below_five_percent_and_ten_gib() {
         for (free_mib, total_mib, is_full) in [
             (4, 100, true),
             (5, 100, false),

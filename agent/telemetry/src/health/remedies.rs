@@ -31,8 +31,8 @@ impl Remedy {
     }
 }
 
-/// Returns GPU reset instructions. The agent must be stopped, as no process may have the GPU open, but for at most 10
-/// s: it may need 10 s more to start, and a 30 s lease can stop runs on other GPUs after 20 s.
+/// Returns GPU reset instructions. No process may have the GPU open, so the agent must be stopped, for at most 10 s.
+/// Restarting it can take another 10 s, and after 20 s without lease renewal, runs on other GPUs may be stopped.
 pub(super) fn reset_instructions(board: &str) -> String {
     format!(
         "reset it (nvidia-smi --gpu-reset -i {board}, with platform-agent stopped: drain the node first, or restart the agent \

@@ -21,7 +21,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::{self, Scope};
 use std::time::{Duration, Instant};
 
-/// Maximum delay between probes of a slow board.
+/// Maximum delay between checks of whether a slow GPU responds quickly again.
 const MAX_RECOVERY_DELAY: Duration = Duration::from_secs(10);
 
 type BoardQuery<'nvml> = Box<dyn FnOnce(&Board<'nvml>) + Send + 'nvml>;
@@ -334,7 +334,7 @@ fn readings(handle: &nvml_wrapper::Device<'_>) -> BTreeMap<Quantity, f64> {
     let rates = handle.utilization_rates().ok();
     let to_f64 = |value: Result<u32, NvmlError>| value.ok().map(f64::from);
     let links = raw::nvlink_bytes(handle);
-    // Use the driver's 20 ms PCIe throughput: its 32-bit byte counter can wrap ten times between two samples.
+    // Use the PCIe throughput that the driver measures over 20 ms. Its 32-bit byte counter wraps too fast.
     let pcie =
         |direction| to_f64(handle.pcie_throughput(direction)).map(|kilobytes| kilobytes * 1_000.0);
     let mut values: BTreeMap<Q, f64> = [

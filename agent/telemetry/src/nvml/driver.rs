@@ -419,6 +419,6 @@ fn read_topology(nvml: &Nvml, devices: &[&nvml_wrapper::Device<'_>]) -> Vec<Devi
 pub(crate) struct NvmlTimeouts {
     pub(super) open: Duration,
     pub(super) board: Duration,
-    /// Timeout for a query of all boards. A hung board times out after half of it, so the others are still reported.
+    /// Timeout for querying all GPUs. A single GPU gets half this time, so the others are reported even if it hangs.
     pub(super) query: Duration,
 }

@@ -101,7 +101,7 @@ impl Inventory {
         self.missing + self.uncut.len()
     }
 
-    /// Adds cached boards that no longer respond, because runs may still use them. Device indices are preserved.
+    /// Adds GPUs from the cached inventory that no longer respond, as runs may still use them. Keeps their indices.
     fn merge_cached(mut self, cached: Inventory) -> Self {
         if self.missing == 0 {
             return self;

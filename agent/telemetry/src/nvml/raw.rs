@@ -37,7 +37,7 @@ pub(super) struct MigInstance {
 const ANY: c_uint = c_uint::MAX;
 
 impl MigInstance {
-    /// Returns `None` if the device is not a MIG instance.
+    /// Returns the device's MIG instance ids, or `None` if it is not a MIG instance.
     pub(super) fn of(device: &Device<'_>) -> Option<Self> {
         let library = device.nvml().lib();
         let gpu = library.nvmlDeviceGetGpuInstanceId.as_ref().ok()?;
@@ -59,7 +59,7 @@ impl MigInstance {
 
 pub(super) struct XidEvent<'nvml> {
     pub(super) board: Device<'nvml>,
-    /// The XID, or 999 if it is unknown to the driver.
+    /// The XID (NVIDIA's GPU error code), or 999 if the driver does not know the error.
     pub(super) xid: u64,
     /// The MIG instance that the error is confined to, if any. `nvml-wrapper` omits this field.
     pub(super) instance: Option<MigInstance>,

@@ -306,7 +306,7 @@ fn hung_driver_times_out_once_and_recovers() {
 }
 
 #[test]
-fn hung_board_reports_xids_without_blocking_others() {
+fn hung_gpu_still_reports_xid_errors_and_does_not_block_other_gpus() {
     let script = machine(&[board(1), board(2)]);
     let library = Library::new(&script).unwrap();
     let timeout = Duration::from_secs(2);
@@ -330,7 +330,7 @@ fn hung_board_reports_xids_without_blocking_others() {
 }
 
 #[test]
-fn board_that_hangs_on_open_counts_as_missing() {
+fn gpu_that_hangs_on_open_counts_as_missing() {
     let script = machine(&[board(1), board(2)]);
     let library = Library::new(&script).unwrap();
     let cached = open(&library).unwrap().inventory;
@@ -539,7 +539,7 @@ fn xid_subscription_survives_failing_or_lost_board() {
 }
 
 #[test]
-fn mig_instance_inherits_board_level_readings() {
+fn mig_instance_inherits_readings_of_its_physical_gpu() {
     let mut mig_board = board(1);
     mig_board["slices"] = json!([{"uuid": "MIG-a", "profile": "1g.10gb", "memory_mib": 9_728}]);
     let library = Library::new(&machine(&[mig_board.clone()])).unwrap();
@@ -608,7 +608,7 @@ fn reports_library_version_mismatch_with_remedy() {
 }
 
 #[test]
-fn deduplicates_processes_across_lists() {
+fn process_in_several_driver_lists_is_counted_once() {
     let mut busy = board(1);
     busy["processes"] = json!([
         {"process": 7, "memory_mib": 300, "draws": true},

@@ -50,7 +50,7 @@ pub enum SimulatedDevicesError {
     Model { value: String, model: String },
     #[error("devices {value:?}: memory {memory:?} must be 1G to {MAX_MEMORY_GIB}G; {SYNTAX_HINT}")]
     Memory { value: String, memory: String },
-    /// The island size does not divide the device count.
+    /// The device count is not a multiple of the NVLink island size.
     #[error(
         "devices {value:?}: island size {island:?} must divide the device count {count}; {SYNTAX_HINT}"
     )]

@@ -35,7 +35,7 @@ pub async fn call(
 ) -> Result<Vec<Duration>> {
     let mut output = PREFACE.to_vec();
     write_frame(&mut output, SETTINGS, 0, 0, &[]);
-    // Avoid flow control: a 1 GiB receive window holds all responses, and the requests never fill the server's.
+    // Avoid flow control: our 1 GiB receive window holds all responses, and requests never fill the server's window.
     write_frame(
         &mut output,
         WINDOW_UPDATE,

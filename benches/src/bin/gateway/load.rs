@@ -16,7 +16,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
-/// Head of a typical prediction request, including the headers that HTTP libraries add.
+/// Request line and headers of a typical prediction request, including the headers that HTTP libraries add.
 const HEAD: &str = "POST /tiny HTTP/1.1\r\nHost: models.example\r\nAuthorization: Bearer plt_0123456789abcdef\r\n\
     User-Agent: python-requests/2.32.3\r\nAccept-Encoding: gzip, deflate\r\nAccept: */*\r\n\
     Connection: keep-alive\r\nContent-Type: application/json\r\nContent-Length: 44\r\n\r\n";

@@ -69,7 +69,7 @@ impl Cluster {
                 anyhow::bail!("command rejected: {}", rejection.message);
             }
         }
-        // Nothing consumes the outbox here, so acknowledge it to bound memory use.
+        // Nothing reads the state's outbox in this benchmark, so acknowledge its events to free their memory.
         let through = self.state.outbox_sequence();
         let entry = Entry {
             stamp_us: self.now_us,
@@ -215,7 +215,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends a single-GPU run. Returns the CPU time of the next plan and its number of reservations.
+    /// Ends a single-GPU run and replans. Returns the planning CPU time and the number of reservations in the plan.
     pub fn end_run_with_reservations(&mut self) -> anyhow::Result<(Duration, usize)> {
         let run = self.active_single_gpu_run()?;
         self.report(run, RankPhase::Ended)?;

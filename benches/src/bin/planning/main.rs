@@ -52,7 +52,7 @@ fn main() -> anyhow::Result<()> {
     } else {
         arguments
     };
-    // Use a process per cluster size, because reusing freed memory would distort the next size's memory figure.
+    // Measure each cluster size in a new process: reusing freed memory would distort the memory measurement.
     let executable = std::env::current_exe().context("failed to locate the current executable")?;
     for nodes in sizes {
         let status = Command::new(&executable).arg(&nodes).status();

@@ -22,7 +22,7 @@ const CLIENTS: [usize; 3] = [1, 16, 64];
 const MEASURE_DURATION: Duration = Duration::from_secs(5);
 /// Number of clients that keep writing while leaders are killed.
 const BACKGROUND_CLIENTS: usize = 8;
-/// Maximum leader kills for etcd, whose members take seconds to rejoin, and longer after each kill.
+/// Limit on leader kills for etcd. A killed member takes seconds to rejoin, and that time grows with each kill.
 const MAX_ETCD_KILLS: usize = 20;
 /// Leader kills after which the cluster is replaced, because restarts slow down as the Raft log grows.
 const KILLS_PER_CLUSTER: usize = 25;

@@ -88,7 +88,7 @@ pub fn size_or_zero_mib(text: &str) -> Result<u64, Failure> {
     }
 }
 
-/// Parses how long before its time limit a run is warned, and optionally with which signal: `5m`, `5m:SIGUSR2`.
+/// Parses a time limit warning: how early to warn the run, and an optional signal. Examples: `5m`, `5m:SIGUSR2`.
 pub fn warning(text: &str) -> Result<Warning, Failure> {
     let (time, signal) = text.split_once(':').unwrap_or((text, "SIGUSR1"));
     let signal = signal.to_ascii_uppercase();
@@ -301,7 +301,7 @@ pub fn environment_name(key: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Parses a duration before `now_us` (`7d`) or a date (see [`date_us`]) into microseconds since the epoch.
+/// Parses a time ago (`7d`) or a date (see [`date_us`]) into microseconds since the epoch.
 pub fn timestamp_us(text: &str, now_us: u64, zone: &Zone) -> Result<u64, Failure> {
     if let Ok(ms) = duration_ms(text) {
         return Ok(now_us.saturating_sub(ms.saturating_mul(1000)));
@@ -526,7 +526,7 @@ fn edit_distance(a: &str, b: &str) -> usize {
 /// Parses a container registry with an optional path prefix, such as `registry.example/team`.
 pub fn registry(text: &str) -> Result<String, Failure> {
     let text = text.trim_end_matches('/');
-    // Parse a sample image name in this registry. It must have a host, or it would refer to a public registry.
+    // Validate the registry by parsing an image name in it. A name without a host would refer to a public registry.
     let name = format!("{text}/environments");
     let is_registry = ImageName::parse(&name).is_some_and(|name| name.registry().is_some());
     if is_registry {

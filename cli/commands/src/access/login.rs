@@ -172,7 +172,7 @@ async fn verify_and_save(printer: &Printer, endpoint: Endpoint) -> Outcome {
 
 pub async fn logout(printer: &Printer) -> Outcome {
     let saved = config::read_client_file(&config::home()?).ok().flatten();
-    // Revoke an SSO token, which the platform would otherwise keep renewing. Other tokens may be in use elsewhere.
+    // Revoke only SSO tokens, which the platform would otherwise keep renewing. Other tokens may be in use elsewhere.
     if let Some(file) = saved.filter(|file| file.token.starts_with(SSO_CLI_TOKEN_PREFIX))
         && let Err(failure) = revoke_saved_token(file).await
         && failure.body.code != "unauthenticated"

@@ -90,10 +90,10 @@ pub struct Set {
     /// Maximum time that a user removed at the provider keeps access [default: 1h]
     #[arg(long = "token-ttl", alias = "token-life", value_name = "TIME", value_parser = parse::duration_ms)]
     token_life_ms: Option<u64>,
-    /// Scopes besides openid [default: those of profile,email,groups,offline_access that the provider offers]
+    /// Scopes to request besides openid [default: profile,email,groups,offline_access, if the provider offers them]
     #[arg(long, value_name = "SCOPE,...", value_delimiter = ',')]
     scopes: Option<Vec<String>>,
-    /// The prompt parameter of logins in a browser; '' sends none [default: consent]
+    /// OpenID Connect `prompt` parameter for browser logins; '' omits it [default: consent]
     #[arg(long, value_name = "PROMPT")]
     prompt: Option<String>,
     /// Claim from which new accounts get their user name [default: preferred_username]

@@ -53,7 +53,7 @@ pub struct Create {
     /// User or service that the token authenticates [default: you]
     #[arg(long, value_name = "USER")]
     user: Option<String>,
-    /// Tenant of the token. For a platform administrator who gives --user: [default: default]. Otherwise yours
+    /// Tenant of the token [default: yours, or `default` if a platform administrator gives --user]
     #[arg(long, value_name = "TENANT")]
     tenant: Option<String>,
     /// Role of the token

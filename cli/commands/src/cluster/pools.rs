@@ -57,7 +57,7 @@ pub struct Settings {
     /// Queue order among a tenant's runs of equal priority [default: fifo]
     #[arg(long, value_name = "ORDER", value_parser = ["fifo", "shortest-predicted", "least-attained"])]
     pub order: Option<String>,
-    /// Waiting time after which a run goes first regardless of the order [default: 1d]
+    /// Waiting time after which a run moves to the front, regardless of --order [default: 1d]
     #[arg(long = "age-bound", value_name = "TIME", value_parser = parse::duration_ms)]
     pub age_bound_ms: Option<u64>,
 }

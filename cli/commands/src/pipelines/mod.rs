@@ -61,7 +61,7 @@ pub enum Pipelines {
         /// The pipeline run.
         #[command(flatten)]
         which: PipelineSelector,
-        /// Step, by function or run name; if several match, the first failed one, or else the last
+        /// Function or run name of a step; if several match, selects the first that failed, or else the last match
         #[arg(long, value_name = "NAME")]
         step: Option<String>,
         /// Follow the log until the run ends, and exit with its exit code
@@ -69,7 +69,7 @@ pub enum Pipelines {
         follow: bool,
     },
     /// Run a pipeline and follow its progress
-    #[command(after_help = RUN_EXAMPLES, mut_arg("command", |arg| arg.trailing_var_arg(false).help("FILE.py, or FILE.py:NAME for one of several")))]
+    #[command(after_help = RUN_EXAMPLES, mut_arg("command", |arg| arg.trailing_var_arg(false).help("FILE.py, or FILE.py:NAME to select one of several pipelines in the file")))]
     Run(Box<RunArgs>),
     /// Stop a pipeline and its steps
     Stop {

@@ -45,7 +45,7 @@ Examples:
         /// Destination folder [default: a folder named after the run]
         #[arg(long, value_name = "DIR")]
         to: Option<PathBuf>,
-        /// First fetch the outputs that exceeded the limit from their nodes
+        /// First fetch the outputs that stayed on the nodes because they exceeded the size limit
         #[arg(long)]
         from_node: bool,
     },
@@ -71,7 +71,7 @@ pub async fn run(client: &Client, printer: &Printer, command: Artifacts) -> Outc
     }
 }
 
-/// Has the nodes upload outputs that exceeded the size limit, and waits. Returns `Some` if any are unavailable.
+/// Asks the nodes to upload outputs over the size limit, and waits. Returns `Some` if any output is unavailable.
 async fn upload_held(
     client: &Client,
     printer: &Printer,

@@ -132,13 +132,13 @@ pub struct List {
     /// Filter by a tag set at submission or by the script
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::tag)]
     pub tag: Option<(String, String)>,
-    /// List the runs of this array, which is otherwise shown as one row
+    /// List the individual runs of this array; by default, an array is shown as one row
     #[arg(long, value_name = "ARRAY", value_parser = parse::array_id)]
     pub array: Option<String>,
     /// Maximum number of runs
     #[arg(long, short = 'n', value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub limit: u32,
-    /// Only runs older than this one, as printed at the end of the previous page
+    /// Only runs older than this run, whose id is printed at the end of the previous page
     #[arg(long, value_name = "RUN")]
     pub before: Option<String>,
     /// Filter by tracked values, and show metrics as columns

@@ -84,7 +84,7 @@ pub enum Runs {
     },
     /// Compare the parameters, metrics and cost of runs
     Compare {
-        /// Runs, at least two, or an array
+        /// Two or more runs, or one array
         #[arg(value_name = "RUN", value_parser = parse::run_or_array, required = true)]
         runs: Vec<String>,
     },

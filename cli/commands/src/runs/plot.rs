@@ -41,7 +41,7 @@ pub struct Plot {
     /// Run, or a comma-separated list of runs
     #[arg(value_name = "RUN", value_parser = RunIds::parse)]
     runs: RunIds,
-    /// Metrics to plot [default: the first three that the run logged, by name]
+    /// Metrics to plot [default: the run's first three metrics in alphabetical order]
     #[arg(value_name = "METRIC")]
     metrics: Vec<String>,
     /// Use minutes since the start as the x-axis instead of steps

@@ -147,10 +147,10 @@ fn rerun_spec(original: RunView, flags: RunArgs) -> Result<RunSpec, Failure> {
         .iter()
         .find(|name| !is_given(name))
     {
-        return Err(
-            Failure::usage(format!("you may not read the value of {name} in {id}"))
-                .hint(format!("add --env {name}=VALUE")),
-        );
+        return Err(Failure::usage(format!(
+            "you may not read the value of environment variable {name} in {id}"
+        ))
+        .hint(format!("add --env {name}=VALUE")));
     }
     if let Some(element) = original.element {
         let sweep = (!element.parameters.is_empty())
@@ -187,7 +187,7 @@ fn rerun_spec(original: RunView, flags: RunArgs) -> Result<RunSpec, Failure> {
     }
     spec.nodes = flags.nodes.unwrap_or(spec.nodes);
     spec.retries = flags.retries.unwrap_or(spec.retries);
-    // Find the remaining flags by comparing their spec with a default spec, so that new flags need no code here.
+    // Detect the other flags by comparing the spec they produce with a default spec, so new flags need no code here.
     let spec_json = |flags: RunArgs| {
         json!(flags.spec(
             Path::new(""),

@@ -14,7 +14,7 @@ pub struct Selection {
     runs: Vec<String>,
 }
 
-/// Makes runs private or shared. Reports each run once it is changed, in case the server rejects a later run.
+/// Makes runs private or shared. Prints each change immediately, because the server may reject a later run.
 pub async fn run(client: &Client, printer: &Printer, args: Selection, private: bool) -> Outcome {
     let state = if private {
         "private"

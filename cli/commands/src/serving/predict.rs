@@ -58,7 +58,7 @@ pub struct Label {
     /// JSON with `rows` and their `labels`, or @FILE with JSON or CSV; `-` reads standard input
     #[arg(value_name = "ROWS")]
     pub rows: RowSource,
-    /// CSV column with the true labels [default: `label`, or the only one that the model does not take]
+    /// CSV column with the true labels [default: `label`, or the only column that is not a model input]
     #[arg(long, value_name = "NAME")]
     pub label_column: Option<String>,
     /// CSV column to use, for a model whose inputs have no names; repeatable [default: all]

@@ -18,7 +18,7 @@ Examples:
   platform calendar add tip 'platform runs explain RUN says why a run waits'";
 
 const HOUR_MS: u64 = 3_600_000;
-/// Timeout for fetching the event reminder, which delays the command's exit.
+/// Timeout for fetching the event reminder. Short, because the request delays the command's exit.
 const NOTICE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// `platform calendar`.
@@ -149,7 +149,7 @@ pub async fn run(client: &Client, printer: &Printer, subcommand: Calendar) -> Ou
 
 /// Prints a reminder of the next event after a command, at most once a week per user. Ignores errors.
 pub async fn announce(client: &Client, printer: &Printer) {
-    // Skip the request if notes are hidden, because the server would count this week's reminder as shown.
+    // Do not fetch the reminder if it cannot be printed: the server would count it as shown for this week.
     if printer.json || printer.quiet {
         return;
     }

@@ -26,7 +26,7 @@ pub struct VersionPair {
 
 /// Manifest fields that differ for every registration, and are excluded from the diff.
 const REGISTRATION_FIELDS: [&str; 5] = ["id", "name", "run", "created_us", "manifest_version"];
-/// The file diff skips this file, because manifests are compared field by field instead.
+/// Name of the manifest file. It is left out of the file comparison, because its fields are compared separately.
 const MANIFEST: &str = "manifest.json";
 
 async fn fetch_versions(client: &Client, args: &VersionPair) -> Result<[ModelVersion; 2], Failure> {
@@ -72,7 +72,10 @@ pub async fn compare(client: &Client, printer: &Printer, args: VersionPair) -> O
     let mut run_ids = vec![first.run, second.run];
     if run_ids[0] == run_ids[1] {
         run_ids.truncate(1);
-        printer.note(&format!("{} registered both versions", run_ids[0]));
+        printer.note(&format!(
+            "both model versions were registered by the same run, {}",
+            run_ids[0]
+        ));
     }
     runs::compare(client, printer, &run_ids).await
 }

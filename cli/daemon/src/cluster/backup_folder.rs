@@ -23,7 +23,7 @@ pub struct Manifest {
     pub format: u32,
     pub snapshot: String,
     pub database: String,
-    /// Whether the dump has only the leader's data, because each coordinator had its own database.
+    /// Whether the dump covers only the leader's database. True if the coordinators did not share one database.
     pub partial_database: bool,
     pub files: Vec<String>,
     /// Files missing from the backup because the cluster could not provide them.

@@ -29,7 +29,7 @@ use std::path::{Path, PathBuf};
 const CONCURRENT_DOWNLOADS: usize = 4;
 /// Download attempts per file. A download aborts if the coordinator's copy is corrupt; a retry uses another copy.
 const MAX_DOWNLOAD_ATTEMPTS: usize = 3;
-/// Prevents concurrent backups. Also marks a folder as a backup folder, even if the backup was interrupted.
+/// Lock file that prevents concurrent backups. It also identifies a backup folder, even after an interrupted backup.
 const LOCK_FILE: &str = "backup.lock";
 
 /// `platform cluster backup`.
@@ -43,7 +43,7 @@ pub enum Backup {
     Verify(BackupArgs),
 }
 
-/// The arguments of both subcommands.
+/// Arguments of `backup create` and `backup verify`.
 #[derive(Debug, Args)]
 pub struct BackupArgs {
     /// The backup folder
@@ -162,7 +162,7 @@ fn check_complete(contents: &BackupSummary) -> Result<(), Failure> {
     match contents.unavailable.len() {
         0 => Ok(()),
         count => Err(to_failure(format!(
-            "the backup is incomplete: no reachable coordinator had {count} of the files"
+            "the backup is incomplete: {count} of the files could not be found on any reachable coordinator"
         ))
         .hint(
             "start all coordinators and rerun the backup, or accept the loss with --allow-missing",
@@ -291,7 +291,7 @@ async fn save_part(
     Ok(sha256)
 }
 
-/// Downloads a file unless the backup has it intact. Returns its size, or `None` if the cluster does not have it.
+/// Downloads a file unless the backup has an intact copy. Returns the size, or `None` if the cluster lacks the file.
 async fn save_file(
     client: &Client,
     folder: &Path,

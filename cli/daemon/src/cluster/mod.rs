@@ -47,10 +47,10 @@ Examples:
         /// Coordinator ID
         #[arg(value_name = "ID")]
         id: u64,
-        /// Remove it even if files are lost
+        /// Remove the coordinator even if that loses files
         #[arg(long)]
         force: bool,
-        /// Only check whether it can be removed
+        /// Only check whether the coordinator can be removed
         #[arg(long)]
         dry_run: bool,
         /// Skip the confirmation prompt
@@ -267,7 +267,7 @@ fn status_text(view: &ClusterView, paint: Paint) -> String {
             ),
         },
     };
-    let mut fields = vec![("may fail now", may_fail)];
+    let mut fields = vec![("failures tolerated", may_fail)];
     fields.extend(
         view.storage
             .as_ref()

@@ -53,7 +53,7 @@ pub fn files(storage: &StorageView) -> String {
     }
 }
 
-/// Describes how many coordinator failures the file store tolerates. Assumes that Raft tolerates at least one.
+/// Describes how many coordinators can fail without losing files. Assumes that Raft survives at least one failure.
 pub fn fault_tolerance(storage: &StorageView, voters: usize) -> String {
     let cause = match storage.may_fail {
         0 if storage.single_copy > 0 => "some files have a single copy",
@@ -81,7 +81,7 @@ pub fn warnings(storage: &StorageView) -> String {
     }
     if storage.unavailable > 0 {
         text += &format!(
-            "\nwarning: no reachable coordinator has {} of the files (--json lists them)\n  \
+            "\nwarning: {} of the files cannot be found on any reachable coordinator (--json lists them)\n  \
              hint: start all coordinators, or copy `blobs` from a backup into a coordinator's data folder\n",
             storage.unavailable
         );

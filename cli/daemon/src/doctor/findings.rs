@@ -46,7 +46,7 @@ pub struct NodeFacts {
     pub is_disk_full: bool,
     /// Whether the system reports its clock as synchronised, or `None` if unknown.
     pub is_clock_synchronised: Option<bool>,
-    /// Whether the node's certificate has expired, so that it must rejoin.
+    /// Whether the node's certificate has expired, in which case the node must join the cluster again.
     pub is_certificate_expired: bool,
     /// The name that the node joined with, if it differs from the configured name.
     pub mismatched_name: Option<String>,
@@ -168,10 +168,10 @@ fn driver(facts: &NodeFacts) -> Finding {
             "loaded, but reports no devices",
             "run nvidia-smi for details",
         ),
-        (None, false, 0) => good("driver", "none: a node without GPUs"),
+        (None, false, 0) => good("driver", "none: this node has no GPUs"),
         (None, false, missing) => bad(
             "driver",
-            format!("not responding, with {missing} GPUs on the bus"),
+            format!("not responding, although {missing} GPUs are on the PCI bus"),
             "install the NVIDIA driver, or check dmesg for driver errors",
         ),
     }

@@ -114,9 +114,14 @@ fn reports_each_fault_with_severity_and_fix() {
         ("driver", Health::Bad, "restart", |facts| {
             facts.driver_error = Some("its versions differ: restart the node".to_owned());
         }),
-        ("driver", Health::Bad, "2 GPUs on the bus", |facts| {
-            (facts.driver, facts.has_kernel_module, facts.missing_devices) = (None, false, 2);
-        }),
+        (
+            "driver",
+            Health::Bad,
+            "2 GPUs are on the PCI bus",
+            |facts| {
+                (facts.driver, facts.has_kernel_module, facts.missing_devices) = (None, false, 2);
+            },
+        ),
         ("GPUs", Health::Lacking, "1 more", |facts| {
             facts.missing_devices = 1
         }),

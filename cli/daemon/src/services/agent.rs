@@ -103,7 +103,7 @@ pub async fn join(urls: &str, token: &str, data: &Path) -> Result<(), Failure> {
 /// Classifies a join error: `Ok` means try the next coordinator, `Err` means give up.
 fn classify_join_error(error: JoinError) -> Result<Failure, Failure> {
     match error {
-        // Rejections are final, except `unavailable` (no leader known), where another coordinator may succeed.
+        // Give up on any rejection except `unavailable` (no leader known), since another coordinator may know one.
         JoinError::Rejected(body) if body.code != "unavailable" => Err(Failure::from_server(*body)),
         // The join succeeded but could not be saved. The token is used up, so no other coordinator would accept it.
         JoinError::Storage { .. } => Err(Failure::error(error.to_string())),

@@ -1,4 +1,4 @@
-//! The long-running processes, one file each.
+//! The long-running services, with one module per service.
 
 pub mod agent;
 pub mod coordinator;

@@ -170,7 +170,7 @@ pub async fn run(printer: &Printer, args: Up) -> Outcome {
     Ok(exit::DONE)
 }
 
-/// Rejects the data folder of a `platform coordinator`. Its layout differs, so `platform up` would start empty.
+/// Rejects a data folder created by `platform coordinator`: its layout differs, so `platform up` would find no data.
 fn reject_coordinator_folder(data: &std::path::Path) -> Result<(), Failure> {
     if !data.join("raft").is_dir() || data.join("coordinator").exists() {
         return Ok(());

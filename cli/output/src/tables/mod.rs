@@ -20,7 +20,7 @@ pub fn ranked_table(heading: &[(&str, usize)], rows: Vec<Vec<String>>, paint: Pa
     render(titles.collect(), heading, rows, paint)
 }
 
-/// Renders a [`table`] without upper-casing the headings, for headings that are data.
+/// Renders a [`table`] without upper-casing the headings. Use it when the headings are data values, not labels.
 pub fn table_of_values(heading: &[&str], rows: Vec<Vec<String>>, paint: Paint) -> String {
     let titles = heading.iter().map(|title| (*title).to_owned());
     let ranked: Vec<(&str, usize)> = heading.iter().copied().zip(KEY_RANK..).collect();

@@ -46,7 +46,7 @@ const PREPROCESSOR_SUFFIXES: &[&str] = &[
     "Discretizer",
     "Selector",
 ];
-/// Python modules that a pickled state dict imports. A pickled `nn.Module` instead imports its own class first.
+/// Python modules that a pickled state dict imports. In contrast, a pickled `nn.Module` imports its own class first.
 const STATE_DICT_MODULES: &[&str] = &["collections", "torch", "torch._utils"];
 
 pub fn candidates(files: &[FileInfo]) -> Vec<Candidate> {
@@ -109,7 +109,10 @@ fn file_candidates(file: &FileInfo, files: &[FileInfo]) -> Vec<Candidate> {
         Content::Torch(pickled) => {
             let description = match pickled.class() {
                 Some(class) if is_module(pickled) => {
-                    format!("a module {}, saved by torch.save", class.qualified_name())
+                    format!(
+                        "a PyTorch module {}, saved by torch.save",
+                        class.qualified_name()
+                    )
                 }
                 _ => "written by torch.save".to_owned(),
             };
@@ -144,7 +147,7 @@ fn file_candidates(file: &FileInfo, files: &[FileInfo]) -> Vec<Candidate> {
         }
         Content::Hdf5 { has_model: false } => {
             let plan = Err(LoadProblem {
-                reason: "it contains no model configuration".to_owned(),
+                reason: "the file contains no model configuration".to_owned(),
                 hint: "save the full model, not only its weights: model.save(\"model.keras\")"
                     .to_owned(),
             });
@@ -226,7 +229,7 @@ fn require_extension(path: &str, extensions: &[&str]) -> Result<(), LoadProblem>
     }
     Err(LoadProblem {
         reason: format!(
-            "it can only be loaded from a file that ends in {}",
+            "the model can only be loaded from a file that ends in {}",
             extensions.join(" or ")
         ),
         hint: "rename it".to_owned(),
@@ -339,7 +342,7 @@ fn torch_plan(
 ) -> Result<LoadPlan, LoadProblem> {
     if !is_module(pickled) {
         return Err(LoadProblem {
-            reason: "it contains only weights, without the model definition".to_owned(),
+            reason: "the file contains only weights, without the model definition".to_owned(),
             hint: "save the model itself: torch.jit.script(model).save(\"model.pt\"), or \
                    torch.save(model, \"model.pt\")"
                 .to_owned(),
@@ -347,7 +350,7 @@ fn torch_plan(
     }
     let name = file.path.rsplit('/').next().unwrap_or_default();
     let plan = LoadPlan {
-        // Despite this format name, the model server loads the entire `nn.Module` when `module` is set.
+        // The format is named `state_dict`, but with `module` set the model server loads the entire `nn.Module`.
         format: "state_dict",
         path: file.path.clone(),
         module: Some(name.to_owned()),
@@ -393,7 +396,7 @@ fn pickle_candidates(
     };
     let plan = if pickled.container.is_some() || (class.is_none() && !is_by_value) {
         Err(LoadProblem {
-            reason: "it has no predict method".to_owned(),
+            reason: "the saved object has no predict method".to_owned(),
             hint: "save the model object itself, not a collection that contains the model"
                 .to_owned(),
         })
@@ -450,7 +453,8 @@ fn with_imports(
             let Some(script) = find_script_defining(&name.name, files) else {
                 return Err(LoadProblem {
                     reason: format!(
-                        "its class {:?} was defined in the script that saved it, which is not in the folder",
+                        "the model's class {:?} was defined in the script that saved it, which is not in the \
+                         folder",
                         name.name
                     ),
                     hint: "copy that script into the model folder; its classes are loaded without running the training"

@@ -7,7 +7,7 @@ use super::packages;
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Read};
 
-/// Maximum opcodes to scan, which takes tens of milliseconds. This suffices, since the model's class comes early.
+/// Maximum opcodes to scan (tens of milliseconds of work). The model's class appears near the start of a pickle.
 const MAX_OPCODES: usize = 2_000_000;
 /// Maximum bytes read, including opcode arguments.
 const MAX_BYTES: u64 = 64 << 20;

@@ -19,7 +19,7 @@ use std::path::{Component, Path, PathBuf};
 /// Default for `--max-upload`, sized for code rather than data.
 pub const DEFAULT_LIMIT_BYTES: u64 = 500 << 20;
 
-/// Maximum files and folders per upload. More suggests a data set or an environment, which is slow to unpack.
+/// Maximum files and folders per upload. Larger uploads are slow to unpack and likely hold a data set or environment.
 const MAX_ENTRIES: usize = 100_000;
 
 /// This level compresses source code with no noticeable delay. Slightly higher levels save only a few percent.
@@ -50,7 +50,7 @@ enum Entry {
     Generated(String),
 }
 
-/// A packed folder. The temporary file is already unlinked, so it is cleaned up however the command exits.
+/// A packed folder. Its temporary file is already unlinked, so nothing is left behind even if the command is killed.
 #[derive(Debug)]
 pub struct Package {
     /// The tar.zst archive.
@@ -79,7 +79,7 @@ impl Listing {
         self.entries.contains_key(path)
     }
 
-    /// If `path` exists but is not packed, returns its outermost excluded folder, or `path` if only it is excluded.
+    /// For an existing `path` that is not packed, returns its outermost excluded parent folder, or else `path` itself.
     pub fn excluded_ancestor(&self, path: &Path) -> Option<PathBuf> {
         let is_named = |part: &Component<'_>| *part != Component::CurDir;
         let path: PathBuf = path.components().filter(is_named).collect();

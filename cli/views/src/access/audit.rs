@@ -29,7 +29,7 @@ pub struct AuditVerification {
     /// First entry that failed verification.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_misfit: Option<ChainBreak>,
-    /// Whether each coordinator has its own database, and so has only the entries from its own time as leader.
+    /// Whether each coordinator has its own database, which holds only the entries written while it was the leader.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub in_parts: bool,
 }

@@ -205,7 +205,7 @@ pub fn node(node: &NodeView, paint: Paint) -> String {
     text
 }
 
-/// Lists GPU UUIDs, which identify a GPU even if `nvidia-smi` gives it another index. They do not fit in the table.
+/// Lists the GPU UUIDs, which are too wide for the table. A UUID identifies a GPU even if its index differs elsewhere.
 fn device_uuids(node: &NodeView) -> String {
     let real = node.devices.iter().filter(|device| !device.simulated);
     let lines: Vec<String> = real

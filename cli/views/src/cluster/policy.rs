@@ -202,7 +202,11 @@ fn serving_policy(policy: &PolicyView) -> String {
         .images
         .iter()
         .map(|(framework, image)| {
-            format!("\n{} in containers, on {}", plain(framework), plain(image))
+            format!(
+                "\n{} in containers, with image {}",
+                plain(framework),
+                plain(image)
+            )
         })
         .collect();
     let span = |ms: u64| duration_ms(ms);
@@ -218,8 +222,8 @@ fn serving_policy(policy: &PolicyView) -> String {
         ),
     };
     format!(
-        "{} replicas, at most {}; each with {} GPU where its framework uses one, {} CPU and {}\n{busy}{sleep}\n\
-         accuracy of at least {} for production; approval requests expire after {}{images}",
+        "{} replicas, at most {}; each with {} GPU if the model's framework uses one, {} CPU and \
+         {}\n{busy}{sleep}\naccuracy of at least {} for production; approval requests expire after {}{images}",
         serving.replicas,
         serving.most_replicas,
         serving.gpus,

@@ -121,7 +121,7 @@ pub fn preempts(preempts: &[PreemptedView]) -> String {
         .iter()
         .map(|preempted| {
             format!(
-                "{} ({}) of {} would be preempted by {} of {}",
+                "{} ({}) of tenant {} would be preempted by {} of tenant {}",
                 plain(&preempted.run),
                 plain(&preempted.name),
                 plain(&preempted.tenant),

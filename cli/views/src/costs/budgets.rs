@@ -67,7 +67,7 @@ pub fn budgets(budgets: &[BudgetView], zone: &Zone, paint: Paint) -> String {
         paint,
     );
     text.push_str(&format!(
-        "in {}; the forecast assumes that the current runs continue and no others start\n",
+        "amounts in {}; the forecast assumes that the current runs continue and no others start\n",
         plain(&first.currency)
     ));
     text

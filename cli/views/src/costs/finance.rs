@@ -14,7 +14,7 @@ pub(crate) const US_PER_MICRO_HOUR: u64 = 3_600;
 
 fn describe_rule(rule: SharedCost) -> &'static str {
     match rule {
-        SharedCost::Keep => "stay with the platform",
+        SharedCost::Keep => "are not charged to cost centres",
         SharedCost::Usage => "are spread in proportion to usage",
         SharedCost::Even => "are spread evenly over the cost centres",
     }
@@ -32,7 +32,7 @@ pub(crate) fn finance_policy(policy: &PolicyView) -> [(&'static str, String); 3]
     let shared = policy.finance.as_ref().map(|finance| {
         let overhead = money(finance.platform_cost_micro, &policy.currency);
         format!(
-            "idle GPUs and {overhead} a month {}",
+            "idle GPU costs and a monthly overhead of {overhead} {}",
             describe_rule(finance.shared_cost)
         )
     });
@@ -71,7 +71,7 @@ pub fn cost_sheet(report: &CostReport) -> Sheet {
     }
 }
 
-/// Labels each cost centre's row and any unallocated shared cost. Built-in labels use parentheses to stay unique.
+/// Labels the rows for cost centres and unallocated shared cost. Parentheses set built-in labels apart from real names.
 fn centres(report: &ChargebackReport) -> impl Iterator<Item = (&str, &ChargebackRow)> {
     let unallocated =
         Some(("(platform)", &report.kept)).filter(|(_, unallocated)| unallocated.total_micro > 0);

@@ -130,7 +130,7 @@ pub fn schedule(schedule: &ScheduleView, paint: Paint) -> String {
         (
             "failures",
             format!(
-                "{} in a row; pauses after {}",
+                "{} in a row; the schedule pauses after {}",
                 schedule.failures, when.most_failures
             ),
         ),

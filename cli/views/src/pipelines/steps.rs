@@ -46,7 +46,7 @@ pub fn group_time(steps: &[StepView], now_us: u64) -> String {
     began_us.zip(ended_us).map(elapsed).unwrap_or_default()
 }
 
-/// Explains why a group of steps hit or missed the cache. If the reasons differ, uses the first executed step's.
+/// Explains why a group of steps hit or missed the cache. If reasons differ, shows that of the first executed step.
 fn cache_reason(steps: &[StepView]) -> String {
     let first = steps.iter().min_by_key(|step| step.cached);
     let Some(reason) = first.and_then(|step| step.cache_reason.as_ref()) else {

@@ -19,7 +19,8 @@ pub fn unsent(run: &RunView) -> String {
     });
     let lost = (!lost.is_empty()).then(|| {
         format!(
-            "{lost} is lost, with files, metrics or logs of {}: the upload resumes when it reconnects",
+            "{lost} is lost and has unsent files, metrics or logs of {}: the upload resumes when the node \
+             reconnects",
             run.id
         )
     });
@@ -45,6 +46,6 @@ mod tests {
                 is_lost,
             })
             .to_vec();
-        insta::assert_snapshot!(unsent(&run), @"node-1 is still uploading files, metrics or logs of run-17; node-2 is lost, with files, metrics or logs of run-17: the upload resumes when it reconnects");
+        insta::assert_snapshot!(unsent(&run), @"node-1 is still uploading files, metrics or logs of run-17; node-2 is lost and has unsent files, metrics or logs of run-17: the upload resumes when the node reconnects");
     }
 }

@@ -12,7 +12,7 @@ use cli_project::{dependencies, launcher};
 use platform_proto::http::{CostReport, RunSpec, RunView, SubmitResponse, TrackedRun};
 use platform_spec::{duration, duration_ms};
 
-/// The summary reports setup time, because it is billed, unless it is shorter than this.
+/// Shortest setup time that the run summary reports. Setup time is shown because it is billed.
 const MIN_REPORTED_SETUP_US: u64 = 1_000_000;
 /// Maximum metrics in the summary. `runs show` lists all of them.
 const MAX_METRICS: usize = 12;
@@ -263,7 +263,7 @@ fn price(plan: &SubmitResponse) -> String {
         .price_per_hour_micro
         .saturating_mul(u64::from(concurrency));
     format!(
-        "{at_most}{one} an hour each, {} with {concurrency} at once",
+        "{at_most}{one} an hour per run, {} with {concurrency} at once",
         money(all, &plan.currency)
     )
 }

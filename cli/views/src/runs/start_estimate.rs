@@ -31,7 +31,7 @@ pub fn start_estimate(estimate: &StartEstimate, now_us: u64) -> String {
         line(describe_preemption(preemption, now_us));
     }
     if estimate.starts_now {
-        line("the next plan starts it".to_owned());
+        line("the scheduler's next plan starts this run".to_owned());
         return text;
     }
     line(match &estimate.start {

@@ -53,7 +53,7 @@ pub fn outputs(tracked: &TrackedRun, now_us: u64) -> String {
     lines.join("\n")
 }
 
-/// Lists output files that a user would miss among the artifacts: those left on a node or stored under another path.
+/// Lists output files that are not where the user expects: those left on a node, or stored under another artifact path.
 pub fn held_outputs(tracked: &TrackedRun, now_us: u64) -> Vec<String> {
     output_lines(tracked, now_us, |_, status| {
         matches!(

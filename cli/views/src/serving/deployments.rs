@@ -174,7 +174,7 @@ fn notes(release: &ReleaseView) -> String {
         ));
     }
     if let Some(image) = &release.image {
-        note(format!("in containers, on {}", plain(image)));
+        note(format!("in containers, with image {}", plain(image)));
     }
     for change in &release.overrides {
         note(format!(

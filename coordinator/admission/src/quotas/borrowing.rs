@@ -122,7 +122,7 @@ pub fn quota_status<'m>(
                 .min(requested_milli)
                 .max(over)
         });
-        // Even the nearest quota can be the lender, if GPUs that it assigned to descendants are idle.
+        // A tenant can also borrow within its nearest quota, by using idle GPUs assigned to descendant tenants.
         let covers = over == 0 && (!own || milli > 0);
         if milli > 0 && covers && within.is_none() {
             within = Some(ancestor.name.clone());
@@ -139,7 +139,7 @@ pub fn quota_status<'m>(
     }
 }
 
-/// Returns the idle quota that a tenant cannot borrow because of lending limits. Its ancestors' limits do not apply.
+/// Returns the idle quota that lending limits withhold from a tenant. Lending limits of its ancestors are ignored.
 pub fn withheld_milli<'m>(
     tenants: &Tenants,
     dimension: impl Into<QuotaDimension<'m>>,
@@ -324,7 +324,7 @@ impl<'a> MaxBorrowed<'a> {
         Self(max)
     }
 
-    /// Quickly checks whether any tenant might have a [`surplus`] above its fair share. Only `false` is certain.
+    /// Fast pre-check for [`surplus`]. `false` means that no tenant exceeds its fair share; `true` means one might.
     pub fn may_have_surplus<'m>(
         &self,
         tenants: &Tenants,
@@ -411,7 +411,7 @@ pub fn is_within_quota_after_reclaim<'m>(
         })
 }
 
-/// Returns the quotas on the tenant path `branch`, from the bottom up to where it joins the path `other`.
+/// Returns the quotas along `branch`, a path up the tenant tree, stopping where it joins the path `other`.
 fn branch_quotas<'a>(
     tenants: &Tenants,
     dimension: QuotaDimension<'_>,
@@ -558,7 +558,7 @@ mod tests {
             ("vision", &[], 4_000),
             ("nlp", &[], 0),
             ("guests", &[("research", 4_000), ("nlp", 4_000)], 2_000),
-            // A subtree reserves at least as much as its descendants do.
+            // Lending limits reserve at least as much idle quota for a parent as for its descendants together.
             ("guests", &[("research", 4_000), ("vision", 4_000)], 4_000),
         ];
         for (tenant, usage, expected) in table {

@@ -1,4 +1,4 @@
-//! What a quota applies to (its dimension): a whole pool, or one GPU model in a pool. A GPU counts against both.
+//! A quota's dimension is its scope: a whole pool, or one GPU model in a pool. A GPU in use counts against both quotas.
 
 use platform_spec::{PoolName, matches_gpu_model};
 use std::fmt;

@@ -20,7 +20,7 @@ pub struct Tenant {
     /// Fair-share weight for borrowed capacity, relative to sibling tenants.
     #[serde(default = "Tenant::default_weight")]
     pub weight: u32,
-    /// Quota per pool. In other pools, the tenant shares the quota that its nearest ancestor has not assigned.
+    /// Quota per pool. In a pool with no entry, the tenant shares the unassigned part of its nearest ancestor's quota.
     #[serde(rename = "quota_milli")]
     pub quotas: BTreeMap<PoolName, Quota>,
     /// Quotas per pool and device model, which apply in addition to `quotas`.

@@ -68,7 +68,7 @@ pub fn resolve<'a>(
             )),
         }
     }
-    // Warn about misleading accuracy if the release avoids the accuracy check by a bypass or by using another metric.
+    // If the release skips the accuracy check (by a bypass or a different metric), still warn if accuracy misleads.
     if let Some(score) = &spec.request.score
         && let Some(flaw) = &score.flaw
         && (spec.request.bypass_pipeline || !is_accuracy(&score.metric))
@@ -307,7 +307,7 @@ pub fn check_reason<'a>(
         return Err(
             Rejection::refused(format!("{subject}: {given:?} is no reason"))
                 .allowed(format!(
-                    "{MIN_REASON_LETTERS} letters to {MAX_REASON_BYTES} bytes"
+                    "at least {MIN_REASON_LETTERS} letters and at most {MAX_REASON_BYTES} bytes"
                 ))
                 .hint(example),
         );
@@ -404,7 +404,7 @@ fn is_image_name(image: &str) -> bool {
 
 /// Maximum length of an image name. It fits the longest repository, tag and digest.
 const MAX_IMAGE_BYTES: usize = 512;
-/// Upper bound of the `max-replicas` setting, since each replica is a separate run.
+/// Upper bound of the `max-replicas` setting. A bound is needed because each replica is a separate run.
 const MAX_REPLICAS: u32 = 1_000;
 const MIN_APPROVAL_TIMEOUT_MS: u64 = 60 * 1000;
 const MAX_APPROVAL_TIMEOUT_MS: u64 = 30 * 24 * 3_600 * 1000;

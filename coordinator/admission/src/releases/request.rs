@@ -53,7 +53,7 @@ pub struct Score {
     pub metric: String,
     /// Last logged value.
     pub value: f64,
-    /// Why the run's accuracy is misleading, such as a class with recall 0. `None` if no other metric suggests so.
+    /// Evidence from other metrics that the run's accuracy is misleading, such as a class with recall 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flaw: Option<String>,
 }

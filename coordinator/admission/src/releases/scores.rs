@@ -1,4 +1,4 @@
-//! Finds the test or validation metric to check before a release, however the ML framework has named it.
+//! Finds the test or validation metric to check before a release, allowing for each ML framework's naming style.
 
 use super::request::{Score, Threshold};
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ const ACCURACIES: [&str; 6] = [
     "sparse_categorical_accuracy",
 ];
 
-/// Names for the accuracy of always predicting the most frequent class.
+/// Metric names for the baseline accuracy, which a model gets by always predicting the most frequent class.
 const BASELINES: [&str; 7] = [
     "largest_class_share",
     "majority_class_share",
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn accuracy_is_flawed_at_the_majority_baseline_or_with_recall_zero() {
+    fn flags_accuracy_if_no_better_than_baseline_or_a_class_has_zero_recall() {
         for (others, is_flawed) in [
             (&[("largest_class_share", 0.98)][..], true),
             (&[("test_largest_class_share", 0.97)], true),

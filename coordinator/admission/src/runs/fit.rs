@@ -1,4 +1,4 @@
-//! Checks whether a rank (the part of a run on one node) fits on a node that is empty, or under its current load.
+//! Checks whether a rank (the part of a run on one node) fits on a node, either now or if the node were empty.
 
 use crate::error::Rejection;
 use crate::format::gpus;
@@ -115,7 +115,7 @@ pub fn check_ever_fits(
         .max()
         .copied()
         .unwrap_or(Shortfall::Devices);
-    // Keep the old wording for releases and multi-pool runs, whose rejections are stored in the replicated state.
+    // Rejections of releases and multi-pool runs are stored in the replicated state, so their text must not change.
     let is_message_stored = spec.serving.is_some() || !spec.fallback_pools.is_empty();
     let would_fit = |runtime| {
         let demand = RankDemand {

@@ -66,7 +66,7 @@ pub fn check<'a>(
     )))
 }
 
-/// Applies the ML model's memory cap per GPU: rejects an explicit request above the cap, and lowers a default to it.
+/// Enforces the ML model's per-GPU memory cap. A larger explicit request is rejected; a larger default is reduced.
 pub(super) fn resolve_memory_cap(
     policy: &Policy,
     shapes: &[(&NodeDescription, u32)],
@@ -94,7 +94,7 @@ pub(super) fn resolve_memory_cap(
         ))
         .allowed(format!("up to {cap} MiB"))
         .hint(format!("add --gpu-memory {cap}M"))),
-        // With fallback pools, leave the cap to the scheduler: their GPUs may have less memory than the cap.
+        // GPUs in a fallback pool may have less memory than the cap, so let the scheduler apply the cap.
         None if !spec.fallback_pools.is_empty() => Ok(()),
         Some(_) => Ok(()),
         None => {

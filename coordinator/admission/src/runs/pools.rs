@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 /// Maximum pools per run. The run is queued in each of them.
 const MAX_POOLS: usize = 8;
 
-/// Admits a run to each requested pool in which it can fit. The first such pool determines the run's defaults.
+/// Admits a run to every requested pool that can fit the run. The first of those pools determines the run's defaults.
 pub(super) fn resolve(
     context: AdmissionContext<'_>,
     mut spec: WorkloadSpec,

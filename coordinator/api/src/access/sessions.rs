@@ -17,7 +17,7 @@ use coordinator_services::credentials::secrets::join_secret;
 use platform_proto::http::{SESSION_COOKIE, SessionCode, SessionRequest, Whoami};
 use platform_spec::Role;
 
-/// Prefix of the tokens that SSO issues to the console. Signing out revokes such a token, since nothing else uses it.
+/// Prefix of the tokens that SSO issues to the console. Only the console uses them, so signing out revokes them.
 pub const CONSOLE_PREFIX: &str = "plt_web_";
 
 /// A response that sets or clears the session cookie.
@@ -52,7 +52,9 @@ pub async fn begin(
 ) -> Result<WithCookie<Json<Whoami>>, ApiError> {
     let code = request.code.as_deref();
     if code.is_none() && request.token.is_none() {
-        return Err(ApiError::invalid("a token or a code is required"));
+        return Err(ApiError::invalid(
+            "a token or a one-time login code is required",
+        ));
     }
     let secret = request.token.or_else(|| app.session_codes.take(code?));
     let unauthenticated = || {

@@ -50,7 +50,7 @@ pub fn administers(identity: &Identity, token: &Token) -> bool {
     identity.role.includes(needed) && identity.may_see(&token.tenant)
 }
 
-/// Whether the token belongs to the caller, or derives its access from the caller (is delegated).
+/// Whether the token is the caller's own, or is a delegated token whose access depends on the caller's.
 fn is_own(state: &State, identity: &Identity, token: &Token) -> bool {
     let mut grantors = state.token_chain(token).filter_map(Token::granted_by);
     token.role.is_user_role() && identity.owns(&token.user, &token.tenant)
@@ -89,7 +89,7 @@ fn expiry_us(identity: &Identity, ttl_ms: Option<u64>) -> Result<u64, ApiError> 
 /// Returns the record that ties a new token to the caller's access, or `None` if the token is independent.
 fn grantor(app: &App, identity: &Identity, new: &NewToken) -> Option<Box<Grantor>> {
     let is_delegated = match new.role {
-        // Invitations record a grantor only once all coordinators are upgraded. Until then, `created_by` is used.
+        // Record an invitation's grantor only after all coordinators are upgraded. `created_by` is the fallback.
         Role::Invitation => app.supports(INTEGRITY_LEVEL),
         _ => !matches!(identity.role, Role::PlatformAdmin | Role::Invitation),
     };
@@ -266,7 +266,7 @@ pub async fn revoke_token(
     }))
 }
 
-/// GET /v1/tokens/{token}. Previews a revocation. Older coordinators would ignore a dry-run parameter on DELETE.
+/// GET /v1/tokens/{token}. Previews a revocation. This is not a dry-run DELETE, which older coordinators would execute.
 pub async fn show_token(
     Call { app, identity }: Call,
     Path(id): Path<String>,

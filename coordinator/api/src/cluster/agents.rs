@@ -56,8 +56,7 @@ impl AgentServer {
         Self { app }
     }
 
-    /// Identifies the calling agent by its key, plus its certificate in a cluster or its token on a loopback
-    /// connection.
+    /// Identifies the calling agent by its key and a credential: a certificate in a cluster, or a token over loopback.
     fn authenticate<T>(&self, request: &Request<T>) -> Result<AuthenticatedAgent, Status> {
         let key_hash = agent_key_hash(request.metadata().as_ref());
         let agent = |credential, node| AuthenticatedAgent {
@@ -364,7 +363,7 @@ impl AgentService for AgentServer {
                 request.tracked_run, key.run
             )));
         }
-        // Accept a writer ID chosen by the workload, or the agent's writer ID for this rank, but not for another rank.
+        // Allow writer IDs chosen by the workload, and the agent's ID for this rank. Reject the IDs of other ranks.
         let agent_writer = format!("agent-{}-{}", key.attempt, key.member);
         if request.writer != agent_writer
             && !crate::tracking::permissions::is_workload_writer(&request.writer)

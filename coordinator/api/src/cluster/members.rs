@@ -170,7 +170,7 @@ pub async fn join(
     let member = member(&app)?;
     let hash = hash_secret(&request.secret);
     check_no_other_agent(&app, &hash, &headers)?;
-    // A join token is valid for one key pair. A retry with the same key succeeds, in case the first response was lost.
+    // A join token can be used by only one key pair. Retries with that key succeed, in case a response was lost.
     let key = hash_secret(&format!("{hash}{}", request.certificate_request));
     let command = Command::Join(commands::Join {
         hash,
@@ -185,7 +185,11 @@ pub async fn join(
             coordinator,
         }) => (credential.clone(), *coordinator),
         Some(Event::Rejected { refusal: rejection }) => return Err(rejection.clone().into()),
-        _ => return Err(ApiError::internal("the join command produced no event")),
+        _ => {
+            return Err(ApiError::internal(
+                "internal error: the join command returned no result",
+            ));
+        }
     };
     let holder = app
         .driver

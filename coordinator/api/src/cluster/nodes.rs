@@ -9,7 +9,7 @@ use coordinator_core::nodes::unknown_node;
 use platform_proto::http::{NodeChange, NodeList, NodeRequest, NodeView};
 use platform_spec::{ACTUAL_END_TIME_LEVEL, DeviceId, NodeName, Role};
 
-/// Default time until a drain stops the remaining runs: long enough for a checkpoint.
+/// Default time until a drain stops the node's remaining runs. It is long enough for a run to save a checkpoint.
 const DEFAULT_DRAIN_MS: u64 = 10 * 60 * 1000;
 
 fn view(app: &App, name: &NodeName) -> Result<NodeView, ApiError> {

@@ -17,7 +17,7 @@ use platform_proto::http::{
 use platform_spec::{Exception, Policy, Pool, PoolName, PoolOrder, Role, TenantName, check_loader};
 use std::collections::BTreeMap;
 
-/// Maximum runs that a policy test checks. The test blocks state changes, for a few milliseconds at this size.
+/// Maximum runs that a policy test checks. The test blocks state changes; this limit keeps that to a few milliseconds.
 const MAX_POLICY_TEST_RUNS: usize = 10_000;
 
 fn tenant_view(state: &Replicated, identity: &Identity, name: &TenantName) -> TenantView {
@@ -334,8 +334,10 @@ pub async fn set_policy(
         is_current.then(|| sso::policy(state))
     });
     if request.sign_on.is_some() && sign_on.is_some_and(|now| now != request.sign_on) {
-        return Err(ApiError::invalid("this request cannot change sign_on")
-            .hint("use PUT /v1/policy/sso, or: platform sso set"));
+        return Err(ApiError::invalid(
+            "this request cannot change sign_on (the single sign-on settings)",
+        )
+        .hint("use PUT /v1/policy/sso, or: platform sso set"));
     }
     let new_policy = app
         .driver

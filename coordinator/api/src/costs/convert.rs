@@ -52,7 +52,7 @@ pub fn budget_view(
             }),
         ),
     };
-    // Report the state that is being enforced. A budget that just ran out is enforced only from the next log entry.
+    // Report the budget's enforced status, which can lag: a spent budget is enforced from the next Raft log entry.
     let state = if meter.reached {
         if budget.stop { "stopped" } else { "spent" }
     } else if meter.warned {

@@ -182,7 +182,7 @@ async fn load_statement(
         let mut month = Month::new(&policy.time_zone, date, now_us, state.finance_history());
         if now_us < month.start_us {
             let current = policy.time_zone.date(now_us).month_text();
-            let early = ApiError::invalid(format!("{} has not begun", month.name));
+            let early = ApiError::invalid(format!("month {} has not begun", month.name));
             return Err(early.allowed(format!("{current} or an earlier month")));
         }
         if current_rules == Some(true) {

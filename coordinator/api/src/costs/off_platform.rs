@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 /// Minimum time between log writes for the same usage counter. A new counter is written immediately.
 const RECORD_INTERVAL: Duration = Duration::from_secs(300);
-/// Maximum usage counters accepted in one report, which covers two hours. Agents limit themselves to fewer.
+/// Maximum usage counters accepted per report. A report spans two hours, and agents stay below this limit.
 const MAX_COUNTERS: usize = 500;
 /// Sanity limit on one counter: 1,024 GPUs for a full hour.
 const MAX_GPU_US: u64 = 1_024 * HOUR_US;

@@ -28,7 +28,7 @@ pub struct CostQuery {
 }
 
 impl CostQuery {
-    /// Returns the period's start and end. An explicit end is used unchanged, so that adjacent periods add up.
+    /// Returns the period's start and end. An explicit end is not adjusted, so adjacent periods have no gap or overlap.
     pub(crate) fn period(&self, app: &App) -> Result<(u64, u64), ApiError> {
         let (since_us, until_us) = window(self.since_us, self.until_us)?;
         // Use the Raft log's time if it is later, which happens after the system clock is set back.
@@ -161,8 +161,7 @@ impl PendingLedgerRows {
         }
     }
 
-    /// Returns the rows that the database lacks if it has all records up to number `stored`, optionally filtered by
-    /// tenant.
+    /// Returns the rows not yet in the database, whose last record has number `stored`. Optionally filters by tenant.
     pub fn rows(
         &self,
         stored: u64,

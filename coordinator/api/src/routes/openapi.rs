@@ -148,8 +148,8 @@ pub(crate) fn access(access: Access) -> String {
     match access {
         Access::Anyone(role) => format!("`{}`", role.as_str()),
         Access::Tenant(role) => format!("`{}` of the tenant", role.as_str()),
-        Access::Owner => "its user, or `tenant-admin` of the tenant".to_owned(),
-        Access::User => "its user, or `platform-admin`".to_owned(),
+        Access::Owner => "the resource's owner, or `tenant-admin` of the tenant".to_owned(),
+        Access::User => "the resource's owner, or `platform-admin`".to_owned(),
         Access::OwnRun => "the run itself, with its token".to_owned(),
         Access::Gateways => "gateways".to_owned(),
         Access::Certified => "coordinators and agents, with their certificate".to_owned(),

@@ -1,4 +1,4 @@
-//! Handlers that show, watch and cancel arrays. The handlers for runs also submit and list arrays.
+//! Handlers that show, watch and cancel arrays. Arrays are submitted and listed through the run handlers.
 
 use super::convert::array;
 use crate::server::params::array_id;

@@ -16,7 +16,7 @@ pub struct RestoreRequest {
     pub node: NodeName,
     key: RankKey,
     placed_us: u64,
-    /// The run to resume from. `Err` holds its name if the tenant has no such run.
+    /// The run to resume from. If the tenant has no such run, `Err` holds the requested name.
     source: Result<Option<String>, String>,
     uploading_node: Option<NodeName>,
 }
@@ -124,8 +124,10 @@ pub async fn check_resume_source(
         Some(!run.is_ended() || uploading_node(app, state, run).is_some())
     });
     let may_save_more = may_save_more.ok_or_else(|| {
-        ApiError::not_found(format!("tenant {tenant} has no {name} to resume from"))
-            .hint("see the runs with: platform runs list")
+        ApiError::not_found(format!(
+            "cannot resume from {name}: no such run in tenant {tenant}"
+        ))
+        .hint("see the runs with: platform runs list")
     })?;
     if may_save_more || !app.tracking.details(name).await?.checkpoints.is_empty() {
         return Ok(());

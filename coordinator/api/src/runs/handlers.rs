@@ -52,7 +52,7 @@ impl App {
     ) -> Result<WorkloadSpec, ApiError> {
         identity.require(Role::Member)?;
         let mut spec = WorkloadSpec::from_wire(spec)?;
-        // Drop the Git metadata until all coordinators support it. Clients add it unasked, so do not reject the run.
+        // Clients add Git metadata automatically, so drop it rather than reject the run if a coordinator is too old.
         spec.launch
             .git
             .take_if(|_| !self.supports(CHECKPOINTS_LEVEL));
@@ -274,7 +274,7 @@ pub struct ListQuery {
 struct RunFilter<'a> {
     query: &'a ListQuery,
     tag: Option<(&'a str, &'a str)>,
-    /// Runs whose script, rather than their submission, set the tag being filtered on.
+    /// Runs that match the tag filter through a tag set by their script, rather than at submission.
     tagged_by_script: BTreeSet<RunId>,
 }
 

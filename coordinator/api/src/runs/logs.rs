@@ -203,8 +203,8 @@ impl LogStreamer<'_> {
         })
     }
 
-    /// Returns the rank's key, its node and whether it has ended. Later calls stay with the attempt that was found
-    /// first.
+    /// Returns the rank's key, its node and whether the rank has ended. The first attempt found is reused by later
+    /// calls.
     fn locate(&mut self) -> Result<Option<(RankKey, NodeName, bool)>, ApiError> {
         let found = self.app.driver.read(|state| {
             let run = state.runs().get(&self.id)?;

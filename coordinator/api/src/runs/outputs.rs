@@ -1,4 +1,4 @@
-//! Asks nodes to upload the output files that a run left on them because the files exceeded the size limit.
+//! Asks nodes to upload a run's output files that were held back for exceeding the size limit.
 
 use super::handlers::visible_run;
 use crate::server::params::run_id;

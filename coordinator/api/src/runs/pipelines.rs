@@ -356,8 +356,9 @@ pub async fn decide(
     app.driver.read(|state| {
         let mut decisions = visible_pipeline(state, &identity, id)?.1.decisions.iter();
         let decision = decisions.find(|one| one.model == model && one.version == version);
-        let decision =
-            decision.ok_or_else(|| ApiError::internal("the decision was not recorded"))?;
+        let decision = decision.ok_or_else(|| {
+            ApiError::internal("failed to record the pipeline's deployment decision")
+        })?;
         Ok(Json(decision_view(decision)))
     })
 }

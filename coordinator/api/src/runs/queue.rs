@@ -8,7 +8,7 @@ use coordinator_scheduler::explain::{self, WaitKind};
 use platform_proto::http::{QueueSummary, QueuedRun};
 use platform_spec::RunId;
 
-/// Maximum queued runs whose wait is explained. Each explanation has to examine every node.
+/// Maximum number of queued runs that get an explanation. Limited because each explanation examines every node.
 const MAX_EXPLAINED: usize = 50;
 
 /// GET /v1/queue.

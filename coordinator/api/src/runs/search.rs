@@ -287,7 +287,7 @@ impl Search {
                 }
             }
         });
-        // Break ties in creation time, which all runs of an array share. Other ties keep the order of `GET
+        // Runs of one array share a creation time, so break those ties. Other ties keep the order of `GET
         // /v1/tracking`.
         if self.order.field == Field::Attribute("created") {
             hits.sort_by_key(|hit| std::cmp::Reverse(hit.number));

@@ -16,7 +16,7 @@ use tokio::sync::broadcast;
 
 /// Minimum time between metric updates. Faster updates would be of no use in a terminal.
 const METRICS_INTERVAL: Duration = Duration::from_millis(200);
-/// How often to poll for metrics. Writes by another coordinator to a shared database trigger no notification.
+/// How often to poll for metrics. Needed because no notification arrives when another coordinator writes them.
 const METRICS_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long to wait for a finished run's uploads before telling an older client that the run has ended. Such clients do
 /// not know `is_settling` and treat that update as final, so the wait is longer than for current clients.
@@ -117,7 +117,7 @@ async fn add_metrics(app: &App, name: &str, line: &mut WatchLine) {
     }
 }
 
-/// Sends the final update once the run's uploads finish. If they exceed `timeout`, sends a provisional update first.
+/// Sends the final update once the run's uploads finish. If that takes over `timeout`, sends a provisional one first.
 async fn finish(
     app: &App,
     identity: &Identity,

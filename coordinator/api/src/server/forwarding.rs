@@ -105,7 +105,7 @@ pub async fn route_to_leader(
                 match forwarded {
                     Ok(response) => return response,
                     Err(reason) if !is_status => return unavailable(&request, &reason),
-                    // Retry until this coordinator notices that the leader is gone.
+                    // The leader is unreachable. Retry until this coordinator notices that the leader is gone.
                     Err(_) => RETRY_DELAY,
                 }
             }

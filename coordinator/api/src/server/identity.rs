@@ -54,8 +54,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Whether no other tenant has a user with the caller's name. If so, old records with only that name are the
-    /// caller's.
+    /// Whether the caller's name is unique across tenants. If so, the caller owns old records that give only this name.
     pub fn has_unique_name(&self, state: &Replicated) -> bool {
         let mut tokens = state.tokens().values();
         tokens.all(|token| token.user != self.user || token.tenant == self.tenant)

@@ -137,7 +137,7 @@ impl LoginLimiter {
         let mut used = self.used();
         used.retain(|_, until_us| *until_us > now_us);
         match used.insert(ticket.state.clone(), ticket.until_us) {
-            Some(_) => Err(login_failed("this login has been used already")),
+            Some(_) => Err(login_failed("this login attempt was already completed")),
             None => Ok(TicketClaim {
                 logins: self,
                 state: Some(&ticket.state),

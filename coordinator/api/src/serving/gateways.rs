@@ -31,7 +31,8 @@ pub async fn routes(
         loop {
             applied.borrow_and_update();
             let index = app.driver.read(|state| state.routes_index());
-            // A lower index also counts as a change: the cluster may have been restored from a backup.
+            // An index lower than the gateway's also counts as a change: the cluster may have been restored from a
+            // backup.
             if query.after != Some(index) || applied.changed().await.is_err() {
                 return;
             }

@@ -53,7 +53,7 @@ pub async fn report(
         (Some(_), Some(_)) => {
             return Err(
                 ApiError::invalid("cannot specify both a week and a quarter")
-                    .allowed("one of them"),
+                    .allowed("either a week or a quarter"),
             );
         }
         (None, Some(quarter)) => {

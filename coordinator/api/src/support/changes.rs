@@ -37,10 +37,10 @@ pub(crate) fn validate_text(
     let text = text.trim();
     let length = text.chars().count();
     if !(1..=max_chars).contains(&length) {
-        return Err(
-            ApiError::invalid(format!("the {field} has {length} characters"))
-                .allowed(format!("1 to {max_chars}")),
-        );
+        return Err(ApiError::invalid(format!(
+            "invalid length: the {field} has {length} characters"
+        ))
+        .allowed(format!("1 to {max_chars}")));
     }
     if text
         .chars()

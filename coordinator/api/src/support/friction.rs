@@ -31,7 +31,7 @@ pub async fn add(
 ) -> Result<Json<FrictionCounting>, ApiError> {
     if events.len() > MAX_EVENTS_PER_USER {
         return Err(
-            ApiError::invalid(format!("{} events are too many", events.len()))
+            ApiError::invalid(format!("too many events in one request: {}", events.len()))
                 .allowed(format!("up to {MAX_EVENTS_PER_USER}")),
         );
     }

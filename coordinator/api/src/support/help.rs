@@ -81,7 +81,7 @@ impl Call {
         })
     }
 
-    /// Sends a notification with the leader as its actor, so that the caller is not recorded as making a second change.
+    /// Sends a help request's notification in the leader's name, so that only one change is recorded for the caller.
     async fn notify_of_help(
         &self,
         key: String,

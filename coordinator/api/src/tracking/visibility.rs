@@ -17,7 +17,9 @@ pub async fn set(
         return Err(ApiError::invalid(format!(
             "{run} was submitted to the platform, so it is always visible to its tenant"
         ))
-        .allowed("a run that was tracked but not submitted: local-ID or dev-ID"));
+        .allowed(
+            "a run that was tracked but not submitted, with an id of the form local-ID or dev-ID",
+        ));
     }
     let found = found.ok_or_else(|| {
         ApiError::not_found(format!("tracked run {run:?} does not exist"))

@@ -61,7 +61,7 @@ impl State {
         token.is_active(now_us) && self.is_backed(token, now_us, &|_| false)
     }
 
-    /// Whether the token's grantor, if it has one, still has the rights that it needs.
+    /// Whether the user who delegated this token, if any, still has the rights that the token depends on.
     fn is_backed(&self, token: &Token, now_us: u64, revoked: RevokedFilter<'_>) -> bool {
         let Some(grantor) = token.granted_by() else {
             return true;
@@ -93,14 +93,14 @@ impl State {
         })
     }
 
-    /// A token, followed by the delegated tokens through which it was created.
+    /// Returns `token`, then the delegated token that created it, and so on up the chain.
     pub fn token_chain<'a>(&'a self, token: &'a Token) -> impl Iterator<Item = &'a Token> {
         std::iter::successors(Some(token), |one| {
             self.tokens.get(one.grantor.as_ref()?.parent.as_ref()?)
         })
     }
 
-    /// Returns the actors who created this token or any token that could have created it. They may know its secret.
+    /// Returns the actors who may know this token's secret: its creator and the creators of its possible parent tokens.
     pub(crate) fn creators_of(&self, token: &Token) -> Vec<String> {
         let mut tokens: Vec<&Token> = self.token_chain(token).collect();
         if let Some(root) = tokens.last().copied().and_then(|one| one.grantor.as_ref()) {
@@ -135,7 +135,7 @@ impl State {
         }
     }
 
-    /// Revokes the tokens delegated by `user` for which the user no longer has the rights.
+    /// Revokes the tokens that `user` delegated but no longer has the rights to grant.
     pub(crate) fn revoke_orphans(&mut self, user: &UserName) {
         if self.rules() >= INTEGRITY_LEVEL {
             let orphans = self.tokens_revoked_with(user, self.time_us, &|_| false);
@@ -153,7 +153,9 @@ impl State {
         };
         let user = &grantor.user;
         ensure(self.is_backed(token, self.time_us, &|_| false), || {
-            Rejection::refused(format!("{user} no longer has the rights for this token"))
+            Rejection::refused(format!(
+                "{user} no longer has the permissions that this token would grant"
+            ))
         })?;
         ensure(self.token_chain(token).count() <= MAX_DEPTH, || {
             Rejection::refused(format!(

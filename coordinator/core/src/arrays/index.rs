@@ -16,9 +16,9 @@ pub struct ArrayProgress {
     failed: u32,
     pub(super) cancelled: u32,
     last_end_us: u64,
-    /// Cost of the ranks that have freed their devices, in millionths of the currency.
+    /// Total cost of the array's finished ranks, in millionths of the currency.
     pub(super) cost_micro: u64,
-    /// GPU time of the ranks that have freed their devices, in thousandths of a GPU times microseconds.
+    /// Total GPU time of the array's finished ranks, in milli-GPU microseconds.
     pub(super) gpu_milli_us: u128,
 }
 
@@ -58,12 +58,12 @@ impl ArrayProgress {
         self.failed + self.cancelled > 0
     }
 
-    /// Cost of the ranks that have freed their devices, in millionths of the currency.
+    /// Total cost of the array's finished ranks, in millionths of the currency.
     pub fn cost_micro(&self) -> u64 {
         self.cost_micro
     }
 
-    /// GPU time of the ranks that have freed their devices, in thousandths of a GPU times microseconds.
+    /// Total GPU time of the array's finished ranks, in milli-GPU microseconds.
     pub fn gpu_milli_us(&self) -> u128 {
         self.gpu_milli_us
     }

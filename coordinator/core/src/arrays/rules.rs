@@ -100,7 +100,7 @@ impl State {
         }])
     }
 
-    /// Queues held elements up to the concurrency limit, once the array's dependencies are met.
+    /// Moves an array's waiting runs into the queue, up to its concurrency limit, once its dependencies are met.
     pub(crate) fn release_elements(&mut self, id: ArrayId) -> Vec<RunId> {
         let mut released = Vec::new();
         let Some(array) = self.arrays.get(&id) else {

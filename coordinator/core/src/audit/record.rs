@@ -23,7 +23,7 @@ impl Record {
         self.with_json(name, &value)
     }
 
-    /// Adds a truncated list, and the number of omitted items.
+    /// Adds the first `MAX_LIST_ITEMS` items of a list, and a count of the omitted items.
     #[must_use]
     pub fn with_list<T: Serialize>(self, name: &str, items: impl IntoIterator<Item = T>) -> Self {
         let mut items = items.into_iter();

@@ -15,7 +15,7 @@ use platform_spec::{RankKey, RunId, TenantName, WorkloadSpec};
 
 /// Maximum number of budgets, enough for every team and project of a large company.
 const MAX_BUDGETS: usize = 1_000;
-/// Audit actor for timed budget events.
+/// Actor name in the audit entries for budget warnings and exhaustion.
 const ACTOR: &str = "budgets";
 
 impl State {
@@ -297,7 +297,7 @@ impl State {
         }
     }
 
-    /// Scans the runs in `scope`. Returns their spending since `since_us` and per microsecond now, in charge units.
+    /// Returns what the runs in `scope` have spent since `since_us`, and their current spending rate, in charge units.
     pub(crate) fn charged_to(&self, scope: &BudgetScope, since_us: u64) -> (u128, u128) {
         let (mut spent, mut rate) = (0_u128, 0_u128);
         for run in self

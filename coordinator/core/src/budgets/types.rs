@@ -165,12 +165,12 @@ impl BudgetMeter {
             .saturating_add(self.rate.saturating_mul(since_us))
     }
 
-    /// Returns the rate, in charge units per microsecond.
+    /// Returns the spending rate, in charge units per microsecond.
     pub fn rate(&self) -> u128 {
         self.rate
     }
 
-    /// Adjusts the rate, starting at `at_us`.
+    /// Adjusts the spending rate, starting at `at_us`.
     pub fn change_rate(&mut self, at_us: u64, removed_rate: u128, added_rate: u128) {
         self.spent = self.spent(at_us);
         self.counted_us = at_us;
@@ -188,7 +188,7 @@ impl BudgetMeter {
         self.reached &= self.spent >= budget.amount_charge();
     }
 
-    /// Returns the next event and its time, assuming a constant rate.
+    /// Returns the budget's next event (warning, exhaustion or period end) and its time, at the current spending rate.
     pub fn next_event(&self, budget: &Budget) -> Option<(u64, BudgetEvent)> {
         let end = self
             .period_end_us

@@ -123,7 +123,7 @@ impl State {
                 {
                     return Err(Rejection::new(
                         RejectionKind::Conflict,
-                        format!("coordinator {id} has the address {address}"),
+                        format!("address {address} is already used by coordinator {id}"),
                     )
                     .hint(format!(
                         "if that coordinator is permanently gone: platform cluster remove {id}"
@@ -206,7 +206,8 @@ impl State {
         self.rules
     }
 
-    /// Raises the feature level to the highest that all coordinators support. Never lowers it, as the log may need it.
+    /// Raises the feature level to the highest that all coordinators support. The level is never lowered, because
+    /// existing log entries may depend on it.
     fn raise_feature_level(&mut self) {
         let coordinators = self.cluster.coordinators.values();
         let supported = coordinators.map(|one| one.feature_level).min().unwrap_or(0);
@@ -255,7 +256,7 @@ impl State {
     }
 }
 
-/// Returns the first run ID after a restore. It is unused even if the counter grew tenfold in the lost log entries.
+/// Returns the first run ID after a restore, high enough to be unused even if lost log entries raised IDs tenfold.
 fn next_run_after_restore(next_run: u64) -> u64 {
     const MIN_RUN_ID: u64 = 10_000;
     let power = next_run.checked_ilog10().unwrap_or(0) + 2;

@@ -9,7 +9,7 @@ use platform_spec::{NodeName, RankKey};
 const MIN_JUMP_US: u64 = 600 * 1_000_000;
 
 impl State {
-    /// Moves an attempt's start forward if it was billed far longer than the node measured. Returns whether it moved.
+    /// Moves an attempt's start forward if its billed time far exceeds what the node measured. Returns `true` if so.
     pub(crate) fn correct_clock_jump(
         &mut self,
         key: RankKey,

@@ -8,7 +8,8 @@ use platform_spec::{Policy, RankPhase, ScheduledPrice};
 /// Maximum scheduled price changes, enough for a few changes a year to a few dozen GPU models.
 const MAX_SCHEDULED_PRICES: usize = 512;
 const MAX_GPU_MODEL_BYTES: usize = 128;
-/// Maximum time between log entries while runs are active. After an outage, a lost run is billed up to the last entry.
+/// Maximum time between log entries while runs are active. A run that is lost in a cluster outage is billed only up to
+/// the last entry.
 const BILLING_TICK_INTERVAL_US: u64 = 60 * 1_000_000;
 
 impl State {

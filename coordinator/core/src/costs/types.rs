@@ -60,7 +60,7 @@ pub struct NodeDevices {
     pub by_model: BTreeMap<String, u32>,
 }
 
-/// Everything that decides which cost centre pays.
+/// The rules that decide which cost centre pays for a run.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ChargebackRules {
     pub policy: FinancePolicy,

@@ -49,10 +49,10 @@ pub fn check(policy: &Policy, tenants: &TenantTree) -> Result<(), Rejection> {
             }
             // Users choose their own tags, so tags must not earn discounts.
             Some(Selector::Tag(..)) | None => {
-                return Err(
-                    Rejection::invalid(format!("{selector:?} cannot have a discount"))
-                        .allowed("tenant:NAME, priority:CLASS"),
-                );
+                return Err(Rejection::invalid(format!(
+                    "cannot set a discount for {selector:?}: unsupported selector"
+                ))
+                .allowed("tenant:NAME, priority:CLASS"));
             }
         }
         ensure((1..=100).contains(percent), || {
@@ -65,10 +65,10 @@ pub fn check(policy: &Policy, tenants: &TenantTree) -> Result<(), Rejection> {
             Some(Selector::Tenant(name)) => check_tenant(name)?,
             Some(Selector::Tag(key, value)) if is_name(key) && is_text(value) => {}
             _ => {
-                return Err(
-                    Rejection::invalid(format!("{selector:?} cannot have a cost centre"))
-                        .allowed("tenant:NAME, tag:KEY=VALUE"),
-                );
+                return Err(Rejection::invalid(format!(
+                    "cannot set a cost centre for {selector:?}: invalid selector"
+                ))
+                .allowed("tenant:NAME, tag:KEY=VALUE"));
             }
         }
         ensure(

@@ -12,9 +12,9 @@ pub enum Waste {
     Starting,
     /// All GPUs were idle.
     Idle,
-    /// After the last activity of a stalled attempt.
+    /// The time after a stalled attempt's last activity.
     Stalled,
-    /// After the last checkpoint of an attempt that was interrupted.
+    /// The time between an attempt's last checkpoint and its interruption.
     Lost,
 }
 
@@ -57,8 +57,7 @@ impl Run {
         let idle_now = attempt.idle.map(|idle| (idle.since_us, u64::MAX));
         let idle = attempt.past_idle_us.iter().copied().chain(idle_now);
         periods.extend(idle.map(|(start_us, end_us)| (Waste::Idle, start_us, end_us)));
-        // Count stalled time only if the attempt did not succeed. Success shows that it was working, just without
-        // output.
+        // A successful attempt was working even if it looked stalled, so count stalled time only for other attempts.
         if !attempt
             .end
             .as_ref()

@@ -21,7 +21,7 @@ enum DependencyStatus {
     Pending,
     /// An unfinished array with a failed or cancelled element.
     Failing,
-    /// Succeeded, or no longer stored. If a deleted run had failed, its dependents would already be cancelled.
+    /// The dependency succeeded or was deleted. Had a deleted run failed, its dependents would already be cancelled.
     Succeeded,
     Failed,
 }
@@ -219,7 +219,7 @@ impl State {
         }
     }
 
-    /// Cancels a dependent that can never start, and appends the cancelled submissions to `changed`.
+    /// Cancels a run or array whose dependencies can never be met, and appends what was cancelled to `changed`.
     fn cancel_dependent(
         &mut self,
         dependent: Submission,

@@ -152,7 +152,7 @@ pub struct Scale {
     pub model: ModelName,
     pub version: u64,
     pub replicas: u32,
-    /// Justification for exceeding the default number of replicas.
+    /// The user's reason for requesting more than the default number of replicas.
     pub reason: Option<String>,
 }
 

@@ -91,7 +91,7 @@ impl State {
             self.audit_steps(&before, &deployment);
         }
         self.deployments.insert(model.clone(), deployment);
-        // Mark the routes as changed even if the deployment is not: replica readiness is stored in the runs.
+        // Mark the routes as changed even if the deployment is unchanged: routes also depend on its runs' readiness.
         self.routes_index = self.index;
         if has_changed {
             events.push(changed(model));

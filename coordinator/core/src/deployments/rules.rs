@@ -55,7 +55,7 @@ impl State {
             // If the staged release skipped validation, keep that flag, so that production needs its own approval.
             request.bypass_pipeline |= before.bypass_pipeline;
             if request.overrides == Default::default() {
-                // Keep the staged release's overrides and their justification.
+                // Keep the settings that the user overrode for the staged release, and the reason given for them.
                 request.overrides.clone_from(&before.overrides);
                 request.reason = request.reason.or_else(|| before.reason.clone());
             }

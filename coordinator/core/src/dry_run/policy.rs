@@ -33,7 +33,7 @@ impl State {
         let mut rejected = Vec::new();
         let mut evaluated = 0;
         let recent = self.runs.values().rev();
-        // Skip the runs of deployments, whose releases are checked instead.
+        // Skip runs that a deployment started. The deployment's releases are checked instead.
         let recent = recent
             .take_while(|run| run.submitted_us >= since_us)
             .filter(|run| run.spec.serving.is_none());

@@ -84,7 +84,7 @@ impl State {
         self.recent = updated;
     }
 
-    /// Moves a tenant's recent use from its old ancestors to its new ones. Call before reparenting.
+    /// Moves a tenant's average GPU use from its old ancestors to its new ancestors. Call before changing its parent.
     pub(crate) fn reparent_recent_use(
         &mut self,
         tenant: &TenantName,
@@ -116,7 +116,8 @@ impl State {
         }
     }
 
-    /// Checks that each average has an existing tenant, no future timestamp, and is at least the sum of its children's.
+    /// Checks each tenant's average GPU use: the tenant must exist, the last update must not be in the future, and the
+    /// average must be at least the sum of the child tenants' averages.
     pub(crate) fn check_recent_use_invariants(&self) -> Vec<String> {
         let mut violations = Vec::new();
         for (pool, by_tenant) in &self.recent {

@@ -77,7 +77,7 @@ impl RecentUse {
                 .unwrap_or(u64::MAX)
         };
         Self {
-            // The average approaches the current use: the gap between the two halves with every half-life.
+            // The difference between the average and the current use is halved in every half-life.
             fine: if self.fine > held {
                 held + scaled(self.fine - held)
             } else {

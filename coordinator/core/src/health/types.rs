@@ -69,8 +69,8 @@ pub fn merge_faults(
             (before.is_released && before.fault.since_us == fault.since_us)
                 || before.is_sticky(boot_id)
         });
-        // Keep the time of a fault's latest occurrence. Otherwise it would look new after an operator releases the
-        // device.
+        // Store when each fault last occurred, so that this occurrence does not look new once the quarantine is
+        // lifted.
         let newest = |before: &KnownFault| {
             let mut known = before.clone();
             if fault.needs_reset {
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn fault_response_uses_exact_rule_else_longest_prefix_else_notifies() {
+    fn most_specific_rule_decides_fault_response_and_default_is_notify() {
         use platform_spec::FaultResponse::{Avoid, Cordon, Ignore, Notify, Quarantine};
         let mut policy = HealthPolicy::default();
         policy.responses.insert("xid-14*".to_owned(), Avoid);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn releasing_device_once_clears_fault_that_occurred_twice() {
+    fn lifting_quarantine_covers_all_earlier_occurrences_of_fault() {
         let broken = |since_us| Fault {
             needs_reset: true,
             ..fault("xid-79", since_us)

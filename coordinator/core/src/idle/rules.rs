@@ -108,7 +108,7 @@ impl State {
         self.stop_attempt(id, StopReason::Idle)
     }
 
-    /// Returns when the run will be stopped if it stays idle. `None` if it was not warned or stopping is disabled.
+    /// Returns when the run will be stopped if it stays idle. `None` before the idle warning, or if stopping is off.
     pub fn idle_stop_at_us(&self, run: &Run) -> Option<u64> {
         let idle = self.idleness(run)?;
         self.policy
@@ -187,7 +187,7 @@ impl State {
                 _ => format!("up to {}", idle_duration(max_ms.saturating_mul(1000))),
             };
             return Err(Rejection::refused(format!(
-                "the policy does not allow a justification for {}",
+                "the policy does not allow justifying idle GPUs for {}",
                 idle_duration(for_ms.saturating_mul(1000))
             ))
             .allowed(allowed)
@@ -236,7 +236,7 @@ pub(crate) fn check_idle_policy(idle: &IdlePolicy) -> Result<(), Rejection> {
         && idle.warn_after_ms.is_none_or(|warn_ms| warn_ms >= stop_ms)
     {
         return Err(Rejection::invalid(format!(
-            "the idle stop after {} must come after an idle warning",
+            "stopping idle runs after {} requires an earlier idle warning",
             idle_duration(stop_ms.saturating_mul(1000))
         ))
         .allowed("a warning timeout shorter than the stop timeout")

@@ -59,7 +59,7 @@ impl State {
         Ok(vec![Event::ClusterChanged])
     }
 
-    /// Allows another agent to take over this node name.
+    /// Allows another agent to register under this node's name.
     pub(crate) fn replace_agent(&mut self, name: &NodeName) {
         if let Some(bound) = self.agents.get_mut(name) {
             bound.is_replaced = true;

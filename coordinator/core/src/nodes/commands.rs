@@ -120,7 +120,7 @@ impl CommandHandler for LoseNode {
 pub struct GiveUp {
     pub node: NodeName,
     pub reason: String,
-    /// When the node was lost. Runs that kept their allocation on the node are charged up to this time.
+    /// When the node was lost. Runs that still hold devices on the node are charged up to this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_since_us: Option<u64>,
 }

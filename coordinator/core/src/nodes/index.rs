@@ -47,7 +47,7 @@ impl PartialEq for Capacity {
 }
 
 impl Capacity {
-    /// Builds the index, with every node last changed at log `index`. Pools in `by_model` get counts per GPU model.
+    /// Builds the capacity index as of log entry `index`. Pools in `by_model` also get idle counts per GPU model.
     pub(super) fn of<'a>(
         nodes: impl Iterator<Item = &'a Node>,
         index: u64,

@@ -154,7 +154,7 @@ impl State {
             node.condition,
             NodeCondition::Cordoned { .. } | NodeCondition::Draining { .. }
         );
-        // A cordon survives node loss. Only an operator removes it.
+        // A cordoned node stays cordoned when it is lost. Only an operator removes a cordon.
         if !is_cordoned {
             node.condition = NodeCondition::Lost;
         }

@@ -17,7 +17,7 @@ impl State {
         Ok(vec![Event::NodeChanged { node: name.clone() }])
     }
 
-    /// Whether `node` is lost and has unsent data of this rank.
+    /// Whether `node` was lost before it uploaded all of this rank's data.
     pub fn has_unsent_on_lost_node(&self, key: RankKey, node: &NodeName) -> bool {
         let node = self.nodes.get(node);
         node.is_some_and(|node| node.is_lost() && node.unsent.contains(&key))

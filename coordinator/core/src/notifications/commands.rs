@@ -22,7 +22,7 @@ fn changed() -> ApplyResult {
     Ok(vec![Event::NotificationsChanged])
 }
 
-/// Retries all channels immediately, because the new settings may fix them.
+/// Retries delivery on all channels immediately, because the new settings may fix failed deliveries.
 fn settings_changed(state: &mut State) -> ApplyResult {
     for channel in &mut state.notifications.channels {
         channel.revision = state.index;
@@ -191,7 +191,7 @@ impl CommandHandler for RemoveChannel {
 /// Set or remove the SMTP server.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SetMailServer {
-    /// New settings. `None` removes the server.
+    /// New SMTP server settings. `None` removes the server.
     pub mail: Option<Box<MailSettings>>,
 }
 
@@ -280,7 +280,7 @@ impl CommandHandler for ComposeMessage {
         let Some(channel) = state.notifications.channel_mut(self.channel) else {
             return Ok(Vec::new());
         };
-        // Hash more than the log index into the message's key: indexes repeat across clusters and after a restore.
+        // The log index alone would not give a unique message key: indexes repeat across clusters and after a restore.
         let mut hasher = blake3::Hasher::new();
         hasher.update(format!("{index} {now_us} ").as_bytes());
         let hash = hasher.update(&channel.target.sealed).finalize().to_hex();

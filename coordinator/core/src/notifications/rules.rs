@@ -34,7 +34,7 @@ impl State {
         self.role_of_owner(owner, self.time_us) >= Some(needed)
     }
 
-    /// Whether the owner has at least this role for the resources of `tenant`.
+    /// Whether a channel's owner has at least the `needed` role for the resources of `tenant`.
     fn has_role_in(&self, owner: &ChannelOwner, needed: Role, tenant: &TenantName) -> bool {
         let needed = match owner {
             ChannelOwner::User(_, own) if own == tenant => needed,
@@ -168,7 +168,7 @@ impl State {
         ))
     }
 
-    /// Notifies users who can read a budget that it has reached its warning threshold or limit.
+    /// Sends a notice that a budget has reached its warning threshold or limit to the users who may read the budget.
     pub(crate) fn notify_of_budget(&mut self, name: &str, at_us: u64) {
         let account = self.budget(name).ok();
         let Some(account) = account.filter(|_| self.is_subscribed(Topic::Budget)) else {
@@ -225,7 +225,7 @@ impl State {
         });
     }
 
-    /// Notifies users who can view a deployment of drift or an accuracy drop.
+    /// Sends a notice about drift or an accuracy drop to the users who may view the deployment.
     pub(crate) fn notify_of_drift(&mut self, model: &ModelName, cause: &str) {
         let Some(tenant) = self.deployments.get(model).map(|one| one.tenant.clone()) else {
             return;
@@ -237,7 +237,7 @@ impl State {
         });
     }
 
-    /// Notifies all subscribers of an unhealthy or lost node. Every user may view nodes.
+    /// Sends a notice about an unhealthy or lost node to all subscribers, since every user may view nodes.
     pub(crate) fn notify_of_node(&mut self, node: &NodeName, status: &str, detail: &str) {
         if !self.is_subscribed(Topic::Node) {
             return;

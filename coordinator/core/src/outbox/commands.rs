@@ -27,7 +27,7 @@ impl CommandHandler for KeepTraffic {
     }
 }
 
-/// Send off-platform GPU use to the ledger database.
+/// Send records of GPU use by processes outside the platform to the ledger database.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct KeepOffPlatform {
     /// Usage per user and command.

@@ -38,9 +38,13 @@ fn check_text(what: &str, text: &str) -> Result<(), Rejection> {
 
 fn check_size(people: usize) -> Result<(), Rejection> {
     ensure(people <= MAX_PEOPLE, || {
-        Rejection::refused(format!("the directory would have {people} people"))
-            .allowed(format!("at most {MAX_PEOPLE}, including former engineers"))
-            .hint("import engineers only; erase a former one with: platform people remove USER --forget")
+        Rejection::refused(format!(
+            "too many people: the directory would have {people} entries"
+        ))
+        .allowed(format!("at most {MAX_PEOPLE}, including former engineers"))
+        .hint(
+            "import engineers only; erase a former one with: platform people remove USER --forget",
+        )
     })
 }
 

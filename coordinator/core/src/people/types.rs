@@ -23,8 +23,8 @@ impl Roster {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Person {
     pub details: PersonDetails,
-    /// When the person joined the roster. From then on `stays`, not their SSO account, says if they count as an
-    /// engineer.
+    /// When the person joined the roster. After this time, they count as an engineer only during the periods in
+    /// `stays`, regardless of their SSO account.
     pub listed_us: u64,
     /// Non-overlapping periods in which the person counts as an engineer, oldest first.
     pub stays: Vec<Tenure>,
@@ -65,12 +65,12 @@ impl Person {
         }
     }
 
-    /// Whether all tenures have ended by `now_us`.
+    /// Whether all of the person's periods as an engineer have ended by `now_us`.
     pub fn has_left(&self, now_us: u64) -> bool {
         self.stays.iter().all(|stay| stay.end_us() <= now_us)
     }
 
-    /// Replaces the tenures from `from_us` onwards. Earlier time is untouched, so past reports do not change.
+    /// Replaces the person's periods as an engineer from `from_us` onwards only, so that past reports do not change.
     pub fn set_tenure_from(&mut self, from_us: u64, tenure: Option<Tenure>) {
         self.stays.retain(|stay| stay.since_us < from_us);
         if let Some(last) = self.stays.last_mut() {

@@ -33,7 +33,7 @@ pub struct StepUse {
 pub struct Step {
     /// The pipeline that started and pays for the step.
     pub pipeline: RunId,
-    /// Cache key: a hash of the step's code, inputs and environment. A tenant's steps with equal keys may be reused.
+    /// Cache key: a hash of the step's code, inputs and environment. Cached results are shared within a tenant.
     pub key: String,
     pub function: String,
     /// Hash of the step's function and of the project code that the function uses.

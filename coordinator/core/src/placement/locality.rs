@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 /// Maximum images that a node may report. Agents cache about twenty, and users may pull more.
 pub const MAX_IMAGES: usize = 256;
-/// Maximum nodes examined per run, among the nodes that have the run's image cached.
+/// When looking for nodes that have a run's image cached, examine at most this many.
 const MAX_SCANNED_NODES: usize = 256;
-/// Maximum nodes returned per run, among the nodes that have the run's image cached and have free capacity.
+/// When looking for nodes that have a run's image cached and have free capacity, return at most this many.
 const MAX_WARM_NODES: usize = 32;
 /// Maximum length of an image name, including registry, tag and digest.
 pub const MAX_IMAGE_NAME_BYTES: usize = 512;

@@ -1,4 +1,4 @@
-//! Applies planned preemptions, after rechecking that each is allowed and that its victim has run long enough.
+//! Applies planned preemptions, after rechecking that each is allowed and that the run to stop has run long enough.
 
 use super::types::Preemption;
 use crate::nodes::fits_now;
@@ -122,20 +122,20 @@ impl State {
         self.rules < CHECKPOINTS_LEVEL || run.is_restartable()
     }
 
-    /// Returns the preemptor named in `reason`, if it is still queued and has not been placed since.
+    /// Returns the run that caused the preemption in `reason`, if that run has stayed in the queue since then.
     pub fn waiting_preemptor(&self, reason: &StopReason) -> Option<&Run> {
         self.runs
             .get(&reason.preemptor()?)
             .filter(|preemptor| preemptor.phase == RunPhase::Queued && preemptor.has_claim)
     }
 
-    /// Whether a run is stopping with no preemptor waiting, for example after cancellation or eviction.
+    /// Whether a run is stopping although no preempting run waits for its devices, as after cancellation or eviction.
     pub fn is_stopping_without_preemptor(&self, run: &Run) -> bool {
         run.stop_reason()
             .is_some_and(|reason| self.waiting_preemptor(reason).is_none())
     }
 
-    /// Whether any run is being preempted for this one.
+    /// Whether other runs are being preempted to make room for `run`.
     pub fn has_stopping_victims(&self, run: RunId) -> bool {
         self.stopping_runs()
             .any(|other| other.stop_reason().and_then(StopReason::preemptor) == Some(run))
@@ -210,8 +210,7 @@ impl State {
                 spare.above_share_milli,
                 StopReason::FairShare { claimant: id },
             ),
-            // The victim has had less service than the preemptor, so it would immediately preempt the preemptor in
-            // turn.
+            // The victim has used less GPU time than the preemptor, so it would immediately take the devices back.
             Ordering::Greater => return None,
         };
         (victim.held_milli() <= max_milli?).then_some(reason)

@@ -147,8 +147,8 @@ impl State {
         Ok(())
     }
 
-    /// Returns the node address of each rank for a container gang's private network. Empty if the tenant uses host
-    /// networking, or if any node lacks support for gang networks.
+    /// Returns each rank's node address, for the private network between a multi-node run's containers. Empty if the
+    /// tenant uses host networking, or if any node does not support such networks.
     fn gang_addresses(
         &self,
         tenant: &TenantName,

@@ -5,7 +5,7 @@
 
 use crate::runs::Run;
 
-/// A run that has waited this many age bounds is no longer time-sliced. Tuned on the Philly cluster trace.
+/// A run whose total wait is this multiple of the age bound is no longer time-sliced. Tuned on the Philly trace.
 const BOUNDS_UNTIL_PERMANENT: u64 = 12;
 
 /// A time slice is the age bound divided by this: one hour for the default bound of one day.
@@ -15,7 +15,7 @@ const SLICES_PER_BOUND: u64 = 24;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AgeBound {
     length_us: u64,
-    /// A run that has waited this many times the bound's length stays overdue permanently.
+    /// A run stays overdue permanently once its total wait reaches this multiple of the age bound.
     until_permanent: u64,
 }
 
@@ -29,7 +29,7 @@ pub struct WaitTime {
 }
 
 impl WaitTime {
-    /// Computes the wait of a run that is still queued at `until_us`, or was placed then.
+    /// Computes a run's wait time up to `until_us`, when the run was either still queued or just placed.
     pub fn of(run: &Run, until_us: u64) -> Self {
         let total_us = until_us.saturating_sub(run.submitted_us.saturating_add(run.held_us()));
         let current_wait_us = until_us.saturating_sub(run.waiting_since_us());
@@ -49,7 +49,7 @@ impl AgeBound {
         }
     }
 
-    /// Creates a bound that grants one time slice per `length_ms` of waiting.
+    /// Creates an age bound under which each `length_ms` of waiting earns a run one protected time slice.
     pub fn time_sliced(length_ms: u64) -> Self {
         Self {
             until_permanent: BOUNDS_UNTIL_PERMANENT,

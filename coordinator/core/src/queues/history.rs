@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn predicts_from_narrowest_group_with_enough_samples() {
+    fn predicts_duration_from_most_similar_runs_with_enough_samples() {
         let mut history = RunHistory::default();
         assert_eq!(history.predict_ms(&ana(), &named("eval")), None);
         for _ in 0..3 {
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn time_limit_is_cap_and_fallback_for_prediction() {
+    fn predicted_duration_defaults_to_time_limit_and_never_exceeds_it() {
         let mut history = RunHistory::default();
         let limited = |time_limit_ms| WorkloadSpec {
             time_limit_ms: Some(time_limit_ms),
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn evicts_least_recent_group_and_round_trips() {
+    fn history_evicts_least_recently_used_group_and_survives_serialization() {
         let mut history = RunHistory::default();
         for _ in 0..3 {
             learn(&mut history, &ana(), &named("first"), 1);

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct QueueEntry {
     /// Position among the tenant's runs.
     pub position: QueuePosition,
-    /// Time at which the run reaches the pool's age bound if it stays queued.
+    /// When the run becomes overdue (moves to the front of the queue) if it keeps waiting.
     pub due_us: Option<u64>,
 }
 
@@ -27,7 +27,8 @@ pub struct Shape {
     pub nodes: u32,
     /// Whether the run may borrow quota.
     pub preemptible: bool,
-    /// Whether the run never preempts its own tenant's runs. Queued separately so as not to block runs that can.
+    /// Whether the run never preempts its tenant's other runs. Such runs get their own queue, so that they do not block
+    /// runs that can preempt.
     pub never_preempts: bool,
     /// ML model whose GPU memory cap applies to the run.
     pub model: Option<String>,
@@ -133,7 +134,7 @@ impl Queues {
         })
     }
 
-    /// Returns the run and those of the same shape behind it in its first-choice pool. Empty if it is not queued.
+    /// Returns `run` and the runs with the same [`Shape`] behind it in its first-choice pool. Empty if not queued.
     pub fn same_shape_from(&self, run: &Run) -> impl Iterator<Item = RunId> {
         self.first_pool_queues(run)
             .and_then(|queues| queues.get(&Shape::of(run)))
@@ -236,7 +237,7 @@ fn remove_from_pool(pools: &mut QueuesByPool, pool: &PoolName, run: &Run, positi
     }
 }
 
-/// Hold expiries and start deadlines, earliest first. Derived from the runs.
+/// When held runs may enter the queue and when start deadlines expire, earliest first. Derived from the runs.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Timers {
     pub(super) held: BTreeSet<(u64, RunId)>,

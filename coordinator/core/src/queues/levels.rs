@@ -28,7 +28,7 @@ pub fn level_of(attained: u128) -> u32 {
         .unwrap_or(1)
 }
 
-/// The times at which an active run enters each level with its current allocation.
+/// The times at which an active run reaches each GPU usage level, if it keeps its current GPUs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LevelSchedule {
     /// Entry times, starting with level 1. `u64::MAX` means never.
@@ -37,7 +37,7 @@ pub struct LevelSchedule {
 }
 
 impl LevelSchedule {
-    /// Computes the schedule of a run, or `None` if it is not active.
+    /// Computes when a run will reach each GPU usage level. Returns `None` if the run is not active.
     pub fn of(run: &Run) -> Option<Self> {
         let placed_us = run.held_since_us()?;
         let waited = WaitTime::of(run, placed_us);

@@ -24,14 +24,14 @@ impl State {
         }
     }
 
-    /// Repositions all runs queued for a pool after its order changes.
+    /// Re-sorts a pool's queued runs after the pool's `order` setting changes.
     pub(crate) fn reorder_pool(&mut self, pool: &PoolName) {
         for id in self.derived.queues.of_pool(pool) {
             self.update_queue_position(id);
         }
     }
 
-    /// Repositions the runs that have reached their pool's age bound.
+    /// Moves overdue runs, which have waited as long as their pool's age bound, forward in the queue.
     pub(crate) fn promote_overdue_runs(&mut self) {
         while let Some(id) = self.derived.queues.due_by(self.time_us) {
             self.update_queue_position(id);

@@ -35,7 +35,7 @@ impl State {
         self.derived.timers.next_us()
     }
 
-    /// Returns when the earliest hold expires.
+    /// Returns the earliest time at which a held run, such as a run in retry backoff, may enter the queue.
     pub fn next_release_us(&self) -> Option<u64> {
         self.derived.timers.held.first().map(|(at_us, _)| *at_us)
     }
@@ -45,7 +45,7 @@ impl State {
         run.phase == RunPhase::Queued && run.held_until_us.is_some_and(|at| at > self.time_us)
     }
 
-    /// Returns the number of runs with a timed hold.
+    /// Returns the number of runs that are kept out of the queue until a set time.
     pub fn held_count(&self) -> usize {
         self.derived.timers.held.len()
     }

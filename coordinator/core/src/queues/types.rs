@@ -28,7 +28,7 @@ impl QueuePosition {
         self.run
     }
 
-    /// Returns the attained-service level. [`super::levels::OVERDUE`] goes first.
+    /// Returns the run's GPU usage level. Lower levels go first, starting with [`super::levels::OVERDUE`].
     pub fn level(self) -> u32 {
         self.level
     }

@@ -88,7 +88,7 @@ impl State {
         }
     }
 
-    /// Returns the unallocated milli-GPUs on ready nodes in a quota dimension.
+    /// Returns the unallocated milli-GPUs on ready nodes, for a pool or one GPU model in it.
     pub fn idle_on<'m>(&self, dimension: impl Into<QuotaDimension<'m>>) -> u64 {
         let dimension = dimension.into();
         match dimension.model {
@@ -97,7 +97,7 @@ impl State {
         }
     }
 
-    /// Returns the total milli-GPUs in a quota dimension, regardless of node condition.
+    /// Returns the total milli-GPUs of a pool or one GPU model in it, including those on unavailable nodes.
     pub fn capacity_on<'m>(&self, dimension: impl Into<QuotaDimension<'m>>) -> u64 {
         let dimension = dimension.into();
         let Some(model) = dimension.model else {
@@ -127,7 +127,7 @@ impl State {
             .collect()
     }
 
-    /// Returns the per-rank demands to try. The demand is split by GPU model if the pool has quotas per GPU model.
+    /// Returns a rank's resource demand, split into one alternative per GPU model if the pool has quotas per GPU model.
     pub fn demand_variants(&self, spec: &WorkloadSpec) -> Vec<RankDemand> {
         let demand = self.policy.demand(spec);
         match &spec.pool {
@@ -138,7 +138,7 @@ impl State {
         }
     }
 
-    /// Returns the quota dimensions of a demand: the pool, then its device model if any tenant has a quota for it.
+    /// Returns the quota scopes that a demand counts against: its pool, then its GPU model if that model has quotas.
     pub fn dimensions<'a>(
         &self,
         pool: &'a PoolName,
@@ -252,7 +252,7 @@ impl State {
         self.can_reclaim_with(preemptor, demand, (borrower, true), |_, _| 0, |_, _| 0)
     }
 
-    /// Returns a tenant's usage plus the capacity reserved for its and its sub-tenants' queued preempting runs.
+    /// Returns the GPU use of a tenant and its descendants, plus the GPUs reserved for their queued preempting runs.
     fn committed_on(
         &self,
         name: &TenantName,

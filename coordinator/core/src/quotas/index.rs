@@ -3,7 +3,7 @@
 use platform_spec::{PoolName, TenantName};
 use std::collections::BTreeMap;
 
-/// Usage per device model, in pools with per-model quotas.
+/// Usage per GPU model, in pools that have quotas per GPU model.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct ModelUse {
     pub(super) used: ModelCounts,

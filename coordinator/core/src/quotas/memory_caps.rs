@@ -7,7 +7,7 @@ use platform_spec::WorkloadSpec;
 use std::collections::BTreeMap;
 
 impl State {
-    /// Returns the MiB in use under the aggregate cap for `pattern`, a model name or `prefix*`.
+    /// Returns the GPU memory, in MiB, counted against the cap for `pattern` (an ML model's name, or `prefix*`).
     pub fn gpu_memory_held_mib(&self, pattern: &str) -> u64 {
         self.derived
             .memory_sums_mib
@@ -16,7 +16,8 @@ impl State {
             .unwrap_or(0)
     }
 
-    /// Describes the first total GPU memory cap that the request plus planned placements would exceed (invariant I13).
+    /// Describes the first cap on an ML model's total GPU memory that this request would exceed, counting the
+    /// placements that are already planned (invariant I13 in ARCHITECTURE.md).
     pub fn exceeded_memory_cap(
         &self,
         spec: &WorkloadSpec,

@@ -17,7 +17,7 @@ const MAX_QUOTA_MILLI: u64 = 1_000_000_000;
 pub struct QuotaUse {
     /// Usage above the guarantee.
     pub borrowed_milli: u64,
-    /// Unused guarantee that other tenants are using.
+    /// The part of this tenant's quota that other tenants are borrowing.
     pub lent_milli: u64,
 }
 
@@ -113,7 +113,7 @@ impl State {
         Ok(())
     }
 
-    /// Checks that the quota and those of its siblings fit the nearest ancestor quota, or else the pool.
+    /// Checks that the quotas of a tenant and its siblings fit the nearest ancestor's quota, or else the pool's size.
     pub(crate) fn check_fits_parent(
         &self,
         tenant: &TenantName,
@@ -165,7 +165,8 @@ impl State {
             return Ok(());
         }
         Err(Rejection::refused(format!(
-            "a quota of {} GPUs for {tenant} does not fit into the {} of {above} {dimension}, of which {} are guaranteed to others",
+            "a quota of {} GPUs for {tenant} does not fit into the {} GPUs of {above} {dimension}, of which \
+             {} are guaranteed to others",
             gpus(quota_milli),
             gpus(capacity_milli),
             gpus(others)
@@ -314,7 +315,8 @@ impl State {
                 None => 0,
             },
         };
-        // Unused quota beyond the idle GPUs is on loan. GPUs have no owner, so split the loan proportionally.
+        // If there is more unused quota than idle GPUs, the difference is lent out. No record says who lent it, so
+        // attribute it to the tenants proportionally.
         let lendable: u64 = self
             .tenants
             .values()
@@ -376,7 +378,7 @@ impl State {
     }
 
     pub(super) fn tenant_with_ancestors(&self, tenant: &TenantName) -> Vec<TenantName> {
-        // A tenant with allocations is never removed, so it is always counted itself.
+        // Always include the tenant itself. It must exist, because a tenant with allocations is never removed.
         std::iter::once(tenant.clone())
             .chain(
                 tenant_and_ancestors(&self.tenants, tenant)
@@ -397,7 +399,7 @@ impl State {
         self.check_quota_dimension(tenant, pool.into(), spec, requested_milli)
     }
 
-    /// Like [`Self::check_quota`], for any quota dimension.
+    /// Like [`Self::check_quota`], for either a whole pool or one GPU model in it.
     pub(super) fn check_quota_dimension(
         &self,
         tenant: &TenantName,

@@ -91,7 +91,8 @@ impl State {
                 && has_run(&end)
                 && others.map(|(_, member)| member).all(has_started)
             {
-                // The start was never reported, so make the displayed duration match the charged one.
+                // The node never reported the start. Choose a start time that makes the displayed and billed durations
+                // equal.
                 attempt.started_us = Some(report.held_us.map_or(time_us, |_| attempt.placed_us));
                 self.mark_end_time_changed(key.run);
             }

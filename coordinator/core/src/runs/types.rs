@@ -88,7 +88,7 @@ pub struct Attempt {
     pub number: u32,
     /// Fencing token that invalidates earlier attempts.
     pub epoch: Epoch,
-    /// Pool of the placement. `None` means the run's first choice.
+    /// The pool in which the attempt was placed. `None` means the first pool that the run lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<PoolName>,
     /// When devices were granted.
@@ -312,7 +312,7 @@ impl Run {
         }
     }
 
-    /// Whether the run requested a warning and its stop reason allows time for a checkpoint.
+    /// Whether the run asked to be warned before a stop, and the reason for this stop allows time for a checkpoint.
     pub fn can_checkpoint_before_stop(&self) -> bool {
         self.spec.warning.is_some()
             && self.cancelled.is_none()

@@ -54,8 +54,7 @@ impl SetSchedule {
         })?;
         let mut schedule = Schedule {
             spec: WorkloadSpec {
-                // Fix the run's tenant, so that it is still charged if a user of another tenant takes over the
-                // schedule.
+                // Pin the tenant in the spec, so that the same tenant pays even if another tenant's user takes over.
                 tenant: Some(self.key.tenant.clone()),
                 ..(*self.spec).clone()
             },
@@ -426,7 +425,7 @@ impl CommandHandler for NoteTimes {
             schedule.enqueue(due(*at_us, MISSED));
         }
         match self.punctual_us.map(|at_us| due(at_us, "cron time")) {
-            // Catching up on missed times must not drop the on-time start.
+            // Keep the start that is due now, even while the schedule is still catching up on missed cron times.
             Some(ScheduledStart { at_us, .. }) if runs_all && is_catching_up(schedule) => {
                 schedule.enqueue(due(at_us, DURING_CATCH_UP))
             }
@@ -448,7 +447,7 @@ impl CommandHandler for NoteTimes {
     }
 }
 
-/// Submit the run for the first start in a schedule's queue, or stop the run that it replaces.
+/// Submit the run for a schedule's next queued start, or first stop the current run if the start replaces it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StartScheduled {
     pub key: ScheduleKey,
@@ -459,7 +458,7 @@ pub struct StartScheduled {
 }
 
 impl State {
-    /// Returns the queued start that can proceed now. A run in progress blocks every start that does not replace it.
+    /// Returns a schedule's next start, unless that start must wait for the schedule's current run to end.
     pub fn next_start<'a>(&self, schedule: &'a Schedule) -> Option<&'a ScheduledStart> {
         let current = schedule.current.and_then(|run| self.runs.get(&run));
         let replaces = schedule.triggers.overlap == Overlap::Replace

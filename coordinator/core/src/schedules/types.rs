@@ -26,7 +26,7 @@ pub struct Schedule {
     pub owner: UserName,
     /// The owner's tenant. Can differ from the schedule's tenant if the owner is a platform administrator.
     pub owners_tenant: TenantName,
-    /// Previous owners of the schedule. Its runs may replace model releases that these users made.
+    /// Previous owners of the schedule. The schedule's runs may replace model releases that these users made.
     pub former_owners: BTreeSet<(UserName, TenantName)>,
     pub paused: Option<SchedulePause>,
     /// Time up to which cron times have been processed.

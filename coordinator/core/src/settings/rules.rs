@@ -10,7 +10,7 @@ use platform_spec::{Policy, Pool, ScheduledPrice, is_name};
 use std::collections::BTreeMap;
 
 const MAX_DESCRIPTION_BYTES: usize = 500;
-/// Upper limit on the minimum run time before preemption, so that borrowed GPUs can still be reclaimed.
+/// Longest time for which the policy may protect a run from preemption, so that borrowed GPUs can be reclaimed.
 const MAX_MINIMUM_RUN_MS: u64 = 24 * 3_600 * 1000;
 const MAX_RESERVATION_AFTER_MS: u64 = 30 * 24 * 3_600 * 1000;
 const MAX_HALF_LIFE_MS: u64 = 365 * 24 * 3_600 * 1000;

@@ -92,7 +92,8 @@ pub struct RenewAccount {
     pub user: UserName,
     /// The account's `confirmed_us` when the refresh began. The command is rejected if it has changed.
     pub confirmed_us: u64,
-    /// Current profile. `None` if the provider rotated the refresh token and then failed; no token is extended.
+    /// The user's current profile. `None` if the refresh failed after the provider rotated the refresh token, in which
+    /// case the user's tokens are not extended.
     pub profile: Option<Box<Profile>>,
     /// Encrypted new refresh token, if the provider rotated it.
     pub sealed_refresh: Option<Vec<u8>>,

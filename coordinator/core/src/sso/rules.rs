@@ -152,7 +152,7 @@ impl State {
     pub fn check_sso(&self, change: &SetSso) -> Result<(), Rejection> {
         ensure(change.policy_version == self.policy.version, || {
             conflict(format!(
-                "the policy has changed to version {}",
+                "the policy was modified concurrently and is now at version {}",
                 self.policy.version
             ))
             .hint("see the current settings with: platform sso show")
@@ -211,7 +211,7 @@ impl State {
         Ok(vec![Event::SettingsChanged])
     }
 
-    /// Returns the subject's existing user name, or the suggested name if it is available.
+    /// Returns the user name already linked to this OIDC subject, or else the suggested name if it is available.
     pub(super) fn sso_user_name(
         &self,
         subject: &str,
@@ -342,7 +342,7 @@ impl State {
         Ok(vec![Event::SettingsChanged])
     }
 
-    /// Validates linking a user name to a subject. Also used for dry runs.
+    /// Checks that a user name may be linked to an OIDC subject (the provider's user ID). Also used for dry runs.
     pub fn check_link(&self, link: &LinkAccount) -> Result<(), Rejection> {
         let LinkAccount { user, subject } = link;
         self.sso_settings()?;

@@ -25,7 +25,7 @@ pub struct Account {
     pub subject: String,
     pub email: Option<String>,
     pub name: Option<String>,
-    /// Groups at the last confirmation.
+    /// The user's groups, as last reported by the identity provider.
     pub groups: BTreeSet<String>,
     /// Current tenant, or the last one of an inactive account.
     pub tenant: TenantName,
@@ -63,7 +63,7 @@ pub(crate) struct SsoDirectory {
     pub(super) settings: Option<SignOnSettings>,
     pub(super) sealed_secret: Option<Vec<u8>>,
     pub(super) accounts: BTreeMap<UserName, Account>,
-    /// User names that an administrator has reserved for subjects that have not logged in yet.
+    /// User names that an administrator has reserved for SSO users who have not logged in yet.
     pub(super) links: BTreeMap<UserName, String>,
 }
 

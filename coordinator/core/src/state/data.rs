@@ -56,7 +56,7 @@ pub struct State {
     /// Durations of ended runs, used to predict the duration of new ones.
     #[serde(default, skip_serializing_if = "RunHistory::is_empty")]
     pub(crate) history: RunHistory,
-    /// Recent usage per tenant, which determines the fair-share order beyond quota.
+    /// Each tenant's recent GPU use, which decides the order in which tenants get GPUs beyond their quotas.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) recent: fair_share::RecentUseByPool,
     #[serde(default)]

@@ -61,7 +61,7 @@ pub(crate) struct DerivedIndexes {
     pub used_milli: BTreeMap<TenantName, BTreeMap<PoolName, u64>>,
     /// Portion of `used_milli` allocated to stopping runs.
     pub stopping_milli: BTreeMap<TenantName, BTreeMap<PoolName, u64>>,
-    /// Usage by GPU model, for pools that have per-model quotas.
+    /// Usage by GPU model, for pools that have quotas per GPU model.
     pub model_use: ModelUse,
     /// Runs that wait for dependencies.
     pub dependents: Dependents,

@@ -33,7 +33,7 @@ pub enum ChangeSupport {
     OpenRequest(Option<RunId>),
     /// Records in the audit log that a help request was closed.
     CloseRequest(u64),
-    /// Enables or disables the collection of friction statistics.
+    /// Enables or disables friction statistics, which count the errors that users hit.
     Count(bool),
 }
 

@@ -13,7 +13,7 @@ pub struct Support {
     pub buddies: Vec<Buddy>,
     /// Calendar entries with their ids, oldest first.
     pub calendar: Vec<(u64, CalendarEntry)>,
-    /// Whether friction statistics are disabled.
+    /// Whether friction statistics (counts of the errors that users hit) are disabled.
     pub counting_off: bool,
     /// Time when friction statistics were last enabled. Earlier events are not counted.
     pub counting_since_us: u64,

@@ -35,7 +35,7 @@ struct History {
     world: World,
     /// Expected total of allocated GPU time, in milli-GPU microseconds.
     integral: u128,
-    /// `integral` weighted by the price at each point in time.
+    /// Expected total charge: the allocated GPU time, multiplied by the price in effect at each moment.
     charged: u128,
     /// Start, end and pricing policy of each elapsed interval.
     prices: Vec<(u64, u64, Policy)>,

@@ -28,10 +28,10 @@ pub enum Step {
     Uncordon(u8),
     Drain(u8, u16),
     Evict(u8),
-    /// Node, then optional faults for two of its devices and for the node itself.
+    /// Reports faults. Fields: the node, and optional faults for two of its devices and for the node itself.
     Fault(u8, [Option<bool>; 3]),
     Release(u8, u8),
-    /// Tenant, optional GPU model, then guarantee, limit and lending limit.
+    /// Sets a quota. Fields: the tenant, an optional GPU model, and the guarantee, hard limit and lending limit.
     Quota(u8, Option<bool>, Option<(u16, Option<u16>, Option<u16>)>),
     /// Tenant and its new parent, or `None` for the top level.
     Parent(u8, Option<u8>),

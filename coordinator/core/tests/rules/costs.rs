@@ -68,7 +68,7 @@ fn time_zone_change_shifts_and_recomputes_budget_period() {
 }
 
 #[test]
-fn largest_discount_applies_and_tracks_tenant_moves() {
+fn largest_discount_applies_and_is_updated_when_tenant_changes_parent() {
     let mut world = World::with_nodes(&[("node-1", "1xA100-80G")]);
     world.tenant("research");
     set_monthly_budget(&mut world);
@@ -124,14 +124,14 @@ fn rejects_invalid_finance_rules() {
     for (finance, message) in [
         (
             r#"{"discounts": {"tag:team=nlp": 5}}"#,
-            "cannot have a discount",
+            "cannot set a discount",
         ),
         (r#"{"discounts": {"priority:lwo": 5}}"#, "does not exist"),
         (r#"{"discounts": {"priority:low": 101}}"#, "out of range"),
         (r#"{"cost_centres": {"tenant:npl": "1"}}"#, "does not exist"),
         (
             r#"{"cost_centres": {"tag:team": "1"}}"#,
-            "cannot have a cost centre",
+            "cannot set a cost centre",
         ),
         (
             r#"{"cost_centres": {"tenant:default": "(none)"}}"#,

@@ -191,7 +191,7 @@ fn cancelling_held_run_cancels_dependents() {
 }
 
 #[test]
-fn cancellation_propagates_through_long_chain_in_one_entry() {
+fn cancellation_propagates_through_long_dependency_chain_in_one_log_entry() {
     let mut state = State::default();
     let world = World::with_nodes(&[("node-1", "A100-80G")]);
     let mut index = 0;

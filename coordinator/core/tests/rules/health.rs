@@ -108,7 +108,7 @@ fn quarantined_device_is_unschedulable_until_released() {
 }
 
 #[test]
-fn externally_used_device_is_avoided_without_eviction() {
+fn gpu_used_outside_platform_keeps_its_runs_but_gets_no_new_runs() {
     let mut world = world();
     let run = world.submit(gpus(1));
     world.place_on(run, &[("node-1", &[0])]);

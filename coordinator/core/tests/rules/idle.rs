@@ -1,4 +1,4 @@
-//! Runs with idle GPUs are warned and then stopped, unless a user gives a justification.
+//! Runs with idle GPUs are warned and then stopped, unless a user exempts them with `platform runs justify`.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command, DeviceUse, IdleInterval};
@@ -114,7 +114,7 @@ fn gpu_activity_clears_idle_warning() {
 }
 
 #[test]
-fn idle_run_is_not_stopped_until_its_justification_expires() {
+fn idle_run_is_not_stopped_until_its_exemption_expires() {
     let (mut world, run) = world();
     let since_us = world.now_us;
     let at = |minutes: u64| since_us + minutes * MINUTE_US;
@@ -147,13 +147,13 @@ fn idle_run_is_not_stopped_until_its_justification_expires() {
 }
 
 #[test]
-fn rejects_idle_gpu_justification_that_violates_policy() {
+fn rejects_idle_timeout_exemption_that_violates_policy() {
     let (mut world, run) = world();
     let day_ms = 24 * 3_600 * 1000;
     let rejection = world.reject(justify(run, "for long", Some(2 * day_ms)));
     assert_eq!(
         rejection.message,
-        "the policy does not allow a justification for 48 h"
+        "the policy does not allow justifying idle GPUs for 48 h"
     );
     assert_eq!(rejection.allowed.as_deref(), Some("up to 24 h"));
     let table = [
@@ -220,7 +220,7 @@ fn ignores_invalid_or_stale_idle_reports() {
 }
 
 #[test]
-fn shortened_idle_timeout_preserves_notice_period() {
+fn shortening_idle_timeout_still_leaves_time_between_warning_and_stop() {
     let (mut world, run) = world();
     let since_us = world.now_us;
     world.now_us += 100 * MINUTE_US;

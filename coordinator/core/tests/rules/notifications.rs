@@ -104,7 +104,7 @@ fn subjects(world: &World) -> Vec<String> {
 }
 
 #[test]
-fn run_end_notifies_team_and_owner_with_access() {
+fn run_end_notifies_platform_team_and_owner_who_still_has_access() {
     let mut world = world();
     let run = world.submit(gpus(1));
     finish(&mut world, run, FAILURE);
@@ -208,7 +208,7 @@ fn approval_request_notifies_eligible_approvers() {
 }
 
 #[test]
-fn drift_notifies_model_viewers_but_deployment_runs_do_not() {
+fn drift_notifies_model_viewers_and_deployment_runs_notify_nobody() {
     let mut world = world();
     world.accept(deploy(request(1)));
     validate(&mut world, 1, 0);

@@ -42,7 +42,7 @@ fn repeated_idempotency_key_returns_cached_response() {
 }
 
 #[test]
-fn idempotency_keys_are_per_actor_and_ignore_rejections() {
+fn idempotency_keys_are_per_actor_and_rejections_are_not_cached() {
     let mut world = World::new();
     let rejected = world.apply_entry(keyed(&world, "k1", submit(gpus(1))));
     assert!(matches!(rejected.as_slice(), [Event::Rejected { .. }]));
@@ -119,7 +119,7 @@ fn state_time_is_monotonic_when_clock_steps_back() {
 }
 
 #[test]
-fn gang_ledger_with_retries_is_exact_to_the_microsecond() {
+fn retried_multi_node_run_is_billed_exactly_to_the_microsecond() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "T4-16G")]);
     let run = world.submit(WorkloadSpec {
         retries: 1,
@@ -551,7 +551,7 @@ fn audit_chain_detects_tampering() {
 }
 
 #[test]
-fn tracks_audit_head_of_exported_records() {
+fn tracks_hash_of_last_exported_audit_entry() {
     let mut world = busy();
     let chain = world.audit();
     let records: Vec<(u64, bool)> = world
@@ -596,7 +596,7 @@ fn audit_log_omits_environment_values() {
 }
 
 #[test]
-fn structured_audit_records_omit_secrets_and_extend_chain() {
+fn structured_audit_records_omit_secrets_and_extend_hash_chain() {
     let mut world = busy();
     world.accept(Command::AdoptRules(commands::AdoptRules {
         level: FEATURE_LEVEL,

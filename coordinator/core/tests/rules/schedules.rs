@@ -255,7 +255,7 @@ fn consecutive_failures_pause_schedule_until_resumed() {
 }
 
 #[test]
-fn schedule_of_owner_without_access_pauses_until_takeover() {
+fn schedule_whose_owner_lost_access_pauses_until_it_gets_new_owner() {
     let mut world = world(|_| {});
     create_token(&mut world, "eve", None);
     world.now_us = 86_400 * SECOND;

@@ -308,7 +308,7 @@ fn limits_sessions_per_user() {
     assert_eq!(world.state.last_use_us("59"), Some(world.now_us));
 }
 
-/// A member's token that ana has delegated.
+/// Builds the command by which the user `ana` creates a delegated token with the member role.
 fn delegate(id: &str, name: &str) -> Command {
     let mut token = token(id, name, "nlp", Role::Member);
     token.grantor = Some(Box::new(Grantor {

@@ -138,7 +138,7 @@ impl Shared {
         let Some(address) = self.address(peer) else {
             return;
         };
-        // Stagger the followers to avoid a split vote.
+        // Each follower waits a different time, so that they do not start elections together and split the vote.
         let position = driver.read(|state| {
             let coordinators = state.cluster().coordinators.keys();
             coordinators

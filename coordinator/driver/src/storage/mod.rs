@@ -125,7 +125,7 @@ impl Store {
         let (snapshot, state) = snapshots::load(&path)?;
         if snapshot.index != snapshot_index {
             return Err(damaged(format!(
-                "{} contains unexpected index {}",
+                "snapshot {} has log index {}, which does not match its file name",
                 path.display(),
                 snapshot.index
             )));
@@ -355,7 +355,7 @@ fn fetch_entries(
 fn engine_config(log_folder: &Path) -> Config {
     Config {
         dir: log_folder.display().to_string(),
-        // Truncate a torn tail. `LogFiles` rejects any truncation of synced data.
+        // Discard a partially written last record. `LogFiles` rejects any truncation of synced data.
         recovery_mode: RecoveryMode::TolerateTailCorruption,
         recovery_threads: 2,
         target_file_size: ReadableSize(LOG_FILE_BYTES),

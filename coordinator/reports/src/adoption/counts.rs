@@ -18,7 +18,7 @@ pub struct AdoptionCounts {
     pub active_engineers: u64,
     /// Model versions that started serving requests on the platform.
     pub platform_deployments: u64,
-    /// Processes on the GPUs outside the platform that became long-lived.
+    /// GPU processes outside the platform that, in this period, reached the age at which they count as services.
     pub outside_deployments: u64,
     /// Manually recorded deployments outside the platform.
     pub noted_deployments: u64,

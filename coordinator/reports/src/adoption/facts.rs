@@ -11,7 +11,7 @@ pub struct ReportInput {
     pub now_us: u64,
     /// The engineer directory, including people who have left.
     pub engineers: Vec<Engineer>,
-    /// User actions. Even if they predate the report, includes all logins and deployments and each user's latest use.
+    /// User actions. Includes every login, every deployment and each user's latest use, however old they are.
     pub activity: Vec<Activity>,
     /// Experiments that the platform ran or recorded.
     pub experiments: Vec<Experiment>,

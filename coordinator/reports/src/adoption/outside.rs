@@ -50,7 +50,7 @@ impl GpuSession {
         within.map(|(_, gpu_us)| gpu_us).sum()
     }
 
-    /// If the session is long enough to be a service, returns the time from reaching that length to its end.
+    /// Returns the period in which the session counts as a service: from `SERVICE_HOURS` after its start to its end.
     pub(super) fn as_service(&self) -> Option<Range<u64>> {
         let range = self.since_us + (SERVICE_HOURS - 1) * HOUR_US..self.range().end;
         (!range.is_empty()).then_some(range)

@@ -53,7 +53,7 @@ pub struct FrictionCount {
     pub count: u64,
 }
 
-/// The first change that a user made after an event.
+/// The first audited action that a user took after running into a problem.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NextStep {
     pub action: String,

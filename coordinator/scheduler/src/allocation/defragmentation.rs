@@ -22,8 +22,8 @@ const MAX_MOVED_MILLI: u64 = 8_000;
 /// Maximum extra nodes examined per waiting run. The emptiest are tried first, since fuller nodes rarely do better.
 const MAX_NODES: usize = 64;
 
-/// Returns whether a plan may move runs in this pool. It may not while earlier moves are in progress (they could target
-/// the same devices), or while runs are stopping for reasons other than preemption (they may free enough).
+/// Returns whether a plan may move runs in this pool. New moves wait for earlier moves, which could target the same
+/// devices, and for runs that are stopping without being preempted, which may free enough devices.
 pub fn is_allowed(state: &State, pool: &PoolName) -> bool {
     let blocks_moves = |run: &Run| {
         let is_moving = matches!(run.stop_reason(), Some(StopReason::Moved { .. }));

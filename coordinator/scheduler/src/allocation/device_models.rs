@@ -74,7 +74,7 @@ impl<'a> ModelQuotas<'a> {
         }
     }
 
-    /// Counts a run that is waiting for preempted runs against its GPU model, or all acceptable models if undecided.
+    /// Adds a waiting preemptor to the usage of its GPU model, or of every GPU model it accepts if none is chosen.
     pub fn add_nominated(&mut self, run: &Run, demand: &RankDemand) {
         for (model, usage) in &mut self.usage {
             if demand.accepts(model) {

@@ -1,8 +1,8 @@
-//! Sets aside ("nominates") the nodes on which preempting runs will start once their victims have exited.
+//! Sets aside ("nominates") nodes for preemptors: runs that wait for the runs they preempted (victims) to exit.
 //!
-//! Preemptors choose in order, so one may take the only node that fits a later preemptor, whose victims were then
-//! stopped for nothing. A preemptor that finds no node therefore tries again, choosing before all the others. The new
-//! assignment is used if they all still fit.
+//! Preemptors choose nodes in order, so an earlier preemptor may take the only node that fits a later one. A preemptor
+//! that finds no node therefore tries again, choosing before all the others. The new assignment is used if every
+//! preemptor still fits.
 
 use crate::placement::{Gang, Inventory};
 use coordinator_core::placement::RankPlacement;

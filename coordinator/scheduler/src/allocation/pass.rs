@@ -23,7 +23,7 @@ use platform_spec::{NodeName, PoolName, RankDemand, RunId, TenantName};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, btree_set};
 
-/// Maximum runs per pass checked for reclaimable quota. Each check scans the tenants, and few lead to a reservation.
+/// Maximum runs per pass that are checked for whether they can reclaim lent quota. Each check scans the tenants.
 const MAX_RECLAIM_CHECKS: usize = 32;
 
 pub struct Pass<'a> {
@@ -34,7 +34,7 @@ pub struct Pass<'a> {
     planned: PlannedUsage<'a>,
     /// Usage per device model, if the pool has per-model quotas.
     models: ModelQuotas<'a>,
-    /// Smallest gang size that did not fit, per demand. Indexed by how many reservations the run could backfill.
+    /// For each demand, the fewest ranks that did not fit. The index is the number of reservations the run could use.
     blocked: [BTreeMap<RankDemand, u32>; MAX_RESERVATIONS + 1],
     /// Preemptors waiting for their victims to exit. Their capacity is already set aside.
     nominated: BTreeMap<RunId, Nomination>,
@@ -45,7 +45,7 @@ pub struct Pass<'a> {
     /// The queue heads blocked only by capacity, with the phase in which each was tried.
     without_room: Vec<(RunId, Phase)>,
     planned_milli: u64,
-    /// MiB of GPU memory placed so far under each total memory cap, keyed by the cap's ML model name or `prefix*`.
+    /// GPU memory (MiB) that this plan adds to each cap on an ML model's total. Keyed by model name or `prefix*`.
     planned_sums_mib: Option<BTreeMap<String, u64>>,
     placed: BTreeSet<RunId>,
     searches: usize,
@@ -130,11 +130,11 @@ impl<'a> Pass<'a> {
         &self.reserved
     }
 
-    /// Moves small runs to make room for the first blocked run that this helps. Call only if the pass placed nothing.
+    /// Moves small runs to make room for one blocked run. Call only if the pass placed nothing.
     ///
-    /// `plan.preemptions[first..]` are this pool's fair-share and time-slice preemptions, which normally win over
-    /// moves. But if the blocked run is within quota and one of those preemptions is for a borrowing run, the moves
-    /// replace them, because the borrowing run could take the freed node.
+    /// `plan.preemptions[first..]` are this pool's fair-share and time-slice preemptions, which normally take
+    /// precedence over moves. The moves replace these preemptions if the blocked run is within quota and a preemption
+    /// is on behalf of a borrowing run, which could otherwise take the freed node.
     pub fn defragment(&mut self, first: usize, plan: &mut Plan) {
         let mut waiting = std::mem::take(&mut self.without_room);
         let preemptions = &plan.preemptions[first..];
@@ -186,8 +186,8 @@ impl<'a> Pass<'a> {
         moves
     }
 
-    /// Places runs that have preempted others before all other runs. While their victims are stopping (at most one
-    /// grace period), no other run may use the nodes set aside for them.
+    /// Places preemptors (runs for which others were preempted) first. While the preempted runs are stopping, for at
+    /// most one grace period, no other run may use the nodes set aside for a preemptor.
     pub fn place_preemptors(&mut self, plan: &mut Plan) {
         let mut stopping: BTreeMap<RunId, Vec<&Run>> = BTreeMap::new();
         // Include cancelled and evicted runs: the victims were chosen assuming that these free their capacity too.

@@ -65,8 +65,8 @@ pub struct Reserver<'a> {
     counted: (usize, usize),
 }
 
-/// Returns when a blocked run may get a reservation. In a time-sharing pool, a run above the first GPU usage level gets
-/// none until it is overdue: other runs are meant to overtake it, so the reserved devices would sit idle.
+/// Returns when a blocked run may get a reservation. A time-sharing pool lets other runs overtake a run that was
+/// demoted for its GPU usage, so a demoted run gets no reservation until it is overdue.
 pub fn due_us(state: &State, run: &Run) -> u64 {
     let place = state.queues().position(run.id);
     if place.is_some_and(|place| place.level() > 1) {
@@ -158,7 +158,7 @@ impl<'a> Reserver<'a> {
             return None;
         }
         let mut cached = order.soonest().peekable();
-        // The plan can only make a node available later, so recheck a changed node only when its turn comes.
+        // Planned runs can only delay a node, so recompute its start time only when it is the earliest candidate.
         let mut changed: BTreeSet<Candidate<'_>> = BTreeSet::new();
         let mut chosen = Vec::with_capacity(ranks);
         while chosen.len() < ranks {

@@ -17,8 +17,8 @@ pub fn describe(state: &State, run: &Run) -> Option<String> {
     let name = &pool.name;
     if place.level() == OVERDUE {
         return Some(format!(
-            "the run has waited {}, the age bound of pool {name}, and goes ahead of its tenant's runs of \
-             equal priority",
+            "the run has waited {} (the age bound of pool {name}), so it goes ahead of its tenant's other \
+             runs of equal priority",
             decision_duration_ms(pool.age_bound_ms)
         ));
     }

@@ -129,7 +129,7 @@ fn describe_victims(state: &State, run: &Run) -> Option<String> {
     ))
 }
 
-/// Returns the run's demands (one per GPU model) that quotas allow. If none, explains what blocks the first.
+/// Returns the run's demands (one per GPU model) that quotas allow, or else why the first demand is blocked.
 fn allowed_variants(
     state: &State,
     spec: &WorkloadSpec,

@@ -158,7 +158,7 @@ fn simulate_start(
         if !plan.is_empty() {
             continue;
         }
-        // End enough runs before each remaining plan that all of them have ended by the last plan.
+        // The number of simulated plans is limited, so end runs in batches large enough to end them all.
         let batch_size = ends.len().div_ceil((MAX_PLANS - 1 - plans_made).max(1));
         let replan_us = plan.replan_at_us.filter(|at_us| *at_us > dry_run.now_us());
         match (ends.first(), replan_us) {

@@ -136,7 +136,7 @@ fn time_limits(now_us: u64, run: &Run, reserved: &[Reservation]) -> Vec<Candidat
             lost_milli: 1,
             kind: Kind::TimeLimit,
             flags: format!("--time-limit {limit_s}s"),
-            description: format!("backfills the devices reserved for {other}"),
+            description: format!("short enough to use the GPUs reserved for {other}"),
             spec: WorkloadSpec {
                 time_limit_ms: Some(limit_s * 1000),
                 ..(*run.spec).clone()
@@ -263,7 +263,7 @@ impl Suggester<'_> {
         }
     }
 
-    /// Proposes the largest amount of each resource that fits, and half of that in case earlier runs take some.
+    /// For each resource, proposes the largest amount that fits. Also proposes half, as runs ahead may take some.
     fn reductions(&self, candidates: &mut Vec<Candidate>) {
         let spec = &self.run.spec;
         let devices = spec

@@ -6,9 +6,9 @@ use coordinator_core::deployments::AccuracyDrop;
 
 /// Minimum labelled rows needed to judge accuracy. With fewer, a drop of ten percentage points can be chance.
 const MIN_ROWS: f64 = 100.0;
-/// Smallest accuracy drop that is reported. Less does not justify retraining, even if statistically significant.
+/// Smallest accuracy drop that is reported. A smaller drop does not justify retraining.
 const MIN_DROP: f64 = 0.05;
-/// Standard errors by which accuracy must drop. The usual 2 would raise false alerts, since every batch is tested.
+/// Minimum accuracy drop, in standard errors. Every batch is tested, so the usual 2 would raise false alerts.
 const STANDARD_ERRORS: f64 = 3.0;
 
 /// The accuracy that one replica has measured.

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 /// Minimum requests per version for a comparison. With fewer, the p99 is just the slowest request.
 pub const MIN_REQUESTS: u64 = 100;
-/// How long to wait if users send no requests. Enough for the gateway to probe both versions with example inputs.
+/// Timeout for a canary without user traffic. Long enough for the gateway to send both versions example inputs.
 pub const NO_TRAFFIC_TIMEOUT_S: u64 = 30;
-/// How long to wait if users send too few requests for a comparison. Collecting enough could take hours.
+/// Timeout for a canary that has some user traffic, but too little for a comparison with production.
 pub const MAX_DURATION_S: u64 = 15 * 60;
 /// Minimum requests before a canary can fail for latency, so that a brief host stall is not blamed on the model.
 const MIN_LATENCY_SAMPLES: u64 = 300;
@@ -18,7 +18,7 @@ const ERROR_RATE_MARGIN: f64 = 0.01;
 /// A request is slow if it takes longer than the production p99 times this ratio, plus `LATENCY_MARGIN_MS`.
 const LATENCY_RATIO: f64 = 1.5;
 const LATENCY_MARGIN_MS: f64 = 20.0;
-/// Slow requests allowed per thousand. Well above the 10 that always exceed the p99, to tolerate brief host stalls.
+/// Slow canary requests allowed per thousand. 10 exceed the p99 by definition; the rest allow for host stalls.
 const SLOW_PERMILLE: u64 = 50;
 
 /// Request statistics of one version since the current traffic split began.

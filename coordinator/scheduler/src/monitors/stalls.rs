@@ -9,7 +9,7 @@ use platform_spec::{RankKey, RankPhase};
 
 /// A run counts as stalled once it has been inactive for this many times its longest earlier pause.
 const PACE_FACTOR: u64 = 10;
-/// Pairs of (polls that saw activity, minimum inactive time for a stall). Runs with little history get more time.
+/// Each `(polls, time)` means: a run seen active in that many polls must be inactive that long to count as stalled.
 const MIN_QUIET_US: [(u32, u64); 2] = [(10, 120_000_000), (3, 600_000_000)];
 
 /// A run's recent activity on one node, such as logging or saving its work.

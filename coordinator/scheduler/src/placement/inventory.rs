@@ -18,7 +18,7 @@ use platform_spec::{DeviceId, NodeName, PoolName, WHOLE_DEVICE_MILLI};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Empty node classes are dropped once the classes or `populated` entries exceed twice the node count plus this.
+/// Empty node classes are dropped when there are over `2 * nodes + COMPACTION_SLACK` classes or `populated` entries.
 const COMPACTION_SLACK: usize = 4_096;
 /// Gap between the sort keys of adjacent nodes. Insertions halve the gap until all nodes must be renumbered.
 const ORDER_STEP: u64 = 1 << 32;
@@ -75,9 +75,9 @@ pub(crate) struct NodeClass {
     pub(super) value: i64,
     /// Sort key and index of each node.
     pub(super) nodes: BTreeSet<(u64, u32)>,
-    /// Tie-breaker between equally scored classes, based on the class's last node. Nodes are taken from the front, so
-    /// this gives one fixed order in which partly used nodes precede unused nodes. Other rules, such as fullest or
-    /// oldest first, lower cluster utilization by whole percentage points.
+    /// Breaks ties between equally scored classes by the class's last node. Placement takes a class's first node, so
+    /// partly used nodes come before unused nodes. Preferring the fullest or oldest class instead lowers cluster
+    /// utilization by whole percentage points.
     pub(super) tie: TieBreaker,
     is_dirty: bool,
 }
@@ -124,7 +124,7 @@ impl Inventory {
         inventory
     }
 
-    /// Switches to valuing nodes by `mix`. Uses best fit if the mix is empty or the pool has no devices.
+    /// Starts scoring nodes by the expected requests in `mix`. Uses best fit if `mix` is empty or there are no GPUs.
     ///
     /// Computes prices for the entire pool, which can take 0.5 s. See [`MixValues`].
     pub fn learn(&mut self, mix: &Mix) {

@@ -3,7 +3,7 @@
 use super::shape::Shape;
 use std::collections::BTreeMap;
 
-/// Maximum distinct shapes. On overflow all counts are halved and zeros dropped, which also favours recent requests.
+/// Maximum distinct request shapes. Above it, all counts are halved and shapes whose count reaches 0 are dropped.
 const MAX_SHAPES: usize = 4_096;
 
 /// A histogram of request shapes.

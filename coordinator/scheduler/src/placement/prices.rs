@@ -30,8 +30,8 @@ const FINAL_FRACTION: f64 = 0.2;
 const DAMPING: f64 = 0.5;
 /// Bound on the log ratio of demand to supply in one round.
 const MAX_MISMATCH: f64 = 2.0;
-/// Maximum price per core for CPU-only shapes, in milli-GPUs. They are placed wherever they fit, so their price has no
-/// natural bound. One device's share of a node's CPU is worth much less than this.
+/// Maximum price per core for CPU-only requests, in milli-GPUs. Such requests are placed wherever they fit, so nothing
+/// else bounds their price. The cap is far above the normal value of a core.
 const MAX_CORE_PRICE_MILLI: f64 = 400.0;
 const INITIAL_CORE_PRICE_MILLI: f64 = 40.0;
 /// Maximum shapes priced individually. See [`initial_prices`].

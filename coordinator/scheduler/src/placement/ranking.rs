@@ -15,8 +15,8 @@ pub(super) type TieBreaker = (u64, usize);
 /// Sort key of a node class: extra NVLink islands spanned, loss of node value, tie-breaker and class id.
 pub(super) type RankingEntry = (u8, i64, TieBreaker, ClassId);
 
-/// The classes that fit a shape, ordered by topology, loss and tie-breaker. An entry is stale if its class has since
-/// been given a new tie-breaker, under which it is ranked again.
+/// The node classes that fit one request shape, best first. A class whose tie-breaker changes gets a new entry, and its
+/// old entry becomes stale.
 #[derive(Debug, Clone)]
 pub(super) struct Ranking {
     pub shape: Shape,

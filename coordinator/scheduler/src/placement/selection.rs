@@ -94,7 +94,7 @@ impl Inventory {
         Some(picked)
     }
 
-    /// Returns the candidate that shares its node, and then its rack, with the fewest of `others`. The first wins ties.
+    /// Returns the first candidate with the fewest of `others` on its node and, as a tie-breaker, in its rack.
     fn farthest_from(
         &self,
         others: &[&NodeDescription],
@@ -189,7 +189,7 @@ impl Inventory {
 }
 
 impl NodeEntry {
-    /// Returns the indices of devices with the free capacity in `states`, or of others on fewer NVLink islands.
+    /// Picks the devices whose free capacity matches `states`, unless other devices that fit span fewer NVLink islands.
     fn closest(&self, states: &[FreeDevice], fits: impl Fn(&FreeDevice) -> bool) -> Vec<usize> {
         topology::on_fewest_islands(&self.devices, &self.locations, states, fits)
     }

@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 const DEVICE_PARTS: usize = 100;
 /// Milli-GPUs per grid part.
 const PART_MILLI: f64 = 10.0;
-/// Number of steps into which the grid divides a node's CPU. Half as many make no difference on the openb traces, but
-/// pack CPU-bound clusters up to two percentage points worse. Twice as many gain nothing.
+/// Number of steps into which the grid divides a node's CPU. With 64 steps, CPU-bound clusters pack up to two
+/// percentage points worse (the openb traces are unaffected). 256 steps gain nothing.
 const CPU_STEPS: f64 = 128.0;
 /// Minimum CPU step in millicores, which keeps the tables of small nodes short.
 const MIN_STEP_MILLI: f64 = 250.0;

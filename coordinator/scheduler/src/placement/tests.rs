@@ -133,7 +133,7 @@ fn cpu_only_request_prefers_node_with_cpu_that_gpu_runs_do_not_need() {
 
 #[test]
 fn fractional_request_leaves_gpu_share_that_expected_requests_can_fill() {
-    // Taking 300 from GPUs with 700 or 600 milli-GPUs free leaves 400 or 300. More 300s can fill only the latter.
+    // Of GPUs with 700 and 600 milli-GPUs free, only the second can be filled exactly by requests for 300.
     let nodes = [node("node-1", "2xA100-80G", 64_000)];
     let mut inventory = inventory_with_mix(&nodes, &[(share_of(300, 1_000), 10)]);
     let devices = |ids: &[u32]| RankPlacement {

@@ -19,8 +19,8 @@ pub struct Gang<'a> {
     pub spread: bool,
     /// Nodes that have cached the run's image or files. They win ties, for single-node runs only.
     pub near: &'a [NodeName],
-    /// For a replica: the node of each other replica of its release. Avoiding these nodes, and then
-    /// their racks, comes before packing and before `near`.
+    /// For a model replica, the nodes of its release's other replicas. Avoiding these nodes, and then their racks,
+    /// takes precedence over tight packing and over `near`.
     pub apart_from: &'a [&'a NodeDescription],
 }
 

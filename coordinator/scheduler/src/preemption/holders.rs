@@ -29,7 +29,7 @@ pub(super) struct PreemptionContext<'a> {
     pub(super) stopped: BTreeSet<RunId>,
     /// Ranks that will start on each node once the runs preempted for them have exited.
     pub(super) nominated: BTreeMap<&'a NodeName, Vec<NominatedRank<'a>>>,
-    /// The tenants that borrow most. Set only for fair-share preemption, tried if quota and priority preempt nothing.
+    /// The tenants that borrow the most GPUs. `None` except while searching for fair-share victims.
     pub(super) fair_share: Option<MaxBorrowed<'a>>,
     /// Number of fair-share searches that found no victims.
     pub(super) failed_searches: usize,
@@ -40,7 +40,7 @@ type NominatedRank<'a> = (&'a Run, &'a RankDemand, &'a RankPlacement);
 impl<'a> PreemptionContext<'a> {
     pub(super) fn of(state: &'a State, pool: &PoolName, occupancy: Occupancy) -> Self {
         let tenants = state.tenants();
-        // Fast path: most tenants are leaves within quota, which other tenants cannot preempt.
+        // Fast path: most tenants have no children and are within quota, so no other tenant can preempt them.
         let is_within_quota = |tenant: &TenantName| {
             let quota = quotas::quota_of(tenants, tenant, pool);
             quota.is_some_and(|quota| state.used_milli(tenant, pool) <= quota.quota_milli)

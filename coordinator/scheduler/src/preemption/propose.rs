@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 /// Maximum blocked runs to seek victims for per round, because each search may scan the entire pool.
 const MAX_PREEMPTORS: usize = 32;
 
-/// Proposes victims for the blocked runs, in order. Nominated capacity and guaranteed reservations are off limits.
+/// Proposes runs to preempt for each blocked run, avoiding nodes held for preemptors or for runs within quota.
 ///
 /// Returns whether any run is preempted for a quota or a priority, as opposed to fair share or a time slice.
 pub fn propose<'a>(

@@ -42,12 +42,12 @@ impl VictimOrder {
 /// Which of a tenant's runs a preemptor may preempt.
 #[derive(Debug, Clone, Copy)]
 pub enum VictimRule {
-    /// The preemptor's own tenant: runs of lower priority, and runs of equal priority that are past `level`.
+    /// In the preemptor's own tenant: runs of lower priority, or of equal priority and a GPU usage level above `level`.
     Own { priority: i32, level: Option<u32> },
     /// Any run, until the tenant stops borrowing.
     Reclaim { borrowed_milli: u64 },
-    /// Runs that exceed the tenant's fair share. With an attained-service `level`, runs at lower levels are exempt, and
-    /// runs at higher levels may lose all borrowed GPUs.
+    /// Runs that exceed the tenant's fair share. If a GPU usage `level` is given, runs below that level are exempt, and
+    /// runs above it may lose all borrowed GPUs.
     FairShare { spare: Surplus, level: Option<u32> },
 }
 

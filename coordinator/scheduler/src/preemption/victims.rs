@@ -92,8 +92,8 @@ impl<'a> VictimSearch<'a> {
                     nodes.insert(name.clone());
                     continue;
                 };
-                // Victims chosen after this node was evaluated used up what the tenant may lose. Roll back and
-                // evaluate the node again.
+                // Other victims were chosen since this node was evaluated, and their tenant may lose no more GPUs.
+                // Roll back and evaluate the node again.
                 self.freed = before.0;
                 chosen.truncate(before.1);
                 banned.insert((name, rejected));
@@ -131,7 +131,7 @@ impl<'a> VictimSearch<'a> {
         let shares_time = self.context.fair_share.is_some() && self.order.age_bound.is_some();
         let place = shares_time.then(|| state.queues().position(self.run.id));
         let level = place.flatten().map(|place| place.level());
-        // A run at the last attained-service level has no higher level to preempt.
+        // Time slicing preempts only runs at a higher GPU usage level, and no level is above the last.
         let passable = level.filter(|level| *level < LAST_LEVEL);
         let mut rules = BTreeMap::from_iter(self.own_rule(passable).map(|rules| (own, rules)));
         let level = level.filter(|_| state.shares_time_across_tenants(self.pool));
@@ -395,8 +395,8 @@ impl<'a> VictimSearch<'a> {
         candidates
     }
 
-    /// Drops unnecessary victims, most expensive first. They arise because a gang frees several nodes, and because
-    /// victims chosen for a tenant limit also free capacity.
+    /// Drops unnecessary victims, most expensive first. A victim can become unnecessary when a preempted gang frees
+    /// several nodes, or when a run preempted to satisfy a tenant limit also frees capacity.
     fn prune_victims(&mut self, chosen: &mut Vec<Victim>, nodes: &mut BTreeSet<NodeName>) {
         let ranks = self.run.spec.nodes as usize;
         let mut costliest_first = chosen.clone();

@@ -317,7 +317,7 @@ struct Arrival {
     tenant: usize,
     devices: u32,
     limit_s: u64,
-    /// Setup time. The run then lasts `runs_percent` of its time limit; over 100 reaches into the grace period.
+    /// Setup time, in seconds. After setup, the run lasts `runs_percent` of its time limit, which may exceed 100.
     install_s: u64,
     runs_percent: u64,
 }

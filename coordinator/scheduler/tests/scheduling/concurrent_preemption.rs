@@ -31,7 +31,7 @@ fn cancel(world: &mut World, run: RunId) {
 }
 
 #[test]
-fn requeued_preemptor_loses_its_nomination() {
+fn requeued_preemptor_loses_nodes_set_aside_for_it() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G"), ("node-2", "A100-80G")]);
     let holders = [0, 1].map(|_| world.submit(gpus(1)));
     world.plan_and_place();
@@ -113,7 +113,7 @@ fn preemptor_waiting_for_gpus_of_cancelled_run_counts_against_quota() {
 }
 
 #[test]
-fn does_not_preempt_for_capacity_nominated_to_another_run() {
+fn does_not_preempt_for_capacity_set_aside_for_another_run() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G"), ("node-2", "2xT4-16G")]);
     world.quota("nlp", 3, None, None);
     world.quota("vision", 2, None, None);
@@ -136,7 +136,7 @@ fn does_not_preempt_for_capacity_nominated_to_another_run() {
 }
 
 #[test]
-fn skips_nomination_when_limits_would_block_preemptor() {
+fn sets_no_nodes_aside_when_limits_would_block_preemptor() {
     let changes: [(&str, Change); 3] = [
         ("per-model limit", |world| {
             world.accept(Command::SetQuota(QuotaChange {
@@ -173,7 +173,7 @@ fn skips_nomination_when_limits_would_block_preemptor() {
 }
 
 #[test]
-fn nominates_only_device_models_within_tenant_limit() {
+fn sets_aside_only_gpu_models_within_tenant_limit() {
     let mut world = World::with_nodes(&[("node-a", "2xA100-80G"), ("node-t", "2xT4-16G")]);
     world.tenant("nlp");
     world.accept(Command::SetQuota(QuotaChange {
@@ -199,7 +199,7 @@ fn nominates_only_device_models_within_tenant_limit() {
 }
 
 #[test]
-fn unneeded_victim_capacity_passes_to_next_preemptor() {
+fn freed_gpus_go_to_second_preemptor_if_first_starts_elsewhere() {
     let mut world = World::with_nodes(&[
         ("node-1", "2xA100-80G"),
         ("node-2", "A100-80G"),

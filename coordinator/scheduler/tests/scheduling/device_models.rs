@@ -164,7 +164,7 @@ fn reclaims_only_from_borrowers_of_same_device_model() {
 }
 
 #[test]
-fn unconstrained_run_reclaims_its_guaranteed_device_model() {
+fn run_accepting_any_gpu_reclaims_gpu_model_its_tenant_has_quota_for() {
     let mut world = two_models();
     set(&mut world, "nlp", "T4-16G", 4, None);
     set(&mut world, "vision", "A100-80G", 4, None);

@@ -71,7 +71,7 @@ fn recent_usage_decays_over_time() {
 }
 
 #[test]
-fn zero_half_life_ignores_history_and_out_of_range_is_rejected() {
+fn zero_half_life_ignores_past_usage_and_invalid_half_life_is_rejected() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     use_one_gpu(&mut world, "ads", 3);
     world.set_policy(|policy| policy.fair_share_half_life_ms = 0);
@@ -131,7 +131,7 @@ fn guaranteed_run_precedes_borrower_regardless_of_recent_usage() {
 }
 
 #[test]
-fn child_usage_counts_for_parent_and_follows_reparenting() {
+fn tenant_usage_counts_for_parent_and_moves_to_new_parent() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     for department in ["research", "product"] {
         create_weighted_tenant(&mut world, department, None, 1);

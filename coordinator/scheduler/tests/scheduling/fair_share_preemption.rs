@@ -6,7 +6,7 @@ use coordinator_fixtures::*;
 use platform_spec::{PoolOrder, RunId, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
-/// Long enough for a one-GPU run to leave the first attained-service level.
+/// Long enough for a time-sharing pool to demote a one-GPU run for the GPU time that it has used.
 const HOUR_US: u64 = 3_600_000_000;
 
 /// Builds a pool of eight GPUs, all held by tenant `guests`. Tenant `nlp` has a quota of two.
@@ -120,7 +120,7 @@ fn no_cross_tenant_preemption_without_quotas() {
 }
 
 #[test]
-fn least_attained_pool_time_slices_runs() {
+fn runs_take_turns_in_time_sharing_pool() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.order(PoolOrder::LeastAttained, None);
     let long = world.submit(gpus(1));
@@ -140,7 +140,7 @@ fn least_attained_pool_time_slices_runs() {
     assert_eq!(reason, Some(StopReason::TimeSlice { claimant: short }));
     world.end(long, 0, EndKind::Stopped);
     assert_eq!(world.plan_and_place(), [short]);
-    // `long` has used more GPU time, so it waits until `short` also leaves the first attained-service level.
+    // `long` has used more GPU time, so it waits until `short` has also been demoted for its GPU usage.
     world.now_us += HOUR_US / 2;
     assert_eq!(world.plan_and_preempt(), []);
     world.end(short, 0, EndKind::Exited { code: 0 });

@@ -234,7 +234,7 @@ fn pool_without_ready_nodes_is_skipped() {
 }
 
 #[test]
-fn model_memory_cap_counts_placements_across_pools() {
+fn gpu_memory_cap_of_ml_model_counts_placements_across_pools() {
     let mut world = world();
     world.set_policy(|policy| {
         policy.gpu_memory_cap_sums_mib = [("bert".to_owned(), 25_000)].into();

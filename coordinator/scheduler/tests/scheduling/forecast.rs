@@ -242,7 +242,7 @@ fn suggests_memory_and_gpu_fraction_that_fit() {
 }
 
 #[test]
-fn suggests_dropping_no_preempt_to_borrow() {
+fn suggests_allowing_preemption_so_run_can_borrow() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     world.quota("nlp", 1, None, None);
     world.tenant("vision");

@@ -241,7 +241,7 @@ fn pass_skips_tenant_after_too_many_distinct_requests_do_not_fit() {
 }
 
 #[test]
-fn failed_gang_shape_is_skipped_but_smaller_gang_is_tried() {
+fn after_gang_does_not_fit_skips_identical_gangs_but_tries_smaller_gang() {
     let mut world = World::with_nodes(&[
         ("node-1", "A100-80G"),
         ("node-2", "A100-80G"),

@@ -22,7 +22,7 @@ fn apply(state: &mut State, command: Command) -> Vec<Event> {
 }
 
 #[test]
-fn plan_searches_once_per_shape_regardless_of_queue_length() {
+fn plan_searches_once_per_distinct_request_regardless_of_queue_length() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G"), ("node-2", "8xA100-80G")]);
     world.tenant("modest");
     let held = world.submit(gpus(8));

@@ -306,7 +306,7 @@ fn idle_gpus_are_shared_by_weight_regardless_of_queue_length() {
 }
 
 #[test]
-fn parent_share_is_independent_of_child_count() {
+fn tenant_fair_share_is_independent_of_its_number_of_children() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     for tenant in ["many", "one"] {
         world.tenant(tenant);
@@ -374,7 +374,7 @@ fn run_that_cannot_reclaim_does_not_block_one_that_can() {
 }
 
 #[test]
-fn child_reclaims_when_sibling_fills_parent_limit() {
+fn tenant_reclaims_quota_when_sibling_uses_up_parent_limit() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     for tenant in ["products", "ads", "shop"] {
         world.tenant(tenant);

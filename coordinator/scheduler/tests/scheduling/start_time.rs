@@ -92,7 +92,7 @@ fn run_with_free_capacity_starts_now() {
 }
 
 #[test]
-fn owner_starts_after_borrowers_minimum_run_time() {
+fn quota_owner_starts_after_borrowers_minimum_run_time() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let guest = world.submit_for("guests", gpus(2));
     world.plan_and_place();

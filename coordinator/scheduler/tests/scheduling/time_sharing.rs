@@ -11,7 +11,7 @@ use platform_spec::{
 };
 
 const MINUTE_US: u64 = 60_000_000;
-/// Long enough for a one-GPU run to leave the first attained-service level, but not the second.
+/// Long enough for a time-sharing pool to demote a one-GPU run once for its GPU usage, but not twice.
 const HOUR_US: u64 = 60 * MINUTE_US;
 
 fn least_attained_world(nodes: &[(&str, &str)], level: u32) -> World {
@@ -65,7 +65,7 @@ fn cross_tenant_time_slicing_requires_feature_level() {
 }
 
 #[test]
-fn run_with_most_attained_service_is_preempted_first() {
+fn run_that_used_most_gpu_time_is_preempted_first() {
     let mut world = least_attained_world(&[("node-1", "2xA100-80G")], TIME_SHARING_LEVEL);
     let oldest = world.submit(gpus(1));
     world.plan_and_place();
@@ -228,7 +228,7 @@ fn borrower_reservation_does_not_block_migration_for_in_quota_run() {
 }
 
 #[test]
-fn migration_for_in_quota_run_precedes_borrower_time_slice() {
+fn moving_runs_for_run_within_quota_wins_over_time_slicing_for_borrower() {
     let (mut world, other) = fragmented_within_quota();
     world.cancel(other);
     world.now_us += HOUR_US;

@@ -1,5 +1,5 @@
-//! Victim sets are minimal, and concurrent preemptions are accounted together. The plan checker found these cases in
-//! random histories.
+//! Tests that no more runs are preempted than necessary, and that concurrent preemptions are counted together. The plan
+//! checker found these cases in random command sequences.
 
 use coordinator_core::commands::{self, Command, ParentChange};
 use coordinator_core::runs::EndKind;
@@ -35,7 +35,7 @@ fn preempts_one_gang_to_free_two_nodes() {
 }
 
 #[test]
-fn victim_chosen_for_limit_also_frees_capacity() {
+fn run_preempted_to_meet_tenant_limit_also_frees_capacity() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G,2xT4-16G"), ("node-2", "2xT4-16G")]);
     world.quota("nlp", 2, Some(3), None);
     let on_two = world.submit_for("nlp", gpus(2));

@@ -146,8 +146,8 @@ fn environment(state: &State, run: &Run) -> BTreeMap<String, String> {
     variables
 }
 
-/// Returns a replica's thread count: one per reserved core or, on a node too small to reserve cores, the replica's
-/// share of them. Without this limit, ML libraries start a thread per machine core and replicas contend.
+/// Returns a replica's thread count: its reserved cores, or its share of the node's cores if the node is too small to
+/// reserve any. Otherwise ML libraries start a thread per machine core, and replicas compete for the CPU.
 fn replica_threads(state: &State, run: &Run) -> Option<u64> {
     run.spec.serving.as_ref()?;
     let share_milli = run.spec.cpu_milli.or_else(|| {

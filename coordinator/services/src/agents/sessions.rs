@@ -22,7 +22,7 @@ use tonic::Status;
 pub const MESSAGES_IN_FLIGHT: usize = 1_024;
 /// Queue capacity per log reader, in 64 KiB chunks.
 const CHUNKS_IN_FLIGHT: usize = 16;
-/// How many drained (fully uploaded) ranks to remember. More than can end while any caller is still waiting.
+/// Number of drained (fully uploaded) ranks to remember. Large enough that none is forgotten while a caller waits.
 const MAX_DRAINED_RANKS: usize = 16_384;
 
 /// Sending half of an agent's session.

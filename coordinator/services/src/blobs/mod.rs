@@ -77,8 +77,8 @@ impl Blobs {
         }
     }
 
-    /// Returns whether a blob is stored on a majority. The caller may then discard its copy, so this first completes
-    /// any interrupted replication. Fails on a disk error or without a quorum.
+    /// Returns whether a majority of coordinators store the blob. Completes any interrupted replication first, because
+    /// the caller may discard its own copy afterwards. Fails on a disk error or without a quorum.
     pub async fn exists(&self, sha256: &str) -> Result<bool, BlobError> {
         if self.size(sha256).await?.is_none() {
             return Ok(false);

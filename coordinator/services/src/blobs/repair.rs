@@ -24,7 +24,7 @@ const MEMBERSHIP_POLL: Duration = Duration::from_millis(250);
 const REFERENCES_INTERVAL: Duration = Duration::from_secs(3600);
 const LIST_TIMEOUT: Duration = Duration::from_secs(45);
 const CONCURRENT_COPIES: usize = 4;
-/// A status report is reused for one second per this many files, so polling cannot overload a large store.
+/// The status report is cached for `files / FILES_PER_CACHED_SECOND` seconds, so polling cannot overload the store.
 const FILES_PER_CACHED_SECOND: usize = 10_000;
 const MAX_NAMED_FILES: usize = 100;
 
@@ -66,7 +66,8 @@ impl Replication {
         }
     }
 
-    /// Returns all coordinator ids. `None` if any is too old to list its files, or this coordinator is no member.
+    /// Returns all coordinator ids. `None` if one runs a version that cannot list files, or if `own_id` is not a
+    /// member.
     pub fn members(&self) -> Option<BTreeSet<u64>> {
         if self.blobs.peers.is_none() {
             return Some([self.own_id].into());

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const MAX_BYTES_PER_SECOND: f64 = 32.0 * 1024.0 * 1024.0;
-/// The pause after a pass, as a multiple of its duration: small stores are checked often, large ones weekly.
+/// After checking all blobs, pause this many times as long as the check took, but at most a week.
 const PAUSE_FACTOR: u32 = 100;
 const MIN_PAUSE: Duration = Duration::from_secs(10);
 const MAX_PAUSE: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -19,7 +19,7 @@ pub(super) async fn run(blobs: &Blobs) {
         let started = Instant::now();
         match pass(blobs).await {
             Ok(()) => metrics::counter!("coordinator_scrub_passes_total").increment(1),
-            Err(error) => tracing::warn!(%error, "failed to scrub the file store"),
+            Err(error) => tracing::warn!(%error, "failed to check the integrity of the file store"),
         }
         pause = (started.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
     }
@@ -35,7 +35,7 @@ async fn pass(blobs: &Blobs) -> Result<(), BlobError> {
         if let Err(error) = read(blobs, &sha256).await {
             metrics::counter!("coordinator_scrub_errors_total").increment(1);
             let repaired = matches!(blobs.fetch(&sha256).await, Ok(FetchOutcome::Stored));
-            tracing::error!(sha256, repaired, %error, "scrubbing found an unreadable file");
+            tracing::error!(sha256, repaired, %error, "integrity check found an unreadable file");
         }
     }
     Ok(())

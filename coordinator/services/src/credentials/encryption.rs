@@ -14,7 +14,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 const KEY_FILE: &str = "secrets.key";
-/// BLAKE3 key derivation context. Each purpose has its own.
+/// BLAKE3 context for deriving the encryption key. Keys for other purposes use other contexts.
 const CONTEXT: &str = "engineersofai-platform 2026-12-21 values of tenants' secrets";
 const RECEIPT_CONTEXT: &str = "engineersofai-platform 2026-12-23 receipts of uploads";
 
@@ -44,7 +44,8 @@ impl SecretCipher {
         }
     }
 
-    /// Encrypts a value, binding it to `tenant` and `name`. Fails if the OS random source does.
+    /// Encrypts a value so that it decrypts only with the same `tenant` and `name`. Fails if the OS random source
+    /// fails.
     pub fn encrypt(
         &self,
         tenant: &TenantName,

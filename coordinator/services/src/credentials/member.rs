@@ -197,7 +197,7 @@ impl Member {
         Ok(TlsAcceptor::from(Arc::new(config)))
     }
 
-    /// Renews this member's certificate. Fails if the OS random source does.
+    /// Renews this member's certificate. Fails if the OS cannot supply random bytes.
     pub fn renew(&self) -> Result<(), TransportError> {
         let request = SigningRequest::new()?;
         let certificate = issue_certificate(&self.ca, &self.info, &request.request_pem)?;

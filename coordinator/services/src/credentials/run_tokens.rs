@@ -46,7 +46,7 @@ impl RunTokens {
         format!("{PREFIX}{run}-{epoch}-{}", self.hash(run, epoch).to_hex())
     }
 
-    /// Adds a token to each assignment. Replicas get none, because they handle untrusted requests.
+    /// Adds a run token to each assignment, except for model replicas, which handle untrusted requests.
     pub fn issue(&self, desired: &mut Desired) {
         for assignment in &mut desired.upsert {
             let run = assignment.key.as_ref().map(|key| key.run);

@@ -55,8 +55,8 @@ pub fn format_local_time(at_us: u64, zone: &TimeZone) -> String {
     format!("{} {name}", at.strftime("%a %Y-%m-%d %H:%M"))
 }
 
-/// Picks the next of the `(id, start)` events. If that one was announced last time, prefers another within a week, so
-/// that weekly office hours do not hide other events.
+/// Picks the soonest of the `(id, start)` events. If that event was announced last time, prefers another event within a
+/// week, so that weekly office hours do not hide other events.
 pub fn event_to_announce(upcoming: &[(u64, u64)], last: Option<u64>, now_us: u64) -> Option<u64> {
     let mut this_week = upcoming
         .iter()

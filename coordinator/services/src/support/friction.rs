@@ -5,7 +5,7 @@ use coordinator_reports::friction::{FrictionBatch, FrictionEvent, RETENTION_US, 
 use coordinator_tracking::{Edits, Selector, Tracking, TrackingError};
 
 const KIND: &str = "friction";
-/// All documents have one scope, so that one query reads them.
+/// Document scope shared by all users' friction events, so that one query reads them all.
 const SCOPE: &str = "";
 
 /// Stores a user's events, except those that occurred while collection was disabled.

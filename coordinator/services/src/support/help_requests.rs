@@ -4,7 +4,7 @@ use coordinator_tracking::{Edits, Selector, Tracking, TrackingError};
 use platform_proto::http::{HelpClosed, HelpView};
 
 const KIND: &str = "help-request";
-/// All documents have one scope, so that one query reads them.
+/// Document scope shared by all help requests, so that one query reads them all.
 const SCOPE: &str = "";
 /// How long help requests are kept: over a year, so that a week can be compared with the same week last year.
 const RETENTION_US: u64 = 400 * 86_400 * 1_000_000;

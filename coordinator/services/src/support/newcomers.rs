@@ -53,7 +53,7 @@ pub fn people(state: &State, now_us: u64) -> BTreeMap<UserName, Person> {
     people
 }
 
-/// Returns the newcomers who need a buddy. Excludes viewers, who cannot deploy, platform admins and volunteers.
+/// Returns the newcomers who need an onboarding buddy. Viewers, platform admins and volunteers do not get a buddy.
 pub fn without_buddy<'a>(
     support: &Support,
     people: &'a BTreeMap<UserName, Person>,

@@ -14,7 +14,7 @@ const LEAD_TIME_BUCKETS: [(&str, u64); 4] = [
     ("longer", u64::MAX),
 ];
 
-/// An estimate that was made when a run was submitted.
+/// An estimate of a run's start time, made when the run was submitted.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct EstimateSample {
     pub run: RunId,
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scores_starts_by_interval_and_lead_time() {
+    fn compares_actual_starts_with_estimates_per_lead_time() {
         let interval = |earliest_min, latest_min| {
             Some(StartInterval {
                 earliest_us: earliest_min * MINUTE_US,

@@ -60,9 +60,9 @@ struct TenantEntry {
     quota: f64,
 }
 
-/// More nodes than any cluster has, and few enough to hold in memory.
+/// Maximum nodes in a cluster file. Exceeds any real cluster, but still fits in memory.
 const MAX_NODES: usize = 1_000_000;
-/// More than any real node has. Bounds the node index, which has one bucket per number of free GPUs.
+/// Maximum GPUs per node, above any real node. Bounds the node index, which has a bucket per number of free GPUs.
 const MAX_GPUS_PER_NODE: u32 = 1_024;
 
 impl Cluster {
@@ -99,7 +99,7 @@ impl Cluster {
                 (None, Some(id)) => vec![id],
                 (None, None) => {
                     return Err(invalid(
-                        "node entry has neither count nor id".to_owned(),
+                        "a node entry must have a count or an id field".to_owned(),
                         "{prefix, count, gpus} or {id, gpus}",
                     ));
                 }

@@ -22,10 +22,10 @@ use platform_spec::{
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-/// Maximum GPUs added by rounding gangs up to full nodes that do not count against the tenants' quotas.
+/// Maximum padding that is exempt from quotas. Padding is the GPUs added by rounding gangs up to full nodes.
 const MAX_PADDING_GPUS: u32 = 1_024;
 const GPU_MODEL: &str = "GPU";
-/// Time between the runs that train the duration predictor and the trace. Lets fair-share usage decay to zero.
+/// Gap between training the duration predictor and starting the trace, so that fair-share usage decays to zero.
 const HISTORY_GAP_US: u64 = 100 * 24 * 3_600 * 1_000_000;
 /// Outbox size at which the records, which the simulation never reads, are discarded.
 const MAX_OUTBOX_RECORDS: usize = 4_096;

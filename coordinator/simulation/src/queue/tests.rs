@@ -41,7 +41,7 @@ fn philly_sample_report_matches_snapshot() {
 }
 
 #[test]
-fn runs_complete_on_consolidated_nodes_without_oversubscription() {
+fn runs_complete_on_fewest_nodes_without_oversubscription() {
     let (trace, cluster) = (trace(JOBS), cluster(CLUSTER));
     let outcome = replay(&trace, &cluster);
     // At equal times, releases sort before allocations.

@@ -20,7 +20,7 @@ const SECOND_US: u64 = 1_000_000;
 const DEBOUNCE_US: u64 = 3 * SECOND_US;
 const MAX_BATCH_DELAY_US: u64 = 60 * SECOND_US;
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
-/// Errors are stored in the log and may quote a mail server's response, so they are truncated.
+/// Length limit for delivery errors, which are stored in the Raft log and may quote a mail server's response.
 const MAX_ERROR_BYTES: usize = 500;
 
 /// Decides which channels are due. A new leader has no backoff state, so it tries each channel immediately.

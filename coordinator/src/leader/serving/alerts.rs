@@ -12,7 +12,7 @@ use platform_spec::{HEALTH_LEVEL, ModelName, PIPELINES_LEVEL, RunId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Replicas compute drift every minute (sooner at first), and accuracy whenever labels arrive.
+/// How often to read replica metrics. Replicas compute drift about every minute, and accuracy when labels arrive.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Metric names must match `drift_monitor.py` and `labels.py` in the SDK.
 const PSI_PREFIX: &str = "drift/psi/";

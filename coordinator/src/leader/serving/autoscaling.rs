@@ -8,7 +8,7 @@ use platform_spec::{DeviceId, ModelName, NodeName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Matches the interval at which gateways report traffic.
+/// How often the autoscaler runs. Matches the interval at which gateways report traffic.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 struct ScalingTarget {

@@ -9,7 +9,7 @@ use platform_spec::ModelName;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Shorter than the one-second interval at which gateways report traffic.
+/// How often canaries are evaluated. Shorter than the one-second interval at which gateways report traffic.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A canary at one traffic percentage, and the production version that it is compared with.

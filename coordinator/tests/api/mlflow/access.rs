@@ -28,7 +28,7 @@ async fn actions(platform: &Platform, caller: &Caller) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn routes_are_authorized_and_audited_per_table() {
+async fn every_route_has_the_access_and_audit_action_listed_in_table() {
     let platform = Platform::start().await;
     let owner = platform.owner_in_nlp().await;
     let colleague = platform.caller("colleague", "bob", "nlp", Member).await;

@@ -1,5 +1,5 @@
-//! Reads `table.txt`: every MLflow route with a valid request, who may send it, and its audit action. An outsider
-//! administers another tenant and has the owner's user name. Rows run in order, so those that delete come last.
+//! Reads `table.txt`: every MLflow route with a valid request, who may send it, and its audit action. Rows run in
+//! order, so deletions come last. The "outsider" is another tenant's admin with the resource owner's user name.
 
 use crate::harness::{Caller, PRIVATE, Platform};
 use coordinator_mlflow::{artifact_routes, tracking_routes};

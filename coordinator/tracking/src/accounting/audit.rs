@@ -6,7 +6,7 @@ use crate::store::Tracking;
 use platform_spec::{AuditEntry, OutboxRecord};
 use sqlx::AssertSqlSafe;
 
-/// Rows per INSERT, in descending order and ending with 1. Batching matters because round trips dominate the cost.
+/// The numbers of rows that one INSERT may have, from largest down to 1. Batching saves database round trips.
 const BATCH_SIZES: [usize; 3] = [64, 8, 1];
 
 /// A filter on audit entries. An entry must match every field that is set.
@@ -64,7 +64,7 @@ impl AuditFilter {
             ("entry_sequence < ?", number(self.before)),
             ("action = ?", text(&self.action)),
             ("subject = ?", text(&self.subject)),
-            // Log time is monotonic, so a time range maps to a sequence range. Looking up its ends avoids a scan.
+            // Timestamps grow with sequence numbers, so convert the time range to a sequence range to avoid a scan.
             (
                 "entry_sequence >= (SELECT entry_sequence FROM audit WHERE at_us >= ? \
                  ORDER BY at_us, entry_sequence LIMIT 1)",

@@ -138,7 +138,7 @@ impl CostReport {
         self.add_within(row, 0, u64::MAX);
     }
 
-    /// Adds only the part of a row between two moments. Adjacent parts add up to the row exactly.
+    /// Adds the part of a row within a time range. Splitting a row into adjacent ranges causes no rounding error.
     pub fn add_within(&mut self, row: &LedgerRow, since_us: u64, until_us: u64) {
         let Some(clipped) = row.clipped(self.since_us.max(since_us), self.until_us.min(until_us))
         else {

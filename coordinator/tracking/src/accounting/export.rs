@@ -15,8 +15,8 @@ use std::error::Error;
 
 /// Stores the records above the watermark (the last stored sequence number), and advances the watermark.
 ///
-/// If records are missing in between, they cannot be resent. A local or empty database notes the gap and continues. A
-/// non-empty shared database probably belongs to another cluster, so the export fails until an operator steps in.
+/// Records missing after the watermark cannot be resent. A local or empty database records the gap and continues. A
+/// non-empty shared database probably belongs to another cluster, so exports fail until an operator fixes it.
 pub(crate) async fn store(
     transaction: &mut Transaction<'_>,
     records: &[OutboxRecord],

@@ -7,7 +7,7 @@ use platform_spec::{OffPlatformRow, OffPlatformTotal};
 
 const RETENTION_US: u64 = 2 * 366 * 24 * 3_600 * 1_000_000;
 
-/// Stores an agent's cumulative counter, keeping the highest value reported.
+/// Stores an agent's running total of GPU time used outside the platform, keeping the highest value reported.
 pub(crate) async fn store(
     transaction: &mut Transaction<'_>,
     row: &OffPlatformRow,

@@ -5,7 +5,7 @@ use crate::error::TrackingError;
 use crate::store::Tracking;
 use platform_spec::{ModelName, OutboxRecord, TrafficRow};
 
-/// At one row per minute, this is about 130,000 rows per model version.
+/// How long request statistics are kept. At one row per minute, this is about 130,000 rows per model version.
 const RETENTION_US: u64 = 92 * 24 * 3_600 * 1_000_000;
 
 pub(crate) async fn store(

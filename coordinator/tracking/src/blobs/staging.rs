@@ -11,7 +11,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 /// Write buffer size: large enough to keep thread switches rare, small enough for many concurrent uploads.
 const WRITE_BYTES: usize = 1 << 20;
-/// Bytes between background syncs. The kernel would delay write-back for 30 s and leave it all to the final sync.
+/// Bytes written between background syncs. Without these, the kernel could leave all writing to the final sync.
 const SYNC_BYTES: usize = 16 << 20;
 
 type Task = Option<JoinHandle<io::Result<()>>>;

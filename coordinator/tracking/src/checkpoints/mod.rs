@@ -34,8 +34,8 @@ pub(crate) async fn add(
 }
 
 impl Tracking {
-    /// Returns the checkpoint that a node restores before an attempt, or `None` if `resume_from` has none. `skipped` is
-    /// a known reason why the newest checkpoint may be missing.
+    /// Returns the checkpoint that a node restores before an attempt, or `None` if the run `resume_from` has no
+    /// checkpoint. `skipped` says why the newest checkpoint may be missing, if the caller knows.
     pub async fn restore_plan(
         &self,
         run: &str,

@@ -33,11 +33,11 @@ use std::time::Duration;
 use timeouts::{timeout_after, timeout_error, with_timeout};
 
 const SQLITE_FILE: &str = "tracking.sqlite";
-/// Read pool size. With the writer, three coordinators use 15 of PostgreSQL's default 100 connections.
+/// Read connections per coordinator. With one writer each, three coordinators use 15 of PostgreSQL's default 100.
 const MAX_READERS: u32 = 4;
 /// Timeout for acquiring a read connection or connecting to PostgreSQL.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Generous, because a migration may have to rewrite years of accounting data.
+/// Timeout for schema migrations, which may have to rewrite years of accounting data.
 const MIGRATION_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Allowed URL parameters. sqlx would log and ignore any other, so a mistyped `sslmode` could disable TLS.
 const URL_PARAMETERS: &[&str] = &[

@@ -3,8 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-/// Without this timeout, a network that drops packets is noticed only after about 15 minutes. A normal wait for another
-/// coordinator's transaction takes at most a second.
+/// Timeout for one PostgreSQL call. Without it, a network that drops packets is noticed only after about 15 minutes. A
+/// normal wait for another coordinator's transaction takes at most a second.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Applies `QUERY_TIMEOUT` to a PostgreSQL call. Boxes the future, because sqlx's futures are large and an unoptimised

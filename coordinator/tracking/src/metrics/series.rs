@@ -51,7 +51,7 @@ impl SeriesAppend {
         Some(before - before % size)
     }
 
-    /// Returns the open chunk's start index, and the chunk as a slice that is empty if there is none.
+    /// Returns the start index of the partly filled last chunk, and a slice that holds this chunk if it exists.
     fn open_chunk(&self) -> (u64, &[PackedChunk]) {
         match self.stored.as_ref().and_then(|stored| stored.open.as_ref()) {
             Some(chunk) => (chunk.0 as u64, std::slice::from_ref(chunk)),

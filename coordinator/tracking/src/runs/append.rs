@@ -31,7 +31,7 @@ pub(crate) async fn store(
         tenant: &author.tenant,
         writer,
         until_us: past.until_us,
-        // A nested run belongs to a single attempt, so it is never superseded.
+        // A nested run belongs to a single attempt, so no later attempt supersedes its records.
         is_superseded: past.is_superseded && !run.contains('.'),
         results: Vec::new(),
     };

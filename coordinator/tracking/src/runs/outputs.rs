@@ -10,7 +10,7 @@ use platform_spec::tracking::Artifact;
 use std::collections::BTreeMap;
 
 const REPORTS: &str = "output-reports";
-/// Maps each output path to its attempt and hash, which distinguishes outputs from logged artifacts.
+/// The document that maps each output's path to its attempt and hash, to tell outputs from logged artifacts.
 const ORIGINS: &str = "output-origins";
 
 pub(crate) async fn reports(
@@ -20,7 +20,7 @@ pub(crate) async fn reports(
     documents::load(transaction, REPORTS, run).await
 }
 
-/// Replaces the report for an attempt and node. A report without groups only updates the error.
+/// Replaces a node's report on an attempt's output files. If the new report has no groups, only the error changes.
 pub(crate) async fn set_report(
     transaction: &mut Transaction<'_>,
     run: &str,

@@ -5,9 +5,9 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-/// Keeps a filter's SQL below SQLite's maximum expression depth of 1,000.
+/// Maximum comparisons per filter, which keeps the SQL below SQLite's maximum expression depth of 1,000.
 const MAX_COMPARISONS: usize = 500;
-/// Bounds the cost of `LIKE`, which is O(pattern length × text length).
+/// Maximum length of a `LIKE` pattern, because matching takes O(pattern length × text length).
 const MAX_PATTERN_BYTES: usize = 1_000;
 
 /// A field to filter or sort by.

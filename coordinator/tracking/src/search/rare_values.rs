@@ -36,8 +36,8 @@ impl Equality {
     }
 }
 
-/// Returns the ids of the runs that have a required rare value, or `None` if prefiltering would not pay off. `runs` is
-/// the approximate number of stored runs, and `wanted` the number of results that the search needs.
+/// If the filter requires a rare value, returns the ids of the runs that have it. `None` if that would save no time.
+/// `runs` is the approximate number of stored runs, and `wanted` the number of results that the search needs.
 pub(super) async fn prefilter_runs(
     snapshot: &mut Transaction<'_>,
     equalities: &[Equality],
@@ -73,7 +73,7 @@ pub(super) async fn prefilter_runs(
 
 /// Estimates whether scanning all `rows` beats per-run lookups, given `hits` matches in the sample.
 fn is_scan_cheaper(rows: i64, hits: i64, runs: i64, wanted: usize) -> bool {
-    // Add one, because a sample without hits says little about a large table.
+    // Count one extra hit, because a large table may have matches even if the sample has none.
     let matching = (hits + 1) as f64 * (rows as f64 / SAMPLE_ROWS as f64).max(1.0);
     let lookups = runs as f64 * (wanted as f64 / matching).min(1.0);
     matching <= MAX_MATCHING_RUNS as f64 && rows as f64 / ROWS_PER_LOOKUP + matching < lookups

@@ -17,7 +17,7 @@ const INFINITY_BITS: i64 = 0x7ff0_0000_0000_0000;
 #[derive(Debug, Default)]
 pub(super) struct QueryPlan {
     pub joined: Vec<Field>,
-    /// Select list for `joined`, each item preceded by a comma. Values are text, and metrics are their bit patterns.
+    /// The `SELECT` items for `joined`, each preceded by a comma. All are text; a metric is its float's bit pattern.
     pub selected: String,
     /// Tags and parameters that must have a certain value.
     pub equalities: Vec<Equality>,

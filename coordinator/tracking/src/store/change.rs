@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 /// Disk space to reserve per change, whose real size is not known in advance. Most changes are far smaller.
 const ESTIMATED_BYTES: usize = 1 << 20;
 
-/// The inner error is a rejection. A rejected change must not have written anything, as its transaction is shared.
+/// The result of a change. The inner error rejects it and must precede any write, as the transaction is shared.
 pub(crate) type ChangeResult<T> = Result<Result<T, TrackingError>, sqlx::Error>;
 
 struct ChangeJob<T, F> {

@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, broadcast, mpsc, oneshot, watch};
 /// Limit on journal bytes in memory across all callers. Further callers wait, and their data stays on the sender's
 /// disk.
 const MAX_PENDING_BYTES: usize = 4 * MAX_CALL_BYTES;
-/// Larger requests are parsed on a blocking thread. This much JSON takes about 10 ms.
+/// Requests above this size are parsed on a blocking thread. Parsing this much JSON takes about 10 ms.
 const MAX_INLINE_PARSE_BYTES: usize = 128 << 10;
 
 /// Assigns model version numbers outside this database, which may not hold all of the cluster's versions. Returning
@@ -60,8 +60,8 @@ impl Tracking {
         }
     }
 
-    /// Marks the store as partial. Without a shared database, each coordinator only stores the outbox records exported
-    /// while it is the leader.
+    /// Marks the store as holding only part of the ledger and audit log. Without a shared database, each coordinator
+    /// stores only the outbox records exported while it is the leader.
     pub fn into_partial(mut self) -> Self {
         self.is_partial = true;
         self

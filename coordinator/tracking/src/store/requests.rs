@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use platform_spec::OutboxRecord;
 use tokio::sync::oneshot;
 
-/// Serializes the numbering of model versions.
+/// Name of the lock that lets only one transaction at a time number model versions.
 pub(crate) const MODELS_LOCK: &str = "models";
 
 pub(crate) const ACCOUNTING_LOCK: &str = "books";

@@ -36,7 +36,7 @@ async fn accepts_only_records_written_before_attempt_ended(db: TestDatabase) {
         append_fenced(&tracking, &before, fence).await,
         (2, String::new())
     );
-    // A late record is reported as late even if it has another error.
+    // A record logged after its attempt ended is reported as late even if it has another error.
     let late = points_line(3, "loss", 3, 3).replace("[\"loss\"]", "[\"loss\",\"\"]");
     let (watermark, results) = append_fenced(&tracking, &late, fence).await;
     assert!(results.contains("empty name"), "{results}");

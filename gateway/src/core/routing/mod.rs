@@ -45,7 +45,7 @@ struct Version<R> {
     /// Grows by the shadow percentage with each request. Whenever it reaches 100, a request is mirrored to this
     /// version.
     shadow_credit: u32,
-    /// Number of requests waiting for the first replica.
+    /// Number of requests waiting for this version to get its first replica.
     waiting: u64,
     /// Index of the replica considered first. Rotates to break ties.
     cursor: usize,
@@ -280,8 +280,8 @@ impl<R: Clone> Routing<R> {
         }
     }
 
-    /// Registers a request that waits for the first replica of the version it names. The request is reported as in
-    /// flight, so that the coordinator scales the version up from zero. Returns whether the version is at zero.
+    /// Registers a request that is waiting for its version to get a replica. The request is reported as in flight, so
+    /// that the coordinator starts a replica. Returns whether the version is scaled to zero.
     pub fn begin_wait(&mut self, target: &RequestTarget<'_>) -> bool {
         self.pinned_version(target).is_some_and(|version| {
             version.waiting += 1;
@@ -491,7 +491,7 @@ impl<R: Clone> Model<R> {
                 _ => {}
             }
         }
-        // Count the failure against this version, even if another one serves the request.
+        // Count the failure against the version that failed, even if another version then serves the request.
         if let Some((ticket, status)) = tried.last.take() {
             let mut versions = self.versions.iter_mut();
             if let Some(version) = versions.find(|version| version.route.version == ticket.version)

@@ -128,7 +128,7 @@ fn postponed_replica_is_retried_without_counting_an_error() {
 }
 
 #[test]
-fn route_errors_list_served_alternatives() {
+fn route_errors_list_available_models_and_versions() {
     let mut routing = Routing::default();
     assert_eq!(
         route(&mut routing, "/churn", 0).unwrap_err(),

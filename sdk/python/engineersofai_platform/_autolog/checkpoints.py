@@ -64,7 +64,7 @@ class _Training:
         self._is_active: Optional[bool] = None
 
     def is_active(self) -> bool:
-        """Returns False if some rank has not called `autolog`: the others would wait for it for ever."""
+        """Returns False if some rank has not called `autolog`: collective operations would then hang."""
         if self._is_active is None:
             self._is_active = ranks.all_announced("autolog")
             if not self._is_active:
@@ -78,7 +78,7 @@ class _Training:
         own = [path for path in dict.fromkeys(paths) if local_rank == 0 and os.path.exists(path)]
         if nodes > 1:
             own = [part for path in own for part in self._own_parts(path)]
-        # A checkpoint in a bucket needs no copy, but the scheduler should know of it.
+        # A checkpoint in object storage is not copied, but is still reported to the scheduler.
         is_remote = "://" in paths[0]
         shards, found = ranks.all_reduce("SUM", int(bool(own)), int(os.path.exists(paths[0])))
         if is_remote and ranks.rank() == 0:
@@ -104,7 +104,7 @@ class _Training:
             run.log_checkpoint(paths, step, shards=shards, artifact=False)
 
     def should_save(self) -> bool:
-        """Returns whether a stop request or an advance warning of one has reached any rank."""
+        """Returns whether any rank has been told to stop, or warned that it will be stopped."""
         if not self.is_active() or not stopping.wanted_by_any_rank():
             return False
         for run in list(_runs.open_runs):
@@ -252,7 +252,7 @@ class _LightningCheckpoints:
             stopping.listen()
 
     def on_train_batch_end(self, trainer: Any, *_: Any) -> None:
-        # A checkpoint has no accumulated gradients, so wait for a step of the optimizer.
+        # Save only after an optimizer step, because checkpoints do not include accumulated gradients.
         has_stepped, self._step = trainer.global_step != self._step, trainer.global_step
         if has_stepped and self.training.should_save() and not (self.pending and self.pending[1] == self._step):
             self._save(trainer)

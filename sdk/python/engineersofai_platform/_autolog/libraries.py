@@ -24,7 +24,7 @@ _LEARNERS = ("sklearn", "imblearn", "xgboost", "lightgbm")
 
 
 def _simple(values: dict[str, Any]) -> dict[str, Any]:
-    """Returns the scalar parameters. Drops objects, and None, which means the library's default."""
+    """Returns the scalar parameters. Skips objects and None values (None means the library's default)."""
     known = {str(name): value for name, value in values.items() if isinstance(value, (bool, int, float, str))}
     # NaN marks a missing value.
     return {name: value for name, value in known.items() if value == value}
@@ -141,7 +141,7 @@ def _patch_train(module: Any, callback: Callable[[Run], Any]) -> None:
 
     changed = with_logging(train, get_params, prepare=prepare)
     for name, item in list(sys.modules.items()):
-        # The library's submodules hold their own references to the function.
+        # Also patch the library's submodules, which hold their own references to the function.
         if name.partition(".")[0] == module.__name__ and vars(item).get("train") is train:
             patch_attribute(item, "train", changed)
 

@@ -131,7 +131,7 @@ class Client:
             raise
 
     def fail_over(self) -> None:
-        """Switches to the next coordinator. The current one may be reachable but cut off from its peers."""
+        """Switches to the next coordinator. Even a reachable coordinator may be cut off from its peers."""
         self.close()
         self._addresses.append(self._addresses.pop(0))
 

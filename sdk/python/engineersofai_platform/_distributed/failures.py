@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from typing import Any, Optional
 
 MAX_MESSAGE_CHARACTERS = 4000
-# A secondary error matches both patterns. One alone could be a database reset, or a rank's own NCCL error.
+# A lost-peer error must match both patterns: a database error or a rank's own NCCL error may match just one.
 _COLLECTIVE = re.compile(r"gloo|nccl|c10d|TCPStore|torch\.distributed|Dist\w*Error|Rendezvous", re.IGNORECASE)
 _LOST_PEER = re.compile(
     r"by (remote )?peer|broken pipe|timed? ?out|remote ?(process|error)|communicator was aborted|failed to recv"

@@ -38,7 +38,7 @@ _collective = False
 # prevents a second save when a warning reaches one rank late.
 _warnings_received = 0
 _warnings_handled = 0
-# Whether all ranks know of the stop.
+# Whether all ranks know that the run must stop.
 _stop_agreed = False
 
 
@@ -105,7 +105,7 @@ def _handle_signal(number: int, _frame: object) -> None:
         return
     if number == _deferred_signal and time.monotonic() - _deferred_at < _DUPLICATE_WINDOW_S:
         return
-    # Do not save again right after a warning: little has changed, and the save could be cut off.
+    # Skip saving if the last checkpoint is recent: little has changed, and the save could be cut off.
     is_saved = number == signal.SIGTERM and _saved_at is not None and time.monotonic() - _saved_at < _SAVED_FOR_S
     if number == _deferred_signal or is_saved:
         signal.signal(number, _previous_handlers.get(number) or signal.SIG_DFL)

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from .target import Platform
 
 MAX_METRICS = 1000
-# Parameters and tags may have thousands of characters each.
+# Limit per request. It is low because each parameter or tag may have thousands of characters.
 MAX_PARAMS_OR_TAGS = 100
 METRICS, PARAMS, TAGS = "metrics", "params", "tags"
 

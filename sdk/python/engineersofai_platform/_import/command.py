@@ -56,7 +56,7 @@ class Import:
         unknown = [name for name in self.names if name not in {item.name for item in found}]
         if unknown:
             known = ", ".join(repr(item.name) for item in found[:20])
-            raise PlatformError(f"{self.source.given} has no experiment {unknown[0]!r}; it has {known or 'none'}")
+            raise PlatformError(f"{self.source.given} has no experiment {unknown[0]!r}; available: {known or 'none'}")
         return [item for item in found if not self.names or item.name in self.names]
 
     def registered(self, experiments: list[Any]) -> Any:

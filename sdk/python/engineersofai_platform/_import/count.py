@@ -72,7 +72,7 @@ def compare_counts(counts: Counts, platform: Platform) -> list[tuple[str, int, i
         indices[item["experiment_id"]] = item["name"]
         existing["experiments"] += item["name"] in wanted["experiments"]
     for id, name in indices.items():
-        # Skip unselected experiments. The default one may hold the models of versions whose run was deleted.
+        # Skip unselected experiments, such as the default experiment, which may hold models of deleted runs.
         if name not in wanted["experiments"]:
             continue
         for run in platform.runs(id):

@@ -87,7 +87,7 @@ class Locations:
             return True
         if root.name == "mlruns":
             return store.is_dir()
-        # A renamed store was the root if an experiment with that root has its files in the store.
+        # The store is the renamed artifact root if it holds the files of an experiment that recorded that root.
         for meta in store.glob("*/meta.yaml"):
             folder = meta.parent
             files = chain(folder.glob("*/artifacts/*"), folder.glob("models/*/artifacts/*"))

@@ -118,7 +118,7 @@ class Models:
         if is_complete and status != PENDING:
             self._platform.request("PATCH", path + "/tags", {"tags": pairs({COMPLETE: YES})})
         if is_complete:
-            # The next import checks a pending model again.
+            # Mark a pending model as unfinished, so that the next import checks it again.
             known.complete = YES if status != PENDING else UNFINISHED
         known.is_new = False
         self._progress.add(models=1)

@@ -96,7 +96,7 @@ class Registry:
 
                 existing = self._platform.create("registered-models/create", fields, find)["registered_model"]
             if ORIGIN not in tags_of(existing) and not self._existing.get(name):
-                # Adopt an empty model, which a user or an interrupted request created.
+                # Reuse an existing empty model, which a user or an interrupted import created.
                 for key, value in tags.items():
                     self._platform.request(
                         "POST", "registered-models/set-tag", {"name": name, "key": key, "value": value}
@@ -120,7 +120,7 @@ class Registry:
         existing = self._existing.setdefault(name, {})
         number, is_complete = existing.get(origin, (0, False))
         try:
-            # A lower number is a placeholder that an interrupted `_create` did not delete.
+            # A version numbered below `wanted` is a placeholder that an interrupted `_create` left behind.
             if 0 < number < wanted:
                 self._delete(name, number)
                 number = 0
@@ -141,7 +141,7 @@ class Registry:
             return None
         if number != wanted:
             self._progress.add_difference(
-                f"version {wanted} of {name} is version {number} on the platform, because the original number was taken"
+                f"version {wanted} of {name} was imported as version {number}, because the original number was taken"
             )
         return number
 
@@ -198,6 +198,6 @@ class Registry:
     def _files_of_model(self, origin: str) -> dict[str, Any]:
         model = self._ids.models[origin]
         if not model.complete:
-            # A version's files are immutable, so missing ones could never be added.
+            # Fail now: files cannot be added to a version after it is created.
             raise Incomplete("some files of the model version have not been imported yet")
         return {"source": _MODEL + model.id, "model_id": model.id}

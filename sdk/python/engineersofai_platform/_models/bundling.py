@@ -127,7 +127,7 @@ def code_of(model: Any, traverse: bool) -> Code:
         try:
             _ObjectWalker(code).dump(model)
         except Exception:
-            # The model cannot be pickled. Saving it reports the error.
+            # Ignore a model that cannot be pickled: the error is reported when the model is saved.
             pass
     return code
 

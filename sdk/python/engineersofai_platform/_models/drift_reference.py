@@ -22,14 +22,14 @@ if TYPE_CHECKING:
     from typing import Any, Optional
 
 FILE = "reference.json"
-# A smaller reference would cause false drift alerts.
+# Minimum rows of training data. Fewer would cause false drift alerts.
 MIN_ROWS = 100
 # Sample size, enough to estimate a proportion to within 0.5 %.
 MAX_ROWS = 10_000
 MAX_COLUMNS = 200
 # Values stored per numeric column, for statistical tests that need samples instead of bins.
 SAMPLE_VALUES = 1000
-# Categories listed per column, as many as numeric bins. More would need more traffic to tell drift from noise.
+# Maximum categories tracked per column. With more, telling drift from noise would take more requests.
 MAX_CATEGORIES = 10
 CATEGORY_CHARACTERS = 100
 # Categories that are not listed are counted in this many hash buckets.
@@ -56,7 +56,7 @@ def profile(reference: Any, predictions: Any = None, *, example: Any = None) -> 
         raise
     except Exception as error:  # an unusual array type may raise anything
         raise PlatformError(
-            f"the reference cannot be read ({type(error).__name__}: {error}); expected {ALLOWED}"
+            f"cannot read the reference= data ({type(error).__name__}: {error}); expected {ALLOWED}"
         ) from error
     unmonitored = [item["name"] for item in described["inputs"] if not is_monitored(item)]
     if unmonitored:
@@ -117,7 +117,7 @@ def _names(value: Any, what: str) -> list[str]:
         names = [str(name) for name in value.columns]
         twice = [name for name, times in Counter(names).items() if times > 1]
         if twice:
-            raise PlatformError(f"{what} has several columns {twice[0]!r}; give each a unique name")
+            raise PlatformError(f"{what} has several columns named {twice[0]!r}; give each a unique name")
         return names
     shape = getattr(value, "shape", None)
     if shape is not None:
@@ -230,7 +230,7 @@ def _checksum(text: str) -> int:
 
 
 def tail_counts(described: dict[str, Any], values: Iterable[Any]) -> list[int]:
-    """Counts unlisted categories by hash bucket. Two extra bins count new categories, then listed or missing values."""
+    """Counts rare categories by hash bucket, with one extra bin for new and one for frequent or missing values."""
     listed, known = set(described["values"]), set(described["tail"].get("known", ()))
     counts = [0] * (BUCKETS + 2)
     for text in map(category_of, values):

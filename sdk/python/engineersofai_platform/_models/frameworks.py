@@ -334,7 +334,7 @@ def _remove(folder: str, name: str) -> None:
 # These libraries have no native format that preserves the complete model.
 PICKLE = Framework("pickle", ("catboost", "statsmodels"), (), _save_pickle, names_classes=True)
 
-# In detection order: classes of earlier frameworks often also inherit from later ones.
+# Detection tries these in order, because a model's class may also inherit from a framework further down the list.
 FRAMEWORKS = (
     Framework(
         "transformers",

@@ -420,7 +420,7 @@ def _torch(model: Any) -> Iterator[InputCandidate]:
 
 
 def _transformers(model: Any) -> Iterator[InputCandidate]:
-    """Yields the model loader's candidate inputs, because they depend on the saved preprocessor, not the class."""
+    """Yields the loader's candidate inputs. A Transformers model's inputs depend on its saved preprocessor."""
     propose = getattr(model, "platform_proposals", None)
     if propose is not None:
         yield from propose

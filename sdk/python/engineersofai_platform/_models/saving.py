@@ -63,7 +63,7 @@ def save(
             reference_answers = drift_reference.predictions_of(model, reference, example)
         profile = drift_reference.profile(reference, reference_answers, example=example)
     elif reference_answers is not None:
-        raise PlatformError("reference_answers needs the training inputs; give reference= too")
+        raise PlatformError("reference_answers needs the training inputs; pass them as reference=")
     staging = os.path.join(files_folder, ".model-" + os.urandom(8).hex())
     try:
         os.makedirs(staging, mode=0o700)

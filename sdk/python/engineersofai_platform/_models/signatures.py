@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 # Number of example rows that are stored.
 SAMPLE_ROWS = 5
-# A column with more categories is treated as text.
+# A column with more categories than this is treated as text.
 MAX_CATEGORIES = 1000
 # Number of values inspected to infer the type of an object column or a list.
 MAX_VALUES = 1000

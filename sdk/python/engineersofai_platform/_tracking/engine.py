@@ -175,7 +175,7 @@ class Sender:
             except Rejected as rejection:
                 if rejection.status == 401:
                     raise
-                # The server may still accept the other runs of this process.
+                # Give up on this run only: the server may still accept the process's other runs.
                 recorder.rejected = True
                 notify(f"run {recorder.run}: {self.server.url} rejected its records ({rejection.message})")
                 continue

@@ -71,7 +71,7 @@ def _git_state(folder: str) -> Optional[dict[str, Any]]:
         "commit": commit,
         "branch": branch,
         "remote": without_credentials(url) if url else None,
-        # A tree that could not be checked in time must not be reported as clean.
+        # If `git status` times out, report the working tree as dirty.
         "dirty": git("status", "--porcelain") != "",
     }
 

@@ -102,7 +102,7 @@ class Recorder:
         elif len(self.buffer) > INLINE_ENTRIES:
             self.drain()
         elif self.wake_entries == WAKE_ENTRIES:
-            # Wake only once per flush, because waking costs more than appending.
+            # Wake the flusher thread only once per flush, because waking it costs more than buffering an entry.
             self.wake_entries = INLINE_ENTRIES
             self._wake()
 

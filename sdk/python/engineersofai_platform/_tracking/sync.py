@@ -45,7 +45,7 @@ def sync(spool: str) -> int:
             except Rejected as rejection:
                 if rejection.status == 401:
                     raise
-                # The server may still accept the other runs.
+                # Report the rejection and continue: the server may still accept the other runs.
                 notify(f"run {uploader.run}: {server.url} rejected its records ({rejection.message})")
                 rejected += 1
                 ended = False

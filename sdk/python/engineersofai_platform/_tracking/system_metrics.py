@@ -17,7 +17,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-# The first sample comes early, so that a short run has one.
+# Delay before the first sample. Short, so that even a brief run gets system metrics.
 FIRST_SAMPLE_SECONDS = 1.0
 
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 BATCH_BYTES = 2 * 1024 * 1024
 # The server's size limit for one record.
 MAX_LINE_BYTES = 4 * 1024 * 1024
-# A larger jump in sequence numbers means corruption, because no process logs that many records.
+# Largest plausible jump between sequence numbers. A larger jump means that the journal is corrupt.
 MAX_GAP = 1 << 32
 _HEAD = re.compile(rb'\{"s":([1-9]\d{0,18}),"k":"(\w+)"')
 _SEGMENT = re.compile(r"\d{8}\.ndjson")
@@ -52,7 +52,7 @@ class Uploader:
                 stored = int(file.read().strip() or 0)
         except (OSError, ValueError):
             return 0
-        # A watermark beyond the journal's end is corrupt. Trusting it would skip records, and resending is harmless.
+        # Ignore a watermark past the journal's end: it is corrupt and would skip records. Resending is harmless.
         for number in reversed(self.segments()):
             with contextlib.suppress(OSError), open(os.path.join(self.folder, f"{number:08d}.ndjson"), "rb") as segment:
                 segment.seek(max(0, os.fstat(segment.fileno()).st_size - BATCH_BYTES))
@@ -130,7 +130,7 @@ class Uploader:
                     consumed = position - begin
                     break
                 if too_far or (later is not None and later <= sequence):
-                    self._report_skipped(path, position, f"sequence {sequence} comes after {reached}")
+                    self._report_skipped(path, position, f"unexpected sequence number {sequence} after {reached}")
                     continue
                 explanation = f"records {reached + 1} to {sequence - 1} are not in the journal"
                 lines.append((sequence - 1, "lost", _lost(reached + 1, sequence - 1, explanation)))

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     T = TypeVar("T")
 
-# Bounds retries while the tracking store is down. A coordinator outage this long ends the run's lease anyway.
+# How long to retry while the tracking database is down. If the coordinator is down, the run's lease expires first.
 TIMEOUT_SECONDS = 3600.0
 FIRST_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.1, 5.0
 
@@ -113,7 +113,7 @@ class Connection:
             with open(partial, "w+b") as file:
                 client.fetch(f"/v1/blobs/{transport.quoted(sha256)}", file)
             if sha256_of(partial) != sha256:
-                raise transport.Unreachable("a downloaded result failed its checksum")
+                raise transport.Unreachable("checksum mismatch in a downloaded step result")
             os.replace(partial, path)
 
         if not os.path.exists(path):

@@ -98,7 +98,7 @@ class Result(Reference):
     def __eq__(self, other: object) -> bool:
         if isinstance(other, Result):
             return self is other
-        # Returning False would silently send the pipeline down the wrong branch.
+        # Raise instead of returning False, which would silently send the pipeline down the wrong branch.
         raise TypeError(f"{self!r} cannot be compared directly; compare its .value")
 
     def __hash__(self) -> int:

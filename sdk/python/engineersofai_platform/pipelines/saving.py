@@ -19,7 +19,7 @@ RESULT_TAG = "step.result"
 # Tag that holds the exception class of a failed step, as `module:name`.
 ERROR_TAG = "step.error"
 DOCUMENT, DEPENDENCIES = "value.json", "dependencies.json"
-# File systems take their times from a clock that lags by a few milliseconds.
+# Tolerance for file timestamps, which can lag the system clock by a few milliseconds.
 _CLOCK_LAG_SECONDS = 0.05
 
 

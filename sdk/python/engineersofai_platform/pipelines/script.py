@@ -55,7 +55,7 @@ def namespaces() -> Iterator[tuple[str, dict[str, Any]]]:
 
 
 def as_main(path: str, arguments: list[str]) -> types.ModuleType:
-    """An empty `__main__` for a script, so that pickles find its classes under the same name in every process."""
+    """Creates an empty `__main__` module for a script, so that its classes unpickle in every process."""
     module = types.ModuleType("__main__")
     module.__file__ = os.path.abspath(path)
     _replaced.append(sys.modules["__main__"])

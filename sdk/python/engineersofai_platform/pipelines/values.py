@@ -2,7 +2,7 @@
 
     {"lr": 0.1, "data": {"$stored": "9f86…", "size": 812, "format": "pandas"}}
 
-Equal values give equal JSON, so its hash says whether a step has been computed before.
+Equal values give equal JSON, so the JSON's hash shows whether a step has already run with these values.
 """
 
 from __future__ import annotations

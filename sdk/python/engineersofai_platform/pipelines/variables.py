@@ -89,7 +89,7 @@ def _targets(nodes: Iterable[ast.AST]) -> Iterator[str]:
 
 @functools.cache
 def _script(*functions: str) -> tuple[set[str], set[str], set[str]]:
-    """The globals of the script that these functions may use, its string literals, and the names that it modifies."""
+    """Returns the script's globals that `functions` may use, its string literals, and the names that it modifies."""
     main = vars(sys.modules["__main__"])
     if not os.path.isfile(main.get("__file__", "")):
         return set(), set(), set()

@@ -36,14 +36,14 @@ if TYPE_CHECKING:
 
     from .._runs import Run
 
-# The load test ends at whichever limit it reaches first. Memory is measured after each of its parts.
+# The load test ends at its request limit or its time limit. It runs in stages, and memory is measured after each.
 LOAD_REQUESTS = 200
 LOAD_SECONDS = 2.0
 LOAD_PARTS = 4
 # Steady growth above this rate in two load tests is a leak: 23 GB an hour at 100 requests a second. Within a few
 # hundred requests, slower growth cannot be distinguished from allocator noise.
 LEAK_KIB_PER_REQUEST = 64
-# Minimum total growth for a leak, so that a few pages do not fail a slow model that gets only four requests.
+# Minimum memory growth that counts as a leak. A slow model gets so few requests that noise could look like one.
 LEAK_MIB = 8
 # Size of the concurrency test. It is reduced if the requests would take longer than `BURST_SECONDS` in sequence.
 BURST_REQUESTS, BURST_SECONDS = 32, 5.0

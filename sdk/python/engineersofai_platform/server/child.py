@@ -86,7 +86,7 @@ class Child:
             return f"ended with exit code {code}"
         name = signal.Signals(-code).name if -code in set(signal.Signals) else f"signal {-code}"
         if name == "SIGKILL":
-            return "was killed (SIGKILL; most likely memory ran out)"
+            return "was killed (SIGKILL; probably out of memory)"
         return f"crashed ({name})"
 
     def memory_mib(self) -> Optional[float]:
@@ -95,7 +95,7 @@ class Child:
         return sum(readings) / 1024 if any(readings) else None
 
     def reset_peak_memory(self) -> None:
-        """Resets peak memory to exclude loading, when the weights are also resident as reclaimable file pages."""
+        """Resets peak memory to exclude model loading, when cached pages of the weights file inflate it."""
         for process in _process_tree(self.process.pid):
             with contextlib.suppress(OSError), open(f"/proc/{process}/clear_refs", "w", encoding="ascii") as file:
                 # "5" resets only the peak RSS; see proc_pid_clear_refs(5).

@@ -214,5 +214,5 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
     service.recording.close()
     sys.stdout.flush()
     sys.stderr.flush()
-    # A normal exit would wait for abandoned predictions, which may never finish.
+    # Use `os._exit`, because a normal exit would wait for abandoned predictions, which may never finish.
     os._exit(0 if service.failure is None and server.started else 1)

@@ -141,7 +141,7 @@ def _read_sidecar(manifest: dict[str, Any], folder: str, what: str) -> Any:
         with open(path, encoding="utf-8") as file:
             return json.load(file)
     except (OSError, ValueError) as error:
-        raise PlatformError(f"the {what} of this model cannot be read: {path}: {reason(error)}") from error
+        raise PlatformError(f"cannot read the model's {what} from {path}: {reason(error)}") from error
 
 
 def _imported_example(path: str) -> Any:

@@ -74,7 +74,7 @@ class LocalModel:
             is_tokenized = model.framework == "transformers" and isinstance(given, Mapping) and "input_ids" in given
             if self._has_signature and not is_tokenized or input_schema.kind == "table":
                 raise
-            # Do not enforce a probed signature: a network may also take inputs such as larger images.
+            # Do not enforce an inferred signature: a neural network may accept other shapes too.
             inputs = given
         result = model.call(inputs, (output,))[output]
         for warning in model.warnings(inputs):
@@ -141,7 +141,7 @@ def _convert(given: Any, input_schema: Inputs) -> Any:
         given = {"inputs": given}
     elif isinstance(given, (list, tuple)) and (input_schema.kind == "list" or input_schema.is_single):
         try:
-            # The model may take objects that JSON lacks, such as images.
+            # The model may take objects that JSON cannot represent, such as images.
             return input_schema.build([input_schema.read(list(given))])
         except InvalidRequest:
             pass
@@ -204,7 +204,7 @@ def _has_type(values: Any, column: columns.Column) -> bool:
 
 
 def _is_cast(dtype: str, column: columns.Column) -> bool:
-    """Whether every value fits without a check: a float column takes any NumPy number."""
+    """Whether values of `dtype` need no validation for this column: a float column accepts any NumPy number."""
     return column.dtype in ("float32", "float64") and bool(re.fullmatch(r"(u?int|float)\d+", dtype))
 
 

@@ -20,7 +20,7 @@ PREDICTIONS, PROBABILITIES = "predictions", "probabilities"
 # Batch size limit for neural networks. Larger batches would need more memory than validation measured.
 MAX_NETWORK_BATCH_ROWS = 32
 MAX_ROWS = 4096
-WITHOUT_EXAMPLE = "register it again with example=, a few rows as its users will send them"
+WITHOUT_EXAMPLE = "register the model again with example= set to a few typical input rows"
 
 
 class Model:
@@ -33,7 +33,7 @@ class Model:
         signature = manifest.get("signature")
         signature = signature if isinstance(signature, dict) else {}
         self.outputs: Optional[dict[str, Any]] = signature.get("outputs")
-        # The classes in the order of their probabilities.
+        # The class labels, in the order in which the model returns their probabilities.
         classes = getattr(predictor.model, "classes_", manifest.get("classes") or predictor.classes)
         self.classes: Any = to_jsonable(classes) if classes is not None else None
         self.predictor = predictor

@@ -1,4 +1,4 @@
-"""Lists a cell's readings: its possible number or date values. `1,234` and `01/02/2025` have two, by locale."""
+"""Lists the numbers or dates that a cell can mean (its readings). `1,234` has two, depending on the locale."""
 
 from __future__ import annotations
 

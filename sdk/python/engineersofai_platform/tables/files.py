@@ -82,7 +82,7 @@ def _rows(text: str, separator: str, source: str, strict: bool) -> Iterator[tupl
             line = reader.line_num + 1
     except csv.Error as error:
         raise TableError(
-            f"line {line} of {source} is not valid CSV ({error}); close each quote, and double those inside a cell"
+            f"line {line} of {source} is not valid CSV ({error}); check for unclosed or unescaped quotes"
         ) from None
 
 
@@ -96,7 +96,7 @@ def _layout(text: str, separators: str, expected: Sequence[str]) -> tuple[str, i
             continue
         matches = [len(wanted.intersection(map(_folded, row))) for row in rows]
         width = Counter(map(len, rows)).most_common(1)[0][0]
-        # Without known names, only rows of one cell above a table of three or more columns are taken for a title.
+        # Without known names, a row counts as a title only if it has one cell and the table has 3+ columns.
         filled = (at for at, row in enumerate(rows) if width < 3 or sum(bool(cell.strip()) for cell in row) > 1)
         at = matches.index(max(matches)) if any(matches) else next(filled, 0) if wanted else 0
         width = len(rows[at])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-# The model uses a class from the script, and one from a module whose name another project also uses.
+# The model uses two classes: one from the script, and one from a module that has a namesake in another project.
 TRAIN = """
     import shapes
 
@@ -98,7 +98,7 @@ def test_missing_packages_models_and_versions_are_reported(script, store, online
     assert out.splitlines() == [
         "['nowhere==1.0', '\"never>=2\"']",
         "/v1/models/gone does not exist",
-        "model 'adds' has no version 7; it has 1, 2",
+        "model 'adds' has no version 7; available: 1, 2",
     ]
 
 
@@ -127,7 +127,7 @@ def test_missing_package_error_includes_the_pip_command(script, store, online):
     assert "tree v1 needs " in err and "which is not installed here: pip install " in err
 
 
-def test_loaded_model_can_be_pickled_and_released_pickles_still_predict(script, online):
+def test_loaded_model_can_be_pickled_and_pickles_from_earlier_releases_still_predict(script, online):
     code = """
         import pickle
         import pandas

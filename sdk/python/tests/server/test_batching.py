@@ -118,7 +118,7 @@ def test_different_shapes_are_batched_separately():
     assert answers == [[1.0], [3.0], [6.0], [4.0]] and sums.calls == [1, 2, 1]
 
 
-def test_model_that_is_not_batch_invariant_is_called_per_request():
+def test_requests_are_not_batched_if_batching_changes_predictions():
     sums = Sums()
     assert request_all(sums, [[[1.0, 2.0]]] * 4, is_batch_invariant=False) == [[3.0]] * 4
     assert sums.calls == [1] * 4

@@ -86,7 +86,7 @@ def test_model_that_cannot_be_probed_fails_with_advice(validate):
     )
     assert code == 1 and lines[-1].startswith("failed: "), lines
     assert "has no example" in lines[-1]
-    assert lines[-1].endswith("register it again with example=, a few rows as its users will send them")
+    assert lines[-1].endswith("register the model again with example= set to a few typical input rows")
 
 
 @pytest.mark.parametrize(
@@ -96,7 +96,7 @@ def test_model_that_cannot_be_probed_fails_with_advice(validate):
         ("import os\nos._exit(0)", "failed: the model's process ended with exit code 0 while loading"),
         (
             "import os, signal\nos.kill(os.getpid(), signal.SIGKILL)",
-            "failed: the model's process was killed (SIGKILL; most likely memory ran out) while loading",
+            "failed: the model's process was killed (SIGKILL; probably out of memory) while loading",
         ),
         ("import ctypes\nctypes.string_at(0)", "failed: the model's process crashed (SIGSEGV) while loading"),
         # Native code that holds the GIL and never returns.

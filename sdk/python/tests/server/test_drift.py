@@ -46,7 +46,7 @@ def test_only_frequent_categories_are_stored():
     assert not drift_reference.is_monitored(column([f"person {number}" for number in range(200)]))
 
 
-def test_reference_size_is_bounded():
+def test_drift_reference_size_is_bounded():
     profile = drift_reference.profile(numpy.random.default_rng(1).random((300_000, 20)))
     assert profile["rows"] == 300_000 and profile["inputs"][3]["count"] == 10_000
     assert len(json.dumps(profile)) < 600_000
@@ -69,7 +69,7 @@ def test_tables_arrays_and_lists_give_the_same_reference():
     assert drift_reference.profile(sparse.csr_matrix(numpy.array(rows)))["inputs"] == listed[1]
 
 
-def test_invalid_reference_is_rejected():
+def test_invalid_drift_reference_is_rejected():
     table = pandas.DataFrame({"a": range(200)})
     for given, example, description in [
         (7, None, "reference is int; expected a DataFrame"),
@@ -82,7 +82,7 @@ def test_invalid_reference_is_rejected():
             "reference lacks b; expected a table with the columns of the example: b",
         ),
         (numpy.zeros((200, 3)), [[1.0, 2.0]], "has 3 values, but the example has 2"),
-        (pandas.concat([table, table], axis=1), None, "several columns 'a'"),
+        (pandas.concat([table, table], axis=1), None, "several columns named 'a'"),
     ]:
         with pytest.raises(PlatformError, match=description):
             drift_reference.profile(given, example=example)
@@ -109,7 +109,7 @@ def test_statistics_match_scipy():
         assert drift.jensen_shannon(first, second) == pytest.approx(distance.jensenshannon(first, second, base=2))
 
 
-def test_statistic_depends_on_sample_size_and_change_is_described():
+def test_drift_statistic_is_chosen_by_sample_size_and_drift_is_described():
     numbers, colours = column(NUMBERS), column(["red"] * 700 + ["blue"] * 300)
     few, many = drift.compare(numbers, NUMBERS[:500]), drift.compare(numbers, [value + 20 for value in NUMBERS[:1500]])
     assert (few.test, many.test) == ("kolmogorov_smirnov", "wasserstein")
@@ -230,5 +230,5 @@ def test_shutdown_finishes_the_drift_check_in_progress(incomes, script):
 def test_reference_is_optional_unless_reference_answers_are_given(tmp_path):
     manifest = json.loads((registered(tmp_path, 1, framework="pickle") / "manifest.json").read_text())
     assert "reference" not in manifest
-    with pytest.raises(PlatformError, match="give reference= too"):
+    with pytest.raises(PlatformError, match="pass them as reference="):
         registered(tmp_path, 1, framework="pickle", reference_answers=[1])

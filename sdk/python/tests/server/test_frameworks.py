@@ -770,7 +770,7 @@ def read(value):
 
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("framework", ["lightgbm", pytest.param("mlflow", marks=pytest.mark.system)])
-def test_load_model_agrees_for_imported_files_without_a_signature(tmp_path, framework):
+def test_load_model_matches_server_for_imported_files_without_a_signature(tmp_path, framework):
     trained, rows, _ = lightgbm_booster() if framework == "lightgbm" else sklearn_classifier()
     if framework == "lightgbm":
         trained.save_model(tmp_path / "saved")

@@ -130,7 +130,7 @@ def test_truncation_is_reported(serve, capsys, monkeypatch, name):  # noqa: F811
         ({"prompt": "o", "max_tokens": 40, "stop": ["Welt", "neu"]}, "schöne ", "stop", 11),
     ],
 )
-def test_completion_honours_stops_and_limits_with_and_without_streaming(url, body, text, reason, tokens):
+def test_completion_ends_at_stop_sequence_or_token_limit_streamed_or_not(url, body, text, reason, tokens):
     status, response = url.request(body, "/v1/completions")
     assert status == 200, response
     (choice,) = response["choices"]
@@ -267,7 +267,7 @@ def test_batch_must_fit_in_one_context_length(lengths, limits, fits):
         ("/v1/completions", {"prompt": "a", "logprobs": 5}, 400, "logprobs is not supported here"),
         ("/v1/completions", {"prompt": "a" * 64}, 400, "the prompt has 64 tokens; the model takes fewer than 64"),
         ("/v1/completions", {"prompt": "a", "temperature": -1}, 400, "it must be a number from 0 to 2"),
-        ("/v1/completions", {"prompt": "a", "model": "gpt"}, 404, "'gpt' is not served here; churn is"),
+        ("/v1/completions", {"prompt": "a", "model": "gpt"}, 404, "'gpt' is not served here; available: churn"),
         ("/v1/chat/completions", {"messages": [{"role": "user"}]}, 400, "each message needs a role, and text"),
         ("/v1/chat/completions", {"messages": [], "tools": [{}]}, 400, "tools is not supported here"),
     ],

@@ -67,7 +67,7 @@ def test_rows_columns_and_tensors_give_the_same_predictions(churn):
         (b"{", "the body is not JSON"),
         (b"[" * 100_000, "the body is not JSON"),
         ({"age": 25}, 'an object with age; expected a list of rows, {"rows": [...]} or'),
-        ([], "there are no rows"),
+        ([], "the input has no rows"),
         ([{"age": 25}], "row 1 lacks spent; the columns are age, spent"),
         ([{"age": 25, "spent": 2.0, "sepnt": 1}], "row 1 has sepnt"),
         ([[25, 2.0], [25]], "row 2 has 1 values; the columns are age, spent"),
@@ -123,9 +123,9 @@ def test_binary_tensor_data_is_supported(churn):
     assert output["datatype"] == "BYTES" and output["parameters"] == {"binary_data_size": len(content) - length}
     assert content[length:] == b"\5\0\0\0stays\6\0\0\0leaves"
     for body, length, message in [
-        (head + data, len(head) + len(data) + 1, "the body has"),
-        (head + data[:-8], len(head), "binary_data_size is 32; 24 bytes follow"),
-        (head + data + b"x", len(head), "1 bytes follow the JSON that no input"),
+        (head + data, len(head) + len(data) + 1, "for a body of"),
+        (head + data[:-8], len(head), "invalid binary_data_size 32: 24 bytes"),
+        (head + data + b"x", len(head), "1 extra bytes after the JSON"),
     ]:
         response, content = request(body, length)
         assert response.status == 400 and message in content.decode()
@@ -165,8 +165,8 @@ def test_malformed_tensors_are_rejected(churn):
         ({"name": "age", "shape": [3], "datatype": "INT64", "data": [1]}, "requires 3"),
         ({"name": "age", "shape": [-1], "datatype": "INT64", "data": [1]}, "must be a list of 1 to 32 sizes above 0"),
         ({"name": "age", "shape": [10**9, 0], "datatype": "INT64", "data": []}, "sizes above 0"),
-        ({"name": "age", "shape": [2], "datatype": "INT64", "data": [[1], 2]}, "nested deeper than its shape says"),
-        ({"name": "age", "shape": [1, 2], "datatype": "INT64", "data": [[1], 2]}, "nested differently"),
+        ({"name": "age", "shape": [2], "datatype": "INT64", "data": [[1], 2]}, "more dimensions than its shape"),
+        ({"name": "age", "shape": [1, 2], "datatype": "INT64", "data": [[1], 2]}, "do not match its shape"),
         ({"name": "age", "shape": [1], "datatype": "FP8", "data": [1]}, "datatype 'FP8' is unknown"),
         ({"name": "age"}, "each input needs name, shape, datatype and data"),
     ]:

@@ -161,7 +161,7 @@ def test_a_process_killed_with_sigkill_keeps_what_it_had_flushed(script, store):
     assert script.leftovers() == []
 
 
-def test_upload_rewinds_when_server_is_behind_local_watermark(script, store):
+def test_records_marked_delivered_are_resent_if_server_lacks_them(script, store):
     script(POINTS.format(count=10))
     writer = next(script.spool.glob("*/w-*"))
     (writer / "watermark").write_text("2")
@@ -335,7 +335,7 @@ def test_forked_child_has_its_own_journal_and_does_not_close_the_run(script, sto
     assert len(store.records(kind="close")) == 1
 
 
-def test_children_of_multiprocessing_lose_nothing(script, store, online):
+def test_multiprocessing_children_lose_no_records(script, store, online):
     script(
         """
         import multiprocessing
@@ -381,7 +381,7 @@ def test_eight_threads_log_without_loss(script, store, online):
     assert [step for step, _ in series["shared"]] == list(range(40_000))
 
 
-def test_a_million_points_pass_in_bounded_memory(script, store, online):
+def test_a_million_points_are_delivered_in_bounded_memory(script, store, online):
     out, _ = script(
         """
         import resource

@@ -139,7 +139,7 @@ def test_rank_that_exits_without_an_exception_is_recorded(script, inside, end, c
 
 
 @pytest.mark.system
-def test_ranks_save_at_the_same_step_whenever_their_signals_arrive(script, inside):
+def test_ranks_save_at_the_same_step_even_if_signalled_at_different_times(script, inside):
     code = """
         import os, signal, time
         import torch.distributed as dist

@@ -61,7 +61,7 @@ def test_training_continues_after_a_warning_signal(script):
     assert signal_and_wait(process, signal.SIGUSR1) == ("saves\ngoes on False\n", 0)
 
 
-def test_stop_right_after_a_warning_does_not_save_again(script):
+def test_stop_right_after_a_warning_signal_saves_no_second_checkpoint(script):
     process = script.start(LOOPS, PLATFORM_WARN_SIGNAL="SIGUSR1")
     assert process.stdout.readline() == "trains\n", process.stderr.read()
     process.send_signal(signal.SIGUSR1)

@@ -39,11 +39,11 @@ class IngestTest(unittest.TestCase):
         with contextlib.redirect_stderr(io.StringIO()) as stderr:
             passages = read_passages(self.folder, 600)
         self.assertEqual([passage.document for passage in passages], ["good.txt"])
-        self.assertIn("left out bad.txt", stderr.getvalue())
-        self.assertIn("left out empty.md", stderr.getvalue())
+        self.assertIn("skipped bad.txt", stderr.getvalue())
+        self.assertIn("skipped empty.md", stderr.getvalue())
 
     def test_rejects_folder_without_documents(self) -> None:
-        for folder, message in ((self.folder / "none", "no folder"), (self.folder, "no text")):
+        for folder, message in ((self.folder / "none", "no folder"), (self.folder, "contain text")):
             with self.subTest(message), self.assertRaisesRegex(DocumentError, message):
                 read_passages(folder, 600)
 

@@ -20,14 +20,14 @@ class DatasetTest(unittest.TestCase):
         self.path.write_text(text, encoding=encoding)
         return read_interactions(self.path, "user", "item", "time")
 
-    def test_semicolons_and_a_byte_order_mark(self) -> None:
+    def test_reads_semicolons_and_a_byte_order_mark(self) -> None:
         lines = ["user;item;time", *(f"{user};{item};{time}" for user, item, time in ROWS)]
         users, items, times = self.read("\n".join(lines), encoding="utf-8-sig")
         self.assertEqual(users[0], ROWS[-1][0])
         self.assertEqual(items.dtype.kind, "i")
         self.assertTrue((times[1:] >= times[:-1]).all())
 
-    def test_leading_zeros_and_compact_dates(self) -> None:
+    def test_reads_leading_zeros_and_compact_dates(self) -> None:
         lines = ["user,item,time", *(f"{user},{item:04},20250131" for user, item, _ in ROWS)]
         _, items, times = self.read("\n".join(lines))
         self.assertEqual((items[1], str(times[1])), ("0001", "2025-01-31T00:00:00"))

@@ -1,4 +1,4 @@
-"""Recommendations follow what similar users took."""
+"""Tests that users are recommended the items that similar users chose."""
 
 import unittest
 

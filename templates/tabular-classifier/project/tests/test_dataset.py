@@ -19,7 +19,7 @@ class DatasetTest(unittest.TestCase):
     def write(self, text: str, encoding: str = "utf-8") -> None:
         self.path.write_text(text, encoding=encoding)
 
-    def test_semicolons_decimal_commas_and_a_byte_order_mark(self) -> None:
+    def test_reads_semicolons_decimal_commas_and_a_byte_order_mark(self) -> None:
         lines = [";".join(row).replace(".", ",") for row in [("size", "color", "sold"), *ROWS]]
         self.write("\n".join(lines), encoding="utf-8-sig")
         rows, labels = read_dataset(self.path, "sold")
@@ -34,7 +34,7 @@ class DatasetTest(unittest.TestCase):
         self.assertEqual(labels.tolist()[:2], [1, 0])
         self.assertEqual(labels.dtype.kind, "i")
 
-    def test_none_is_a_class(self) -> None:
+    def test_label_none_is_a_class_not_a_missing_value(self) -> None:
         self.write("speed,injury\n" + "1,None\n2,Severe\n" * 10)
         _, labels = read_dataset(self.path, "injury")
         self.assertEqual(labels.tolist(), ["None", "Severe"] * 10)
@@ -47,7 +47,7 @@ class DatasetTest(unittest.TestCase):
             good.replace("sold", "bought"): "its columns are size, bought",
             good.replace("no", "yes"): "needs at least 2",
             good + "3,maybe\n": "fewer than 10 rows with 'maybe'",
-            "sold\n" + "yes\nno\n" * 10: "no column beside 'sold'",
+            "sold\n" + "yes\nno\n" * 10: "only the target 'sold'",
         }
         for text, message in cases.items():
             with self.subTest(message):

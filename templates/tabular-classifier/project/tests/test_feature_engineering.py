@@ -1,4 +1,4 @@
-"""Each kind of column becomes the features that it should."""
+"""Tests how each type of column is converted to features."""
 
 import unittest
 
@@ -41,7 +41,7 @@ class FeaturesTest(unittest.TestCase):
         self.assertTrue(self.features.transform(TABLE)["color"].isna()[2])
 
     def test_rejects_table_without_usable_columns(self) -> None:
-        with self.assertRaisesRegex(ValueError, "nothing can be learned"):
+        with self.assertRaisesRegex(ValueError, "no usable features"):
             Features().fit(TABLE[["id", "constant"]])
 
 

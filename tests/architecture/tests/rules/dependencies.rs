@@ -4,7 +4,7 @@ use platform_architecture::assert_none;
 use platform_architecture::graph::Graph;
 use platform_architecture::workspace::{Crate, crate_in, crates};
 
-/// Each product crate, with the crates in the layer directly below it. It may depend on those and on all below them.
+/// Lists each product crate with the crates directly below it. A crate may depend on any crate transitively below it.
 const LAYERS: &str = "
     proto:                  spec
     transport:              proto

@@ -30,7 +30,7 @@ fn anchor(heading: &str) -> String {
     anchor
 }
 
-/// Joins all lines, because a string literal may continue on the next one.
+/// Joins all lines, so that a string literal that spans lines can be searched for.
 fn single_line(source: &str) -> String {
     let source = source.replace("\\\n", " ");
     Vec::from_iter(source.split_ascii_whitespace()).join(" ")

@@ -18,7 +18,7 @@ fn resolved(selection: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn feature_anchor_enables_all_workspace_features() {
+fn features_crate_enables_every_cargo_feature_in_use() {
     let anchor = resolved("--package=workspace-features");
     let workspace = resolved("--workspace");
     assert!(workspace.iter().any(|line| line.starts_with("tokio ")));

@@ -80,7 +80,7 @@ fn run_queued_for_renamed_gpu_model_reports_mismatch() {
 }
 
 #[test]
-fn gang_larger_than_shrunken_cluster_does_not_block_queue() {
+fn multi_node_run_that_no_longer_fits_cluster_does_not_block_queue() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")]);
     let running = world.submit(gpus(2));
     world.plan_and_place();
@@ -94,7 +94,7 @@ fn gang_larger_than_shrunken_cluster_does_not_block_queue() {
     let small = world.submit(gpus(2));
     assert_eq!(world.plan_and_place(), [small]);
     world.now_us += 1_000 * MINUTE_US;
-    // A gang that can never fit gets no reservation, however long it waits.
+    // A multi-node run that can never fit gets no reservation, however long it waits.
     world.end(small, 0, EndKind::Exited { code: 0 });
     let next = world.submit(gpus(2));
     assert_eq!(world.plan_and_place(), [next]);

@@ -614,7 +614,7 @@ proptest! {
         }
         // Advance the state's clock, as an idle leader does.
         history.apply(Command::Tick);
-        // Repeated planning at the same instant must reach a fixed point.
+        // Planning repeatedly at the same instant must eventually produce an empty plan.
         let max_plans = 2 * history.state.live().len() + 2;
         let converged = (0..max_plans).any(|_| !history.plan());
         prop_assert!(converged, "no fixed point after {} plans", max_plans);

@@ -130,7 +130,7 @@ proptest! {
     })]
 
     #[test]
-    fn runs_within_quota_start_within_one_minute_plus_grace(
+    fn runs_within_quota_start_within_one_minute_plus_grace_period(
         borrowers in proptest::collection::vec((1_u32..9, 60_u64..2_000), 30..90),
         owned in proptest::collection::vec(prop_oneof![3 => Just((1, 1)), 1 => Just((1, 2)), 1 => Just((8, 1)), 1 => Just((4, 2))], 1..6),
         lead_s in 0_u64..120,
@@ -172,7 +172,7 @@ proptest! {
     }
 
     #[test]
-    fn short_borrowers_cannot_starve_quota_owner(
+    fn short_borrowing_runs_cannot_starve_quota_owner(
         borrowers in proptest::collection::vec((1_u32..4, 3_u64..60), 60..120),
         requested in prop_oneof![Just((4_u32, 1_u32)), Just((4, 2)), Just((3, 1)), Just((2, 3))],
         lead_s in 0_u64..60,

@@ -55,7 +55,7 @@ fn limited(minutes: u64, spec: WorkloadSpec) -> WorkloadSpec {
 }
 
 #[test]
-fn detects_rank_needlessly_split_across_islands() {
+fn detects_rank_needlessly_split_across_nvlink_islands() {
     let mut world = World::new();
     join_with_islands(&mut world, "node-1");
     join_with_islands(&mut world, "node-2");
@@ -89,7 +89,7 @@ fn detects_rank_needlessly_split_across_islands() {
 }
 
 #[test]
-fn detects_gang_with_wrong_rack_count() {
+fn detects_multi_node_run_on_wrong_number_of_racks() {
     check(
         &in_racks(false),
         &[(

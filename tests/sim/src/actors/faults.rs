@@ -38,7 +38,7 @@ impl World {
             58..63 => (Fault::SlowDisk(member), 5_000_000),
             63..67 => (Fault::DiskError(member), 3_000_000),
             67..70 => (Fault::DiskFull(member), 5_000_000),
-            // Lose a disk only while the other members have all of its data.
+            // Destroy a coordinator's disk only if the other coordinators have all of its data.
             70 if self.is_membership_converged() && self.files_tolerate_member_loss() => {
                 (Fault::DiskLost(member), 3_000_000)
             }

@@ -19,7 +19,7 @@ use coordinator_services::agents::dispatch::{AffectedRuns, desired_changes, full
 use platform_spec::{NodeName, RankKey};
 use std::collections::BTreeSet;
 
-/// Delay after a fully rejected plan, as in the production scheduler loop.
+/// Delay before planning again after a whole plan was rejected, as in the production scheduler loop.
 const REPLAN_DELAY_US: u64 = 100_000;
 const EXPORT_BATCH_SIZE: usize = 64;
 
@@ -163,7 +163,8 @@ impl World {
             if !leads || running.being_lost.contains(&name) {
                 return self.close_session(session);
             }
-            // Count the hello as a heartbeat, so that the node is not declared lost during the handshake.
+            // Count the agent's hello message as a heartbeat, so that the node is not declared lost during the
+            // handshake.
             running.last_seen.insert(name.clone(), now);
             let command = Command::RegisterNode(commands::RegisterNode { description });
             let actor = format!("agent:{name}");

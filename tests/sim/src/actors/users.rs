@@ -274,7 +274,7 @@ impl World {
     pub fn handle_user_response(&mut self, call: usize, attempt: u32, response: Response) {
         let members = self.members.len();
         let pending = &mut self.calls[call];
-        // A late response to an earlier attempt also completes the call.
+        // A late response completes the request even if the request has since been retried.
         if pending.is_complete {
             return;
         }

@@ -4,7 +4,7 @@ use coordinator_core::commands::Command;
 use coordinator_core::state::Event;
 use platform_spec::RunId;
 
-/// A user operation, across all its retries.
+/// A user's operation, including all its retries.
 #[derive(Debug)]
 pub struct Call {
     pub command: Option<Command>,

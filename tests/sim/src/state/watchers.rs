@@ -5,7 +5,7 @@ use coordinator_core::state::Event;
 use coordinator_replica::AppliedEntry;
 use std::collections::VecDeque;
 
-/// Commands buffered for resuming watchers. Less than the snapshot interval, so that some watchers must resync.
+/// Commands buffered for reconnecting watchers. Below the snapshot interval, so some watchers must reload the state.
 const WATCH_BUFFER_SIZE: usize = 48;
 
 /// Client-side state of a watch.

@@ -66,7 +66,7 @@ impl ChainVerifier {
                 return Err(mismatch(entry.sequence, "duplicate sequence number"));
             }
             Ordering::Greater if entry.sequence == next + 1 => {
-                return Err(mismatch(next, "it is missing"));
+                return Err(mismatch(next, "the entry is missing"));
             }
             Ordering::Greater => {
                 let missing = format!(
@@ -80,14 +80,14 @@ impl ChainVerifier {
         if entry.expected_hash() != entry.hash {
             return Err(mismatch(
                 next,
-                "it was changed: its content does not match its hash",
+                "the entry was changed: its content does not match its hash",
             ));
         }
         if entry.previous != self.hash() {
             let reason = if last_sequence == 0 {
                 "the first entry references a previous entry".to_owned()
             } else {
-                format!("its previous hash does not match entry {last_sequence}")
+                format!("the entry's previous-hash field does not match entry {last_sequence}")
             };
             return Err(mismatch(next, reason));
         }
@@ -115,8 +115,8 @@ impl ChainVerifier {
                 }
                 Err(mismatch(
                     last_sequence,
-                    "its hash differs from the cluster's: this entry or an earlier one was rewritten along \
-                     with all later hashes",
+                    "the entry's hash differs from the cluster's: this entry or an earlier one was rewritten \
+                     along with all later hashes",
                 ))
             }
             Ordering::Greater if page_was_full => Ok(false),

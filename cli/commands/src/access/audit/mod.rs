@@ -33,7 +33,7 @@ Users see their own actions. Platform administrators see all actions.")]
         /// Maximum number of entries
         #[arg(long, short = 'n', value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1000))]
         limit: u32,
-        /// Only entries older than this one, as printed at the end of the previous page
+        /// Only entries before this sequence number, which is printed at the end of the previous page
         #[arg(long, value_name = "ENTRY")]
         before: Option<u64>,
     },

@@ -86,7 +86,7 @@ pub struct PolicyChanges {
     /// Stop a run after all its GPUs have been idle this long: 2h, or off
     #[arg(long, value_name = "TIME", value_parser = parse::optional_duration)]
     pub idle_stop_after: Option<OptionalDuration>,
-    /// Maximum duration of an exemption from `platform runs justify`: 24h
+    /// Maximum time for which `platform runs justify` can exempt a run from the idle GPU rules: 24h
     #[arg(long = "max-idle-exemption", alias = "longest-justification", value_name = "TIME", value_parser = parse::duration_ms)]
     pub longest_justification_ms: Option<u64>,
     /// Delay before a failed run is retried, doubled after each failure: 5s
@@ -111,7 +111,7 @@ pub struct PolicyChanges {
     /// Response to a fault, named as in `platform nodes show`: xid-31=notify, 'xid-*=quarantine'
     #[arg(long = "on-fault", value_name = "FAULT=RESPONSE", value_parser = parse::key_value)]
     pub fault_responses: Vec<(String, String)>,
-    /// Remove a fault rule; the longest matching prefix* then applies, or the fault is only shown
+    /// Remove a fault's rule. The longest matching PREFIX* rule then applies; without one, the fault is only shown
     #[arg(long = "no-on-fault", value_name = "FAULT")]
     pub no_fault_responses: Vec<String>,
     /// Define a priority class; its restrictions apply to all priorities down to the next lower class: high=50,

@@ -314,6 +314,6 @@ fn check_address(address: &str, folder: &Path) -> Result<(), Failure> {
         Some(file) => Err(Failure::usage(format!("{file} is not in the folder {}", folder.display()))),
         None if address.starts_with('/') || address.contains("://") => Ok(()),
         None => Err(Failure::usage(format!("relative path {address} refers to the schedule's copy of the folder, which never changes"))
-            .allowed("an absolute path that the nodes reach, a URL, or FILE.py:FUNCTION")),
+            .allowed("an absolute path that the nodes can read, a URL, or FILE.py:FUNCTION")),
     }
 }

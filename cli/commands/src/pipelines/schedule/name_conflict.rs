@@ -38,7 +38,7 @@ pub(super) fn check(
     ))
 }
 
-/// Saves the schedule's project folder on this machine. Without it, [`check`] can compare only script names.
+/// Records the schedule's project folder on this machine, so that [`check`] can compare more than script names.
 pub(super) fn record_origin(schedule: &ScheduleView, folder: &Path) {
     if let Some(record) = record_path(schedule) {
         let _ = fs::create_dir_all(record.with_file_name(""));

@@ -15,7 +15,7 @@ const NO_FILE: &str = "FileNotFoundError: [Errno 2] No such file or directory: '
 const NO_REQUIREMENTS_FILE: &str =
     "ERROR: Could not open requirements file: [Errno 2] No such file or directory: '";
 const MAX_LINE_BYTES: usize = 4_096;
-/// PyPI packages of modules whose import name differs. Installing the import name could fetch an unrelated package.
+/// Import names that differ from their PyPI package name. Installing by import name could fetch an unrelated package.
 const PACKAGES: [(&str, &str); 24] = [
     ("Crypto", "pycryptodome"),
     ("OpenSSL", "pyopenssl"),

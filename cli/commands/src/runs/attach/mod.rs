@@ -22,7 +22,7 @@ use platform_proto::http::{CostReport, PipelineView, RunView, TrackedRun};
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch as latest};
 
-/// How long to wait for more log output after a run has ended. A lost node never sends the rest.
+/// How long to wait for more log output after a run has ended. Bounded, because a lost node never finishes its log.
 const LOG_DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Follows a run until it ends or Ctrl-C is pressed. Returns the run's exit code.
@@ -138,7 +138,7 @@ async fn display_loop(
     }
 }
 
-/// Prints the run's final summary. Tracking data such as metrics is omitted unless it arrives after a short wait.
+/// Prints the run's final summary. Waits briefly for tracking data such as metrics, and omits it if it is late.
 async fn summarise(client: &Client, printer: &Printer, ended: &RunView) {
     let short_timeout_client = client.with_retry_timeout(Duration::from_millis(300));
     // A pipeline's results and costs are recorded on its steps.

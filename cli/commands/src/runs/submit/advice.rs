@@ -150,8 +150,8 @@ pub fn unused_gpus(spec: &RunSpec, code: &ScriptSource) -> Option<String> {
     let outcome = match framework {
         _ if nodes > 1 => "one process runs on each node, with no LOCAL_RANK, so each node may train a separate model".to_owned(),
         Some(_) if code.mentions(&["spawn(", "notebook_launcher("]) => return None,
-        Some(("lightning" | "pytorch_lightning", _)) => format!("one process starts, and Trainer(devices=...) determines whether all {gpus} GPUs are used"),
-        Some(("transformers" | "trl", _)) => format!("one process gets all {gpus} GPUs, and a Trainer falls back to the slower DataParallel"),
+        Some(("lightning" | "pytorch_lightning", _)) => format!("only one process starts, so whether all {gpus} GPUs are used depends on Lightning's Trainer(devices=...)"),
+        Some(("transformers" | "trl", _)) => format!("one process gets all {gpus} GPUs, and the Hugging Face Trainer falls back to the slower DataParallel"),
         Some(_) => format!("one process starts, which may use only one of the {gpus} GPUs"),
         None => return None,
     };

@@ -90,7 +90,7 @@ pub struct RunArgs {
     /// Never preempt the run; it then cannot borrow idle quota
     #[arg(long, help_heading = SCHEDULING)]
     pub no_preempt: bool,
-    /// `preemptible` of platform.toml, which --no-preempt overrides.
+    /// The `preemptible` setting from platform.toml. `--no-preempt` overrides it.
     #[arg(skip)]
     pub preemptible: Option<bool>,
     /// Give up if the run has not started within this time: 2h
@@ -99,7 +99,7 @@ pub struct RunArgs {
     /// Start once RUN has succeeded, or with RUN:any once it has ended; repeatable
     #[arg(long = "after", value_name = "RUN[:ok|:any]", value_parser = parse::dependency, conflicts_with = "dev", help_heading = SCHEDULING)]
     pub after: Vec<String>,
-    /// Spread the nodes across as many racks as possible, instead of as few
+    /// Spread the run's nodes across as many racks as possible, instead of packing them together
     #[arg(long, help_heading = SCHEDULING)]
     pub spread: bool,
     /// If the node disconnects: fence (stop, and restart elsewhere), keep (continue on that node only), wait (stop, and
@@ -135,7 +135,7 @@ pub struct RunArgs {
     /// Number of retries after a failure
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=100), help_heading = WORKLOAD)]
     pub retries: Option<u32>,
-    /// Container image to run in [default: the policy's, or else none and the node's own Python]
+    /// Container image to run in [default: the policy's image if set, otherwise the node's own Python]
     #[arg(long, value_name = "IMAGE", help_heading = WORKLOAD)]
     pub image: Option<String>,
     /// Size of the container's /dev/shm, which data loaders use: 8G [default: the run's memory]

@@ -1,4 +1,4 @@
-//! Detects `platform run` flags placed after the script, where they are passed to the script instead.
+//! Detects `platform run` flags typed after the script name. Such flags go to the script, not to the platform.
 
 use super::args::RunArgs;
 use super::command::ResolvedCommand;
@@ -65,7 +65,7 @@ impl MisplacedFlags {
         let typed = command_line(self.flags.get(flag)?);
         let script = &self.script;
         Some((
-            format!("{flag} after {script} is an argument of the script"),
+            format!("{flag} comes after {script}, so it is passed to the script"),
             format!("write: platform run {typed} {script}"),
         ))
     }
@@ -80,7 +80,7 @@ impl MisplacedFlags {
         }
     }
 
-    /// If `error` asks for a flag that the user put after the script name, changes its hint to say so.
+    /// If `error` asks for a flag that the user put after the script name, rewrites the hint to point out the mistake.
     pub fn explain(&self, mut error: Failure) -> Failure {
         let hint = error.body.hint.as_deref().unwrap_or_default();
         // Only hints of the form "add --flag" indicate a missing flag.
@@ -132,7 +132,7 @@ mod tests {
         };
         assert_eq!(
             explained("train.py --lr 0.1 --tag team=growth"),
-            "--tag after train.py is an argument of the script; \
+            "--tag comes after train.py, so it is passed to the script; \
              write: platform run --tag team=growth train.py"
         );
         let both = explained("python train.py --tag=team=growth --tag project=x --gpus 2");
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn rejects_dry_run_flag_after_script() {
         insta::assert_snapshot!(detect("train.py --dry-run").check().unwrap_err(), @r"
-        --dry-run after train.py is an argument of the script
+        --dry-run comes after train.py, so it is passed to the script
           hint: write: platform run --dry-run train.py; to pass it to the script, put -- before the script
         ");
         assert_eq!(detect("train.py --dry").check(), Ok(()));

@@ -145,7 +145,7 @@ pub fn spec(
     match launcher.map(|name| launcher::wrap(&name, &spec.command)) {
         Some(Ok(command)) => spec.command = command,
         Some(Err(failure)) if flags.launcher.is_some() => return Err(failure),
-        // Ignore platform.toml's launcher if it cannot wrap this command: it is meant for Python scripts.
+        // The launcher in platform.toml is meant for Python scripts, so ignore it for commands it cannot wrap.
         Some(Err(_)) | None => {}
     }
     Ok(spec)
@@ -249,7 +249,7 @@ mod tests {
         assert!(prepare(train_args(folder.path(), RunArgs::default())).is_ok());
         std::fs::write(folder.path().join("requirements.txt"), b"PK\x03\x04\0").unwrap();
         insta::assert_snapshot!(prepare(train_args(folder.path(), RunArgs::default())).unwrap_err(), @r"
-        requirements.txt: line 1 has zero bytes: it is a binary file, or text in two encodings
+        requirements.txt: line 1 contains NUL bytes: the file is binary, or mixes two text encodings
           allowed: one requirement per line
           hint: save it as UTF-8
         ");

@@ -56,7 +56,7 @@ pub async fn run(client: &Client, printer: &Printer, args: Adoption) -> Outcome 
     }
 }
 
-/// Prints how much of all GPU time was used through the platform rather than outside it.
+/// Prints the share of total GPU time that was used through the platform.
 async fn gpu_time(client: &Client, printer: &Printer, args: Adoption) -> Outcome {
     let (since_us, until_us) = window(client, &args.since, args.until.as_deref()).await?;
     let query = [

@@ -54,7 +54,7 @@ pub struct Import {
     /// CSV file
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Stop counting everybody who was imported earlier and is not in the file
+    /// Stop counting previously imported people as engineers if they are missing from this file
     #[arg(long)]
     replace: bool,
     /// Show what would change, and change nothing

@@ -48,7 +48,7 @@ pub fn generate(
     manifest
 }
 
-/// Parses a manifest. Returns `None` unless the SDK wrote it.
+/// Parses a manifest written by the SDK. Returns `None` for any other content.
 pub fn parse_sdk_manifest(text: &[u8]) -> Option<Map<String, Value>> {
     let Ok(Value::Object(manifest)) = serde_json::from_slice(text) else {
         return None;

@@ -15,9 +15,9 @@ fn unsent_data_suffix(node: &Node) -> String {
     let listed = listed.collect::<Vec<_>>().join(", ");
     match runs.len() {
         0 => String::new(),
-        1..=MAX_LISTED_RUNS => format!(", with files, metrics or logs of {listed}"),
+        1..=MAX_LISTED_RUNS => format!(", with unsent files, metrics or logs of {listed}"),
         count => format!(
-            ", with files, metrics or logs of {listed} and {} more",
+            ", with unsent files, metrics or logs of {listed} and {} more",
             count - MAX_LISTED_RUNS
         ),
     }

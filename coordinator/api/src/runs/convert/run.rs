@@ -221,7 +221,7 @@ fn grant_view(grant: &DeviceGrant) -> GrantView {
     }
 }
 
-/// Returns the devices in a run's pools. Identical nodes are visited once, so that large clusters are no slower.
+/// Returns the devices in a run's pools. Visits one node per hardware configuration, to stay fast on large clusters.
 fn devices_for<'a>(
     state: &'a State,
     spec: &'a WorkloadSpec,

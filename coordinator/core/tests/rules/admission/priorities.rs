@@ -112,7 +112,7 @@ fn maps_between_priority_class_and_number() {
 }
 
 #[test]
-fn restricted_class_is_enforced_by_name_and_number() {
+fn priority_restriction_applies_whether_requested_by_class_or_number() {
     let member = Role::Member;
     let admin = Role::TenantAdmin;
     let table: &[(Role, &str, Option<&str>, i32, Expected)] = &[
@@ -233,7 +233,7 @@ fn only_numeric_priority_is_accepted_when_no_classes_exist() {
 }
 
 #[test]
-fn class_changes_do_not_affect_admitted_runs() {
+fn priority_class_changes_do_not_affect_admitted_runs() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.set_policy(|policy| policy.minimum_run_ms = 0);
     let low = enqueue(&mut world, Role::Member, prioritized(Some("low"), 0));
@@ -315,7 +315,7 @@ fn non_preempting_run_leads_queue_but_waits_for_free_gpus() {
 }
 
 #[test]
-fn non_preempting_run_does_not_block_later_preemptors() {
+fn non_preempting_run_does_not_block_later_runs_from_preempting() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     add_non_preempting_class(&mut world);
     let saved = enqueue(&mut world, Role::Member, prioritized(Some("low"), 0));

@@ -156,7 +156,7 @@ fn rejects_reserved_environment_variable() {
 }
 
 #[test]
-fn unknown_pool_tenant_or_gpu_model_lists_alternatives() {
+fn error_for_unknown_pool_tenant_or_gpu_model_lists_alternatives() {
     let pool = rejection(|s| s.pool = Some(pool_name("gold")));
     assert_eq!(pool.kind, RejectionKind::NotFound);
     assert_eq!(pool.message, "pool \"gold\" does not exist");

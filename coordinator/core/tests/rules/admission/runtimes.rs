@@ -95,7 +95,7 @@ fn runtime_mismatch_is_not_reported_as_missing_gpus() {
 }
 
 #[test]
-fn container_only_node_keeps_existing_processes_but_starts_none() {
+fn container_only_node_keeps_running_processes_but_starts_no_new_processes() {
     let mut world = with_runtimes(&["process"]);
     let running = world.submit(gpus(1));
     world.place_on(running, &[("node-1", &[0])]);

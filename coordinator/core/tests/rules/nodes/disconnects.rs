@@ -145,7 +145,7 @@ fn wait_policy_restarts_run_in_place_on_reconnect() {
 }
 
 #[test]
-fn wait_policy_restarts_fenced_run_in_place() {
+fn wait_policy_restarts_run_on_same_node_after_lease_expiry() {
     let (mut world, run) = running(OnDisconnect::Wait { for_ms: HOUR_MS });
     world.end(run, 0, EndKind::Fenced);
     let attempt = world.attempt(run);

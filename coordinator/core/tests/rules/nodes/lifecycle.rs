@@ -60,7 +60,7 @@ fn rejects_duplicate_device_id() {
 }
 
 #[test]
-fn new_boot_id_releases_allocations() {
+fn node_reboot_releases_allocations() {
     let (mut world, run) = with_placed_run();
     let mut description = describe("node-1", "default", "2xA100-80G");
     description.boot_id = "boot-2".to_owned();

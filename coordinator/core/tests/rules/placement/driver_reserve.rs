@@ -184,7 +184,7 @@ fn memory_reserved_for_driver_does_not_count_toward_gpu_memory_caps() {
     assert_eq!(world.state.gpu_memory_held_mib("bert"), USABLE_MIB);
 }
 
-/// Simulates the legacy encoding by renaming the reserve field to an unknown name of equal length.
+/// Simulates data from before `gpu_memory_reserve_mib` existed, by giving that field another name of equal length.
 fn without_reserve(mut stored: Vec<u8>) -> Vec<u8> {
     let (field, unknown) = (b"gpu_memory_reserve_mib", b"a_field_of_later_times");
     let at = stored

@@ -225,7 +225,7 @@ fn non_preemptible_run_cannot_borrow() {
 }
 
 #[test]
-fn apply_enforces_lending_limit() {
+fn state_machine_enforces_quota_lending_limit() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     world.quota("nlp", 1, None, Some(0));
     let (first, second) = (

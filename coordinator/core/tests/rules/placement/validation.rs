@@ -231,7 +231,7 @@ fn only_ready_nodes_accept_runs() {
 }
 
 #[test]
-fn apply_enforces_tenant_limit() {
+fn state_machine_enforces_tenant_gpu_limit() {
     let mut world = two_nodes();
     let (first, second) = (world.submit(gpus(1)), world.submit(gpus(1)));
     let quota = |gpu_milli: Option<u64>| {

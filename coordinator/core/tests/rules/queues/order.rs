@@ -152,7 +152,7 @@ fn least_attained_order_sorts_by_gpu_usage_level_then_submission_time() {
 }
 
 #[test]
-fn run_past_age_bound_moves_to_front() {
+fn run_that_waited_too_long_moves_to_front_of_queue() {
     let mut world = with_history(&[("long", 5 * HOUR_US), ("short", HOUR_US)]);
     world.order(PoolOrder::ShortestPredicted, Some(2 * 3_600_000));
     let long = world.submit(named("long"));
@@ -164,7 +164,7 @@ fn run_past_age_bound_moves_to_front() {
     assert_eq!(waiting(&world), [long, short, shorter]);
     let reasons = explain(&world.state, world.run(long)).reasons.join("\n");
     assert!(
-        reasons.contains("the run has waited 2 h, the age bound of pool default"),
+        reasons.contains("the run has waited 2 h (the age bound of pool default)"),
         "{reasons}"
     );
     let urgent = world.submit(WorkloadSpec {
@@ -175,7 +175,7 @@ fn run_past_age_bound_moves_to_front() {
 }
 
 #[test]
-fn running_time_does_not_count_toward_age_bound() {
+fn time_spent_running_does_not_make_run_overdue() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.order(PoolOrder::LeastAttained, Some(3_600_000));
     let old = world.submit(gpus(1));
@@ -190,7 +190,7 @@ fn running_time_does_not_count_toward_age_bound() {
 }
 
 #[test]
-fn order_change_reorders_queued_runs() {
+fn changing_pool_order_setting_reorders_queued_runs() {
     let mut world = with_history(&[("long", 5 * HOUR_US), ("short", HOUR_US)]);
     let long = world.submit(named("long"));
     let short = world.submit(named("short"));

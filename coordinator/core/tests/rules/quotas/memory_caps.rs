@@ -1,4 +1,4 @@
-//! Caps on the total GPU memory of all runs of a model.
+//! Caps on the total GPU memory of all runs that use the same ML model.
 
 use coordinator_core::commands;
 use coordinator_core::commands::Command;

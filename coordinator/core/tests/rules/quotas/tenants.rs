@@ -97,7 +97,7 @@ fn quota_must_fit_pool_and_parent_quota() {
         ),
         (
             quota("nlp", 11, None, None),
-            "a quota of 11 GPUs for nlp does not fit into the 10 of research in pool default, of which 0 are guaranteed to others",
+            "a quota of 11 GPUs for nlp does not fit into the 10 GPUs of research in pool default, of which 0 are guaranteed to others",
             "0 to 10 GPUs",
         ),
     ];
@@ -160,7 +160,7 @@ fn moving_tenant_validates_quotas_of_its_subtree() {
     assert!(
         rejection
             .message
-            .contains("does not fit into the 2 of elsewhere"),
+            .contains("does not fit into the 2 GPUs of elsewhere"),
         "{rejection:?}"
     );
 }

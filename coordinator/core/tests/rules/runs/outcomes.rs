@@ -341,7 +341,7 @@ fn accepts_records_of_lost_attempt_up_to_time_of_loss() {
 }
 
 #[test]
-fn requeued_run_gets_new_epoch_and_fences_old_one() {
+fn requeued_run_gets_new_epoch_and_old_epoch_is_rejected() {
     let mut world = world();
     let run = active(&mut world, gpus(1));
     let (node, older) = world.build_report(run, 0, RankPhase::Running);

@@ -190,7 +190,7 @@ impl FactCollector {
                 start.at_us,
                 start.is_pipeline || logged.contains(&start.run),
             );
-            // A run without a GPU that logs nothing is more likely a chore than an experiment.
+            // Do not count a run as an experiment if it used no GPU and logged nothing.
             if is_logged || start.held_gpu {
                 facts.experiments.push(Experiment { at_us, is_logged });
             }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum incomplete checkpoints waiting for a slower node's shards.
 const MAX_PENDING: usize = 64;
-/// Maximum older checkpoints restored along with the newest because only they contain a path, such as `best.pt`.
+/// Maximum older checkpoints that are also restored, for paths (such as `best.pt`) that the newest one lacks.
 const MAX_CARRIED_OVER: usize = 4;
 
 /// The shards of one checkpoint. Never empty.
@@ -68,7 +68,7 @@ pub(crate) struct Catalog {
     external: Option<Shard>,
     /// The run from which the checkpoints of attempt 0 were inherited.
     origin: Option<String>,
-    /// The checkpoints that the latest attempt restores, newest first. Fixed by the first node's request.
+    /// The checkpoints that the latest attempt restores, newest first. Chosen when its first node asks what to restore.
     pinned: Vec<Checkpoint>,
     pub resumes: Vec<ResumeView>,
     /// For each attempt, when its last complete checkpoint was saved.
@@ -143,7 +143,7 @@ impl Catalog {
         if ranks.len() < expected {
             return Some(format!("has {} of {expected} shards", ranks.len()));
         }
-        // A script that logs model and optimizer in two calls may have been killed between them.
+        // A script that logs its model and optimizer separately may have been killed between the two calls.
         let next = self.checkpoints.get(at + 1);
         let has_successor = next.is_some_and(|next| next.attempt() == checkpoint.attempt());
         let previous = &self.checkpoints[at.checked_sub(1)?];
@@ -174,7 +174,8 @@ impl Catalog {
             .filter(|at| self.incomplete_reason(*at).is_none())
     }
 
-    /// Returns the indices of the newest complete checkpoint and of older checkpoints with paths not saved since.
+    /// Returns the indices of the newest complete checkpoint, and of older ones that have paths missing from newer
+    /// ones.
     fn to_restore(&self) -> Vec<usize> {
         let mut seen = BTreeSet::new();
         let adds_a_path = |at: &usize| {

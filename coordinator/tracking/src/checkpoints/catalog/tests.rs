@@ -1,4 +1,4 @@
-//! Completeness, retention and restore plans.
+//! Tests when a checkpoint is complete, which checkpoints are kept, and which are restored.
 
 use super::*;
 use proptest::prelude::*;
@@ -75,7 +75,7 @@ fn best_model_does_not_block_restoring_latest_checkpoint() {
 }
 
 #[test]
-fn partially_logged_checkpoint_does_not_mix_steps() {
+fn restore_does_not_mix_steps_if_newest_checkpoint_is_incomplete() {
     let mut catalog = catalog(
         [(1, "model"), (1, "optimizer"), (2, "model")].map(|(step, path)| shard(step, 0, 1, path)),
     );

@@ -206,7 +206,7 @@ async fn disk_damage_under_load_is_reported_on_sqlite() {
             let folder = db.file().unwrap().parent().unwrap().to_owned();
             let tracking = db.open().await;
             let load = under_load(&tracking, async |load| {
-                // Checkpoint, or all data would still be in the WAL.
+                // Move the data from SQLite's write-ahead log into the database file.
                 db.execute("PRAGMA wal_checkpoint(TRUNCATE)").await;
                 load.wait_for_acks().await;
                 damage.apply(&folder.join(name));

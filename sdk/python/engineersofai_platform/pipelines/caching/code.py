@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 class Code:
-    """`hash` of a step's code, and the `files` of the project that it names, with their fingerprints."""
+    """The hash of a step's code, and the fingerprints of the project files that the code refers to."""
 
     def __init__(self, step: Step) -> None:
         module = sys.modules[step.function.__module__]
@@ -153,7 +153,7 @@ def packages(path: Optional[str]) -> str:
 
 
 def _local_packages(requirements: str, folder: str) -> Iterator[str]:
-    """Hashes of the local packages and folders of wheels in a requirements file. Steps import installed copies of them."""
+    """Hashes the local packages and wheel folders that a requirements file installs."""
     main = os.path.relpath(getattr(sys.modules["__main__"], "__file__", "-"), script.ROOT)
     for line in requirements.splitlines():
         # Extract the path from a line such as `-e "name @ file:./path[extra]" ; marker  # comment`.

@@ -21,10 +21,10 @@ if TYPE_CHECKING:
 SUBPROCESS, NATIVE = "a subprocess", "native code"
 # Compiled packages that open files only through Python.
 _TRANSPARENT = ("numpy", "yaml", "_yaml", "markupsafe", "charset_normalizer", "pydantic_core", "psutil")
-# Modules that start processes without an audit event.
+# Modules that start processes without raising a Python audit event, so tracing cannot see those processes.
 _SPAWNERS = (".popen_spawn_posix", ".popen_forkserver", ".popen_loky_posix")
 _MAX_SCANNED_BYTES, _MAX_SCANNED_FILES, _MAX_SCANNED_OBJECTS = 1 << 20, 1000, 200_000
-# An absolute path within a text: up to the next blank, or with blanks up to the next quote.
+# Matches an absolute path inside a string. The path ends at the next space or, if it has spaces, at the next quote.
 _START = r"(?:(?<![\w./~*])|(?<=://))(~?/[\w.]"
 _PATHS = (_START + r"[^\s\"',;:|<>()\\]*)", _START + r"[^\n\"']*)")
 
@@ -187,7 +187,7 @@ def _small_files(trace: Trace) -> Iterator[str]:
 
 
 def strings_in(arguments: Any) -> set[str]:
-    """The strings and paths with a slash in a step's arguments, also inside objects."""
+    """Returns every string or path in a step's arguments that contains a slash, including those inside objects."""
     import gc
 
     found, seen, waiting = set(), set(), [arguments]

@@ -17,7 +17,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-# A folder with more files takes longer to compare than most steps take to run.
+# Maximum files in a fingerprinted folder. Checking more would take longer than running most steps.
 MAX_FILES = 200_000
 # Hashes of files of at least this size are cached, keyed by size and timestamps.
 MIN_CACHED_HASH_BYTES = 16 << 20
@@ -36,7 +36,7 @@ def digest(*parts: Any) -> str:
 
 
 def names_data(text: str) -> bool:
-    """Whether `text` is a URL, an existing path or a matching glob. `/` and `.` are usually just separators."""
+    """Whether `text` is a URL, an existing path or a matching glob. `/` and `.` alone do not count as paths."""
     if len(text) > 4096 or "\n" in text or "\0" in text or not text.strip("./"):
         return False
     return bool(_URL.match(text)) or os.path.exists(text) or bool(_matches(text))

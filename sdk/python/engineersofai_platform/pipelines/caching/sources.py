@@ -24,7 +24,7 @@ _GUARD = ast.dump(ast.parse('__name__ == "__main__"', mode="eval").body)
 
 
 def decorators(namespace: dict[str, Any]) -> dict[str, str]:
-    """Finds a module's names for `step` and `pipeline`. A project may have unrelated decorators of that name."""
+    """Returns the names under which a module imported the SDK's `step` and `pipeline` decorators."""
     found = {}
     for name, value in list(namespace.items()):
         for kind in ("step", "pipeline"):

@@ -15,14 +15,14 @@ from ..._tracking.journal import sha256_of
 from .. import script
 from .fingerprints import digest
 
-# Where the node puts the files of a step's arguments, each under its SHA-256, and the manifest.
+# Folder in which the node puts a step's argument files (named by SHA-256) and the project's manifest.
 INPUTS = ".platform-inputs"
 MANIFEST = f"{INPUTS}/project.json"
 # Kinds of dependency: a file's content, its size and time, the names in a folder, everything below a path, a file that
 # the step wrote, and one that it wrote into the temporary folder.
 CONTENT, STATUS, LISTING, TREE, OUTPUT, SCRATCH = "content", "status", "listing", "tree", "output", "scratch"
 MISSING, FOLDER, LINK = "missing", "folder", "link:"
-# Larger files outside the project are compared by size and times, so that a step does not read its data twice.
+# Files outside the project above this size are compared by size and timestamps, to avoid reading them twice.
 MAX_HASHED_BYTES = 16 << 20
 MAX_TREE_FILES = 20_000
 
@@ -34,7 +34,7 @@ def is_within(path: str, folder: str) -> bool:
 
 @functools.cache
 def manifest() -> dict[str, str]:
-    """The state of each path in the project at the time of the first call."""
+    """Returns the state of each path in the project. Computed on the first call and then cached."""
     found = {".": FOLDER}
     for folder, inner, names in os.walk(script.ROOT):
         inner[:] = [name for name in inner if name not in ("__pycache__", INPUTS) and not name.endswith(".egg-info")]
@@ -56,7 +56,7 @@ def below(project: dict[str, str], folder: str) -> dict[str, str]:
 def state_of(kind: str, path: str, project: dict[str, str]) -> str:
     """Returns a string that changes whenever the dependency changes."""
     if os.path.isabs(path):
-        # A step that resolves a link such as `latest` opens only the target, which stays the same when the link moves.
+        # Include a symlink's target in the state, so that repointing a link such as `latest` counts as a change.
         target = os.path.realpath(path) if os.path.islink(path) else ""
         try:
             return target + _on_disk(kind, path)

@@ -30,7 +30,7 @@ _SYSTEM = re.compile(
     r"/(proc|sys|dev(?!/shm/)|etc|run|s?bin|lib\w*|usr(/local)?/(s?bin|lib\w*|share|include|cuda[^/]*))(/|$)"
     r"|.*/(site-packages|dist-packages|__pycache__)(/|$)"
 )
-# Programs by which libraries inspect the machine.
+# Programs that libraries run only to inspect the machine.
 _PROBES = ("uname", "lscpu", "ldconfig", "nvidia-smi", "nproc")
 _IMPORTERS = ("importlib._bootstrap_external", "_frozen_importlib_external")
 # Modules that read source files in order to import them, or to print warnings and tracebacks.
@@ -266,7 +266,7 @@ def _module(frame: Optional[types.FrameType]) -> str:
 
 
 def _is_library_setup(frame: Optional[types.FrameType]) -> bool:
-    """Whether the call comes from importing an installed package. Many inspect the machine at import."""
+    """Whether the call comes from importing an installed package. Such imports often inspect the machine."""
     while frame is not None:
         file = frame.f_code.co_filename
         if file.startswith(script.ROOT + os.sep):

@@ -162,7 +162,7 @@ class _Runs:
             notify(f"{name}: {self._describe_outcome(view)}")
             self._known.discard(run)
         elif run in self._repeated:
-            self.failure = self.failure or failure(f"step {name} has ended without a result in {run}", run, "", None)
+            self.failure = self.failure or failure(f"step {name} ({run}) ended without a result", run, "", None)
         else:
             reason = stale or f"the result of {run} is not stored"
             notify(f"{name}: {reason}, so the step runs again")
@@ -181,7 +181,7 @@ class _Runs:
     def _failure(self, view: dict[str, Any]) -> StepFailed:
         run = view["run"]
         tracked = self._connection.find(f"/v1/tracking/{run}") or {}
-        # Use the recorded exception only after exit code 1. If the run was killed, it is from an earlier attempt.
+        # Use the recorded exception only after exit code 1. A killed run's exception is from an earlier attempt.
         has_raised = self._connection.get(f"/v1/runs/{run}").get("exit_code") == 1
         kind = tracked.get("tags", {}).get(saving.ERROR_TAG, "") if has_raised else ""
         how = "failed" if kind else f"{view['state']}: {view.get('detail')}"

@@ -51,7 +51,7 @@ def application(service: Service) -> ASGIApp:
     def named(model: Model, request: Request) -> None:
         name, version = request.path_params["name"], request.path_params.get("version", model.version)
         if (name, version) != (model.name, model.version):
-            raise NotServed(f"{name} {version} is not served here; {service.title()} is")
+            raise NotServed(f"{name} {version} is not served here; this server has {service.title()}")
 
     async def live(request: Request) -> Response:
         return JSONResponse({"live": True})

@@ -83,7 +83,7 @@ def _read(text: str, inputs: dict[str, Any], selected: Sequence[str], label: Opt
         sheet.notes.append(f"ignored columns: {', '.join(unused)}")
     if sheet.lines[-1] - sheet.lines[0] >= len(rows):
         sheet.notes.append(
-            f"read {len(rows)} rows in lines {sheet.lines[0]} to {sheet.lines[-1]}; empty rows get no prediction"
+            f"read {len(rows)} rows from lines {sheet.lines[0]} to {sheet.lines[-1]}; empty rows get no prediction"
         )
     return CsvRows(rows, labels, sheet.notes)
 
@@ -154,7 +154,7 @@ def _format(sheet: Sheet, name: str, column: Column) -> Format:
         kind = inference.infer(sheet.columns[name], ())[0].kind.replace("date", "text")
         sheet.notes.append(f"{name}: read as {kind}; the model's signature has no type for this column")
     elif kind == "date" and any(re.search(r":\d\d.*[-+A-Z]", cell.rstrip("APM ")) for cell in sheet.columns[name]):
-        # Only the signature knows what a time zone means for this column.
+        # Keep the value as text: how to treat its time zone depends on the model's signature.
         kind = "text"
     elif kind == "number" and any(cell.strip().lower() in ("true", "false") for cell in sheet.columns[name]):
         kind = "boolean"

@@ -55,7 +55,7 @@ def routes(service: Service) -> list[tuple[str, str, Callable[[Request], Awaitab
 
         item = named()
         if request.path_params["name"] != item["id"]:
-            raise NotServed(f"{request.path_params['name']!r} is not served here; {item['id']} is")
+            raise NotServed(f"{request.path_params['name']!r} is not served here; available: {item['id']}")
         return JSONResponse(item)
 
     async def embeddings(request: Request) -> Response:
@@ -109,7 +109,7 @@ def _body(model: Model, content: Any) -> dict[str, Any]:
     if not isinstance(body, dict):
         raise InvalidRequest("the body must be an object")
     if body.get("model", model.name) != model.name:
-        raise NotServed(f"{body['model']!r} is not served here; {model.name} is")
+        raise NotServed(f"{body['model']!r} is not served here; available: {model.name}")
     return body
 
 

@@ -85,7 +85,7 @@ class Service:
     def admit(self, own: int = 0) -> Model:
         """Returns the model, or raises Unavailable if overloaded. `own` is 1 if this request is already counted."""
         if self.model is None:
-            raise Unavailable("the model is being loaded")
+            raise Unavailable("the model is still loading")
         if self.in_flight - own >= MAX_IN_FLIGHT or self.bytes_in_flight > MAX_BYTES_IN_FLIGHT:
             raise Unavailable(f"{self.in_flight - own} requests are already queued")
         assert self.batcher is not None

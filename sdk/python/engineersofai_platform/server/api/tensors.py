@@ -54,7 +54,7 @@ class Request:
         tail = b""
         if json_length is not None:
             if not json_length.isdecimal() or int(json_length) > len(content):
-                raise InvalidRequest(f"{JSON_LENGTH} is {json_length!r}; the body has {len(content)} bytes")
+                raise InvalidRequest(f"invalid {JSON_LENGTH} {json_length!r} for a body of {len(content)} bytes")
             content, tail = bytes(content[: int(json_length)]), bytes(content[int(json_length) :])
         body = parsed(content)
         given = body.get("inputs") if isinstance(body, dict) else None
@@ -82,11 +82,11 @@ def _with_data(given: list[Any], tail: bytes) -> list[Any]:
         size = _parameter(tensor, "binary_data_size", None) if isinstance(tensor, dict) else None
         if size is not None:
             if type(size) is not int or not 0 <= size <= len(tail):
-                raise InvalidRequest(f"binary_data_size is {size!r}; {len(tail)} bytes follow the JSON")
+                raise InvalidRequest(f"invalid binary_data_size {size!r}: {len(tail)} bytes of binary data remain")
             tensor, tail = {**tensor, "data": _unpacked(tail[:size], str(tensor.get("datatype")))}, tail[size:]
         tensors.append(tensor)
     if tail:
-        raise InvalidRequest(f"{len(tail)} bytes follow the JSON that no input's binary_data_size accounts for")
+        raise InvalidRequest(f"{len(tail)} extra bytes after the JSON; check each input's binary_data_size")
     return tensors
 
 
@@ -122,7 +122,7 @@ def _rows_of(given: list[Any], side: Optional[dict[str, Any]]) -> list[Any]:
             raise InvalidRequest(f"datatype {tensor['datatype']!r} is unknown; expected one of {', '.join(DATATYPES)}")
         tensors[str(tensor["name"])] = _nested(tensor)
     if len({len(rows) for rows in tensors.values()}) > 1:
-        raise InvalidRequest("the inputs differ in their first axis; give each row a value in every input")
+        raise InvalidRequest("all inputs must have the same number of rows (the size of their first axis)")
     side = _record_signature(side)
     names = {str(item["name"]) for item in side.get("columns", [])} or set(side.get("fields", []))
     if len(tensors) == 1 and set(tensors) != names:
@@ -169,10 +169,10 @@ def _nested(tensor: dict[str, Any]) -> list[Any]:
     # The data must be either flat or fully nested.
     for _ in shape[1:] if data and isinstance(data[0], list) else []:
         if not all(isinstance(part, list) for part in flat):
-            raise InvalidRequest(f"the data of {tensor['name']} is nested differently from its shape")
+            raise InvalidRequest(f"the nested lists of {tensor['name']} do not match its shape")
         flat = [value for part in flat for value in part]
     if any(isinstance(value, (list, dict)) for value in flat):
-        raise InvalidRequest(f"the data of {tensor['name']} is nested deeper than its shape says")
+        raise InvalidRequest(f"the data of {tensor['name']} has more dimensions than its shape")
     count = 1
     for size in shape:
         count *= size

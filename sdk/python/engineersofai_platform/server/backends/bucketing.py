@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 # The fixed cost of a forward pass on a CPU, which reads all weights, as an equivalent number of characters.
 PASS_CHARACTERS = 60
-# The fixed cost of a pass for a model optimized by `encoders`, where padding costs only a fifth as much.
+# `PASS_CHARACTERS` for a model optimized by `encoders`. Five times higher, because padding costs a fifth as much.
 PASS_CHARACTERS_OF_SKIPPED_PADDING = 5 * PASS_CHARACTERS
 
 

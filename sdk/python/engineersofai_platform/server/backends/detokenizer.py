@@ -59,7 +59,7 @@ class Detokenizer:
 
     def __init__(self, tokenizer: Any, text: Generation, ends: set[Any]) -> None:
         self._tokenizer = tokenizer
-        # Tokenizers drop a leading space unless other tokens precede it.
+        # Decode together with the prompt's last tokens, or the tokenizer would drop the output's leading space.
         self._before = text.prompt[-TOKENS_BEFORE:]
         self._skipped = len(self._decoded([]))
         self._generation = text

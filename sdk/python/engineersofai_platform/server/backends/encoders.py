@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any, Optional
 
-# The texts differ in length and have more tokens than there are texts, so the batch and token axes differ in size.
+# Test inputs. Their lengths differ, and the token count exceeds the text count so the two axes can be told apart.
 PROBE_TEXTS = ["a", "a good day to go out, and a bad day to stay in", "who is it"]
 # Allowed difference between scores, relative to the largest score.
 ROUNDING = 1e-5

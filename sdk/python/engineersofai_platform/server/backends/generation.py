@@ -30,7 +30,7 @@ GREEDY = {"do_sample": False, "temperature": None, "top_p": None, "top_k": None}
 # Adding a text restarts `generate`, which repeats the prefill but works with every cache type and Transformers version.
 # Each call first decodes for this multiple of its prefill time, so restarts waste at most a fifth of the time.
 DECODE_TO_PREFILL_RATIO = 4
-# Settings that count from the start of a `generate` call. If one is set, the call is never restarted.
+# Generation settings measured from the start of a `generate` call. A call that uses any of them is never restarted.
 COUNTED_BY_CALL = (
     "min_new_tokens",
     "begin_suppress_tokens",

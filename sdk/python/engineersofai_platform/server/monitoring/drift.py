@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 # PSI below 0.1 is negligible, and above 0.25 is a significant shift: N. Siddiqi, Credit Risk Scorecards (2006).
 PSI_WARNING = 0.1
 PSI_DRIFT = 0.25
-# With more rows, significance tests flag even trivial differences, so a distance is reported instead.
+# Above this many rows, significance tests flag even trivial differences, so a distance is reported instead.
 MAX_TESTED_ROWS = 1000
 
 

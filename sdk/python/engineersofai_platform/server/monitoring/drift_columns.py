@@ -20,14 +20,14 @@ from ..._models.signatures import to_jsonable
 from ..schema.columns import Column, InvalidRequest
 from ..schema.inputs import Inputs
 
-# Numbers printed with six digits, or predicted in batches of another size, differ by less than this.
+# Tolerance for rounding errors, such as from printing six digits or from predicting with another batch size.
 RELATIVE_ROUNDING = 1e-5
-# `DataFrame.to_json` writes ten decimal places.
+# Absolute tolerance for rounding errors: `DataFrame.to_json` writes ten decimal places.
 ABSOLUTE_ROUNDING = 1e-10
 
 
 class MonitoredColumn:
-    """A column of the reference, its place in a row, and its type in the signature if it has one."""
+    """A column of the drift reference, with its position in a request row and its signature type, if any."""
 
     def __init__(self, reference: dict[str, Any], title: str, index: int, column: Optional[Column] = None) -> None:
         self.reference = reference
@@ -68,7 +68,7 @@ class MonitoredColumn:
 
 
 def input_columns(references: list[dict[str, Any]], input_schema: Inputs) -> list[MonitoredColumn]:
-    """The monitored inputs. The reference may have more columns than the signature, another order, or no names."""
+    """Returns the input columns to monitor. The drift reference's columns may be extra, reordered or unnamed."""
     record = input_schema.described.get("items") or input_schema.described
     columns = input_schema.columns or [Column({"name": name, "dtype": "object"}) for name in record.get("fields", ())]
     if input_schema.kind == "tensor":

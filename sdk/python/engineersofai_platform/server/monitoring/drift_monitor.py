@@ -35,7 +35,7 @@ MIN_ROWS = 200
 # Sample size per check: enough for the large-sample tests and for a PSI error of 0.01. More would slow down large
 # requests.
 MAX_ROWS = 1200
-# Interval between drift checks until the first result, which users look for right after deploying.
+# Interval between drift checks until the first result. Short, because users look for it right after deploying.
 INITIAL_INTERVAL_SECONDS = 10.0
 # Pause between columns, which releases the GIL for requests.
 PAUSE_SECONDS = 0.005

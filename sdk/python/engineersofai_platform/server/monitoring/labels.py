@@ -22,9 +22,9 @@ if TYPE_CHECKING:
 
     from .drift_monitor import ReplicaMetrics
 
-# Window for live accuracy: large enough for an error of two percentage points, and small enough to track changes.
+# Number of recent rows over which accuracy is measured. Gives an error of two percentage points, yet tracks changes.
 MAX_ROWS = 1000
-# Distinct predictions that are remembered, for a model that does not list its classes.
+# Maximum number of distinct predictions remembered as classes, if the model does not list its classes.
 MAX_CLASSES = 10_000
 
 

@@ -409,7 +409,7 @@ def _numbers(array: Any, dtype: str, family: str) -> Any:
         fits = kind in "iuf"
         dtype = "float32" if dtype.startswith("bfloat") else dtype
     if not fits and array.size:
-        raise InvalidRequest(f"the rows contain values that are not {dtype}, the model's input type")
+        raise InvalidRequest(f"the rows contain values that do not match the model's input type {dtype}")
     return array.astype(dtype)
 
 

@@ -59,7 +59,7 @@ def rows_of(body: Any, input_schema: Optional[Inputs] = None) -> list[Any]:
         given = "an object with " + ", ".join(sorted(map(str, body))) if isinstance(body, dict) else kind_of(body)
         raise InvalidRequest(f"the body is {given}; expected {FORMS}")
     if not body:
-        raise InvalidRequest("there are no rows; give at least one")
+        raise InvalidRequest("the input has no rows; send at least one")
     return input_schema.without_names(body)
 
 

@@ -66,11 +66,11 @@ fn verify_reports_first_tampered_entry() {
     tamper(&platform, "DELETE FROM audit WHERE subject = 'red'");
     let broken = verify(&platform, 1);
     assert_eq!(broken["first_misfit"]["sequence"], number, "{broken:#}");
-    assert_eq!(broken["first_misfit"]["why"], "it is missing");
+    assert_eq!(broken["first_misfit"]["why"], "the entry is missing");
 }
 
 #[test]
-fn pending_entries_are_counted_and_chain_stays_valid() {
+fn entries_not_yet_in_database_are_counted_and_hash_chain_stays_valid() {
     let platform = Platform::start();
     wait_until_flushed(&platform);
     // Hold the database's write lock, which blocks inserts but not reads.

@@ -5,7 +5,7 @@ use platform_e2e::{HttpClient, Platform, eventually};
 use serde_json::{Value, json};
 
 #[test]
-fn only_node_owner_and_tenant_admin_can_write_run_journal() {
+fn run_journal_is_writable_only_by_its_node_its_owner_and_tenant_admin() {
     let platform = Platform::start();
     let http = platform.http();
     let caller = |user: &str, role: &str| {

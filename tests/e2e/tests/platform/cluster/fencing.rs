@@ -115,10 +115,10 @@ fn kill_launcher(node: &SecondNode) {
 }
 
 #[test]
-fn respawned_launcher_enforces_lease() {
+fn respawned_launcher_stops_run_when_node_lease_expires() {
     let platform = platform();
     let (_proxy, node) = join(&platform, "anew");
-    // Kill the launcher that started with the agent, so that the run spawns a new one.
+    // Kill the agent's initial launcher process, so that starting the run spawns a new launcher.
     eventually("the first launcher has started", || {
         node.data()
             .join("launcher/launcher.sock")

@@ -222,7 +222,7 @@ fn focus_export_matches_report_and_ledger_across_time_zones() {
         crossing += ledger(&platform, &json!(0), &end_us)["crossing_the_end"]
             .as_u64()
             .unwrap();
-        // The month in which the clocks change.
+        // Select the month that contains the daylight saving change.
         let month = if hours[1] == 720 {
             "2027-10"
         } else {

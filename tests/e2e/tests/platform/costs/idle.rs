@@ -45,7 +45,7 @@ fn wait_for_warning(platform: &Platform, run: &str) -> Value {
 }
 
 #[test]
-fn idle_run_is_warned_then_stopped_unless_justified() {
+fn idle_run_is_warned_then_stopped_unless_user_exempts_it() {
     let (platform, readings) = start();
     // Set a price at which a few seconds cost at least a cent.
     platform

@@ -35,7 +35,7 @@ pub struct Exchange {
 }
 
 impl Block {
-    /// Returns a block that starts a platform. It runs first on pages that do not start a platform themselves.
+    /// Returns a block that starts a platform, to prepend to pages that have no such block.
     pub fn platform() -> Block {
         let up = "platform up --devices 8xA100-80G".to_owned();
         Block {

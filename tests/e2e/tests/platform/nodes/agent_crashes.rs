@@ -530,7 +530,7 @@ fn request_fractional_gpu(spec: &mut Value) {
     spec["gpu_memory_mib"] = 1_000.into();
 }
 
-/// One in this many crash points is tested. `CRASH_SEED=all` tests all of them, which takes ten minutes.
+/// By default, one in this many crash points is tested. `CRASH_SEED=all` tests every point, which takes ten minutes.
 const SAMPLE_ONE_IN: u64 = 5;
 
 fn sample() -> (u64, u64) {
@@ -726,7 +726,7 @@ fn fractional_gpu_container_runs_once_despite_agent_crash() {
     fs::create_dir(platform.folder().join("marks")).expect("failed to create a folder");
     let node = Node::new(&platform, &gpu, 0, None, Some(&daemon));
     for when in ["before", "after"] {
-        let point = format!("{when} call Docker to look into#1");
+        let point = format!("{when} call Docker to check for a file#1");
         let mut dying = node.start(Some(("PLATFORM_CRASH_AT", &point)));
         let runs = [node.run_fractional_in_container(when)];
         eventually(&format!("the agent dies {point}"), || {

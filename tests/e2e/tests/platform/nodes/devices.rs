@@ -187,7 +187,7 @@ fn run_ends_only_after_all_its_processes_exit() {
         ended.exists().then_some(())
     });
     let next = submit("next", &["true"], 1);
-    // Use a second run as a barrier: by the time it ends, any end of the first run would have been reported.
+    // Wait for a second run to end. If the agent considered the first run ended, it would have reported so by then.
     let other = submit("other", &["true"], 0);
     rig.platform.wait_for_end(&other);
     assert_eq!(rig.platform.run(&run)["state"], "running");
@@ -702,7 +702,7 @@ fn mig_instance_enforces_memory_limit() {
         "{view:#}"
     );
     let shown = rig.platform.cli(&["runs", "show", &run]);
-    let text = "enforced by its own MIG instance";
+    let text = "enforced by the run's own MIG instance";
     assert!(shown.expect(0).contains(text), "{shown:?}");
 }
 
@@ -817,7 +817,8 @@ fn mps_enforces_gpu_shares_when_enabled() {
     );
     rig.platform.wait_for_end(&rejected);
     let shown = rig.platform.cli(&["runs", "show", &rejected]);
-    let expected = "exceeded GPU memory cap: used 0 MiB of GPU 0 and wanted more, allowed 3000 MiB";
+    let expected =
+        "exceeded GPU memory cap: used 0 MiB of GPU 0 and tried to allocate more, allowed 3000 MiB";
     assert!(shown.expect(0).contains(expected), "{shown:?}");
     let (_, again) = mps_variables("second", json!({"gpu_share_milli": 250}));
     assert_eq!(

@@ -100,7 +100,7 @@ fn run_environment_reflects_resources_and_extends_the_no_proxy_variable() {
 }
 
 #[test]
-fn gpus_are_selected_by_index_until_one_is_lost() {
+fn gpus_are_selected_by_index_until_a_gpu_is_lost() {
     let rig = GpuFixture::start(driver(&[], &[board(1), board(2)]), None, &[], &[]);
     let both = variables(&rig.platform, "--gpus 2");
     assert_eq!(both["CUDA_VISIBLE_DEVICES"], "0,1");
@@ -182,7 +182,7 @@ fn caches_bytecode_and_reruns_with_same_package_versions() {
 }
 
 #[test]
-fn bytecode_and_reruns_also_work_with_pip() {
+fn pip_also_caches_bytecode_and_reruns_with_same_package_versions() {
     let programs = tempfile::tempdir().unwrap();
     write_executable(programs.path(), "uv", "#!/bin/sh\nexit 1\n");
     check_bytecode_and_rerun(&start_with(&[("PATH", &path_with(programs.path()))]));

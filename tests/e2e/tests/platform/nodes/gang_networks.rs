@@ -3,8 +3,8 @@
 
 use platform_e2e::{Cluster, DockerDaemon, eventually};
 
-/// Rank 0 listens until it receives `over`, which rank 1 sends once `/tmp/over` exists. The FIFO keeps the stdin of
-/// `nc` open, so that it does not disconnect early.
+/// Rank 0 listens until rank 1 sends the word `over`, which happens once `/tmp/over` exists. A FIFO keeps the stdin of
+/// `nc` open, so that `nc` does not disconnect early.
 const WAIT_SCRIPT: &str = r#"
 say() { until echo "$1" | nc "$MASTER_ADDR" "$MASTER_PORT"; do sleep 0.1; done; }
 if [ "$RANK" = 0 ]; then
@@ -48,9 +48,9 @@ else until echo hello | nc "$MASTER_ADDR" "$MASTER_PORT"; do sleep 0.1; done; fi
 /// Crash points in network setup and teardown. The first `ip` call is the agent's start-up probe.
 const CRASH_POINTS: [&str; 5] = [
     "call Docker to create a network#1",
-    "change links by ip#2",
-    "change links by bridge#1",
-    "change links by ip#3",
+    "configure network links with ip#2",
+    "configure network links with bridge#1",
+    "configure network links with ip#3",
     "call Docker to remove a network#1",
 ];
 const IMAGE: &str = "platform-test/busybox:1";
@@ -125,7 +125,7 @@ fn gang_network_is_isolated_and_survives_agent_crashes() {
     for when in ["before", "after"] {
         check_firewall_recovery(
             &mut cluster,
-            &format!("{when} ask the firewall to --insert#1"),
+            &format!("{when} run firewall command --insert#1"),
         );
     }
 }
@@ -208,10 +208,7 @@ fn check_isolation(cluster: &Cluster) {
         log.contains("heard ready").then_some(log)
     });
     let shown = cluster.cli(&["runs", "show", &run]).stdout;
-    assert!(
-        shown.contains("its gang has a network of its own"),
-        "{shown}"
-    );
+    assert!(shown.contains("the gang has its own network"), "{shown}");
 
     // Another run's container can neither reach the gang nor send VXLAN packets to the nodes.
     let endpoint = output

@@ -76,7 +76,7 @@ fn cdi_container_has_driver_enforced_memory_cap_and_survives_docker_restart() {
 
     let shown = eventually("the driver enforces the memory cap", || {
         let shown = rig.platform.cli(&["runs", "show", &survivor]);
-        let expected = "device memory cap 4 GiB, enforced by the driver for its cgroup";
+        let expected = "device memory cap 4 GiB, enforced by the driver for the run's cgroup";
         shown.expect(0).contains(expected).then_some(shown.stdout)
     });
     let limits = rig.limits();

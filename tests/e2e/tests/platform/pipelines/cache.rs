@@ -24,7 +24,7 @@ const FILES: [(&str, &str); 10] = [
     ("data/parts/<listed>", ""),
 ];
 
-/// Each edit's name, and the steps that it may cause to rerun besides the step with the same name.
+/// Each edit's name, and the steps that may rerun after the edit. The step named like the edit may always rerun.
 const EDITS: [(&str, &[&str]); 12] = [
     ("registry", &[]),
     ("argument", &["child"]),

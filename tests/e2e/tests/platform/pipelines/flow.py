@@ -1,4 +1,4 @@
-"""Steps that each reach one number in another way. `cache.rs` fills in the numbers, and edits them."""
+"""Pipeline steps that each depend on a number in a different way. `cache.rs` edits the numbers to test the cache."""
 
 import ctypes
 import dataclasses

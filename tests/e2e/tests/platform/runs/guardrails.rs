@@ -348,7 +348,7 @@ fn project_folder_is_validated_before_upload() {
     assert_rejected(
         &run(&folder, &["train.py"]),
         2,
-        &["requirements.txt: line 1 has zero bytes", "UTF-8"],
+        &["requirements.txt: line 1 contains NUL bytes", "UTF-8"],
     );
     run(&folder, &["--no-requirements", "train.py"]).expect(0);
 
@@ -389,7 +389,7 @@ fn package_pinned_to_an_index_is_not_fetched_from_other_indexes() {
     let folder = platform.code("work", &files);
     let run = platform.cli_in(&folder, &["run", "--tag", "team=nlp", "train.py"]);
     assert_ne!(run.code, 0, "{run:?}");
-    let expected = format!("six comes from {index} alone, by the platform's policy");
+    let expected = format!("the platform's policy allows six only from {index}");
     assert!(run.stderr.contains(&expected), "{run:?}");
 }
 

@@ -38,7 +38,7 @@ fn rerun_reuses_original_code_and_flags() {
         revision
     );
 
-    // The SDK's separate implementation for local runs must report the same revision.
+    // The SDK has its own code to detect the git revision of local runs, and must report the same revision.
     let sdk = concat!(env!("CARGO_MANIFEST_DIR"), "/../../sdk/python");
     let script = "import json; from engineersofai_platform._tracking import provenance; print(json.dumps(provenance.collect()['git']))";
     std::fs::write(folder.join("train.py"), script).unwrap();

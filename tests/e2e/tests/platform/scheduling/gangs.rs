@@ -1,4 +1,4 @@
-//! End-to-end tests of gang reservations, backfill and victim selection.
+//! End-to-end tests of reservations for multi-node runs (gangs), backfill, and the choice of runs to preempt.
 
 use platform_e2e::{Platform, SecondNode, eventually};
 use serde_json::{Value, json};

@@ -52,7 +52,7 @@ fn fractional_runs_respect_driver_memory_reserve() {
     let exact_fit = submit_fractional(&platform, "edge", 100, Some(39 * 1024));
     platform.wait_for(&exact_fit, &["running"]);
 
-    // Raising the reserve does not affect active runs. An out-of-range reserve is rejected.
+    // Reserving more GPU memory for the driver does not affect active runs. An out-of-range amount is rejected.
     set(&["--gpu-memory-reserve", "20G"]).expect(0);
     for run in [&halves[1], &exact_fit] {
         assert_eq!(platform.run(run)["state"], "running");

@@ -152,7 +152,7 @@ fn quota_dry_run_lists_preemptions_without_applying_them() {
     output.expect(0);
     assert!(
         output.stderr.contains(&format!(
-            "{borrower} (borrower) of guests would be preempted by {waiting} of nlp"
+            "{borrower} (borrower) of tenant guests would be preempted by {waiting} of tenant nlp"
         )),
         "{}",
         output.stderr

@@ -45,7 +45,7 @@ impl<'a> User<'a> {
         finish(&mut self.command(line))
     }
 
-    /// Runs the CLI until all pending friction events are uploaded. An upload can time out on a busy machine.
+    /// Runs the CLI until it has uploaded all its recorded user errors. An upload can time out on a busy machine.
     fn send_events(&self) {
         let home = self.platform.folder().join(self.name);
         let (waiting, sending) = (
@@ -81,7 +81,7 @@ fn wait_for_audit_entry(platform: &Platform, action: &str, subject: &str) {
 }
 
 #[test]
-fn friction_is_counted_by_cause_without_recording_user_input() {
+fn user_errors_are_counted_by_cause_without_recording_user_input() {
     let platform = Platform::start();
     admin(
         &platform,
@@ -223,7 +223,7 @@ fn buddy_is_notified_when_first_deployment_fails() {
 }
 
 #[test]
-fn next_event_is_announced_weekly_in_cli_and_console() {
+fn next_calendar_event_is_announced_weekly_in_cli_and_console() {
     let mut platform = Platform::start();
     admin(&platform, "policy set --time-zone Asia/Tokyo").expect(0);
     admin(

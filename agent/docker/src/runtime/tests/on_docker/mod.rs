@@ -11,7 +11,7 @@ use platform_e2e::{preconditions, require_docker, skip, skip_part};
 use tempfile::TempDir;
 
 const PYTHON: &str = "platform-test/python:2";
-/// Generous, because a loaded machine takes seconds to start a container.
+/// How long tests wait for a container. A loaded machine takes seconds to start one.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A test node with its own folder. `close` removes its containers.

@@ -205,7 +205,7 @@ impl EventGenerator {
         if leaves < WEEKS {
             self.add(monday(leaves) + 2 * DAY, Event::Leave(person));
         }
-        // Every seventh user never adopts the platform. Every ninth stops so early that the runs age out of reports.
+        // Every seventh user never adopts the platform. Every ninth quits so early that later reports omit their runs.
         let gives_up = person.is_multiple_of(9);
         let adoption_week = match person {
             _ if person.is_multiple_of(7) => WEEKS,

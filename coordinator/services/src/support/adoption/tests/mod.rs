@@ -17,7 +17,7 @@ async fn weekly_reports_match_reference_implementation() {
     let mut pending = events.iter().peekable();
     let mut reported = Vec::new();
     for week in 0..WEEKS {
-        // The report sees only past events and the reference sees all, so later events must not alter a past week.
+        // Only the reference implementation sees future events. This checks that they do not change a past week.
         let now_us = monday(week + 1) + 8 * HOUR;
         while let Some((at_us, event)) = pending.next_if(|(at_us, _)| *at_us < now_us) {
             player.play(*at_us, event);

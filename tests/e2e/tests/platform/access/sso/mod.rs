@@ -285,7 +285,7 @@ fn rejects_stolen_state_nonce_code_or_redirect() {
     // The original browser can still use the code, but only once.
     let mut copy = ana.clone();
     assert_eq!(ana.get(&callback).status, 303);
-    assert_rejected(&copy.get(&callback), "used already");
+    assert_rejected(&copy.get(&callback), "already completed");
     assert_eq!(sso.session(&mut ana), "ana nlp member");
 
     // Nonce: the provider signs an ID token for another login's nonce, with the right state and verifier.

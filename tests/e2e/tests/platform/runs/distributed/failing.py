@@ -1,4 +1,4 @@
-"""Rank 3 hangs until the file `fail` exists, and then fails. The others wait for it in a collective."""
+"""Rank 3 hangs until the file `fail` exists, and then fails. Other ranks block in a collective operation."""
 
 import os
 import time

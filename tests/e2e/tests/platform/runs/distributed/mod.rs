@@ -47,7 +47,7 @@ fn start(coordinators: usize, database: Option<String>) -> Option<Cluster> {
     Some(cluster)
 }
 
-/// Uses up run ids so that each test gets different ids. Rendezvous ports derive from run ids and would collide.
+/// Skips run ids so that parallel tests get different ids, and thus different PyTorch rendezvous ports.
 fn skip_run_ids(cluster: &Cluster) {
     const MAX_RUNS_PER_TEST: u32 = 4;
     static SKIPPED: AtomicU32 = AtomicU32::new(MAX_RUNS_PER_TEST);
@@ -90,7 +90,7 @@ fn log(cluster: &Cluster, run: &str) -> String {
     node_log("0") + &node_log("1")
 }
 
-/// Waits until each text is in the log, which is returned.
+/// Waits until the run's log contains all of the texts, and returns the log.
 #[track_caller]
 fn wait_for_log(cluster: &Cluster, run: &str, texts: &[&str]) -> String {
     eventually(&format!("{run} prints {texts:?}"), || {

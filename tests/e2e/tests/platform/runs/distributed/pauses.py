@@ -1,4 +1,4 @@
-"""Holds training at a known step until the test has done its part."""
+"""Pauses training at a known step, so that the test can interrupt the run there."""
 
 import os
 import time
@@ -9,7 +9,7 @@ ATTEMPT = int(os.environ["PLATFORM_ATTEMPT"])
 
 
 def until_stopped():
-    """Holds only the last rank, so the others are inside a collective when the stop arrives."""
+    """Pauses only the last rank, so that the stop signal reaches the other ranks during a collective operation."""
     if ATTEMPT == 1 and int(os.environ["RANK"]) == int(os.environ["WORLD_SIZE"]) - 1:
         print("waiting for the stop")
         while not stopping.is_deferred():

@@ -1,4 +1,4 @@
-"""Three epochs of four steps, with Lightning's default folders. The best model is from before the stop at step 6."""
+"""Trains 3 epochs of 4 steps in Lightning's default folders. Saves its best model before being stopped at step 6."""
 
 import os
 

@@ -1,4 +1,4 @@
-"""Twelve steps of the Trainer of Transformers, with a stop at step 6 that its data loaders must survive."""
+"""Trains for 12 steps with the Transformers Trainer. Its data loaders must survive the stop signal at step 6."""
 
 import os
 

@@ -1,4 +1,4 @@
-"""Prints what a launcher has given this worker, in one write so that lines of workers do not mix."""
+"""Prints the settings that the launcher gave this worker. A single write keeps workers' lines from interleaving."""
 
 import sys
 from os import environ
