@@ -4,7 +4,7 @@
 //! only the old name, which every coordinator version knows.
 
 /// The (old name, new name) of each renamed field. A rename applies to every HTTP API type that has the field.
-pub const RENAMED_FIELDS: [(&str, &str); 8] = [
+pub const RENAMED_FIELDS: [(&str, &str); 15] = [
     ("most_alive", "max_concurrent"),
     ("outlook", "start_estimate"),
     ("gives_way", "preempts"),
@@ -13,6 +13,13 @@ pub const RENAMED_FIELDS: [(&str, &str); 8] = [
     ("spells", "allocations"),
     ("heard", "reachable"),
     ("heard_ago_ms", "heartbeat_age_ms"),
+    ("words", "description"),
+    ("turn", "tenant_position"),
+    ("turns", "waiting_tenants"),
+    ("kept", "unallocated"),
+    ("holds_back", "blocked_runs"),
+    ("judged", "checked"),
+    ("in_parts", "partial_database"),
 ];
 
 /// Makes a response type write the given fields under both names. The type needs `#[serde(remote = "ItsOwnName")]`,

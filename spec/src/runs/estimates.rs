@@ -35,6 +35,7 @@ crate::serialize_both_names!(StartEstimate: gives_way as "preempts");
 /// Queue position of a run within its tenant, and of the tenant within the pool.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "PositionView")]
+#[serde(remote = "Position")]
 pub struct Position {
     /// Number of the tenant's runs ahead of this one.
     pub ahead: u64,
@@ -48,6 +49,7 @@ pub struct Position {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
 }
+crate::serialize_both_names!(Position: turn as "tenant_position", turns as "waiting_tenants");
 
 /// A run that holds devices needed by a queued run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -93,7 +95,7 @@ pub struct Change {
     #[serde(default)]
     pub gives_way: Vec<String>,
 }
-crate::serialize_both_names!(Change: gives_way as "preempts");
+crate::serialize_both_names!(Change: words as "description", gives_way as "preempts");
 
 /// Estimated start time of a run, as an 80 % prediction interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

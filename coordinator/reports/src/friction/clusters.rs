@@ -21,6 +21,7 @@ pub struct FrictionReport {
 
 /// All events of one cause.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(remote = "FrictionCluster")]
 pub struct FrictionCluster {
     /// The cause.
     pub cause: FrictionCause,
@@ -43,6 +44,7 @@ pub struct FrictionCluster {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub longest_us: Option<u64>,
 }
+platform_spec::serialize_both_names!(FrictionCluster: words as "description");
 
 /// How often a command or an action occurred.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -18,6 +18,7 @@ pub struct AuditPage {
 
 /// The newest audit entry according to the replicated state. It shows whether the database lacks entries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(remote = "AuditHead")]
 pub struct AuditHead {
     /// Sequence number of the entry, or 0 if the log is empty.
     pub sequence: u64,
@@ -27,3 +28,4 @@ pub struct AuditHead {
     #[serde(default)]
     pub in_parts: bool,
 }
+platform_spec::serialize_both_names!(AuditHead: in_parts as "partial_database");

@@ -66,6 +66,7 @@ platform_spec::serialize_both_names!(NodeView: heard_ago_ms as "heartbeat_age_ms
 
 /// A fault of a node or of one of its devices.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(remote = "FaultView")]
 pub struct FaultView {
     /// Index of the device on its node. Absent for a node-level fault or a missing device.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -82,6 +83,7 @@ pub struct FaultView {
     /// Time at which the fault was first detected.
     pub since_us: u64,
 }
+platform_spec::serialize_both_names!(FaultView: words as "description");
 
 /// A GPU, or a MIG instance of one.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]

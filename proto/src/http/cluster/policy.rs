@@ -16,12 +16,14 @@ pub struct PolicyTest {
 
 /// Result of testing a policy against past submissions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(remote = "PolicyTested")]
 pub struct PolicyTested {
     /// Number of runs and releases that were checked.
     pub judged: u64,
     /// Submissions that the policy would have rejected, newest first.
     pub refused: Vec<RefusedUnderPolicy>,
 }
+platform_spec::serialize_both_names!(PolicyTested: judged as "checked");
 
 /// A run or release that a policy would have rejected.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -38,6 +38,7 @@ pub struct BudgetTag {
 
 /// A budget and how much of it is spent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(remote = "BudgetView")]
 pub struct BudgetView {
     /// Name of the budget.
     pub name: String,
@@ -78,6 +79,7 @@ pub struct BudgetView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holds_back: Vec<String>,
 }
+platform_spec::serialize_both_names!(BudgetView: holds_back as "blocked_runs");
 
 /// Budgets that the caller may read.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]

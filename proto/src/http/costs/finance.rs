@@ -64,6 +64,7 @@ pub struct DiscountPeriod {
 
 /// The cost of a month by cost centre.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(remote = "ChargebackReport")]
 pub struct ChargebackReport {
     /// The month, such as `2026-11`.
     pub month: String,
@@ -85,6 +86,7 @@ pub struct ChargebackReport {
     /// Sum of `rows` and `kept`.
     pub total: ChargebackRow,
 }
+platform_spec::serialize_both_names!(ChargebackReport: kept as "unallocated");
 
 /// Charges for one cost centre, in millionths of the currency.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
