@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_win_over_the_file_and_nothing_at_all_says_what_to_do() {
+    fn flags_override_config_file_and_missing_config_gives_a_hint() {
         let flags = endpoint(
             Some("http://localhost:1"),
             Some("t"),

@@ -536,7 +536,7 @@ fn time_limit_counts_from_original_start_after_adoption() {
 }
 
 #[test]
-fn only_fenced_ranks_stop_before_lease_expiry() {
+fn only_ranks_that_require_a_lease_stop_before_it_expires() {
     let mut core = running(
         Assignment {
             fence: true,

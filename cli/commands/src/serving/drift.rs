@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn without_figures_it_says_what_they_take() {
+    fn empty_drift_report_explains_its_prerequisites() {
         let drift = Drift {
             columns: Vec::new(),
             ..sample_drift()

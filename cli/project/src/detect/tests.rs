@@ -232,7 +232,7 @@ fn transformers_model_outranks_other_files() {
 }
 
 #[test]
-fn infers_pipeline_task_from_sibling_files() {
+fn infers_hugging_face_task_from_files_next_to_weights() {
     let plan_for = |architecture: &str, sibling: &str| {
         let config = format!(r#"{{"architectures": ["{architecture}"], "model_type": "x"}}"#);
         let weights = FileInfo {

@@ -289,7 +289,7 @@ def test_params_tags_and_progress_are_recorded(script, store, online):
     assert (progress[-1]["done"], progress[-1]["total"]) == (1000, 1000) and len(progress) < 20
 
 
-def test_checkpoint_records_time_step_and_optional_file(script, store, online):
+def test_checkpoint_records_timestamp_and_step_and_optional_file(script, store, online):
     before_us = time.time_ns() // 1000
     script(
         """
