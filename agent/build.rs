@@ -11,7 +11,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let sdk = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("../sdk/python");
     let mut files = Vec::new();
     collect(&sdk.join(PACKAGE), Path::new(PACKAGE), &mut files)?;
-    // Python imports `sitecustomize` from the root of PYTHONPATH at every start.
+    // Embed `startup/` at the top level, because Python imports `sitecustomize` from the root of PYTHONPATH.
     collect(&sdk.join("startup"), Path::new(""), &mut files)?;
     files.sort();
     let mut code = String::from("pub(super) const FILES: &[(&str, &[u8])] = &[\n");

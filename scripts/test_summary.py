@@ -27,7 +27,7 @@ def skips(log: str) -> list[str]:
     """What was skipped, as `NAME (REASON)`."""
     ignored = re.findall(r"^test (\S+) \.\.\. ignored(?:, (.*))?$", log, re.M)
     named: list[str] = re.findall(r"^skipped: (.*)$", log, re.M)
-    # A skipped test may report the same missing precondition twice.
+    # Remove duplicates, because a skipped test may report the same missing precondition twice.
     return list(dict.fromkeys(named)) + [f"ignored test {test} ({reason or 'no reason'})" for test, reason in ignored]
 
 
@@ -38,7 +38,7 @@ def count(log: str) -> Counter[str]:
         for line in re.findall(pattern, log, re.M):
             for number, word in re.findall(rf"(\d+) ({'|'.join(OUTCOMES)})", line):
                 counts[OUTCOMES[word]] += int(number)
-    # Rust's test harness cannot skip at run time: it counts a test that returns early as passed.
+    # Subtract skipped Rust tests: they return early, which Rust's test harness counts as passing.
     if re.search(CLOSING_LINES[0], log, re.M):
         counts["passed"] -= len({skip.split()[1] for skip in skips(log) if skip.startswith("test ")})
     return counts

@@ -106,7 +106,7 @@ def cargo(*arguments: str) -> str:
 
 
 def packages() -> Iterator[Package]:
-    # `cargo metadata` unifies the features of the whole workspace, so only `cargo tree` knows what the program links.
+    # List the linked crates with `cargo tree`, because `cargo metadata` merges the whole workspace's features.
     tree = cargo("tree", "--package=platform-cli", "--edges=normal,no-proc-macro", "--prefix=none", "--color=never")
     linked = {(name, version.removeprefix("v")) for name, version, *_ in map(str.split, tree.splitlines())}
     workspace = json.loads(cargo("metadata", "--format-version=1"))

@@ -48,7 +48,7 @@ pub fn unpack(folder: &Path) -> io::Result<PathBuf> {
     fs::create_dir_all(&temporary)?;
     match fs::rename(&temporary, &target) {
         Ok(()) => Ok(target),
-        // Another process won the race.
+        // Another process unpacked the SDK first, so use its copy.
         Err(_) if target.is_dir() => {
             fs::remove_dir_all(&temporary)?;
             Ok(target)

@@ -137,7 +137,7 @@ pub async fn run(config: AgentConfig, shutdown: CancellationToken) -> Result<(),
     let _draining = AbortOnDropHandle::new(tokio::spawn(async move {
         shutdown.cancelled().await;
         if let Some(listener) = listener {
-            // The listener has its own drain timeout.
+            // No timeout is needed here: the listener limits how long it waits for open requests.
             let _ = listener.await;
         }
         drained.cancel();

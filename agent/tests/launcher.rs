@@ -292,7 +292,7 @@ fn process_group_is_killed_when_leader_exits() {
     let log = fs::read_to_string(launcher.path("run-1-1-0", "log")).unwrap();
     let deadline = Instant::now() + Duration::from_secs(60);
     let proc_path = Path::new("/proc").join(log.trim()).join("cmdline");
-    // A zombie has an empty command line until its new parent reaps it.
+    // Wait until the process is gone or is a zombie, which has an empty command line.
     while fs::read(&proc_path).is_ok_and(|cmdline| !cmdline.is_empty()) {
         assert!(
             Instant::now() < deadline,
@@ -332,7 +332,7 @@ fn launcher_crash_kills_workloads_and_next_launcher_reports_them_lost() {
 }
 
 #[test]
-fn expired_lease_kills_only_runs_with_fencing_enabled() {
+fn expired_lease_kills_only_runs_that_require_a_lease() {
     let launcher = Launcher::start();
     let (mut connection, _) = launcher.connect();
     let unfenced = launcher.request("run-3-1-0", "sleep 1000");
@@ -380,7 +380,7 @@ fn expired_lease_kills_only_runs_with_fencing_enabled() {
 }
 
 #[test]
-fn service_stop_lets_runs_save_and_marks_them_lost() {
+fn stopping_launcher_service_lets_runs_save_and_marks_them_lost() {
     let mut launcher = Launcher::start_service();
     let (mut cmdline, _) = launcher.connect();
     let record = r#"{"version":1,"boot_id":"b","assignment":{"key":{"run":1,"attempt":1,"member":0},"epoch":3,"intent":"run","grace_ms":3000,"workload":{"name":"n","command":[]},"member_count":1,"fence":true}}"#;
@@ -435,7 +435,7 @@ fn accepts_lease_as_soon_as_socket_is_reachable() {
 }
 
 #[test]
-fn fencing_waits_until_kill_deadline_while_agent_is_connected() {
+fn run_is_not_killed_before_lease_deadline_while_agent_is_connected() {
     let launcher = Launcher::start();
     let (mut connection, _) = launcher.connect();
     // A process that leaves its process group is killed too.
@@ -464,7 +464,7 @@ fn second_launcher_in_same_folder_exits_immediately() {
 }
 
 #[test]
-fn burst_of_starts_completes() {
+fn five_hundred_runs_started_at_once_all_end() {
     let launcher = Launcher::start();
     let (mut connection, _) = launcher.connect();
     let count = 500;

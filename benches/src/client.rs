@@ -27,7 +27,7 @@ impl Connection {
         let stream = TcpStream::connect(http.address).await?;
         stream.set_nodelay(true)?;
         let (sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
-        // Connection errors surface through the requests in flight.
+        // Ignore the task's result: a connection error also fails the requests in flight.
         tokio::spawn(connection);
         let token = http.token.context("no token")?;
         Ok(Connection {

@@ -112,7 +112,7 @@ fn retries_when_server_is_unavailable_but_not_when_it_rejects() {
 }
 
 #[test]
-fn hints_at_flag_after_script_unless_double_dash_is_used() {
+fn error_hints_that_flag_after_script_is_misplaced_unless_double_dash_is_used() {
     let home = tempfile::tempdir().unwrap();
     std::fs::write(home.path().join("train.py"), "").unwrap();
     let rejection = r#"{"code":"refused","message":"required cost tag missing: team","hint":"add --tag team=VALUE"}"#;
@@ -201,7 +201,7 @@ fn unreachable_server_has_distinct_exit_code() {
 }
 
 #[test]
-fn reports_usage_errors_without_server() {
+fn invalid_arguments_are_reported_without_needing_a_server() {
     let home = tempfile::tempdir().unwrap();
     std::fs::write(home.path().join("train.py"), "").unwrap();
     let invalid: [&[&str]; 7] = [

@@ -201,7 +201,7 @@ pub async fn start(
             .acceptor(config.certificate.as_ref())
             .map_err(member_error)?;
         tls = Some(acceptor);
-        // Only on the first start: after a restart, this member may be a follower with a stale log.
+        // Bootstrap only on the first start: after a restart, this member may be a follower with a stale log.
         if member.is_bootstrap_member() && !member.has_started(folder) {
             bootstrap(&app, &member)
                 .await
@@ -254,7 +254,7 @@ impl Coordinator {
     pub async fn wait(mut self) -> Result<(), CoordinatorError> {
         self.shutdown.cancelled().await;
         while self.tasks.join_next().await.is_some() {}
-        // Sessions and watches never end on their own, so this timeout usually fires.
+        // Abort the server after a timeout. This is the usual case: sessions and watches never end on their own.
         if tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut self.server)
             .await
             .is_err()

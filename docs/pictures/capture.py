@@ -77,7 +77,7 @@ def stop_runs(cluster: Cluster) -> None:
         return re.findall(r"^(\w+-\d+) .* (?:queued|assigned|preparing|running|stopping) ", table, re.MULTILINE)
 
     for run in active():
-        # The run may have ended in the meantime.
+        # Ignore a failure to stop the run, which may have ended in the meantime.
         with contextlib.suppress(subprocess.CalledProcessError):
             cluster.run(f"stop --quiet --yes {run}")
     wait_until(lambda: not active())

@@ -63,7 +63,7 @@ pub async fn start(
     let name = format!("{name:016x}");
     let shared = Arc::new(Shared::new(config, coordinator, name, url));
     let threads = WorkerPool::start().map_err(GatewayError::Threads)?;
-    // Background tasks outlive the listener, so that the final report includes the last request.
+    // Stop background tasks after the listener, so that the final traffic report includes the last request.
     let stop_background = CancellationToken::new();
     let background = [
         tokio::spawn(certificate::renew(

@@ -102,7 +102,7 @@ impl Shared {
         routing.update(table, |replica| {
             let endpoint = Endpoint::parse(&replica.endpoint, self.identity.get());
             if endpoint.is_none() {
-                // A newer coordinator may send unknown endpoint types. Keep using the other replicas.
+                // Skip only this replica: a newer coordinator may send unknown endpoint types.
                 tracing::warn!(
                     replica = replica.id,
                     endpoint = replica.endpoint,

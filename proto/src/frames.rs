@@ -44,7 +44,7 @@ impl FrameDecoder {
         let mut rest = &self.0[..];
         let length = match prost::decode_length_delimiter(&mut rest) {
             Ok(length) => length,
-            // The varint may be incomplete: it can take up to ten bytes.
+            // Wait for more data: the length prefix, a varint of up to ten bytes, may be incomplete.
             Err(_) if self.0.len() < 10 => return Ok(None),
             Err(error) => return Err(decode_error(error)),
         };

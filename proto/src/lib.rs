@@ -3,7 +3,7 @@
 //! Types that the replicated state or the database also use are declared in `platform_spec`. The types here are only
 //! used at process boundaries: the API, agent sessions and the CLI.
 
-// These comments become the API reference.
+// Require doc comments, because the API reference is generated from them.
 #![warn(missing_docs)]
 
 pub mod frames;

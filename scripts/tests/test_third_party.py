@@ -37,7 +37,7 @@ def test_a_licence_without_any_text_is_an_error(tmp_path: Path, licence: str) ->
         described(tmp_path, licence, {})
 
 
-def test_a_shared_text_is_printed_once() -> None:
+def test_licence_text_shared_by_two_packages_is_printed_once() -> None:
     output = render([Package("a", [], {"LICENSE": "same words"}), Package("b", [], {"COPYING": "same\n  words"})])
     assert "LICENSE: text 1" in output and "COPYING: text 1" in output
     assert output.count("same") == 1

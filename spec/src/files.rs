@@ -27,7 +27,7 @@ pub fn check_path(path: &str) -> Result<(), String> {
             truncated()
         ));
     }
-    // On Windows, `C:x` refers to a drive.
+    // Reject paths such as `C:x`, which refer to a drive on Windows.
     if path.as_bytes().get(1) == Some(&b':') {
         return Err(format!(
             "path {:?} must not start with a drive letter",

@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn validates_name_grammar() {
+    fn rejects_names_that_are_empty_too_long_or_have_invalid_characters() {
         for good in ["a", "nlp", "a100-80g", "0x", "team.one_two"] {
             assert!(TenantName::new(good).is_ok(), "{good}");
         }
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn run_id_parses_only_canonical_form() {
+    fn run_id_parses_only_in_the_exact_form_in_which_it_is_printed() {
         assert_eq!("run-17".parse::<RunId>(), Ok(RunId(17)));
         assert_eq!(RunId(17).to_string(), "run-17");
         for bad in [

@@ -63,7 +63,7 @@ fn stored<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str) {
 }
 
 #[test]
-fn wire_encodings_are_unchanged() {
+fn api_types_serialize_as_in_the_golden_files() {
     wire::<RunSpec>("run_spec");
     wire::<PolicyView>("policy");
     wire::<SignOnPolicy>("sso");
@@ -80,7 +80,7 @@ fn wire_encodings_are_unchanged() {
 }
 
 #[test]
-fn stored_encodings_are_unchanged() {
+fn stored_types_serialize_as_in_the_golden_files() {
     stored::<WorkloadSpec>("run_spec");
     stored::<Policy>("policy");
     stored::<SignOnSettings>("sso");
@@ -118,7 +118,7 @@ fn read_policy(wire: PolicyView, before: &Policy) -> Result<Policy, InvalidValue
 }
 
 #[test]
-fn wire_and_stored_conversions_preserve_every_field() {
+fn converting_between_api_and_stored_types_preserves_every_field() {
     let (mut wire, stored): (RunSpec, WorkloadSpec) =
         (full("wire/run_spec"), full("stored/run_spec"));
     assert_eq!(WorkloadSpec::from_wire(wire.clone()).unwrap(), stored);
@@ -136,7 +136,7 @@ fn wire_and_stored_conversions_preserve_every_field() {
 }
 
 #[test]
-fn wire_and_stored_conversions_preserve_defaults() {
+fn converting_between_api_and_stored_types_preserves_defaults() {
     let spec = WorkloadSpec::from_wire(minimal("wire/run_spec"));
     assert_eq!(spec, Ok(minimal("stored/run_spec")));
     let response = include_str!("golden/wire/default_policy.json");
@@ -144,7 +144,7 @@ fn wire_and_stored_conversions_preserve_defaults() {
 }
 
 #[test]
-fn optional_settings_survive_a_request_that_omits_them() {
+fn policy_update_keeps_optional_settings_that_it_omits() {
     let before: Policy = full("stored/policy");
     let request = PolicyView {
         gpu_memory_reserve_mib: None,
@@ -162,7 +162,7 @@ fn optional_settings_survive_a_request_that_omits_them() {
 }
 
 #[test]
-fn invalid_values_are_explained() {
+fn error_messages_for_invalid_values_match_the_golden_files() {
     let text = |error: InvalidValue| {
         let allowed = error.allowed.as_deref().unwrap_or("-");
         format!("error: {error}\nallowed: {allowed}")

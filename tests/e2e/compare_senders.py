@@ -114,7 +114,7 @@ def sync(*program):
                 path = spool / run / "w-0123456789abcdef" / name
                 path.parent.mkdir(parents=True, exist_ok=True)
                 path.write_text(content)
-                # If the writing process has died, the file's modification time becomes the run's end time.
+                # Use a fixed modification time, because it becomes the run's end time if the writing process died.
                 os.utime(path, (1, 1))
         server.records, server.files = defaultdict(list), set()
         threading.Thread(target=server.serve_forever, args=[0.02], daemon=True).start()
@@ -136,7 +136,7 @@ def main():
     python, python_left = sync(sys.executable, "-m", "engineersofai_platform")
     for run, (_, kinds) in CASES.items():
         for sent in rust[run] + python[run]:
-            # Python and Rust quote paths differently in error messages.
+            # Normalize quotes, because Python and Rust quote paths differently in error messages.
             sent["why"] = sent.get("why", "").replace("'", '"')
         assert rust[run] == python[run], (run, rust[run], python[run])
         assert [sent["k"] for sent in rust[run]] == kinds.split(), (run, rust[run])

@@ -66,7 +66,7 @@ def compare_with_csv(path: pathlib.Path) -> None:
 
 
 def main(paths: list[pathlib.Path]) -> None:
-    # The validator opens its list of currencies by a path that is relative to the folder of its package.
+    # Change directory, because the validator opens its list of currencies by a relative path.
     os.chdir(pathlib.Path(focus_validator.main.__file__).parents[1])
     files = [path.read_bytes().split(b"\r\n", 1) for path in paths if path.suffix == ".csv"]
     (header,) = {header for header, _ in files}

@@ -267,7 +267,7 @@ impl Rank {
     }
 
     fn apply_exit(&mut self, exit: Exit, at: Now) {
-        // Once a stop has begun, any exit is attributed to that stop.
+        // If the rank was being stopped, report the reason for that stop as the cause of the exit.
         let cause = self.stopping.take().map(|stopping| stopping.cause);
         let (end, message) = match (exit, cause) {
             (Exit::Lost { message }, None) => (End::Lost, message),

@@ -181,7 +181,7 @@ impl Core {
 
     fn upsert(&mut self, assignment: Assignment, now: Now, actions: &mut Vec<Action>) {
         let key = assignment.key;
-        // A retired rank never restarts. A retry is a new attempt with a new key.
+        // Ignore an assignment for a rank that has already ended and been removed. A retry would have a new key.
         if self.retired.contains(&key) {
             return;
         }
@@ -307,7 +307,7 @@ impl Core {
         let Some(lease) = self.lease.filter(is_expiring) else {
             return;
         };
-        // Fenced ranks must exit before the lease expires, so cap the grace period, down to zero if necessary.
+        // Shorten the grace period, to zero if necessary, so that ranks that need the lease exit before it expires.
         let grace_us = lease.kill_at_us().saturating_sub(now.boottime_us);
         for key in std::mem::take(&mut self.fenced) {
             if let Some(rank) = self.ranks.get_mut(&key) {

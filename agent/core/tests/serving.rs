@@ -102,12 +102,12 @@ fn endpoint_is_reported_only_when_it_changes() {
     assert_eq!(probe(&mut core, ENDPOINT), Some(ENDPOINT.to_owned()));
     core.observe(KEY, EXITED, at(2));
     assert_eq!(reported_endpoint(&mut core, 3), Some(String::new()));
-    // A probe result may arrive after the exit.
+    // A probe result that arrives after the exit is ignored.
     assert_eq!(probe(&mut core, ENDPOINT), None);
 }
 
 #[test]
-fn any_stop_closes_endpoint_permanently_at_first_signal() {
+fn endpoint_closes_permanently_at_first_stop_signal_whatever_the_cause() {
     let requested = |core: &mut Core| {
         let stop = Assignment {
             intent: Intent::Stop,
@@ -141,7 +141,7 @@ fn any_stop_closes_endpoint_permanently_at_first_signal() {
             )
         };
         assert!(actions.iter().any(terminates), "{actions:?}");
-        // The endpoint closes before the exit, so that the workload can drain.
+        // The endpoint is reported closed before the exit, so that the workload can finish its open requests.
         assert_eq!(
             reported_endpoint(&mut core, 61 * SECOND),
             Some(String::new())
@@ -152,7 +152,7 @@ fn any_stop_closes_endpoint_permanently_at_first_signal() {
 }
 
 #[test]
-fn restarted_agent_reports_endpoint_in_hello() {
+fn restarted_agent_reports_endpoint_when_it_connects() {
     let mut core = Core::new(1, None);
     core.adopt(assignment(), Some(STARTED), None, at(1));
     core.set_endpoint(KEY, ENDPOINT.to_owned());
@@ -170,7 +170,7 @@ fn restarted_agent_reports_endpoint_in_hello() {
 }
 
 #[test]
-fn endpoint_is_reported_again_for_new_epoch() {
+fn endpoint_is_reported_again_when_rank_gets_newer_assignment() {
     let mut core = running(assignment());
     probe(&mut core, ENDPOINT);
     let again = |epoch| Assignment {

@@ -81,7 +81,7 @@ impl PulledImages {
         for image in self.evictable(SystemTime::now()).unwrap_or_default() {
             match daemon.remove_image(&image).await {
                 Ok(true) => self.usage.forget(&image),
-                // A container still uses the image.
+                // Keep the image, because a container still uses it.
                 Ok(false) => {}
                 Err(error) => tracing::warn!(image, %error, "failed to evict an image"),
             }

@@ -92,7 +92,7 @@ fn open_regular(
 
 /// Removes a folder tree without following symlinks, even if it is very deep or has read-only folders.
 pub fn remove_folder(folder: &Path) -> io::Result<()> {
-    // A workload may have replaced the folder with a symlink.
+    // If a workload replaced the folder with a symlink or file, remove just that entry.
     if fs::symlink_metadata(folder).is_ok_and(|metadata| !metadata.is_dir()) {
         return fs::remove_file(folder);
     }
@@ -127,7 +127,7 @@ fn remove_tree(folder: &Path, open: impl Fn(&Path) -> io::Result<()>) -> io::Res
                     fs::remove_file(inner.path())?;
                     continue;
                 }
-                // Moving a folder also requires write permission on it.
+                // Make the subfolder writable first, because moving a folder requires write permission on it.
                 open(&inner.path())?;
                 while let Err(error) = fs::rename(inner.path(), folder.join(moved.to_string())) {
                     if !is_taken(&error) {

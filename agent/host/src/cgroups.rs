@@ -86,7 +86,7 @@ mod tests {
         let run = unit.join("run-1");
         group(&run, "");
         let enabled = |folder: &Path| fs::read_to_string(folder.join(SUBTREE_CONTROL)).unwrap();
-        // Cgroups above the service's own belong to the service manager.
+        // Cgroups above the service's own must stay unchanged, because they belong to the service manager.
         enable_controllers(&unit, &run, &["memory", "cpu", "hugetlb"]);
         assert_eq!(enabled(&unit), "+memory\n+cpu\n");
         assert_eq!(enabled(top), "");

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn takeover_retries_until_release_or_timeout() {
+    fn locking_is_retried_until_holder_unlocks_or_time_runs_out() {
         let (first, second) = opened_twice();
         let mut holder = FileLock::try_exclusive(&first).unwrap();
         assert!(FileLock::retry(&second, || ()).unwrap().is_none());

@@ -82,7 +82,7 @@ pub fn signal(signal: Signal, predicate: impl Fn(&Path) -> bool) -> usize {
 
 /// Lists a process's children, oldest first. May be incomplete unless it is stopped: proc_pid_task_children(5).
 pub fn children(parent: Pid) -> Vec<Pid> {
-    // Some kernels are built without this file.
+    // Scan all processes instead if the kernel was built without the `children` file.
     if !Path::new("/proc/thread-self/children").exists() {
         let number = u64::from(parent.as_raw_nonzero().get().cast_unsigned());
         let is_match = |(_, folder): &(Pid, PathBuf)| {
@@ -176,7 +176,7 @@ pub fn listener_started_us(socket: &Path, program: &str) -> Option<u64> {
 
 /// Returns a field of `/proc/PID/stat` by its number in proc_pid_stat(5).
 pub fn field(stat: &str, number: usize) -> Option<u64> {
-    // The second field is the program name in parentheses and may contain any character.
+    // Skip to the last `)`, because the second field is the program name in parentheses and may contain anything.
     let rest = stat.rsplit_once(')')?.1;
     rest.split_whitespace().nth(number - 3)?.parse().ok()
 }
@@ -190,7 +190,7 @@ fn started_us(stat: &str) -> Option<u64> {
 fn may_be_in_exec(process: &Path) -> bool {
     let stat = fs::read_to_string(process.join("stat")).unwrap_or_default();
     let is_kernel_thread = field(&stat, 9).is_none_or(|flags| flags & PF_KTHREAD != 0);
-    // Zombies also have an empty environment.
+    // Exclude zombies, whose environment is empty although they are not in `exec`.
     let is_dead = matches!(parse_state(&stat), 'Z' | 'X');
     let now_us = clock::now().boottime_us;
     let is_young = |at: u64| now_us.saturating_sub(at) < EXEC_WINDOW_US;
@@ -218,7 +218,7 @@ fn read_environment(process: &Path) -> Option<Vec<u8>> {
 
 pub fn variable(process: &Path, name: &str) -> Option<Vec<u8>> {
     let mut environment = read_environment(process)?;
-    // The environment is briefly empty during `exec`.
+    // Retry an empty read, because a process's environment is briefly empty during `exec`.
     let mut empty_reads = 0;
     while environment.is_empty() && empty_reads < MAX_EMPTY_READS && may_be_in_exec(process) {
         empty_reads += u32::from(has_empty_environment(process));
@@ -252,7 +252,7 @@ mod tests {
     use std::os::unix::net::UnixListener;
 
     #[test]
-    fn finds_process_during_exec() {
+    fn finds_process_by_environment_variable_even_while_it_calls_exec() {
         for round in 0..200 {
             let own = format!("{}-{round}", std::process::id());
             let mut command = std::process::Command::new("sh");
@@ -286,7 +286,7 @@ mod tests {
         let own = format!("/proc/{}", sleeping.id());
         let hangs = || are_hung(|process| process == Path::new(&own));
         assert!(!hangs(), "a sleeping process is not hung");
-        // A frozen process survives SIGKILL, like one stuck in a driver.
+        // Simulate a process stuck in a driver by freezing it, which makes it survive SIGKILL.
         fs::write(group.join("cgroup.procs"), sleeping.id().to_string()).unwrap();
         fs::write(group.join("freezer.state"), "FROZEN").unwrap();
         assert!(!hangs(), "the process has not been killed yet");
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_start_time_of_socket_listener() {
+    fn finds_start_time_of_process_listening_on_socket() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4194560 1 0 0 0 0 0 0 0 20 0 1 0 4711 1 1";
         assert_eq!(started_us(stat), Some(47_110_000));
         assert_eq!(started_us("7 (cut"), None);

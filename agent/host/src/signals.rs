@@ -64,7 +64,7 @@ pub fn warn(program: Pid, signal: Signal) -> bool {
         next += 1;
         let is_handled = has_handler(process, signal);
         is_delivered |= is_handled && send(process, signal);
-        // A process with a handler is responsible for its children, unless it is a shell.
+        // Visit the children too, unless this process handles the signal itself and is not a shell.
         if !is_handled || is_shell(process) {
             targets.extend(children(process));
         }
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn process_substitution_logger_survives_stop() {
+    fn logger_started_by_bash_process_substitution_is_not_terminated() {
         let saves = "(trap 'echo saved; exit 3' TERM; echo ready; sleep 1000 & wait)";
         let waits = "trap 'for job in $(jobs -p); do wait $job; done; exit 143' TERM";
         let script = format!("{waits}; exec > >(exec cat) 2>&1; {saves}");
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn warning_goes_to_processes_with_handler_or_else_to_main_program() {
+    fn warning_signal_goes_to_processes_that_handle_it_or_else_to_main_program() {
         let script = "trap 'echo warned; exit 3' USR1; echo ready; while :; do sleep 0.01; done";
         let ready = ReadyProcess::start(&["timeout", "1000", "sh", "-c", script]);
         assert!(warn(ready.process(), Signal::USR1));

@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn skips_lines_without_sequence_and_sends_the_rest() {
+    fn skips_lines_without_sequence_number_and_sends_the_rest() {
         let lines = format!(
             "{}garbage\n\0\0\0\n{{\"k\":\"tags\"}}\n{{\"s\":0}}\n{}",
             tags(1),
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn corrupt_line_is_replaced_by_lost_record() {
+    fn corrupt_line_is_replaced_by_record_that_reports_the_loss() {
         let lines = format!("{}\u{fffd}damaged\n{}", tags(1), tags(3));
         let batch = build_batch(lines.as_bytes(), 0, Lookahead::End);
         assert_eq!(sequences(&batch), [1, 2, 3]);
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_record_with_valid_sequence_is_sent() {
+    fn malformed_record_with_valid_sequence_number_is_sent() {
         let lines = "{\"s\":1,\"k\":\"points\",\"keys\n{\"k\":\"x\",\"s\":2,\"y\":}\n";
         let batch = build_batch(lines.as_bytes(), 0, Lookahead::Unknown);
         assert_eq!(batch.lines, lines.as_bytes());
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn corrupt_sequence_does_not_skip_later_lines() {
+    fn lines_after_corrupt_sequence_number_are_still_sent() {
         for damaged in [9, u64::MAX] {
             let lines = [tags(1), tags(damaged), tags(3), tags(4)].concat();
             let batch = build_batch(lines.as_bytes(), 0, Lookahead::Unknown);
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn sequence_jump_is_deferred_until_next_line() {
+    fn record_after_gap_in_sequence_numbers_waits_for_next_line_to_confirm_it() {
         let before = [tags(1), "garbage\n".to_owned()].concat();
         let lines = [before.clone(), tags(400_000), "more\n".to_owned()].concat();
         let deferred = build_batch(lines.as_bytes(), 0, Lookahead::Unknown);
@@ -359,7 +359,7 @@ mod tests {
             [2, 400_000],
             "a final jump is accepted"
         );
-        // This jump is too large for any later line to confirm.
+        // A line whose sequence number jumps this far is skipped as corrupt, without waiting for later lines.
         let absurd = build_batch(tags(u64::MAX).as_bytes(), 1, Lookahead::Unknown);
         assert_eq!((absurd.deferred_from, absurd.skipped.len()), (None, 1));
     }
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn omits_stored_lines_and_reports_oversized_line() {
+    fn omits_lines_already_delivered_and_reports_oversized_line() {
         let long = format!(
             "{{\"s\":4,\"k\":\"tags\",\"x\":\"{}\"}}\n",
             "x".repeat(MAX_RECORD_BYTES)

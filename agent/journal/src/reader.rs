@@ -67,7 +67,7 @@ impl Cursor {
 
     /// Reads the next chunk, if one is ready. `ended` means that the writer has finished.
     pub fn next(&self, folder: &Dir, ended: bool) -> io::Result<Option<JournalChunk>> {
-        // Check for the `closed` marker before reading, so that the writer's last lines are not missed.
+        // Check for the `closed` file before reading, so that the writer's last lines are not missed.
         let ended = ended || folder.exists(CLOSED);
         let Some(read) = read_lines(folder, self.segment, self.offset)? else {
             return Ok(None);
@@ -175,7 +175,7 @@ fn read_lines(folder: &Dir, segment: u64, offset: u64) -> io::Result<Option<RawL
             continue;
         }
         let mut file = match beneath::open(folder, &name) {
-            // Another sender has delivered and removed the segment.
+            // Skip a segment that another sender has already delivered and removed.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             opened => opened?,
         };
@@ -200,7 +200,7 @@ fn read_lines(folder: &Dir, segment: u64, offset: u64) -> io::Result<Option<RawL
             }
             None if too_long => match to_line_end(&mut file)? {
                 Some(rest_bytes) => lines.len() as u64 + rest_bytes,
-                // Older segments are final, so this line will never be completed.
+                // Report the incomplete line as an error, because only the newest segment can still grow.
                 None if Some(number) != newest => return Err(unterminated_line()),
                 None => continue,
             },
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn partial_last_line_is_deferred() {
+    fn last_line_is_not_read_until_it_is_complete() {
         let folder = tempfile::tempdir().unwrap();
         let text = tags(1..=2) + "{\"s\":3";
         fs::write(folder.path().join("00000001.ndjson"), &text).unwrap();
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn corrupt_last_sequence_does_not_hide_later_records() {
+    fn corrupt_sequence_number_on_last_line_does_not_hide_records_added_later() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("00000001.ndjson");
         let damaged = tags([400_000]);
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn trailing_gap_is_reported_once_writer_finishes() {
+    fn records_missing_before_last_line_are_reported_once_writer_finishes() {
         for closed in [false, true] {
             let folder = tempfile::tempdir().unwrap();
             let mut cursor = Cursor::default();

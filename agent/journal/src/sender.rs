@@ -113,7 +113,7 @@ async fn send<D: Destination>(
     let uploaded = destination.upload_files(batch).await;
     uploaded.map_err(SendError::Destination)?;
     let response = destination.append(batch).await?;
-    // Write the results first: after a crash before the watermark is saved, the lines are simply resent.
+    // Save the results before the acknowledged sequence number, so that a crash in between only causes a resend.
     record_results(folder, cursor.watermark, &response.results)?;
     let watermark = cursor.watermark.max(response.watermark);
     cursor.watermark = watermark;
@@ -135,7 +135,7 @@ fn ignore_race(result: io::Result<()>) -> io::Result<()> {
 }
 
 pub(crate) fn read_watermark(folder: &Dir) -> Option<u64> {
-    // A u64 has at most 20 digits.
+    // Read at most 32 bytes, which is enough for the 20 digits of a u64.
     let file = beneath::open(folder, WATERMARK).ok()?.take(32);
     io::read_to_string(file).ok()?.trim().parse().ok()
 }
@@ -158,7 +158,7 @@ fn saved_watermark(folder: &Dir) -> io::Result<Option<u64>> {
 fn last_sequence(folder: &Dir, segments: &[(u64, String)]) -> io::Result<Option<u64>> {
     for (_, name) in segments.iter().rev() {
         let mut file = match beneath::open(folder, name) {
-            // Another sender has delivered and removed the segment.
+            // Skip a segment that another sender has already delivered and removed.
             Err(error) if error.kind() == NotFound => continue,
             opened => opened?,
         };
@@ -182,7 +182,7 @@ fn record_results(folder: &Dir, watermark: u64, results: &[String]) -> io::Resul
     }
     let mut text = String::new();
     for result in results {
-        // Skip results up to the watermark: they were saved when their records were first sent.
+        // Skip the results of already acknowledged records: they were saved when those records were first sent.
         let new = serde_json::from_str::<RecordResult>(result)
             .is_ok_and(|parsed| parsed.sequence > watermark);
         if new {
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn implausible_saved_watermark_is_discarded() {
+    fn saved_upload_position_is_discarded_if_it_does_not_match_records_on_disk() {
         let saved = |segments: &[(&str, String)], watermark: Option<&str>| {
             let folder = tempfile::tempdir().unwrap();
             for (name, lines) in segments {

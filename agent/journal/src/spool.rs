@@ -35,7 +35,7 @@ impl Record {
     fn parse(line: &[u8]) -> Option<Record> {
         Some(Record {
             sequence: sequence_of(line)?,
-            // A malformed record references no files. The store reports the error.
+            // Treat a malformed record as referring to no files, and leave reporting the error to the store.
             value: serde_json::from_slice(line).unwrap_or_default(),
         })
     }
@@ -199,7 +199,7 @@ impl Writer {
             return Ok(false);
         };
         let mut file = File::options().read(true).write(true).open(path)?;
-        // A live writer holds this lock on its newest segment.
+        // Do nothing if the writer is still running, in which case it holds the lock on its newest segment.
         if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
             return Ok(false);
         }
@@ -252,7 +252,7 @@ impl Writer {
     /// Removes the folder of a writer that has finished and whose records are all delivered.
     pub fn clear(&self) {
         let _ = fs::remove_dir_all(&self.folder);
-        // Both removals fail if another writer still has files there.
+        // Remove the shared folders only if they are empty, because another writer may still have files there.
         if fs::remove_dir(self.files()).is_ok() || !self.files().exists() {
             let _ = fs::remove_dir(self.folder.parent().unwrap_or(&self.folder));
         }
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn live_writer_is_not_closed() {
+    fn journal_is_not_closed_while_its_writing_process_is_alive() {
         let spool = spool(&[&format!("{OPEN}\n")]);
         let writer = writers(spool.path()).unwrap().remove(0);
         let held = File::open(writer.folder.join("00000001.ndjson")).unwrap();
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn delivery_deletes_segments_and_files_and_saves_watermark() {
+    fn delivery_deletes_sent_records_and_files_and_saves_upload_position() {
         let sha256 = "a".repeat(64);
         let artifact =
             format!(r#"{{"s":2,"k":"artifact","path":"x","sha256":"{sha256}","size_bytes":1}}"#);
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn watermark_past_last_record_skips_nothing() {
+    fn all_records_are_sent_if_saved_upload_position_is_past_the_last_one() {
         let spool = spool(&[&format!("{OPEN}\n")]);
         let writer = writers(spool.path()).unwrap().remove(0);
         fs::write(writer.folder.join("watermark"), "95").unwrap();
@@ -448,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn sequence_jump_is_deferred_while_writer_is_alive() {
+    fn record_after_gap_in_sequence_numbers_is_held_back_while_writer_is_alive() {
         let tags = |s: u64| format!("{{\"s\":{s},\"k\":\"tags\",\"tags\":{{}}}}\n");
         let spool = spool(&[&[tags(1), tags(400_000)].concat()]);
         let writer = writers(spool.path()).unwrap().remove(0);

@@ -125,7 +125,7 @@ impl Binds {
                     "the folder overlaps {protected}, which holds private data"
                 )));
             }
-            // A container could replace anything under a writable mount with a symlink.
+            // Reject duplicates, and mounts inside a writable mount, which a container could replace with symlinks.
             let mut others = self.mounts.iter().zip(&folders).enumerate();
             let conflict = others.find(|(number, (other, ancestor))| {
                 *number != index

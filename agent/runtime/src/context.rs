@@ -166,7 +166,8 @@ impl NodeContext {
 
     /// Returns the CUDA indices of the attempt's devices, or `None` if an index could select another run's GPU.
     fn device_indices(&self, attempt: &Attempt) -> Option<Vec<String>> {
-        // An MPS daemon renumbers its GPU to 0, and a client that cannot reach it uses the node's GPU 0
+        // Return no indices under MPS: its daemon renumbers the GPU to 0, and a client that cannot reach the daemon
+        // would use the node's GPU 0
         // (<https://docs.nvidia.com/deploy/mps/latest/appendix-environment-variables.html>).
         if mps::device_of(attempt).is_some() {
             return None;
@@ -235,7 +236,7 @@ fn defaults(assignment: &Assignment, layout: WorkloadLayout<'_>) -> Variables {
     if let Ok(interval) = std::env::var(SYSTEM_METRICS) {
         variables.push((SYSTEM_METRICS, interval));
     }
-    // Preallocating most of a shared GPU would get the run killed for exceeding its memory cap.
+    // Disable memory preallocation on a shared GPU, or the run would be killed for exceeding its memory cap.
     if assignment.devices.iter().any(is_fractional) {
         variables.extend(NO_PREALLOCATION.map(|(name, value)| (name, value.to_owned())));
     }

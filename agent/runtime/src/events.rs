@@ -27,7 +27,7 @@ impl Progress {
     }
 
     pub fn report(&self, detail: impl Into<String>) {
-        // Sending fails only during agent shutdown.
+        // Ignore send errors, which occur only while the agent shuts down.
         let _ = self.events.send(RuntimeEvent {
             key: self.key,
             observation: Observation::Progress {

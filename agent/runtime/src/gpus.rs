@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn detects_indices_out_of_bus_order() {
+    fn detects_gpu_indices_that_are_not_in_pci_bus_order() {
         let check = |addresses: [&str; 2]| {
             let gpus = addresses
                 .into_iter()

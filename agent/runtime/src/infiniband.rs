@@ -111,7 +111,7 @@ impl Link {
     fn read(port: &Path) -> Option<Self> {
         let read = |name: &str| fs::read_to_string(port.join(name)).ok();
         let is_active = read("state")?.trim().ends_with(": ACTIVE");
-        // "400 Gb/sec (4X NDR)"
+        // Parse the leading number of a value such as "400 Gb/sec (4X NDR)".
         let rate = read("rate").unwrap_or_default();
         let rate = rate
             .split([' ', '.'])
@@ -198,7 +198,7 @@ mod tests {
         assert_eq!(nearest_adapters(&["GPU-1"]), ["mlx5_0"]);
         assert_eq!(nearest_adapters(&["GPU-2"]), ["mlx5_3"]);
         assert_eq!(nearest_adapters(&["GPU-1", "GPU-2"]), ["mlx5_0", "mlx5_3"]);
-        // The driver does not list MIG instances.
+        // A MIG instance gets no adapter, because the driver does not list MIG instances.
         assert_eq!(nearest_adapters(&["MIG-1"]), [""; 0]);
         let bare = tempfile::tempdir().unwrap();
         assert_eq!(nearest_adapters_in(bare.path(), &["GPU-1"]), [""; 0]);

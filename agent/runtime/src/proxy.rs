@@ -19,7 +19,7 @@ pub(super) fn exemptions<'a>(
         let mut entries: Vec<&str> = list.split(',').map(str::trim).collect();
         entries.retain(|entry| !entry.is_empty());
         for host in &hosts {
-            // `*` matches every host only while it is the sole entry.
+            // Add nothing to a lone `*`, which matches every host only while it is the sole entry.
             if entries != ["*"] && !entries.contains(&host.as_str()) {
                 entries.push(host);
             }

@@ -37,7 +37,7 @@ pub(super) fn defaults<'a>(
     assignment: &Assignment,
     user: impl Fn(&str) -> Option<&'a str>,
 ) -> Vec<(&'static str, String)> {
-    // OpenMP also accepts a list, with one number per nesting level.
+    // Take the first number, because OpenMP also accepts a list with one number per nesting level.
     let number = |name: &str| positive(user(name)?.split(',').next()?);
     let workers = workers(assignment, number(TORCHRUN_NPROC_VARIABLE));
     let cpus = (assignment.cpu_milli > 0).then(|| (assignment.cpu_milli / 1000 / workers).max(1));
@@ -81,7 +81,7 @@ fn workers(assignment: &Assignment, configured: Option<u64>) -> u64 {
     let nodes = u64::from(assignment.member_count.max(1));
     flag("--nproc-per-node")
         .or_else(|| flag("--num-gpus"))
-        // Accelerate counts the processes of all nodes.
+        // Divide by the node count, because Accelerate's `--num-processes` is the total for all nodes.
         .or_else(|| flag("--num-processes").map(|total| total.div_ceil(nodes)))
         .or(configured)
         .unwrap_or(assignment.devices.len().max(1) as u64)
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn cpus_are_divided_among_the_workers_of_a_launcher() {
+    fn thread_count_divides_cpus_among_workers_of_launchers_like_torchrun() {
         for (command, cpu_milli, threads) in [
             ("python train.py", 8_500, "8"),
             ("python train.py", 500, "1"),

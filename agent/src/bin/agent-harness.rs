@@ -22,7 +22,7 @@ fn main() -> ExitCode {
 fn run_agent(url: &str, folder: &str, containers: bool) -> ExitCode {
     let result = agent::AgentConfig::new(url, "secret", "node-a", folder).and_then(|mut config| {
         config.containers = containers;
-        // Tests synchronize with runs through files in this folder, which the sandbox would hide.
+        // Disable the sandbox: it would hide the folder where tests and runs exchange files.
         config.confined = false;
         config.log_limit_bytes = 1 << 20;
         config.devices = agent_telemetry::DeviceSource::None;

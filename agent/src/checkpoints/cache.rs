@@ -152,7 +152,7 @@ mod tests {
     use agent_host::tree::copy_hashed;
 
     #[test]
-    fn returns_an_entry_only_to_its_run_and_only_if_intact() {
+    fn cached_checkpoint_file_is_returned_only_to_its_run_and_only_if_intact() {
         let folder = tempfile::tempdir().unwrap();
         let (cache, dir) = (
             SnapshotCache::new(folder.path()),

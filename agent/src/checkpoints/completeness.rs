@@ -95,7 +95,7 @@ impl SaveCadence {
                     self.pauses = Some(vec![self.start_up]);
                 }
             }
-            // Renames and deletions do not update file mtimes.
+            // Use the current time if no mtime is new since the last poll: renames and deletions do not update mtimes.
             let is_fresh = (self.polled_us..=now_us).contains(&newest_us);
             self.changed_us = if is_fresh { newest_us } else { now_us };
         }
@@ -181,7 +181,7 @@ pub(super) fn incomplete_reason(
             .get(*path)
             .map(|old| old.size_bytes)
             .or_else(|| smallest.get(&series_of(path)).copied());
-        // A small text file may shrink just because the numbers in it have fewer digits.
+        // Allow a small file to shrink by 10 %, because the numbers in it may just have fewer digits.
         expected
             .is_some_and(|size| stamp.size_bytes < size - if size < 4096 { size / 10 } else { 0 })
     })?;
@@ -199,7 +199,7 @@ pub(super) fn parse_step(path: &str) -> Option<i64> {
                 .ok()
         })
     };
-    // In a file's name, the number after "checkpoint" may be a rank.
+    // Accept "checkpoint-N" only as a folder name, because in a file name N may be a rank.
     after("step").or_else(|| {
         after("checkpoint-").filter(|step| path.contains(&format!("checkpoint-{step}/")))
     })
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folder_is_quiet_only_between_saves() {
+    fn pause_between_files_of_one_checkpoint_is_not_mistaken_for_its_end() {
         // Two files are written `gap_us` apart, every `period_us`.
         for (period_us, gap_us) in [
             (50_000, 1_000),
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn save_with_fewer_or_smaller_files_is_incomplete() {
+    fn checkpoint_with_fewer_or_smaller_files_than_before_is_incomplete() {
         let listing = |text: &str| -> Listing {
             let files = text.split(' ').map(|file| file.split_once(':').unwrap());
             files
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn startup_pause_is_discarded_after_second_save() {
+    fn slow_startup_no_longer_lengthens_wait_for_more_files_after_second_checkpoint() {
         let (mut cadence, mut tolerances) = (SaveCadence::new(0), Vec::new());
         for (at_us, path) in [
             (30_000_000, "checkpoint-5/a"),
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn parses_step_only_after_step_or_checkpoint_in_path() {
+    fn number_in_path_is_training_step_only_after_the_word_step_or_checkpoint() {
         let paths = [
             "o/checkpoint-500/a.pt",
             "o/epoch=3-step=70.ckpt",

@@ -53,7 +53,7 @@ pub(super) fn is_complete(path: &str, file: &File) -> io::Result<Option<bool>> {
             match serde_json::from_slice::<IgnoredAny>(&read(0, size)?) {
                 Ok(_) => Some(true),
                 Err(error) if error.is_eof() && size > 0 => Some(false),
-                // Invalid JSON does not prove truncation: Python may write NaN or several documents.
+                // Report "unknown" for other JSON errors: a complete file may contain NaN or several documents.
                 Err(_) => None,
             },
         );

@@ -206,7 +206,7 @@ impl Snapshots {
         } else if !self.cadence.is_quiet() {
             Some("the folder's files keep changing".to_owned())
         } else {
-            // After SIGTERM, a worker may have died while saving even though its parent process still runs.
+            // Never treat a partial save as intentional after SIGTERM: a worker may have died while saving.
             let is_running = records::terminated_at(&self.attempt).is_none();
             let is_intentional = is_running && unsaved_us > ACCEPT_PARTIAL_AFTER_US;
             match verify(&work, &written) {
@@ -275,7 +275,7 @@ impl Snapshots {
             }
             Some(Exit::Exited { code }) => code > 128,
             Some(Exit::Signaled { .. } | Exit::OutOfMemory { .. } | Exit::Fenced) => true,
-            // After a power loss, a file can have its size without its content.
+            // Reject the save: after a power loss, a file can have its full size but not its content.
             Some(Exit::Lost { .. }) | None => {
                 return Err("the script's exit status is unknown".to_owned());
             }
@@ -439,7 +439,7 @@ fn open_for_writing(files: &Listing) -> Listing {
         .filter_map(|descriptor| {
             // Filter by name first: following a descriptor into a hung network file system would block.
             names.get(fs::read_link(descriptor.path()).ok()?.file_name()?)?;
-            // The link's own mode shows how the file was opened.
+            // Check the /proc symlink's own write bit, which is set if the file is open for writing.
             let is_writer = descriptor.metadata().ok()?.mode() & 0o200 != 0;
             is_writer.then_some(fs::metadata(descriptor.path()).ok()?.ino())
         })

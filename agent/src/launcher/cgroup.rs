@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn workload_root_follows_latest_delegated_cgroup() {
+    fn parent_cgroup_of_runs_is_the_last_saved_one_if_it_exists() {
         let folder = tempfile::tempdir().unwrap();
         let socket = folder.path().join("launcher.sock");
         let group = folder.path().join("platform-watchdog.service");

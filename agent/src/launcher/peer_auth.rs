@@ -44,7 +44,7 @@ mod tests {
     use agent_host::file_lock::FileLock;
 
     #[test]
-    fn accepts_only_the_lock_holder() {
+    fn accepts_connection_only_from_process_holding_agent_lock() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join(AGENT_LOCK_FILE);
         let (stream, _other) = UnixStream::pair().unwrap();

@@ -143,7 +143,7 @@ struct Launcher {
 impl Launcher {
     /// Returns `None` if another launcher is running. In service mode, waits instead, to avoid a restart loop.
     fn open(socket: &Path, notify_alive: Option<fn()>) -> io::Result<Option<Self>> {
-        // Fails harmlessly if we already are a session leader.
+        // Start a new session. Ignore the error that occurs if this process already leads one.
         let _ = rustix::process::setsid();
         let (folder, short) = short_path(socket)?;
         let lock = File::create(short.with_extension("lock"))?;
@@ -207,7 +207,7 @@ impl Launcher {
             if let Some(shutdown_deadline) = self.shutdown_deadline
                 && (self.children.is_empty() || Instant::now() >= shutdown_deadline)
             {
-                // PDEATHSIG would kill the children, but not their descendants.
+                // Kill the workloads explicitly: the parent-death signal would reach only our direct children.
                 for child in self.children.values() {
                     child.signal(Signal::KILL);
                 }
@@ -423,7 +423,7 @@ impl Launcher {
     /// Stops or kills workloads when the lease expires, unless the agent has already done so.
     fn fence(&mut self) -> io::Result<()> {
         let signal = match self.watchdog.due(clock::now().boottime_us)? {
-            // A connected agent sends SIGTERM itself.
+            // Leave sending SIGTERM to the agent if one is connected.
             Some(FenceAction::Stop) if !self.connections.is_empty() => return Ok(()),
             Some(FenceAction::Stop) => Signal::TERM,
             Some(FenceAction::Kill) => Signal::KILL,
@@ -495,7 +495,7 @@ impl Launcher {
                     node_fault,
                     ..empty_exit_record()
                 };
-                // If the disk is full, the event still reports the failure.
+                // Ignore write errors, such as a full disk: the event below still reports the failure.
                 let _ = write_exit(&request.folder, &exit);
                 events.push(Event::Failed {
                     name: request.name,
@@ -530,7 +530,7 @@ impl Launcher {
                         events.push(Event::Started(running));
                     }
                     Err(error) => {
-                        // Never leave a process running unsupervised.
+                        // Kill the process group, because the launcher cannot monitor the process.
                         if let Some(group) = Pid::from_raw(process.cast_signed()) {
                             let _ = kill_process_group(group, Signal::KILL);
                             let _ = waitid(WaitId::Pid(group), WaitIdOptions::EXITED);

@@ -111,7 +111,7 @@ fn fork(
     let pre_exec = move || {
         use rustix::process::{Signal, getppid, set_parent_process_death_signal};
         set_parent_process_death_signal(Some(Signal::KILL))?;
-        // If the launcher died before the prctl, the death signal would never arrive.
+        // Abort if the launcher died before the prctl call, because the parent-death signal would never arrive.
         if getppid() != Some(launcher) {
             return Err(io::Error::from_raw_os_error(
                 rustix::io::Errno::OWNERDEAD.raw_os_error(),
@@ -210,7 +210,7 @@ fn classify_exec_error(request: &StartRequest, program: &str, error: &io::Error)
 
 /// Writes the start record, used for debugging and for adoption after the launcher dies.
 pub(super) fn record(mut started: File, running: &impl serde::Serialize) {
-    // Only the file's existence is essential, so a full disk must not fail the start.
+    // Ignore write errors, such as a full disk: only the file's existence is essential.
     if let Ok(content) = serde_json::to_vec(running) {
         let _ = started.write_all(&content);
     }

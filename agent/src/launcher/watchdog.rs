@@ -179,7 +179,7 @@ impl Watchdog {
     }
 
     fn arm(&self) -> io::Result<()> {
-        // Zero would disarm the timer; a time in the past fires immediately.
+        // Use at least 1 for a deadline, because 0 disarms the timer. A time in the past fires immediately.
         let at_us = self.next_us().map_or(0, |at_us| at_us.max(1));
         let to_i64 = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
         let at = Timespec {
@@ -230,9 +230,9 @@ impl Watchdog {
 
 /// Marks the attempt as fenced, so that its exit does not count as a failure of the run.
 pub(super) fn mark_fenced(attempt: &Path) {
-    // Killing the leftovers of an exited attempt must not change its outcome.
+    // Skip an attempt that has already exited, so that killing its leftover processes does not change its outcome.
     if read_exit(attempt).is_none() {
-        // A full disk must not prevent fencing; only the reported reason is affected.
+        // Ignore write errors: the attempt must be stopped even on a full disk. Only the reported reason is affected.
         let _ = replace(attempt, FENCED_MARKER, b"");
     }
 }

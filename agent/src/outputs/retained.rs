@@ -58,7 +58,7 @@ pub(super) fn retain(
         .agent_folder()
         .join(FOLDER)
         .join(attempt.key().to_string());
-    // The folder may already exist, because a cluster restored from a backup can reuse run numbers.
+    // Remove any existing folder first, because a cluster restored from a backup can reuse run numbers.
     beneath::remove_folder(&folder)?;
     fs::create_dir_all(&folder)?;
     replace(

@@ -176,7 +176,7 @@ impl Account {
                 .display()
                 .to_string()
         });
-        // MLflow accepts only one URL. Any coordinator forwards to the leader.
+        // Use the first URL, because MLflow accepts only one. Any coordinator forwards to the leader.
         let url = urls.split(',').next().unwrap_or_default().to_owned();
         let mut variables = BTreeMap::from([
             (format!("{MLFLOW_PREFIX}URI"), url),
@@ -405,7 +405,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exposes_only_program_folders_of_home() {
+    fn run_can_see_only_folders_with_installed_programs_in_home() {
         let home = tempfile::tempdir().unwrap();
         let home = home.path().canonicalize().unwrap();
         let at = |path: &str| home.join(path);
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn exposes_base_python_of_venv_outside_home() {
+    fn run_can_see_python_in_home_that_a_venv_outside_home_is_based_on() {
         let root = tempfile::tempdir().unwrap();
         let at = |path: &str| root.path().canonicalize().unwrap().join(path);
         for folder in ["home/uv/python/3.12.7/bin", "linked/bin", "copied/bin"] {

@@ -79,7 +79,7 @@ impl Cgroups {
             Hierarchy::None => Vec::new(),
         };
         let suffix = format!(".{key}");
-        // Older agents used their PID as the prefix, and their workloads may still be running.
+        // Also match cgroups prefixed with a PID, as older agents named them: their workloads may still be running.
         let is_pid = |agent: &str| agent.len() < 8 && agent.bytes().all(|b| b.is_ascii_digit());
         let is_own = |name: &str| {
             let agent = name.strip_suffix(&suffix);
@@ -126,7 +126,7 @@ impl Cgroups {
         match &self.hierarchy {
             Hierarchy::None => {}
             Hierarchy::Unified(root) => {
-                // Always write a value, because a stale cgroup with this name may exist.
+                // Write "max" when there is no limit, to overwrite any limit in a leftover cgroup of the same name.
                 let or_max = |requested: u64| match requested {
                     0 => "max".to_owned(),
                     requested => requested.to_string(),

@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn exec_ends_while_background_process_holds_output() {
+    async fn exec_ends_even_if_background_process_keeps_output_open() {
         let workload = workload().await;
         let run = |script, terminal| {
             let program = program(script, terminal);
@@ -305,7 +305,7 @@ mod tests {
         let pid: u32 = String::from_utf8(pid).unwrap().trim().parse().unwrap();
         assert!(Path::new(&format!("/proc/{pid}")).exists());
         drop(_end);
-        // The process is not our child, so it stays a zombie until init reaps it.
+        // Count a zombie as dead: the process is not our child, so only init can reap it.
         let is_dead = || {
             let state = fs::read_to_string(format!("/proc/{pid}/stat"));
             state.map_or(true, |stat| stat.contains(") Z "))

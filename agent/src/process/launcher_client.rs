@@ -237,7 +237,7 @@ impl Connection {
             .stdout(log.try_clone()?)
             .stderr(log)
             .process_group(0);
-        // The launcher must survive crashes injected into the agent.
+        // Remove the crash injection variables, so that tests crash only the agent and not the launcher.
         for variable in agent_host::crash_points::VARIABLES {
             launcher.env_remove(variable);
         }
@@ -247,7 +247,8 @@ impl Connection {
             match UnixStream::connect(&short).await {
                 Ok(stream) => return Ok(stream),
                 Err(error) => {
-                    // A launcher exits successfully if another one is already running.
+                    // Keep trying to connect after a successful exit, which means that another launcher is already
+                    // running.
                     if let Some(status) = launcher.try_wait()?
                         && !status.success()
                     {
@@ -301,7 +302,7 @@ impl Connection {
                 Some(Event::Started(running)) => self.handle_event(Event::Started(running)),
                 Some(event) => self.handle_event(event),
                 None => {
-                    // Never started: the request was lost with the connection.
+                    // Resend the start request, which was lost with the previous connection.
                     if let Some(request) = &rank.request {
                         resend.push((**request).clone());
                     }

@@ -220,7 +220,7 @@ impl WriterContext<'_> {
         let mut stored = Vec::new();
         while let Some((sha256, sent)) = sends.next().await {
             match sent {
-                // These files are immutable, so a hash mismatch is permanent.
+                // Do not retry after a hash mismatch either, because these files never change.
                 Err(TransferError::Rejected(reason) | TransferError::HashMismatch(reason)) => {
                     batch.mark_file_rejected(&sha256, &reason);
                 }

@@ -198,7 +198,7 @@ fn remove(folders: Vec<PathBuf>) {
     tokio::task::spawn_blocking(move || {
         for folder in folders {
             if let Err(error) = records::remove(&folder) {
-                // The marker makes the agent retry the removal at its next start.
+                // Write the `RETIRED` file, so that the agent retries the removal at its next start.
                 let _ = fs::write(folder.join(RETIRED), b"");
                 tracing::warn!(folder = %folder.display(), %error, "failed to remove an attempt folder");
             }
@@ -572,7 +572,7 @@ async fn store_log(attempt: &Arc<Attempt>, transfer: &TransferClient) -> Result<
     };
     let key = attempt.key();
     let record = match transfer.put(sha256.clone(), File::open(path)?).await {
-        // An orphaned process is still writing to the log. The retry hashes it again.
+        // Return a retryable error: an orphaned process is still writing, and the retry hashes the log again.
         Err(TransferError::HashMismatch(reason)) => {
             return Err(TransferError::Unavailable(format!(
                 "the log changed during its upload: {reason}"

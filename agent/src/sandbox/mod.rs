@@ -194,7 +194,7 @@ impl Sandbox {
         let namespace_path = |process: &str| format!("/proc/{process}/ns/mnt");
         let target = namespace_path(&process.to_string());
         let is_same = fs::read_link(&target)? == fs::read_link(namespace_path("self"))?;
-        // The session must be able to signal the run, which is in a separate Landlock domain.
+        // Leave signals unrestricted, so that the exec session can signal the run in its separate Landlock sandbox.
         let landlock = || match rules {
             Some((rules, support)) => landlock(rules, support, SignalScope::Unrestricted),
             None => Ok(None),

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nearest_rule_wins_and_redundant_rules_are_dropped() {
+    fn rule_for_most_specific_path_wins_and_redundant_rules_are_dropped() {
         let rules = [
             ("/home/ana", Access::Closed),
             ("/home/ana/.local", Access::ReadOnly),

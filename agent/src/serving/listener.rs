@@ -81,7 +81,7 @@ impl ReplicaListener {
             None => {
                 let node_address = node_address.ok_or(io::ErrorKind::AddrNotAvailable)?;
                 match TcpListener::bind((node_address, DEFAULT_PORT)).await {
-                    // Another agent on this machine uses the default port.
+                    // Fall back to any free port, because another agent on this machine uses the default one.
                     Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
                         TcpListener::bind((node_address, 0)).await?
                     }
@@ -325,7 +325,7 @@ impl ReplicaProxy {
         let stream = TokioIo::new(connect_unix_socket(&self.socket).await?);
         let (sender, connection) = handshake(stream).await.map_err(io::Error::other)?;
         let connection = tokio::spawn(async move {
-            // Errors surface through the pending request.
+            // Ignore connection errors here: the pending request fails with them too.
             let _ = connection.await;
         });
         Ok(ReplicaConnection {

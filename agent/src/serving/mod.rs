@@ -110,14 +110,14 @@ impl Replica {
             fs::remove_file(ready)
         };
         if let Err(error) = persisted {
-            // A restarted agent would see stale readiness only until its own probes correct it.
+            // Only warn: if a restarted agent reads an outdated readiness, its own probes will correct it.
             tracing::warn!(run = %self.key, %error, "failed to persist replica readiness");
         }
         let update = EndpointUpdate {
             key: self.key,
             endpoint: self.endpoint(),
         };
-        // Sending fails only during agent shutdown.
+        // Ignore send errors, which occur only while the agent shuts down.
         let _ = events.send(update.into());
     }
 }
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn probe_interval_grows_to_one_second() {
+    fn interval_between_readiness_checks_grows_to_one_second() {
         let probe_delay = |is_ready, time_in_state_ms| {
             let readiness = Readiness {
                 is_ready,

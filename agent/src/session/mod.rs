@@ -201,7 +201,7 @@ pub(crate) struct Outbound {
 
 impl Outbound {
     pub(crate) fn send(&self, message: Up) {
-        // A closed stream is reported separately, as `SessionEvent::Closed`.
+        // Ignore send errors: a closed stream is reported separately, as `SessionEvent::Closed`.
         let _ = self.control.send(wire::AgentMessage {
             message: Some(message),
         });
@@ -408,7 +408,7 @@ fn to_event(
     channel: &CoordinatorChannel,
 ) -> Option<SessionEvent> {
     match message.message? {
-        // `Welcome` is valid only as the first message.
+        // Ignore `Welcome` here, because it is valid only as the first message.
         Down::Welcome(_) => None,
         Down::Desired(desired) => Some(SessionEvent::Desired(convert::desired(desired))),
         Down::ReportAcknowledged(report) => Some(SessionEvent::Acknowledged(report.sequence)),

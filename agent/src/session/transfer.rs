@@ -127,7 +127,7 @@ impl TransferClient {
         let mut appended = self
             .append(key, epoch, run, writer, line.into_bytes())
             .await?;
-        // The store returns a result for the agent's own records only if it rejects them.
+        // Treat any result as an error: for the agent's own records, the store returns only rejections.
         appended
             .results
             .pop()

@@ -76,7 +76,7 @@ impl Supervisor {
         }
         self.devices.is_shutting_down = true;
         self.report_faults();
-        // The response to this heartbeat confirms that all earlier messages were received.
+        // Send a heartbeat and wait for its response, which confirms that all earlier messages were received.
         let announced_us = clock::now().boottime_us;
         self.send_heartbeat();
         let acknowledged = async {

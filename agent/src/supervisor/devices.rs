@@ -88,7 +88,7 @@ impl Supervisor {
         let Some(mps) = self.components.mps.clone() else {
             return;
         };
-        // A container's MPS daemon starts with the container, so enforcement can change after launch.
+        // Recheck which attempts use MPS, because a container's MPS daemon starts only with the container.
         let held = self.live_attempts();
         let held = held.filter(|attempt| mps::is_active(attempt));
         let held: BTreeSet<Key> = held.map(|attempt| attempt.key()).collect();
@@ -469,7 +469,7 @@ impl Supervisor {
         let telemetry = &self.components.telemetry;
         let is_whole = |device: &Device| device.id == cap.id && device.memory_mib <= cap.memory_mib;
         let mechanism = match telemetry.memory_cap(&cap.id) {
-            // MIG does not enforce a cap that is smaller than the instance.
+            // Fall back to polling, because MIG does not enforce a cap that is smaller than the instance.
             Some(MemoryCap::Slice) if !telemetry.devices().iter().any(is_whole) => {
                 Some(MemoryCap::Watch)
             }
@@ -619,7 +619,7 @@ mod tests {
     }
 
     #[test]
-    fn describes_each_cap_enforcement_mode() {
+    fn gpu_memory_cap_description_says_how_it_is_enforced() {
         use MemoryCap::{ControlGroup, Slice, Watch};
         let watching = "device memory cap 1 GiB, enforced by polling: a run that exceeds it is killed within 0.2 s";
         let table = [

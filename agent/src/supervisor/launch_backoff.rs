@@ -86,7 +86,7 @@ impl LaunchBackoff {
 
     pub(super) fn finish_probe(&mut self, outcome: Result<(), LaunchFailure>, now: Now) {
         match outcome {
-            // The result is stale: a launch succeeded or failed in the meantime.
+            // Ignore the probe's result, because a real launch has succeeded or failed in the meantime.
             _ if self.trial != ProbeState::UnderWay => {}
             // The probe failed before and now passes, so the fault is fixed.
             Ok(()) if self.is_shown => *self = Self::default(),
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn failed_probe_repeats_until_success_resets_backoff() {
+    fn node_accepts_no_runs_until_a_repeated_test_launch_succeeds() {
         let mut backoff = LaunchBackoff::default();
         backoff.record_failure("no engine", true, at(100));
         for now_s in [105, 110, 115] {

@@ -35,7 +35,7 @@ impl Supervisor {
             );
             return;
         }
-        // A retired attempt keeps its folder, and its log, until its journal is uploaded.
+        // Look on disk even if the attempt is no longer tracked: its log stays until its journal is uploaded.
         let folder = self.attempts_folder().join(key.to_string());
         let ended = if !self.attempts.contains_key(&key) || self.core.has_ended(key) {
             let ended = CancellationToken::new();

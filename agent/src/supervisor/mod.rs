@@ -167,7 +167,7 @@ impl Supervisor {
     }
 
     fn notify_relay(&self, command: RelayCommand) {
-        // Sending fails only during agent shutdown.
+        // Ignore send errors, which occur only while the agent shuts down.
         let _ = self.components.relay.send(command);
     }
 
@@ -525,7 +525,7 @@ impl Supervisor {
             self.report();
         }
         if let Err(error) = records::record_stop(&attempt, cause) {
-            // A full disk must not prevent the stop. At worst, the reported reason is inaccurate.
+            // Stop the workload anyway, e.g. on a full disk. At worst, the reported reason is inaccurate.
             tracing::warn!(run = %key, %error, "failed to record the stop reason");
         }
         tracing::info!(run = %key, ?signal, ?cause, "stopping workload");
@@ -542,7 +542,7 @@ impl Supervisor {
             Ok(true) => {}
             // A previous agent already sent the warning.
             Ok(false) => return,
-            // A full disk must not suppress the warning. At worst, it is sent twice.
+            // Send the warning signal anyway, e.g. on a full disk. At worst, it is sent twice.
             Err(error) => tracing::warn!(run = %key, %error, "failed to record the warning signal"),
         }
         tracing::info!(run = %key, signal = signal.as_str(), "sending time limit warning");

@@ -60,7 +60,7 @@ fn connect(processes: &BTreeSet<u32>, port: u16) -> Result<TcpStream, String> {
     let is_host_namespace =
         File::open(namespace_path("self")).is_ok_and(|own| inode(&own) == inode(&namespace));
     let addresses = if is_host_namespace {
-        // Another program on the node may listen on the same port at a different address.
+        // Connect only to the run's own listener: another program may use the same port at a different address.
         let listener = listener_of(processes, port);
         vec![listener.ok_or_else(|| format!("the run does not listen on port {port}"))?]
     } else {

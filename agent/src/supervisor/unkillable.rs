@@ -82,7 +82,7 @@ impl Supervisor {
 
     /// Reports a hung rank as lost and quarantines its GPUs.
     pub(super) fn abandon_hung_rank(&mut self, key: Key, process: u32, actions: &mut Vec<Action>) {
-        // The check repeats until the rank has ended, so duplicate events are possible.
+        // Ignore duplicate events, which occur because the check for stuck processes repeats until the rank ends.
         if self.core.has_ended(key) {
             return;
         }

@@ -87,7 +87,7 @@ fn sample(
         let tree = Arc::new(tree);
         let processes = Arc::clone(&tree);
         let writer = thread::Builder::new().spawn(move || {
-            // Zero memory use means that the run has exited since the process scan.
+            // Skip the sample if memory use is zero, which means that the run has exited since the process scan.
             if let memory_kib @ 1.. = processes.memory_kib() {
                 values.push(("memory_mib".to_owned(), memory_kib as f64 / 1024.0));
                 write(&attempt, values, now.wall_us);

@@ -81,7 +81,7 @@ fn next_position(folder: &Dir) -> io::Result<(u64, u64)> {
 /// Returns the readings of the attempt's devices by metric name.
 fn points(attempt: &Attempt, devices: &[DeviceSample]) -> BTreeMap<String, f64> {
     let assignment = &attempt.assignment;
-    // Device indices repeat across a gang's nodes, so the name includes the rank.
+    // Prefix the metric name with the rank in a multi-node run, because device indices repeat across nodes.
     let rank_prefix = match assignment.member_count {
         0 | 1 => String::new(),
         _ => format!("member_{}/", assignment.key.member),
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn sequence_numbers_continue_across_segments_and_restarts() {
+    fn sequence_numbers_continue_across_files_and_agent_restarts() {
         let folder = tempfile::tempdir().unwrap();
         fs::create_dir(attempt(folder.path().to_owned(), 1).spool()).unwrap();
         let count = RECORDS_PER_SEGMENT + 2;
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn gang_metric_names_include_rank_and_empty_readings_are_skipped() {
+    fn multi_node_metric_names_include_rank_and_empty_readings_are_skipped() {
         let folder = tempfile::tempdir().unwrap();
         let attempt = attempt(folder.path().to_owned(), 2);
         let names: Vec<String> = points(&attempt, &busy(1.0)).into_keys().collect();

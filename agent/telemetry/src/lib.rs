@@ -285,7 +285,7 @@ impl Telemetry for NodeTelemetry {
     fn memory_cap(&self, device: &str) -> Option<MemoryCap> {
         match &self.devices {
             DeviceBackend::Real(nvml) => nvml.memory_caps().get(device).map(|cap| match cap {
-                // Driver limits require cgroup v2, which older systems lack.
+                // Fall back to polling on systems without cgroup v2, which the driver's memory limits require.
                 MemoryCap::ControlGroup if !has_cgroup_v2() => MemoryCap::Watch,
                 cap => *cap,
             }),
@@ -311,7 +311,7 @@ impl Telemetry for NodeTelemetry {
     fn limit_memory(&self, device: &str, cgroup: &Path, limit_mib: u64) -> Result<(), String> {
         match &self.devices {
             DeviceBackend::Real(nvml) => {
-                // Docker enables the device memory controller for its containers, but service managers do not yet.
+                // Enable the device memory controller. Docker does so for containers, but service managers do not yet.
                 enable_controllers(Path::new(CGROUP_ROOT), cgroup, &[DEVICE_MEMORY]);
                 nvml.limit(device.to_owned(), cgroup.into(), limit_mib)
             }
@@ -379,7 +379,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reports_foreign_process_with_user_and_command() {
+    fn reports_gpu_process_outside_platform_with_user_and_command() {
         let observed = |process| GpuProcess {
             device: "GPU-1".to_owned(),
             process,
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn mps_server_is_not_a_foreign_process() {
+    fn nvidia_mps_server_does_not_count_as_gpu_use_outside_platform() {
         struct Named(&'static str);
         impl ProcessSource for Named {
             fn process(&self, _: u32) -> Option<ownership::Process> {

@@ -90,7 +90,7 @@ fn ancestor(process: u32, roots: &BTreeSet<u32>, processes: &dyn ProcessSource) 
             return Some(current);
         }
         let found = processes.process(current)?;
-        // A run's root process leads a process group, and its orphaned descendants stay in that group.
+        // Also match by process group, because orphaned descendants stay in the group of the run's root process.
         if roots.contains(&found.group) {
             return Some(found.group);
         }
@@ -170,13 +170,13 @@ fn read_run_marker(process: u32) -> Option<Vec<u8>> {
 
 /// Parses `/proc/PID/stat` and `/proc/PID/status`.
 fn parse(stat: &str, status: &str) -> Option<Process> {
-    // The command is enclosed in parentheses and may itself contain parentheses and spaces.
+    // Split at the last `)`, because the command in parentheses may itself contain parentheses and spaces.
     let (front, rest) = stat.rsplit_once(')')?;
     let (_, command) = front.split_once('(')?;
     let mut fields = rest.split_ascii_whitespace();
     let _state = fields.next()?;
     let parent = fields.next()?.parse().ok()?;
-    // The process group id is negative or 0 if it belongs to another pid namespace.
+    // Fall back to 0: the id of a process group in another pid namespace is negative or 0.
     let group = fields.next()?.parse().unwrap_or(0);
     let user_id = status
         .lines()
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn ancestor_walk_terminates_on_cycle() {
+    fn search_for_owning_run_ends_when_parent_pids_form_a_cycle() {
         let processes = table(&[(7, 8, 7), (8, 7, 8)]);
         assert_eq!(owner(7, &BTreeSet::from([100]), &processes), None);
     }
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn root_process_owns_itself() {
+    fn main_process_of_run_is_attributed_to_that_run() {
         let own = std::process::id();
         assert!(ProcFs.process(own).is_some());
         assert_eq!(owner(own, &BTreeSet::from([own]), &ProcFs), Some(own));

@@ -105,7 +105,7 @@ async fn serve(listener: TcpListener, exporter: MetricsExporter, process: fn() -
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                // Accept errors, such as running out of file descriptors, are transient.
+                // Wait and retry, because `accept` errors such as running out of file descriptors are transient.
                 tracing::debug!(%error, "failed to accept a metrics connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
@@ -281,7 +281,7 @@ fn labels(snapshot: &NodeSnapshot) -> BTreeMap<String, Vec<Labels>> {
         ];
         labels.extend(run.map(|(name, value)| (name.to_owned(), value.clone())));
         for (name, value) in &holder.tags {
-            // Tag keys that differ only in punctuation get the same label name, and duplicates fail the scrape.
+            // Append `_` until the label is unique: tags that differ only in punctuation would fail the scrape.
             let mut label = tag_label(name);
             while labels.iter().any(|(known, _)| *known == label) {
                 label.push('_');
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn serves_only_get_metrics() {
+    fn serves_only_get_requests_for_metrics_path() {
         let status_of = |method: Method, path: &str| {
             let request = Request::builder()
                 .method(method)

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn devices_sharing_an_nvswitch_form_one_island() {
+    fn devices_sharing_an_nvswitch_form_one_nvlink_group() {
         let switch = |name: &str| vec![name.to_owned(), "0000:f1:00.0".to_owned()];
         let links = [
             switch("0000:f0:00.0"),
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn bridged_pairs_and_unlinked_devices_form_separate_islands() {
+    fn linked_pairs_and_unlinked_devices_form_separate_nvlink_groups() {
         let own = addresses(5);
         let links = [
             vec![own[1].clone()],

@@ -8,7 +8,7 @@ use std::fs;
 const WRITER: &str = "w-0123456789abcdef";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn corrupt_watermark_loses_no_records() {
+async fn no_records_are_lost_when_saved_upload_position_is_corrupt() {
     const CORRUPTIONS: [Option<&str>; 3] = [None, Some("\0\0"), Some("95")];
     let coordinator = FakeCoordinator::start().await;
     let mut node = Node::start(&coordinator);

@@ -13,7 +13,7 @@ const RUNS: u64 = 6;
 const RECORDS: usize = 50;
 
 #[test]
-fn reports_exit_codes_and_records_despite_full_disk() {
+fn reports_exit_codes_and_uploads_records_despite_full_disk() {
     if let Some(disk) = small_disk(32) {
         end_while_full(&disk);
     }

@@ -366,7 +366,7 @@ async fn failed_install_is_user_error_with_installer_output() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restarted_agent_adopts_runs_and_reports_missed_exits() {
+async fn restarted_agent_takes_over_runs_and_reports_those_that_exited_meanwhile() {
     let coordinator = FakeCoordinator::start().await;
     let mut node = Node::start(&coordinator);
     let gate = node.folder.path().join("gate");
@@ -522,12 +522,12 @@ async fn after_launcher_crash_its_runs_are_lost_but_new_runs_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn journals_upload_exactly_once_after_store_outage() {
+async fn run_records_are_uploaded_exactly_once_after_store_outage() {
     assert_uploads_after_rejection(tonic::Code::Unavailable).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn retains_journals_of_attempt_unknown_to_coordinator() {
+async fn keeps_records_of_attempt_unknown_to_coordinator_and_uploads_them_later() {
     assert_uploads_after_rejection(tonic::Code::FailedPrecondition).await;
 }
 
@@ -643,7 +643,7 @@ echo '{{"s":1,"k":"tags","tags":{{}}}}' > $d/w-fedcba9876543210/00000001.ndjson"
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn notice_is_logged_once_across_agent_restart() {
+async fn coordinator_message_is_logged_once_despite_agent_restart() {
     let coordinator = FakeCoordinator::start().await;
     let mut node = Node::start(&coordinator);
     let log = node.attempt(1).join("log");
@@ -658,7 +658,7 @@ async fn notice_is_logged_once_across_agent_restart() {
     coordinator
         .wait_until("running", |seen| seen.running(1))
         .await;
-    // A running process may not have written any output yet.
+    // Wait for the first output, because a process reported as running may not have written any yet.
     coordinator.read_log(1, 1, true).await;
     coordinator
         .wait_until("the first log output", |seen| {

@@ -192,7 +192,7 @@ fn manifest(files: &[(&str, &[u8])]) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn manifest_files_are_added_to_package_as_private_copies() {
+async fn listed_model_files_are_added_to_run_folder_as_private_copies() {
     let coordinator = FakeCoordinator::start().await;
     let _node = Node::start(&coordinator);
     let files: [(&str, &[u8]); 3] = [
@@ -231,14 +231,14 @@ async fn manifest_files_are_added_to_package_as_private_copies() {
             let log = &seen.blobs[record["sha256"].as_str().unwrap()];
             String::from_utf8_lossy(log).into_owned()
         });
-        // Installer output may precede these lines.
+        // Check only the end of the log, because installer output may come first.
         let has_output = log.ends_with("weights\nmain.sh\nmodel\nrequirements.txt\n1\n");
         assert!(has_output, "{log}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn invalid_manifest_is_user_error_naming_the_file() {
+async fn invalid_file_list_is_user_error_naming_the_file() {
     let coordinator = FakeCoordinator::start().await;
     let _node = Node::start(&coordinator);
     let file = coordinator.store(b"file".to_vec());

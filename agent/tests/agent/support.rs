@@ -365,7 +365,7 @@ impl AgentService for FakeCoordinator {
                 if record["k"] == "model" {
                     results.push(format!("{{\"sequence\":{sequence},\"version\":1}}"));
                 }
-                // A `lost` record can cover several sequence numbers.
+                // Store a `lost` record once for each sequence number that it covers.
                 let through = record["through"].as_u64().unwrap_or(sequence);
                 lines.resize(through as usize, record);
             }

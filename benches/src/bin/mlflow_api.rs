@@ -100,7 +100,7 @@ impl Server {
         }
         let request = request.body(Full::from(body.to_string()))?;
         let mut slot = self.connections[caller].lock().await;
-        // MLflow's server closes a connection that is idle for some seconds.
+        // Reconnect if necessary, because MLflow's server closes connections after a few idle seconds.
         let open = slot.take().filter(|sender| !sender.is_closed());
         let sender = slot.insert(match open {
             Some(sender) => sender,
@@ -243,7 +243,7 @@ impl MlflowServer {
             .args(["--backend-store-uri", "sqlite:///mlflow.db"])
             .current_dir(folder.path())
             .env("MLFLOW_DISABLE_TELEMETRY", "true")
-            // MLflow's background jobs would take CPU time from both servers.
+            // Disable MLflow's background jobs, which would take CPU time from both servers.
             .env("MLFLOW_SERVER_ENABLE_JOB_EXECUTION", "false")
             .stdout(Stdio::null())
             .stderr(Stdio::null())

@@ -385,11 +385,11 @@ impl Client {
         is_write: bool,
     ) -> Result<Response<Incoming>, Failure> {
         let response = result.map_err(|error| {
-            // Only a connect error guarantees that the server did not receive the request.
+            // Assume that a write may have reached the server, unless the connection was never established.
             let outcome_unknown = is_write && !error.is_connect();
             self.no_response_error(&describe_transport_error(&error), outcome_unknown)
         })?;
-        // Only `/v1/` paths reach the coordinator. Other paths are prediction requests to a gateway.
+        // Record the endpoint as reached only for `/v1/` paths. Other paths go to a gateway, not the coordinator.
         if path.starts_with("/v1/")
             && response.status() != StatusCode::UNAUTHORIZED
             && !response.status().is_server_error()

@@ -9,7 +9,7 @@ use platform_spec::Zone;
 /// Fetches the platform's time zone with its UTC offsets, because the local tz database may be out of date.
 pub async fn platform_zone(client: &Client) -> Result<Zone, Failure> {
     match fetch(client, None).await {
-        // Older servers support only UTC.
+        // Fall back to UTC, the only zone that older servers support.
         Err(failure) if failure.exit == exit::NOT_FOUND => Ok(Zone::default()),
         result => result,
     }

@@ -445,7 +445,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn install_requires_membership_or_token() {
+    fn install_requires_token_unless_node_has_joined_a_cluster() {
         let configured: Table = "url = 'https://one:7477'".parse().unwrap();
         insta::assert_snapshot!(check_credentials(false, &configured).unwrap_err(), @r"
         this node has not joined a cluster

@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn displays_message_then_allowed_then_hint() {
+    fn error_shows_message_then_allowed_values_then_hint() {
         let failure = Failure::usage("no pool \"gpu\"")
             .allowed("default, big")
             .hint("platform pools list");

@@ -39,7 +39,7 @@ pub fn widths(columns: &[Column], terminal: usize) -> Vec<Option<usize>> {
     let mut order: Vec<usize> = (0..columns.len()).collect();
     order.sort_by_key(|index| columns[*index].rank);
     let mut widths = vec![None; columns.len()];
-    // The last column has no gap after it.
+    // Add one gap, because each column is counted with a trailing gap but the last column has none.
     let mut free = terminal + gap;
     for index in order {
         let column = &columns[index];

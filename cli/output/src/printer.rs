@@ -150,7 +150,7 @@ impl Printer {
 
     /// Prints a line to standard error, regardless of the output flags.
     pub fn stderr_line(&self, text: &str) {
-        // There is nowhere to report a failed write to standard error.
+        // Ignore a failed write to standard error, because there is nowhere to report it.
         let _ = writeln!(std::io::stderr().lock(), "{}", text.trim_end_matches('\n'));
     }
 
@@ -210,7 +210,7 @@ pub fn failure_text(failure: &Failure, paint: Paint) -> String {
     if let Some(hint) = &failure.body.hint {
         text.push_str(&format!("\n  {} {hint}", paint.bold("hint:")));
     }
-    // Text from a server or file must not inject terminal escape sequences.
+    // Filter terminal escape sequences, because the text may come from a server or a file.
     let mut strip = escapes::EscapeFilter::new(paint.on);
     String::from_utf8_lossy(&strip.push(text.as_bytes())).into_owned()
 }

@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn applies_uv_sources_or_warns() {
+    fn converts_uv_sources_to_requirements_and_warns_about_unsupported_ones() {
         let read = |source: &str| {
             let project =
                 "[project]\ndependencies = ['Own_Code[fast]>=1; python_version > \"3\"']\n";

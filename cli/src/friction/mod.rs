@@ -97,7 +97,7 @@ pub fn record(command: String, cause: FrictionCause) {
 }
 
 fn append(folder: &Path, event: &FrictionEvent) -> Option<()> {
-    // Check the folder's owner: under sudo, creating root-owned files there would break the user's next login.
+    // Write nothing if another user owns the folder: under sudo, root-owned files would break that user's next login.
     let nearest = fs::metadata(folder).or_else(|_| fs::metadata(folder.parent().unwrap_or(folder)));
     if nearest.ok()?.uid() != rustix::process::geteuid().as_raw() {
         return None;

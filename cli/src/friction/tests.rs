@@ -14,7 +14,7 @@ fn event(at_us: u64) -> FrictionEvent {
 }
 
 #[test]
-fn records_only_command_name_and_cause() {
+fn usage_error_is_recorded_as_command_name_and_cause_without_arguments() {
     use FrictionCause::{InvalidValue, MissingArgument, ReadHelp, UnknownCommand, UnknownFlag};
     for (line, name, cause) in [
         ("platform --version", "platform", None),
@@ -100,7 +100,7 @@ fn phrases_used_to_classify_errors_appear_in_real_messages() {
 }
 
 #[test]
-fn bounds_file_size_and_backs_off_after_failed_upload() {
+fn event_file_has_size_limit_and_failed_upload_is_retried_after_a_delay() {
     let parent = tempfile::tempdir().unwrap();
     let (folder, now) = (
         parent.path().join("home"),

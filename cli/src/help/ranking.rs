@@ -69,7 +69,7 @@ fn stem(word: &str) -> String {
     if matches!(stem.as_bytes(), [_, _, .., before, last] if before == last) {
         stem.pop();
     }
-    // Users of other schedulers say "job" for "run".
+    // Treat "job", the term that other schedulers use, as "run".
     if stem == "job" {
         "run".to_owned()
     } else {

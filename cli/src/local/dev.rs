@@ -168,11 +168,11 @@ fn assignment(id: &str, spec: RunSpec, devices: Vec<GrantedDevice>) -> Assignmen
             warning: None,
             files_sha256: String::new(),
             serves: false,
-            // The SDK reads secrets from the user's environment.
+            // Pass no secrets: in a dev run, the SDK reads them from the user's environment.
             secrets: Vec::new(),
             exceptions: Vec::new(),
             token: String::new(),
-            // Package indexes come from the policy, which a dev run does not fetch.
+            // Set no package indexes: they come from the policy, which a dev run does not fetch.
             package_indexes: std::collections::BTreeMap::new(),
             launch: LaunchOptions::default(),
             outputs_limit_bytes: None,

@@ -107,7 +107,7 @@ async fn send(
         match destination.deliver().await {
             Ok(()) => {}
             Err(failure) if is_permanent(&failure) => {
-                // Continue with the other runs. This run's records stay in the spool.
+                // Continue with the other runs. This run's unsent records stay on disk.
                 stats.refused += 1;
                 printer.note(&format!("{}: {failure}", writer.run));
                 continue;

@@ -31,7 +31,7 @@ fn every_visible_command_is_in_exactly_one_group() {
 }
 
 #[test]
-fn every_help_fits_80_columns() {
+fn help_text_of_every_command_fits_in_80_columns() {
     let mut too_long = Vec::new();
     for mut command in all_commands() {
         let help = format!("{}\n{}", command.render_help(), command.render_long_help());

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn input_errors_include_file_and_hint() {
+    fn invalid_input_error_names_the_file_and_gives_a_hint() {
         let folder = files("sn,cpu_milli\n", PODS, "");
         let error = run_replay(&folder).expect_err("a column is missing");
         assert!(error.body.message.contains("nodes has no column"));

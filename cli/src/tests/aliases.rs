@@ -47,7 +47,7 @@ fn only_long_help_lists_deprecated_flags() {
 }
 
 #[test]
-fn settings_files_accept_both_names() {
+fn settings_files_accept_deprecated_and_current_key_names() {
     for key in ["authority", "ca_fingerprint", "linger", "shutdown_delay"] {
         let text = format!("{key} = '1s'");
         cli_daemon::settings::parse("gateway", "gateway.toml".as_ref(), &text).expect(key);

@@ -36,7 +36,7 @@ fn unknown_flags(root: &clap::Command, words: &str) -> Vec<String> {
             })
     };
     words
-        // Arguments after a script or `--` belong to the script.
+        // Stop at a script name or `--`, because later arguments belong to the script.
         .take_while(|word| *word != "--" && !word.contains(".py") && !word.contains(".ipynb"))
         .filter_map(|word| word.strip_prefix("--"))
         .map(|word| {
@@ -62,7 +62,7 @@ fn suggested_commands_use_existing_flags() {
     let (mut checked, mut errors) = (0, Vec::new());
     for file in files {
         let text = std::fs::read_to_string(&file).expect("read the source file");
-        // Long examples continue on the next line after a backslash.
+        // Join example lines that are continued with a backslash.
         let text = text.replace(" \\\\\n", " ");
         for (at, _) in text.match_indices("platform ") {
             let words = &text[at + "platform ".len()..];

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn commit_changes_watched_file_in_every_checkout_type() {
+    fn new_git_commit_is_detected_in_every_kind_of_checkout() {
         let repository = Repository::new("kinds");
         let root = &repository.0;
         assert_commit_is_noticed(root);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn source_archive_ignores_enclosing_repository() {
+    fn unpacked_source_archive_does_not_report_commit_of_enclosing_repository() {
         let repository = Repository::new("archive");
         let unpacked = repository.0.join("unpacked");
         fs::create_dir(&unpacked).unwrap();

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn clear_text_goes_only_to_allowed_networks() {
+    fn unencrypted_connections_are_permitted_only_to_allowed_networks() {
         let allowed = AllowedNetworks::new(["10.2.0.0/16"]);
         let check = |address: &str| allowed.check(address.parse().unwrap(), false);
         assert_eq!(check("10.2.0.7"), Ok(()));

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_text_lists_notices_and_dropped_count() {
+    fn plain_text_lists_notifications_and_how_many_were_dropped() {
         assert_eq!(message(&["a"], 0).plain_text(), "a\ndetails");
         assert_eq!(
             message(&["a", "b"], 3).plain_text(),

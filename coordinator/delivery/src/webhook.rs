@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn checks_redirect_targets() {
+    async fn redirect_to_internal_address_is_followed_only_if_that_address_is_allowed() {
         let target = Server::start("127.0.0.2", &["200 OK"]).await;
         let redirect = format!("307 Temporary Redirect\r\nlocation: {}", target.url());
         let first = Server::start("127.0.0.1", &[&redirect]).await;

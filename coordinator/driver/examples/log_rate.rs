@@ -59,7 +59,7 @@ async fn measure(folder: &std::path::Path, proposers: usize) -> (f64, u64, u64) 
             let mut latencies_us = Vec::new();
             while started.elapsed() < DURATION {
                 let proposed_at = Instant::now();
-                // Duplicates are rejected on apply, so the state stays small and only the log is measured.
+                // Create a tenant that exists: the command is rejected, so only the log is measured.
                 let command = Command::CreateTenant(commands::CreateTenant {
                     tenant: TenantName::default_tenant(),
                     parent: None,

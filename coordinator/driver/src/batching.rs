@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delays_commands_while_batch_in_flight_or_deferrable() {
+    fn commands_wait_if_previous_batch_is_in_flight_or_they_are_not_urgent() {
         let now = Instant::now();
         let mut batch = PendingBatch::default();
         assert_eq!(batch.flush_at(false), None);

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn log_time_advances_and_converges_after_clock_steps_back() {
+    fn log_timestamps_keep_increasing_and_converge_to_wall_clock_after_it_is_set_back() {
         const HOUR_US: u64 = 3_600_000_000;
         let mut clock = LogClock::new(10 * HOUR_US, 0);
         let mut last_us = 0;

@@ -70,7 +70,7 @@ impl DriverConfig {
             on_fatal: Box::new(|reason| {
                 tracing::error!(reason, "the coordinator is exiting");
                 eprintln!("error: the coordinator is exiting: {reason}");
-                // EX_IOERR of sysexits.h.
+                // Exit code 74 means an I/O error (`EX_IOERR` in sysexits.h).
                 std::process::exit(74);
             }),
         }

@@ -261,7 +261,7 @@ impl Driver {
 
     fn handle_wake(&mut self, wake: Wakeup) -> Result<(), FatalError> {
         match wake {
-            // The batch queue is checked after the inbox is drained.
+            // Nothing to do yet: the loop checks for queued proposals after handling the pending wakeups.
             Wakeup::ProposalsQueued => {}
             Wakeup::Read(reply) => self.read(reply),
             Wakeup::Message(message) => {
@@ -361,7 +361,7 @@ impl Driver {
 
     fn read(&mut self, reply: oneshot::Sender<Result<u64, ProposeError>>) {
         if self.replica.is_sole_voter() {
-            // A sole voter has applied every acknowledged write, even when its disk is full.
+            // Reply at once: a sole voter has applied every acknowledged write, even when its disk is full.
             let _ = reply.send(Ok(self.replica.applied_index()));
             return;
         }
@@ -501,12 +501,12 @@ impl Driver {
                 .map(|entry| entry.data.len() as u64)
                 .sum::<u64>();
             self.snapshot_wanted |= effects.snapshot_needed;
-            // 2. Send.
+            // 2. Send the remaining messages to peers.
             let messages = std::mem::take(&mut effects.messages);
             if !messages.is_empty() {
                 (self.config.send)(messages);
             }
-            // 3. Apply and reply.
+            // 3. Apply the committed entries and reply to their proposers.
             let outcome = self
                 .replica
                 .persisted(effects)
@@ -573,7 +573,7 @@ impl Driver {
             return;
         }
         tracing::info!(?role, term = self.replica.term(), "Raft role changed");
-        // A new leader's timestamps must not precede those of applied entries.
+        // Advance the log clock, so that a new leader's timestamps never precede those of applied entries.
         let monotonic_us = (self.config.monotonic_clock)();
         let applied_us = self.replica.state().time_us();
         self.log_clock.advance_to(applied_us, monotonic_us);
@@ -636,7 +636,7 @@ impl Driver {
     fn maybe_snapshot(&mut self) {
         let index = self.replica.applied_index();
         if self.replica.is_sole_voter() && !self.snapshot_wanted {
-            // No peer needs older entries, and they remain on disk.
+            // Drop older entries from memory: no peer needs them, and they remain on disk.
             self.replica
                 .compact(index.saturating_sub(self.config.keep_entries));
         }
@@ -706,7 +706,7 @@ impl Driver {
                     reason,
                     "not enough disk space for a snapshot; the log keeps growing"
                 );
-                // Fail the waiters instead of blocking them until space is freed.
+                // Fail the pending snapshot requests instead of blocking them until disk space is freed.
                 for reply in self.snapshot_waiters.drain(..) {
                     let _ = reply.send(Err(StoreError::Full(reason.clone())));
                 }

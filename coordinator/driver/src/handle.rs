@@ -275,7 +275,7 @@ impl DriverHandle {
 
     /// Reports the result of a snapshot transfer. Raft pauses replication to the peer until then.
     pub(crate) fn report_snapshot(&self, to: u64, arrived: bool) {
-        // Sending fails only if the driver has stopped.
+        // Ignore a send error, which only means that the driver has stopped.
         let _ = self.wakeups.send(Wakeup::SnapshotSent { to, arrived });
     }
 

@@ -149,7 +149,7 @@ impl Statement {
             for (node, history) in &self.month.devices {
                 for (device_model, capacity) in capacity(history, period) {
                     let held = self.held.get(&(node.clone(), device_model.to_owned()));
-                    // Usage can exceed capacity, because a run may continue on a lost node, which has no capacity.
+                    // Clamp at zero: usage can exceed capacity when a run continues on a lost node.
                     let unused = capacity.saturating_sub(held.map_or(0, |held| held[index]));
                     if unused > 0 {
                         let key = IdleKey {

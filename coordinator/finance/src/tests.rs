@@ -217,7 +217,7 @@ fn monthly_totals_match_ledger_in_every_time_zone() {
 }
 
 #[test]
-fn allocates_shared_cost_by_monthly_rule() {
+fn shared_cost_is_left_unallocated_split_by_usage_or_split_evenly_as_configured() {
     let atlas = LedgerRow {
         tags: [("project".to_owned(), "atlas".to_owned())].into(),
         ..row(2, "ads", at(3, 0), at(3, 15), 2_000_000)
@@ -342,7 +342,7 @@ fn csv_escapes_formulas_and_non_ascii_names() {
 }
 
 #[test]
-fn apportion_preserves_total() {
+fn amount_split_by_weights_adds_up_to_original_amount() {
     assert_eq!(apportion(10, &[1, 2, 4]), [1, 3, 6]);
     assert_eq!(apportion(1, &[0, 5, 5]), [0, 1, 0]);
     assert_eq!(

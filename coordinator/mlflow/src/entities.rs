@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn validates_keys_and_truncates_by_character() {
+    fn rejects_invalid_keys_and_truncates_text_at_character_boundary() {
         for good in ["a b", "a/b", "a.b-c_d", "a:b", "ключ"] {
             assert!(check_key(good).is_ok(), "{good}");
         }

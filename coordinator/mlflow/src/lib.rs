@@ -44,7 +44,7 @@ pub fn routes() -> ExtraRoutes {
             service(artifact_routes()),
         )
         .route("/get-artifact", get(artifacts::download));
-    // Clients probe these routes to identify the server.
+    // Serve these routes without authentication, because clients use them to identify the server.
     let public = Router::new()
         .route("/version", get(async || VERSION))
         .route("/health", get(async || "OK"));

@@ -173,7 +173,7 @@ pub async fn create(Args(call, args): Args<CreateVersion>) -> Result<Json<Value>
     let above = registry::find(&call, &name).await?.content.last_version;
     let (mut files, source_run) = resolve_source(&call, &args.source).await?;
     let run = match args.run_id.filter(|run| !run.is_empty()).or(source_run) {
-        // The run may belong to another tracking server.
+        // Record no run if the lookup fails, because the run may belong to another tracking server.
         Some(run) => runs::find(&call, &run)
             .await
             .map_or_else(|_| String::new(), |run| run.run),
@@ -211,7 +211,7 @@ pub async fn create(Args(call, args): Args<CreateVersion>) -> Result<Json<Value>
         };
     })
     .await?;
-    // Audit here only if the name is not a valid platform model name. Otherwise, numbering the version was audited.
+    // Avoid a duplicate audit entry: for a valid platform model name, assigning the version number already wrote one.
     if ModelName::new(&name).is_err() {
         call.audit("model.register", &subject(&name, number), &[])
             .await?;

@@ -236,7 +236,7 @@ impl Version {
 
     pub fn source(&self) -> String {
         match self.content.source.as_str() {
-            // Versions registered by the platform SDK have no source URI.
+            // Build a source URI for versions registered by the platform SDK, which have none.
             "" => format!("platform:/{}/{}", self.record.name, self.record.version),
             source => source.to_owned(),
         }

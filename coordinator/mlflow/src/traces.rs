@@ -481,7 +481,7 @@ pub async fn change_assessment(
             return Err(no_assessment(&args.assessment_id));
         };
         existing.extend(args.assessment);
-        // The id determines ownership, so the client must not change it.
+        // Restore the id in case the client changed it, because the id determines ownership.
         existing.insert("assessment_id".to_owned(), args.assessment_id.into());
         existing.insert(
             "last_update_time".to_owned(),

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn merges_contiguous_appends_per_peer() {
+    fn merges_raft_messages_that_append_consecutive_entries_to_same_peer() {
         let messages = vec![
             append(2, 5, 6, 3),
             append(3, 5, 6, 3),

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn successor_rotates_among_caught_up_voters() {
+    fn leader_picks_next_active_and_up_to_date_voter_as_its_successor() {
         let member = |id, is_voter, is_active| MemberStatus {
             id,
             is_voter,

@@ -325,7 +325,7 @@ impl Replica {
                 if self.role() != Role::Leader {
                     return Err(self.not_leader());
                 }
-                // Raft silently drops read requests until the leader has committed an entry in its term.
+                // Reject reads until the leader has committed an entry in its term: Raft would silently drop them.
                 if !self.raw.raft.commit_to_current_term() {
                     return Err(InputError::JustElected);
                 }
@@ -384,7 +384,7 @@ impl Replica {
             raft.leader_id == 0 && raft.vote == 0 && raft.state == StateRole::Follower;
         // A joining member must not start an election: it knows no other voters, so it would win at once.
         if can_campaign && raft.promotable() {
-            // Pre-vote avoids disrupting a new leader that this member does not know about yet.
+            // Start a normal election. Its pre-vote phase avoids disrupting a leader that was elected meanwhile.
             return self.campaign();
         }
         if raft.leader_id != peer || raft.state == StateRole::Leader {
@@ -413,7 +413,7 @@ impl Replica {
         if self.role() != Role::Leader {
             return Err(self.not_leader());
         }
-        // Raft would silently turn a second pending change into a no-op.
+        // Reject a membership change while another is pending, because Raft would silently ignore it.
         if self.raw.raft.has_pending_conf() {
             return Err(InputError::ChangeInProgress);
         }

@@ -262,7 +262,7 @@ fn write_release(log: &Path) {
 }
 
 #[test]
-fn released_logs_replay_to_released_snapshots() {
+fn replaying_logs_of_released_platform_versions_reproduces_their_snapshots() {
     if std::env::var_os("PLATFORM_WRITE_RELEASE").is_some() {
         write_release(&folder().join(concat!(env!("CARGO_PKG_VERSION"), ".log")));
     }

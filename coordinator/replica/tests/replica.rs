@@ -189,7 +189,7 @@ fn lagging_member_catches_up_from_snapshot() {
 }
 
 #[test]
-fn member_can_campaign_right_after_installing_snapshot() {
+fn member_can_start_election_right_after_installing_snapshot() {
     let mut replicas: Vec<_> = (1..=3).map(|id| bootstrap(id, &[1, 2, 3])).collect();
     tick(&mut replicas, 15, |id| id != 3);
     for number in 0..50 {
@@ -368,7 +368,7 @@ fn leader_exit_triggers_immediate_election() {
 }
 
 #[test]
-fn up_to_date_member_campaigns_after_rejecting_stale_candidate() {
+fn up_to_date_member_starts_election_after_rejecting_candidate_with_older_log() {
     let mut replicas: Vec<_> = (1..=3).map(|id| bootstrap(id, &[1, 2, 3])).collect();
     tick(&mut replicas, 15, |_| true);
     // Only member 3 receives the leader's last entry.
@@ -475,7 +475,7 @@ proptest! {
 
     /// Invariant I11: restoring a snapshot and applying the log tail equals a full replay.
     #[test]
-    fn snapshot_plus_log_tail_equals_full_replay(numbers in prop::collection::vec(0u64..40, 1..60), cut in 0usize..60) {
+    fn snapshot_plus_later_entries_gives_same_state_as_replaying_whole_log(numbers in prop::collection::vec(0u64..40, 1..60), cut in 0usize..60) {
         let mut whole = State::default();
         let mut resumed = State::default();
         for (position, number) in numbers.iter().enumerate() {

@@ -59,7 +59,7 @@ pub fn make_room<'a>(
             None => return false,
         }
     }
-    // A later victim may make earlier ones unnecessary.
+    // Keep only the preemptions that are still needed: a later one may have made earlier ones unnecessary.
     for position in (already..gone.len()).rev() {
         let run = gone.remove(position);
         if !fits_without(node, demand, gone) {

@@ -132,7 +132,7 @@ impl Planner {
 
     fn refresh_caches(&mut self, state: &State) {
         if state.index() < self.index {
-            // The state comes from a different log, so the caches are invalid.
+            // Clear the caches, because they were built from the state of a different log.
             self.pools.clear();
         }
         for PoolCache { inventory, .. } in self.pools.values_mut() {

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn occurrences_past_misfire_threshold_are_missed() {
+    fn scheduled_times_noticed_too_late_count_as_missed() {
         let hourly = calendar("@hourly", "UTC").unwrap();
         let [one, two] = ["2027-01-01T01:00Z", "2027-01-01T02:00Z"].map(at);
         for (now_us, missed_us, on_time_us) in [

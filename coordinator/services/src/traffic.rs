@@ -31,7 +31,7 @@ struct Gateway {
 
 impl Traffic {
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        // Poisoning is harmless: every update leaves the maps consistent.
+        // Ignore lock poisoning, because every update leaves the maps consistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn new_leader_waits_full_lease_before_expiring_nodes() {
+    fn new_leader_waits_full_lease_before_declaring_nodes_lost() {
         let leading_since = Instant::now();
         let seen_before = leading_since.checked_sub(Duration::from_secs(3_600));
         for last_seen in [None, seen_before] {
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn distinguishes_clock_jump_from_drift() {
+    fn only_large_forward_clock_change_counts_as_jump() {
         const HOUR_US: u64 = 3_600_000_000;
         assert!(!clock_jumped(POLL_INTERVAL, HOUR_US, HOUR_US + 700_000));
         assert!(!clock_jumped(POLL_INTERVAL, HOUR_US, 0), "backward step");

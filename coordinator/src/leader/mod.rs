@@ -92,7 +92,7 @@ pub(crate) async fn run(leader: Arc<Leader>, shutdown: CancellationToken) {
                 changed = leader_term.changed() => if changed.is_err() {
                     return;
                 },
-                // Newly elected, and no entry of this term is committed yet.
+                // If newly elected, poll until a log entry of this Raft term is committed.
                 () = tokio::time::sleep(LEADERSHIP_POLL_INTERVAL), if term.is_some() => {}
             }
         }

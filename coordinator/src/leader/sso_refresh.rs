@@ -100,7 +100,7 @@ async fn renew(leader: &Leader, user: &UserName) -> Result<(), String> {
             profile,
             sealed_refresh,
         };
-        // Rejected if the user has logged in again in the meantime, which is harmless.
+        // Ignore the result: the renewal is rejected if the user has logged in again, which is harmless.
         leader.propose(Command::RenewAccount(renewal)).await;
     }
     failure.map_or(Ok(()), Err)

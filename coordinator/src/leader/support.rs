@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn classifies_first_run_failures() {
+    fn failure_of_a_users_first_run_is_classified_by_cause() {
         let launch = |node_fault| EndKind::LaunchFailed { node_fault };
         for (kind, message, cause) in [
             (

@@ -55,7 +55,7 @@ pub(crate) fn verify(
     let keys: CoreJsonWebKeySet = serde_json::from_value(keys).map_err(|error| invalid(&error))?;
     let issuer = IssuerUrl::new(registration.issuer.clone()).map_err(|error| invalid(&error))?;
     let client = ClientId::new(registration.client_id.clone());
-    // A verifier without the client secret accepts only signatures by the provider's public keys, never `none` or HMAC.
+    // Omit the client secret, so that only the provider's public-key signatures are accepted, never `none` or HMAC.
     let verifier = CoreIdTokenVerifier::new_public_client(client, issuer, keys).allow_any_alg();
     let signed: SignedIdToken = id_token.parse().map_err(|error| invalid(&error))?;
     let check_nonce = |found: Option<&Nonce>| match nonce {
@@ -88,7 +88,7 @@ pub(crate) fn parse_identity(
     };
     let groups_claim = &registration.groups_claim;
     let groups: BTreeSet<String> = match claim(claims, groups_claim) {
-        // Providers omit the claim for a user without groups, and some send a single group as a string.
+        // Accept a missing claim (a user without groups) and a plain string (how some providers send one group).
         None | Some(Value::Null) => BTreeSet::new(),
         Some(Value::String(group)) => BTreeSet::from([group.clone()]),
         Some(Value::Array(groups)) if groups.len() <= MAX_GROUPS => {

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_grant_errors_reject_the_user() {
+    fn only_oauth_grant_errors_count_as_provider_rejecting_the_user() {
         let rejected = SsoError::rejected("invalid_grant", "user\u{1b} is\n disabled");
         assert!(rejected.is_user_rejected());
         assert_eq!(

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn provider_failure_does_not_reject_user() {
+    fn identity_provider_failure_is_not_treated_as_rejection_of_user() {
         let url = Url::parse("https://id.example/token").unwrap();
         let rejection = br#"{"error": "invalid_grant"}"#;
         let error_for = |status, body| parse_response(&url, status, body).unwrap_err();

@@ -348,7 +348,7 @@ async fn accepts_unacknowledged_exit_after_agent_reconnects() {
 }
 
 #[tokio::test]
-async fn duplicate_agent_is_denied_runs_and_secrets() {
+async fn second_agent_for_same_node_gets_no_runs_or_secrets() {
     let platform = platform().await;
     let mut agent = platform.agent_with_key("one", Vec::new()).await.unwrap();
     let run = platform.submit().await;
@@ -391,7 +391,7 @@ async fn duplicate_agent_is_denied_runs_and_secrets() {
 }
 
 #[tokio::test]
-async fn watch_reports_run_end_then_completed_journal_upload() {
+async fn watch_reports_that_run_ended_then_that_its_tracking_data_is_uploaded() {
     let platform = platform().await;
     let mut agent = platform.agent(Vec::new()).await;
     let run = platform.submit().await;
@@ -433,7 +433,7 @@ async fn watch_reports_run_end_then_completed_journal_upload() {
 }
 
 #[tokio::test]
-async fn rejects_report_and_journal_with_wrong_epoch() {
+async fn rejects_status_and_tracking_data_whose_epoch_differs_from_assignment() {
     let platform = platform().await;
     let mut agent = platform.agent(Vec::new()).await;
     let run = platform.submit().await;
@@ -510,7 +510,7 @@ async fn rejects_report_and_journal_with_wrong_epoch() {
 }
 
 #[tokio::test]
-async fn log_follow_resumes_after_agent_reconnects() {
+async fn following_a_log_continues_after_agent_reconnects() {
     let platform = platform().await;
     let mut agent = platform.agent(Vec::new()).await;
     let run = platform.submit().await;
@@ -553,7 +553,7 @@ async fn log_follow_resumes_after_agent_reconnects() {
 }
 
 #[tokio::test]
-async fn stalled_log_reader_does_not_block_heartbeats() {
+async fn client_that_stops_reading_log_does_not_block_heartbeats() {
     let platform = platform().await;
     let mut agent = platform.agent(Vec::new()).await;
     let run = platform.submit().await;

@@ -52,7 +52,7 @@ async fn requests_accept_old_or_new_field_name_and_responses_contain_both() {
         );
         assert_eq!(response["outlook"], response["start_estimate"]);
     }
-    // A standalone coordinator lists no coordinators in `/v1/cluster`.
+    // Build the view by hand, because a standalone coordinator lists no coordinators in `/v1/cluster`.
     let view = CoordinatorView {
         id: 1,
         address: String::new(),

@@ -41,14 +41,14 @@ fn access_table_matches_declared_access_of_every_operation() {
     let mut rows = BTreeMap::new();
     for (method, path, _, _, required_access) in table(&Value::Null) {
         let path = path_pattern(path);
-        // All deployment actions share one operation.
+        // Map all deployment actions to one path, because the API declares them as one operation.
         let is_change = method == "POST" && path.starts_with(DEPLOYMENT_ACTION_PREFIX);
         let path = if is_change {
             format!("{DEPLOYMENT_ACTION_PREFIX}*")
         } else {
             path
         };
-        // Later rows for the same operation cover special cases.
+        // Keep only the first row of each operation. Later rows cover special cases.
         rows.entry((method, path)).or_insert(required_access);
     }
     for (operation, _) in table::all() {
@@ -119,7 +119,7 @@ async fn enforces_roles_and_tenant_isolation() {
             assert!(status < 500, "{context}");
             if caller.is_allowed(required_access) {
                 assert!(status != 401 && status != 403, "{context}");
-                // An earlier authorized caller may have deleted the resource.
+                // Allow 404 for DELETE, because an earlier authorized caller may have deleted the resource.
                 let is_gone = method == "DELETE" || is_missing(template);
                 assert!(status != 404 || is_gone, "{context}");
             } else if required_access == Certified {

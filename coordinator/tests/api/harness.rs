@@ -100,7 +100,7 @@ impl Platform {
         let mut body = response.into_body();
         let mut read = Vec::new();
         if path.ends_with("/logs") && status == 200 {
-            // Reading the body would block, because no agent is running.
+            // Return without reading the body, which would block because no agent is running.
             return (status, String::new());
         }
         while let Some(Ok(frame)) = body.frame().await {

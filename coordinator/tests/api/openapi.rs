@@ -34,7 +34,7 @@ async fn server_routes_match_openapi_document() {
     let admin = platform.coordinator.admin_token.clone().unwrap();
     for (path, methods) in documented() {
         let address = platform.coordinator.address;
-        // No route accepts PATCH, so each response lists the supported methods in `Allow`.
+        // Send PATCH, which no route accepts, so that the response lists the supported methods in `Allow`.
         let request = Request::patch(format!(
             "http://{address}{}",
             path_pattern(&path).replace('*', "x")
@@ -63,7 +63,7 @@ fn documents_every_released_route() {
         .into_iter()
         .map(|(path, methods)| (path_pattern(&path), methods))
         .collect();
-    // MLflow documents its own API. tests/released/check-surface checks that those routes exist.
+    // Skip MLflow's routes, which MLflow documents. tests/released/check-surface checks that they exist.
     let is_mlflow = |path: &str| {
         path.starts_with("/api/") || ["/get-artifact", "/health", "/version"].contains(&path)
     };
@@ -110,7 +110,7 @@ fn documents_every_request_and_response_type() {
 fn openapi_has_descriptions_and_no_dangling_references() {
     fn has_description(part: &Value) -> bool {
         let text = part["description"].as_str().unwrap_or_default();
-        // Rustdoc links are meaningless to API users.
+        // Reject descriptions that contain Rustdoc links, which API users cannot follow.
         text.len() > 3 && !text.contains("[`")
     }
     fn check_references(document: &Value, part: &Value) {

@@ -8,7 +8,7 @@ use platform_spec::Role::{Member, PlatformAdmin, TenantAdmin};
 use serde_json::{Value, json};
 
 #[tokio::test]
-async fn knowing_hash_does_not_grant_blob_access() {
+async fn knowing_hash_of_another_tenants_file_does_not_grant_access_to_it() {
     let platform = Platform::start().await;
     let owner = platform.owner_in_nlp().await;
     let outsider = platform.caller("stranger", "max", "vision", Member).await;

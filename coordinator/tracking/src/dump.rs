@@ -101,7 +101,7 @@ fn spawn_dump(snapshot: Transaction<'static>) -> BoxStream<'static, Result<Bytes
     let (sender, mut chunks) = mpsc::channel(4);
     tokio::spawn(async move {
         let last = write_dump(snapshot, &sender).await;
-        // Sending fails only if the reader has disconnected.
+        // Ignore a send error, which only means that the reader has disconnected.
         let _ = sender.send(last).await;
     });
     futures::stream::poll_fn(move |context| chunks.poll_recv(context)).boxed()
@@ -226,7 +226,7 @@ impl Database {
     ) -> LocalBoxFuture<'a, Result<(), TrackingError>> {
         Box::pin(async move {
             let (mut reader, schema) = DumpReader::open(dump)?;
-            // Later migrations run on the restored rows when the store is opened.
+            // Migrate only up to the dump's schema version. Later migrations run when the store is opened.
             let mut connection = self.connect_at(schema).await?;
             let mut transaction = connection.begin(std::iter::empty()).await?;
             transaction

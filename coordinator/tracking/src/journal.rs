@@ -599,7 +599,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_sequence_fails_request_with_line_number() {
+    fn record_without_sequence_number_fails_request_and_error_names_the_line() {
         for bad in [
             "garbage",
             "{}",
@@ -637,7 +637,7 @@ mod tests {
     }
 
     #[test]
-    fn oversized_record_becomes_error_record() {
+    fn oversized_record_is_parsed_as_error_and_keeps_its_sequence_number() {
         let long = format!(
             r#"{{"s":7,"k":"tags","tags":{{"a":"{}"}}}}"#,
             "x".repeat(MAX_RECORD_BYTES)

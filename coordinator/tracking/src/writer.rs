@@ -128,7 +128,7 @@ impl Writer {
                     });
                     replies.push(PendingReply::Change(change));
                 }
-                // Later writes in the same group are still committed.
+                // Defer closing, so that later writes in the same group are still committed.
                 WriteRequest::Close { reply } => closing = Some(reply),
             }
         }
@@ -157,7 +157,7 @@ impl Writer {
         }
         replies.into_iter().for_each(PendingReply::send);
         for run in runs {
-            // Having no subscribers is not an error.
+            // Ignore a send error, which only means that there are no subscribers.
             let _ = self.changed.send(run);
         }
         closing
@@ -263,7 +263,7 @@ async fn commit(
                     runs.insert(lock);
                 }
             }
-            // `Writer::store` builds both lists in lockstep.
+            // `Writer::store` adds each write and its reply at the same index of the two lists.
             _ => unreachable!("write and reply variants must match"),
         }
     }
@@ -375,7 +375,7 @@ mod tests {
             "x".repeat(200_000)
         );
         assert_eq!(append(&writes, &large).await, Err(TrackingError::DiskFull));
-        // The writer keeps serving, and its watermark is unchanged.
+        // The writer still responds, and the last stored sequence number (the watermark) is unchanged.
         assert_eq!(append(&writes, first).await.unwrap().watermark, 1);
         drop(writes);
 

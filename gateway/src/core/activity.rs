@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn unread_response_is_inactive_but_not_idle() {
+    fn connection_with_unread_response_is_inactive_but_not_idle() {
         let mut activity = Activity::default();
         let chunk = activity.queue();
         let mark = activity.mark();

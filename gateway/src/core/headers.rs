@@ -74,7 +74,7 @@ fn is_hop_by_hop(name: &HeaderName) -> bool {
 pub fn upstream_headers(incoming: &HeaderMap, origin: &Origin, id: HeaderValue) -> HeaderMap {
     let mut headers = HeaderMap::with_capacity(incoming.len() + 4);
     for (name, value) in incoming {
-        // Models are untrusted code and must not see the platform token. The gateway handles `expect` itself.
+        // Strip the platform token, because models are untrusted code, and `expect`, which the gateway handles.
         let is_stripped = is_hop_by_hop(name)
             || *name == header::AUTHORIZATION
             || *name == header::EXPECT
@@ -108,7 +108,7 @@ pub fn upstream_headers(incoming: &HeaderMap, origin: &Origin, id: HeaderValue) 
 }
 
 pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
-    // Most responses have no hop-by-hop headers, and one pass over the names is cheaper than a lookup for each.
+    // Return early if there are no hop-by-hop headers, as is usual: one scan is cheaper than a lookup per name.
     if !headers.keys().any(is_hop_by_hop) {
         return;
     }

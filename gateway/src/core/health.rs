@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn ejection_time_doubles_on_repeated_failures() {
+    fn replica_is_excluded_twice_as_long_after_each_repeated_failure() {
         let mut health = ReplicaHealth::default();
         let mut now_us = 100 * SECOND_US;
         for expected_us in [250_000, 500_000, 1_000_000] {
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn concurrent_failures_count_once() {
+    fn failures_of_concurrent_requests_count_as_one_replica_failure() {
         let mut health = ReplicaHealth::default();
         (0..10).for_each(|_| health.begin(5));
         for now_us in 10..20 {
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn ejected_replica_gets_one_probe_at_a_time() {
+    fn excluded_replica_gets_one_trial_request_at_a_time() {
         let mut health = ReplicaHealth::default();
         record_request(&mut health, Outcome::Unreachable, 0, ONE_HEALTHY_PEER);
         let now_us = BASE_EJECTION_US;
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn model_errors_eject_replica_only_if_peer_is_healthy() {
+    fn model_errors_exclude_replica_only_if_another_replica_is_healthy() {
         let all_failing = PeerHealth {
             any_healthy: false,
             ..ONE_HEALTHY_PEER
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn rejecting_replica_is_deprioritized_but_not_ejected() {
+    fn replica_that_rejects_requests_is_picked_last_but_not_excluded() {
         let mut health = ReplicaHealth::default();
         record_request(&mut health, Outcome::Rejected, 0, NO_PEERS);
         assert!(!health.is_ejected());
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn picks_least_loaded_replica_and_uses_ejected_replicas_last() {
+    fn picks_least_loaded_replica_and_uses_excluded_replicas_last() {
         let busy = |in_flight| ReplicaHealth {
             in_flight,
             ..ReplicaHealth::default()
@@ -288,7 +288,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn never_ejects_more_than_half_of_replicas(
+        fn never_excludes_more_than_half_of_replicas_from_traffic(
             count in 1_usize..7,
             events in proptest::collection::vec((0_usize..7, 0_u8..5, 0_u64..2_000_000), 1..200),
         ) {

@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn probes_top_up_traffic_to_twenty_requests_per_second() {
+    fn probe_requests_raise_low_traffic_to_twenty_requests_per_second() {
         assert_eq!(
             count_probes(&mut ProbeSchedule::default(), 10, 5_000, 0),
             200
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn backs_off_when_version_has_no_example() {
+    fn probes_pause_when_model_version_has_no_example_input() {
         let mut schedule = ProbeSchedule::default();
         schedule.begin_probe();
         schedule.end_probe(0, 10, false);

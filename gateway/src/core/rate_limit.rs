@@ -66,7 +66,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bounds_greedy_clients_and_never_throttles_compliant_ones(
+        fn throttles_clients_above_the_rate_and_never_those_within_it(
             per_second in 1_u32..2_000,
             pauses_us in proptest::collection::vec(0_u64..200_000, 1..300),
         ) {

@@ -44,7 +44,7 @@ mod tests {
     }
 
     #[test]
-    fn interleaves_picks_evenly() {
+    fn choice_with_ten_percent_weight_is_picked_once_in_every_ten() {
         let picks = picks(&[90, 10], &mut [0, 0], 100);
         for ten in picks.chunks(10) {
             assert_eq!(ten.iter().filter(|pick| **pick == 1).count(), 1);

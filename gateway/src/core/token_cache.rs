@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn outage_extends_cached_tokens_but_admits_no_new_ones() {
+    fn coordinator_outage_keeps_cached_tokens_valid_but_accepts_no_new_ones() {
         let mut cache = TokenCache::default();
         cache.record(ANA, &Validation::Valid(ana()), 0);
         assert_eq!(

@@ -62,7 +62,7 @@ pub fn merge(
     unreported: &mut Vec<VersionTraffic>,
     newer: impl IntoIterator<Item = VersionTraffic>,
 ) {
-    // A version missing from `newer` has no requests in flight.
+    // Reset the in-flight counts first, because a version missing from `newer` has no requests in flight.
     unreported
         .iter_mut()
         .for_each(|version| version.in_flight = 0);

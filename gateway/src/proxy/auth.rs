@@ -37,7 +37,7 @@ pub async fn authenticate(
             let Ok(_permit) = shared.validations.acquire().await else {
                 return Err(Rejection::auth_unavailable());
             };
-            // Another request may have validated the token while this one waited.
+            // Check the cache again: another request may have validated the token while this one waited.
             let mut status = shared.token_cache().lookup(&token, shared.now_us());
             if status == TokenStatus::Unknown {
                 status = validate(shared, token, bearer).await;

@@ -165,7 +165,7 @@ impl<'a> Exchange<'a> {
                 Err(RouteError::AllTried) if tried.resume() => {
                     match self.shared.waiting.try_acquire() {
                         Ok(_permit) => tokio::time::sleep(RECONNECT_INTERVAL).await,
-                        // The wait queue is full, so the next failure is final.
+                        // The wait queue is full. Expire the deadline, so that the request does not wait again.
                         Err(_) => wait_until = Some(Instant::now()),
                     }
                     continue;
@@ -340,7 +340,7 @@ fn waits_for_agent(failure: Failure, deadline: &mut Option<Instant>) -> bool {
     let now = Instant::now();
     match failure {
         Failure::AgentDown => now < *deadline.get_or_insert(now + AGENT_RESTART_TIMEOUT),
-        // All waiting requests connect at once when the agent is back, so a handshake may time out.
+        // Keep waiting: a handshake may time out when the agent is back and all waiting requests connect at once.
         Failure::NoConnection => deadline.is_some_and(|deadline| now < deadline),
         _ => false,
     }

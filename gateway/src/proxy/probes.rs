@@ -56,7 +56,7 @@ pub async fn send_and_discard(
         Err(UpstreamError::Failed(Failure::Silent, _)) => {
             return in_flight.fail(Failure::Silent, StatusCode::GATEWAY_TIMEOUT);
         }
-        // An agent outage says nothing about the version, and must not trigger a rollback.
+        // Do not count an agent outage against the model version, or the outage could trigger a rollback.
         Err(UpstreamError::Failed(Failure::AgentDown, _)) => {
             return drop(in_flight.fail_for_retry(Failure::AgentDown));
         }

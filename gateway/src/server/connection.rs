@@ -78,8 +78,8 @@ impl Connection {
                 Some(tls) => Box::pin(self.serve_tls(stream, tls)).await,
             }
         };
-        // An unauthenticated connection can be evicted at any point: in the handshake, mid-headers or between
-        // requests.
+        // Watch for eviction the whole time: an unauthenticated connection can be evicted in the handshake,
+        // mid-headers or between requests.
         let evicted = when_woken(Arc::clone(&self.auth_guard).evicted());
         tokio::select! {
             biased;

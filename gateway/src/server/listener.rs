@@ -58,7 +58,7 @@ pub async fn serve(
         );
         server.connections.shutdown().await;
     }
-    // HTTP/2 requests run in their own tasks, which end just after their connection.
+    // Also wait for HTTP/2 requests: they run in their own tasks, which end just after their connection.
     shared.wait_for_requests().await;
 }
 

@@ -195,7 +195,7 @@ impl ConnectionPool {
 
     async fn open(&self) -> io::Result<PooledConnection> {
         let socket = self.endpoint.dial().await?;
-        // Copying a small body after the headers is cheaper than a vectored write.
+        // Disable vectored writes, because copying a small body into the header buffer is cheaper.
         let handshake = http1::Builder::new().writev(false).handshake(socket);
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         Ok(PooledConnection {

@@ -112,8 +112,8 @@ fn next_frame(
     body: &mut Incoming,
     context: &mut Context<'_>,
 ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-    // hyper treats an HTTP/2 stream reset with NO_ERROR as a complete body. If the truncated body were forwarded with
-    // its declared length, the replica would read the next request as the rest of this body.
+    // Check for missing bytes, because hyper treats an HTTP/2 reset with NO_ERROR as a complete body. If a truncated
+    // body were forwarded with its declared length, the replica would read the next request as the rest of it.
     let is_incomplete = body.size_hint().lower() > 0;
     if !is_incomplete && body.is_end_stream() {
         return Poll::Ready(None);

@@ -163,7 +163,7 @@ async fn multiplexed_requests_run_concurrently_with_matching_responses() {
 }
 
 #[tokio::test]
-async fn falls_back_to_http1_without_h2_alpn() {
+async fn uses_http1_if_client_does_not_offer_http2() {
     let fixture = Fixture::start(|_| ()).await;
     for protocols in [&["http/1.1"][..], &[]] {
         let mut stream = fixture.dial(protocols).await;
@@ -273,7 +273,7 @@ async fn rejects_requests_over_concurrency_limit() {
 }
 
 #[tokio::test]
-async fn propagates_cancellation_and_drops_truncated_request() {
+async fn client_cancellation_reaches_replica_and_truncated_request_is_dropped() {
     let fixture = Fixture::start(|_| ()).await;
     let mut client = fixture.connect().await;
     fixture.replica.state.is_open.send_replace(false);
@@ -282,7 +282,7 @@ async fn propagates_cancellation_and_drops_truncated_request() {
     fixture.replica.wait_for_requests(1).await;
     let declared = post("/churn").header(header::CONTENT_LENGTH, 100);
     let (_pending, mut truncated) = client.begin(declared).unwrap();
-    // Once this response arrives, the gateway has read the previous request's headers.
+    // Complete another request, to be sure that the gateway has read the previous request's headers.
     assert_eq!(client.fetch(post("/churn/count"), "1").await.body, "1");
     truncated.send_reset(Reason::NO_ERROR);
     cancelled.send_reset(Reason::CANCEL);
@@ -291,7 +291,7 @@ async fn propagates_cancellation_and_drops_truncated_request() {
 }
 
 #[tokio::test]
-async fn idle_timeout_spares_connections_waiting_for_replica() {
+async fn idle_timeout_does_not_close_connections_waiting_for_replica() {
     let fixture = Fixture::start(|config| config.idle_timeout = Duration::from_secs(1)).await;
     fixture.replica.state.is_open.send_replace(false);
     let mut client = fixture.connect().await;
@@ -299,12 +299,12 @@ async fn idle_timeout_spares_connections_waiting_for_replica() {
     fixture.replica.wait_for_requests(1).await;
     // Completing another request must not make the connection look idle.
     assert_eq!(client.fetch(post("/churn/count"), "1").await.body, "1");
-    // Two idle timeouts elapse while these two connections are closed in turn.
+    // Let two idle timeouts pass, by waiting for the gateway to close two idle connections in turn.
     let mut idle = fixture.dial(&["http/1.1"]).await;
     assert_eq!(idle.read(&mut [0]).await.unwrap(), 0);
     let (mut idle, mut response) = (fixture.dial(&["h2"]).await, Vec::new());
     idle.write_all(PREFACE).await.unwrap();
-    // The connection closes without a TLS close_notify, which rustls reports as an error.
+    // Ignore the error that rustls reports because the connection closes without a TLS close_notify.
     let _ = idle.read_to_end(&mut response).await;
     assert!(
         response.windows(GOAWAY.len()).any(|head| head == GOAWAY),

@@ -325,7 +325,7 @@ async fn retries_post_only_if_replica_did_not_read_it() {
 }
 
 #[tokio::test]
-async fn stops_after_four_attempts_even_if_last_is_retryable() {
+async fn request_is_tried_at_most_four_times_even_if_last_failure_is_retryable() {
     let folder = tempfile::tempdir().unwrap();
     let coordinator = MockCoordinator::start().await;
     let busy = ["1", "2", "3"].map(|name| MockReplica::start(folder.path(), name));
@@ -335,7 +335,7 @@ async fn stops_after_four_attempts_even_if_last_is_retryable() {
     let good = MockReplica::start(folder.path(), "good");
     let was_killed = ("killed".to_owned(), ReplicaEnd { crash: None });
     coordinator.state.ends.lock().unwrap().extend([was_killed]);
-    // Round-robin selection starts at the second replica in the list.
+    // List the healthy replica first so that its turn comes last: round-robin starts at the second replica.
     let mut replicas = vec![good.route()];
     replicas.extend(busy.iter().map(MockReplica::route));
     replicas.push(disconnecting_replica(folder.path(), "killed", true));
@@ -414,7 +414,7 @@ async fn slow_replica_is_avoided_and_times_out() {
 }
 
 #[tokio::test]
-async fn request_waits_for_first_replica() {
+async fn request_waits_until_the_first_replica_is_available() {
     let folder = tempfile::tempdir().unwrap();
     let coordinator = MockCoordinator::start().await;
     coordinator.serve(&[]);
@@ -430,7 +430,7 @@ async fn request_waits_for_first_replica() {
 }
 
 #[tokio::test]
-async fn idle_canary_is_probed_with_its_example_input() {
+async fn canary_without_traffic_is_sent_its_example_input() {
     let folder = tempfile::tempdir().unwrap();
     let coordinator = MockCoordinator::start().await;
     let replicas = ["1", "2", "3"].map(|name| MockReplica::start(folder.path(), name));

@@ -91,7 +91,7 @@ async fn enforces_body_limit_for_fixed_length_and_chunked_bodies() {
         let (sender, body) = channel_body();
         tokio::spawn(async move {
             for chunk in vec![7; bytes].chunks(10_000) {
-                // The gateway rejected the request mid-upload.
+                // Stop sending if the gateway rejects the request mid-upload.
                 if sender.send(Bytes::copy_from_slice(chunk)).await.is_err() {
                     return;
                 }

@@ -78,7 +78,7 @@ def snapshot(paths: list[str], files_folder: str) -> list[SnapshotFile]:
                     os.replace(os.path.join(staging, sha256), os.path.join(files_folder, sha256))
                 return copied
         except FileNotFoundError:
-            # A temporary file was renamed during the copy.
+            # Retry: a temporary file was renamed during the copy.
             pass
         finally:
             shutil.rmtree(staging, ignore_errors=True)
@@ -231,7 +231,7 @@ def restore_external(staging: str) -> None:
     import shutil
 
     with open(os.path.join(_settings.spool_folder(), "checkpoints.json"), "rb") as lock:
-        # The other ranks of this node wait until all files are in place.
+        # Take the lock, so that the other ranks of this node wait until all files are restored.
         fcntl.flock(lock, fcntl.LOCK_EX)
         indices = os.listdir(staging)
         if indices:

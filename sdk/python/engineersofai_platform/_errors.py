@@ -26,7 +26,7 @@ def notify(message: str, once: object = None) -> None:
         sys.stderr.write("platform: " + message + "\n")
         sys.stderr.flush()
     except (OSError, ValueError, AttributeError):
-        # A closed or missing stderr (pythonw, daemons) must not end training.
+        # Drop the message if stderr is closed or missing (pythonw, daemons), so that training continues.
         pass
 
 

@@ -52,7 +52,7 @@ class LoadedModel:
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)
         if "_answering" in state:
-            # This object was pickled by SDK 0.1.0, which passed inputs to the model unchanged.
+            # Upgrade an object pickled by SDK 0.1.0, which passed inputs to the model unchanged.
             from .server.answering import Predictor
             from .server.local import LocalModel
             from .server.model import Model
@@ -145,7 +145,7 @@ def _cached(api_client: ApiClient, name: str, view: dict[str, Any]) -> str:
     try:
         os.makedirs(models, mode=0o700, exist_ok=True)
         with _file_lock(folder + ".lock"):
-            # Another process may have downloaded the model while we waited for the lock.
+            # Check again: another process may have downloaded the model while this one waited for the lock.
             if not os.path.isdir(folder):
                 _remove_old(models)
                 os.mkdir(incoming, mode=0o700)
@@ -153,7 +153,7 @@ def _cached(api_client: ApiClient, name: str, view: dict[str, Any]) -> str:
                     fetch(api_client, file, incoming)
                 os.rename(incoming, folder)
     except OSError as error:
-        # Without file locking, another process may have finished the same download first.
+        # Ignore the error if another process finished the same download first, as can happen without file locks.
         if not os.path.isdir(folder):
             raise PlatformError(
                 f"cannot cache model {name!r} in {models} ({reason(error)}); set XDG_CACHE_HOME to a folder with free "
@@ -218,7 +218,7 @@ def _missing(requirements: list[str]) -> list[str]:
     for line in requirements:
         needed, _, marker = line.partition(";")
         name = re.split(r"[^A-Za-z0-9._-]", needed.strip(), maxsplit=1)[0]
-        # A package may have two lines: pinned for the Python versions that it supports, and unpinned for the others.
+        # Use only the line that applies to this Python version: a package may have a pinned and an unpinned line.
         minors = [int(minor) for minor in re.findall(r'"3\.(\d+)"', marker)]
         is_within = not minors or min(minors) <= sys.version_info.minor <= max(minors)
         if is_within != (" or " in marker):

@@ -201,10 +201,10 @@ def _time(since_us: Optional[int]) -> Optional[datetime]:
     from datetime import datetime, timedelta, timezone
 
     try:
-        # Integer arithmetic, because a float would round the microseconds.
+        # Add a timedelta to the epoch, because a float timestamp would round the microseconds.
         return datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(microseconds=since_us) if since_us else None
     except OverflowError:
-        # The date is past the year 9999, as when an MLflow client sends microseconds instead of milliseconds.
+        # Ignore a date past the year 9999, as when an MLflow client sends microseconds instead of milliseconds.
         return None
 
 

@@ -162,7 +162,7 @@ class Run:
             self._record_now("checkpoint", at_us=saved_us, step=step, **fields)
             self._checkpoint = _checkpoints.Checkpoint(os.path.abspath(paths[0]) if paths else None, step)
         except OSError as error:
-            # Training continues, and the previous checkpoint stays valid.
+            # Only warn, so that training continues. The previous checkpoint stays valid.
             notify(f"checkpoint {', '.join(paths)} was not saved: {reason(error)}")
         if stopping.save_requested and (shards is not None or not _checkpoints.sequence.expects_more()):
             stopping.saved()
@@ -199,7 +199,7 @@ class Run:
         save = self._save
         if save is None:
             return
-        # Logging inside `save` must neither call `save` again nor deliver the deferred stop signal.
+        # Clear the flag first, so that logging inside `save` neither calls `save` again nor stops the process.
         stopping.save_requested = False
         begun_us = _now_ns() // 1000
         try:
@@ -250,7 +250,7 @@ class Run:
             return
         for relative, file in artifacts.files_of(path, name):
             if not self._store_artifact(relative, file):
-                # The disk may be full. The flusher retries while training continues.
+                # The disk may be full. Queue the file for the background thread to retry while training continues.
                 self._artifacts_waiting.append((relative, file))
 
     def log_text(self, text: str, name: str) -> None:
@@ -460,7 +460,7 @@ class Run:
         recorder.finish()
         engine.remove(recorder)
         engine.deliver(recorder)
-        # While another run is open, the upload continues in the background.
+        # Wait for the upload only when the last run closes. Until then, uploading continues in the background.
         if not open_runs:
             engine.wait_for_delivery(_settings.drain_seconds())
 
@@ -525,7 +525,7 @@ def _register_exit_hook() -> None:
         _exit_hook_registered = True
     processes = sys.modules.get("multiprocessing.process")
     if processes is not None and processes.parent_process() is not None:
-        # Children of multiprocessing skip atexit handlers, but run finalizers.
+        # Register a finalizer too, because multiprocessing's child processes skip atexit handlers.
         from multiprocessing.util import Finalize
 
         Finalize(None, _at_exit, exitpriority=100)
@@ -551,7 +551,7 @@ def _at_exit() -> None:
     """Closes the runs that are still open. After an uncaught exception they are marked as failed."""
     for run in reversed(list(open_runs)):
         error = getattr(sys, "last_value", None)
-        # In IPython, the last error may come from any cell, so it does not mean that the run failed.
+        # Do not mark the run as failed in IPython, where the last error may come from an unrelated cell.
         if error is None or error is run._last_error or "IPython" in sys.modules or _process.is_clean_exit(error):
             run.close()
         else:

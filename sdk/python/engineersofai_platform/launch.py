@@ -106,8 +106,8 @@ def _accelerate(program: Program, topology: Topology) -> None:
         command, environment = accelerate.prepare_simple_launcher_cmd_env(parsed)
         os.execvpe(command[0], command, environment)
 
-    # Accelerate falls back on this launcher when the node has fewer than two GPUs or the config file is not distributed.
-    # It starts one child whatever --num_processes says.
+    # Replace `simple_launcher`, which starts one child regardless of --num_processes. Accelerate falls back on it
+    # when the node has fewer than two GPUs or the config file does not enable distributed training.
     accelerate.simple_launcher = accelerate.multi_gpu_launcher if topology.workers > 1 else become_worker
     accelerate.launch_command(_parse(accelerate.launch_command_parser(), options, program))
 
@@ -151,7 +151,7 @@ def _launch(name: str, program: Program) -> int:
     except errors.ChildFailedError as error:
         with contextlib.suppress(OSError):
             failures.record(error, None)
-        # Exit without torchrun's traceback, which would bury the worker's. torchrun has logged which one failed.
+        # Omit torchrun's traceback, which distracts from the worker's. torchrun has logged which worker failed.
         code = int(error.get_first_failure()[1].exitcode)
         return code if code > 0 else 128 - code
     return 0

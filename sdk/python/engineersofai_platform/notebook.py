@@ -20,7 +20,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Optional
 
-# Unix socket paths are limited to about 100 bytes.
+# Maximum path length of the folder for the kernel's sockets. Unix socket paths are limited to about 100 bytes.
 MAX_SOCKET_FOLDER = 80
 
 
@@ -74,7 +74,7 @@ def _execute(notebook: Any, path: str, kernel: Optional[str]) -> int:
             except NoSuchKernel:
                 if kernel is not None or named == "python3":
                     raise
-                # A notebook names the kernel of the machine it was written on, which this node may not have.
+                # Fall back to python3: the notebook names a kernel from its author's machine, which this node lacks.
                 notify(f"kernel {named!r} is not installed here; using python3")
                 _client(notebook, path, "python3", sockets).execute()
     except CellExecutionError as error:

@@ -13,7 +13,7 @@ def _rank() -> "int | None":
     variables = os.environ
     try:
         if "LOCAL_RANK" in variables and "LOCAL_WORLD_SIZE" not in variables and "LOCAL_SIZE" not in variables:
-            # Workers that Lightning starts inherit the RANK of their node.
+            # Compute the rank from LOCAL_RANK, because workers that Lightning starts all inherit their node's RANK.
             first = int(variables.get("NODE_RANK", 0)) * int(variables.get("PET_NPROC_PER_NODE", 1))
             return first + int(variables["LOCAL_RANK"])
         return int(variables["RANK"])
@@ -40,7 +40,7 @@ def _register_stack_file(spool: str, rank: "int | None") -> None:
                 os.close(file)
                 slot += 1
         os.ftruncate(file, 0)
-        # A process without a handler ignores SIGURG. The module `signal` would import `enum`, which takes milliseconds.
+        # Dump stacks on SIGURG, which is harmless without a handler. Use `_signal`, as `signal` is slow to import.
         faulthandler.register(__import__("_signal").SIGURG, file)
         os.write(file, ("%d %s\n" % (os.getpid(), "-" if rank is None else rank)).encode())
     except (OSError, RuntimeError):

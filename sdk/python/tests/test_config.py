@@ -19,7 +19,7 @@ def test_config_values_get_their_declared_type(tmp_path):
     assert values == {"target": "no", "ignored": ["010", "null"], "rate": 0.00002, "again": False}
 
 
-def test_all_problems_are_reported_together(tmp_path):
+def test_all_mistakes_in_a_config_file_are_reported_in_one_error(tmp_path):
     with pytest.raises(PlatformError) as raised:
         read(tmp_path, "traget: y\nignored: a, b\nrate: 20\nagain: true\nagain: false\n")
     assert str(raised.value).splitlines() == [

@@ -79,7 +79,7 @@ def start(source, platform, monkeypatch):
     return work
 
 
-def test_references_are_translated_to_platform_ids(source, monkeypatch):
+def test_references_to_mlflow_ids_are_translated_to_platform_ids(source, monkeypatch):
     platform = FakePlatform()
     work = start(source, platform, monkeypatch)
     assert work.progress.reasons == []
@@ -163,7 +163,7 @@ def test_rejected_entries_are_reported_and_the_rest_is_imported(source, monkeypa
     assert rows["runs"][0] == 5 and rows["runs"][1] < 5
 
 
-def test_missing_source_is_rejected_and_not_created(tmp_path, monkeypatch):
+def test_missing_mlflow_folder_or_database_is_rejected_and_not_created(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "project" / "mlruns").mkdir(parents=True)
     for given, output in [

@@ -29,7 +29,9 @@ def write(path: Path, text: str = "") -> None:
         ("mlflow.db", "/gone/files", "files"),
     ],
 )
-def test_artifacts_of_a_moved_store_are_found(tmp_path: Path, store: str, recorded: str, now: str) -> None:
+def test_artifacts_are_found_after_the_mlflow_folder_was_moved(
+    tmp_path: Path, store: str, recorded: str, now: str
+) -> None:
     write(tmp_path / now / "7/meta.yaml", f"artifact_location: {recorded}/7")
     locations = Locations(str(tmp_path / store))
     for folder in (f"7/{RUN}/artifacts", f"7/models/m-{RUN}/artifacts"):
@@ -38,7 +40,7 @@ def test_artifacts_of_a_moved_store_are_found(tmp_path: Path, store: str, record
     assert WITHOUT_FILES in locations.resolve(f"{recorded}/7/{WITHOUT_FILES}/artifacts")
 
 
-def test_the_empty_folder_in_the_store_does_not_hide_artifacts_stored_elsewhere(tmp_path: Path) -> None:
+def test_empty_folder_in_mlruns_does_not_hide_artifacts_stored_elsewhere(tmp_path: Path) -> None:
     store, elsewhere = tmp_path / "work/mlruns", tmp_path / f"nfs/7/{RUN}/artifacts"
     (store / f"7/{RUN}/artifacts").mkdir(parents=True)
     write(store / "7/meta.yaml", f"artifact_location: {tmp_path}/nfs/7")
@@ -49,7 +51,7 @@ def test_the_empty_folder_in_the_store_does_not_hide_artifacts_stored_elsewhere(
     assert Locations(str(store)).resolve(str(elsewhere)) == str(elsewhere)
 
 
-def test_a_database_without_its_artifacts_is_reported(tmp_path: Path) -> None:
+def test_missing_artifact_folder_of_an_mlflow_database_is_named_in_the_error(tmp_path: Path) -> None:
     write(tmp_path / "mlflow.db")
     with pytest.raises(FileNotFoundError, match="/gone/mlruns"):
         Locations(str(tmp_path / "mlflow.db")).resolve(f"/gone/mlruns/7/{RUN}/artifacts")

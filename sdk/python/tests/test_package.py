@@ -14,7 +14,7 @@ def test_the_standard_platform_module_is_never_shadowed(script):
     assert out.strip() == ".".join(map(str, sys.version_info[:3]))
 
 
-def test_import_loads_nothing_heavy(script):
+def test_importing_the_package_does_not_load_slow_modules(script):
     heavy = [
         "json",
         "ssl",

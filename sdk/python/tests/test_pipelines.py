@@ -70,7 +70,7 @@ def test_invalid_step_option_is_rejected_at_declaration(options, message):
         platform.step(**options)
 
 
-def test_map_zips_lists_and_broadcasts_tuples():
+def test_map_iterates_lists_together_and_passes_tuples_whole_to_each_call():
     step = platform.step(lambda *args, **kwargs: (args, kwargs))
     assert step.map([1, 2], (3, 4), a=iter("xy")) == [((1, (3, 4)), {"a": "x"}), ((2, (3, 4)), {"a": "y"})]
     for arguments in [(1,), ([1], [1, 2])]:
@@ -97,7 +97,7 @@ FORMATS = ("bytes", "pandas", "numpy", "xgboost", "lightgbm", "onnx", "torch", "
         ([complex(number) for number in range(100)], {"pickle": 1}),
     ],
 )
-def test_values_round_trip(value, formats, tmp_path):
+def test_values_passed_between_steps_keep_their_value_and_type(value, formats, tmp_path):
     arrived, taken = round_trip(value, tmp_path)
     assert (arrived, type(arrived), taken) == (value, type(value), formats)
 
@@ -117,7 +117,7 @@ def test_tables_are_stored_as_parquet_only_if_lossless(tmp_path):
     ("module", "kind", "taken"),
     [("sklearn.tree", "DecisionTreeClassifier", "joblib"), ("xgboost", "XGBClassifier", "joblib")],
 )
-def test_models_round_trip(module, kind, taken, tmp_path):
+def test_models_passed_between_steps_keep_their_class_and_predictions(module, kind, taken, tmp_path):
     rows = numpy.arange(20.0).reshape(-1, 1)
     model = getattr(importlib.import_module(module), kind)().fit(rows, rows[:, 0] > 9)
     arrived, formats = round_trip(model, tmp_path)
@@ -125,7 +125,7 @@ def test_models_round_trip(module, kind, taken, tmp_path):
     assert arrived.predict(rows).tolist() == model.predict(rows).tolist()
 
 
-def test_xgboost_keeps_its_parameters_and_its_earlier_format_still_opens(tmp_path):
+def test_xgboost_model_keeps_its_parameters_and_older_ubj_results_still_load(tmp_path):
     rows, labels = [[-999.0], [-1.0], [1.0]] * 50, [1, 0, 1] * 50
     model = importlib.import_module("xgboost").XGBClassifier(n_estimators=5, missing=-999, n_jobs=1).fit(rows, labels)
     arrived, _ = round_trip(model, tmp_path)
@@ -220,7 +220,7 @@ def test_a_parameter_that_does_not_fit_its_type_is_rejected(default, text):
         parameters.parse(text, parameter(default=default))
 
 
-def test_script_assignments_to_another_module_reach_its_steps(script):
+def test_globals_that_the_script_sets_in_another_module_are_passed_to_steps(script):
     (script.folder / "steps.py").write_text("import engineersofai_platform as p\nA = B = 1\n@p.step\ndef train(): pass")
     code = """
         import steps
@@ -237,7 +237,7 @@ def test_a_literal_parameter_takes_only_its_choices():
         parameters.parse("7", parameter(annotation=typing.Literal["1", "2"]))
 
 
-def test_change_detection_covers_symlink_targets(tmp_path):
+def test_pointing_a_symlink_at_another_target_counts_as_a_change(tmp_path):
     link, found = tmp_path / "latest", set()
     for version in ("v1", "v2"):
         (tmp_path / version).mkdir()
@@ -269,7 +269,7 @@ def test_submission_fails_if_the_main_guard_sets_globals_that_steps_use(script, 
 @pytest.mark.parametrize(
     "line", ["./lib", "-e lib", ".", "own @ file:./lib", "./lib[a] ; os_name=='posix' # b", "-f lib"]
 )
-def test_a_local_package_is_part_of_the_requirements(line, script):
+def test_editing_a_local_package_changes_the_requirements_hash(line, script):
     (script.folder / "lib").mkdir()
     (script.folder / "requirements.txt").write_text(f"numpy\r\n{line}\r\n", encoding="utf-16")
 
@@ -376,7 +376,7 @@ def test_fingerprint_of_path_glob_or_url_changes_with_content(tmp_path):
     assert fingerprints.shown("postgresql://ana:secret@db/sales?password=secret") == "postgresql://db/sales"
 
 
-def test_object_store_fingerprint_uses_the_listing():
+def test_fingerprint_of_object_store_folder_changes_when_a_file_is_added():
     store = fsspec.filesystem("memory")
     store.pipe("/lake/a.parquet", b"1")
     first = fingerprints.fingerprint("memory://lake")

@@ -108,7 +108,7 @@ def test_reader_prints_how_each_column_was_interpreted(tmp_path, capsys):
         assert message in printed
 
 
-def test_a_served_model_reads_requests_like_its_training_file(tmp_path):
+def test_served_model_parses_request_values_the_same_way_as_its_training_csv(tmp_path):
     from sklearn.pipeline import make_pipeline
     from sklearn.preprocessing import OrdinalEncoder
     from sklearn.tree import DecisionTreeClassifier
@@ -145,7 +145,7 @@ def test_a_served_model_reads_requests_like_its_training_file(tmp_path):
         server.end()
 
 
-def test_requests_to_models_without_column_names():
+def test_csv_requests_are_parsed_for_models_without_column_names():
     array = {"kind": "tensor", "dtype": "float64", "shape": [-1, 2]}
     assert csv_rows.read(b"1.5,1.5\n3,4\n", array).rows == [[1.5, 1.5], [3, 4]]
     assert csv_rows.read(b"a,label,b\n1,x,2\n", array, label="")[:2] == ([[1, 2]], ["x"])

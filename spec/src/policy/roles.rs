@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_user_roles_include_lower_roles() {
+    fn higher_user_roles_include_lower_ones_but_not_the_agent_role() {
         assert!(Role::PlatformAdmin.includes(Role::Viewer));
         assert!(Role::Member.includes(Role::Member));
         assert!(!Role::Viewer.includes(Role::Member));

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn actors_compare_tenants_only_when_both_have_one() {
+    fn user_comparison_ignores_tenant_unless_both_identities_have_one() {
         let actor = |tenant: &str| {
             let user = UserName::new("ana").expect("valid user name");
             user_actor(&user, &TenantName::new(tenant).expect("valid tenant name"))

@@ -195,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parses_array_syntax() {
+    fn parses_index_lists_ranges_strides_and_concurrency_limit() {
         for (text, indexes, most_alive) in [
             ("0-3", vec![0, 1, 2, 3], None),
             ("0-3%2", vec![0, 1, 2, 3], Some(2)),
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn range_length_handles_edge_cases() {
+    fn range_length_does_not_overflow_and_is_zero_for_invalid_ranges() {
         let range = |first, last, step| IndexRange { first, last, step };
         assert_eq!(range(0, u32::MAX, 1).len(), 1 << 32);
         assert_eq!(range(5, 3, 1).len(), 0);

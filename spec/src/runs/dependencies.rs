@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dependency_round_trips_and_defaults_to_ok() {
+    fn dependency_is_parsed_and_printed_with_ok_as_default_condition() {
         for (text, printed) in [
             ("run-17", "run-17:ok"),
             ("run-17:ok", "run-17:ok"),

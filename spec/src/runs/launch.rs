@@ -183,7 +183,7 @@ impl LaunchOptions {
     }
 
     fn check_provenance(&self) -> Result<(), (String, String)> {
-        // Constraints go into a requirements file, where arbitrary text could inject installer options.
+        // Restrict the characters of constraints: they go into a requirements file and could inject installer options.
         let is_word = |word: &str| {
             word.len() <= 128
                 && word.starts_with(|first: char| first.is_ascii_alphanumeric())
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn shm_size_requires_container_and_valid_range() {
+    fn shared_memory_size_must_be_in_range_and_is_allowed_only_in_containers() {
         let with_shm = |shm_size_mib| LaunchOptions {
             shm_size_mib,
             ..LaunchOptions::default()

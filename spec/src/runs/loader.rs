@@ -50,7 +50,7 @@ mod tests {
     use super::library_path;
 
     #[test]
-    fn rejects_loader_variables_that_could_affect_host() {
+    fn rejects_dynamic_linker_variables_that_could_affect_the_host() {
         let check =
             |name, value| library_path("image x", [("PATH", "bin"), (name, value)].into_iter());
         let two = "/usr/local/nvidia/lib:/opt/conda/lib";

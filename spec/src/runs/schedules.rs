@@ -52,7 +52,7 @@ pub struct DataTrigger {
 /// What to do about missed times: `skip` them, run `once` for the latest, or run `all` one after the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-// Doc comments on the variants would split the OpenAPI enum.
+// Do not add doc comments to the variants: OpenAPI would get separate schemas instead of one enum.
 pub enum Missed {
     Skip,
     #[default]
@@ -63,7 +63,7 @@ pub enum Missed {
 /// What to do if the previous run is still active: `refuse` the new run, `queue` it, or `replace` the previous run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-// Doc comments on the variants would split the OpenAPI enum.
+// Do not add doc comments to the variants: OpenAPI would get separate schemas instead of one enum.
 pub enum Overlap {
     #[default]
     Refuse,

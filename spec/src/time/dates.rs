@@ -22,7 +22,7 @@ impl Date {
     ///
     /// Uses Howard Hinnant's `civil_from_days` ("chrono-Compatible Low-Level Date Algorithms", 2021).
     pub fn from_unix_us(at_us: u64) -> Self {
-        // Years begin in March, so that the leap day is the last of its year.
+        // Count years from 1 March, so that the leap day falls at the end of a year.
         let days = (at_us / DAY_US).min(LAST_DAY) + 719_468;
         let era = days / 146_097;
         let day_of_era = days % 146_097;

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn decision_duration_uses_largest_accurate_unit() {
+    fn duration_in_scheduling_decisions_uses_the_largest_accurate_unit() {
         for (milliseconds, expected) in [
             (400, "1 s"),
             (90_000, "90 s"),

@@ -77,7 +77,7 @@ class LocalLLM(LocalModel):
         is_chat = not AutoConfig.from_pretrained(self.folder).is_encoder_decoder
         kind = AutoModelForCausalLM if is_chat else AutoModelForSeq2SeqLM
         model = kind.from_pretrained(self.folder)
-        # Few CPUs are fast with half precision.
+        # Without a GPU, convert to float32, because half precision is slow on most CPUs.
         return model.cuda() if torch.cuda.is_available() else model.float()
 
     def write(self, messages: list[dict[str, str]]) -> str:

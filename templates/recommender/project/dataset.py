@@ -47,6 +47,6 @@ def read_interactions(
         times = (times * SECONDS_PER_DAY).astype("int64")
     elif kind != "date":
         raise TableError(f"column_types sets {time!r} to {kind}; expected a date or a number")
-    # Dates in ISO 8601 sort by time, including their fractions of a second.
+    # Sort the ISO 8601 dates before converting them to whole seconds, so that fractions count.
     order = np.argsort(times, kind="stable")
     return users[order], items[order], times[order].astype("datetime64[s]")

@@ -78,7 +78,7 @@ class Recommender(BaseEstimator):
     def _recommend(self, users: list[object]) -> np.ndarray:
         retriever = self.retriever_
         rows, items, features = retriever.retrieve(users)
-        # Popular items pad the result where there are too few candidates.
+        # Give all items a low score by popularity, to fill the result if candidates run out.
         scores = np.tile(retriever.popularity - 2, (len(users), 1))
         if not self.recommend_again:
             scores[retriever.histories(users)[0].nonzero()] = -3

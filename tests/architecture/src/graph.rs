@@ -32,7 +32,7 @@ impl<'a> Graph<'a> {
     pub fn cycles(&self) -> Vec<String> {
         let nodes = self.edges.keys();
         let reachable: BTreeMap<_, _> = nodes.map(|&node| (node, self.reachable(node))).collect();
-        // Two nodes on cycles are in the same component exactly if they reach the same nodes.
+        // Group cycles by their set of reachable nodes, which identifies a strongly connected component.
         let mut components = BTreeMap::<_, String>::new();
         for (from, edges) in &self.edges {
             for (to, labels) in edges {
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn diamonds_and_self_edges_are_not_cycles() {
+    fn two_paths_to_one_node_and_self_edges_are_not_cycles() {
         assert!(cycles("ab ac bd cd dd").is_empty());
     }
 

@@ -249,7 +249,7 @@ fn texts(tokens: &[Token]) -> Vec<&str> {
 }
 
 fn is_identifier(text: &str) -> bool {
-    // Literals such as `b"x"` and `r#"x"#` also start with a letter.
+    // Check the last character too, to exclude literals that start with a letter, such as `b"x"` and `r#"x"#`.
     matches!(text.as_bytes()[0], b'a'..=b'z' | b'A'..=b'Z' | b'_')
         && !text.ends_with(['"', '\'', '#'])
 }

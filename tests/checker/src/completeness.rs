@@ -23,7 +23,7 @@ pub fn check(
     violations: &mut Vec<Violation>,
 ) {
     check_nominated_capacity(state, placed, pending, violations);
-    // A plan that hit the placement limit may leave runs queued. The next plan places them.
+    // Skip the check if the plan hit the placement limit, because it may leave runs for the next plan.
     if plan.placements.len() >= MAX_PLACEMENTS {
         return;
     }
@@ -139,7 +139,7 @@ fn check_queued_run(
         .collect();
     let granted =
         |model: Option<&str>, name: &TenantName| placed.allocations.used_milli(name, pool, model);
-    // A run that is waiting for its victims to stop counts against the quota of every GPU model that it accepts.
+    // Count a run that is waiting for preempted runs to stop against the quota of every GPU model it accepts.
     let used = |model: Option<&str>, name: &TenantName| {
         let more = preemptors
             .iter()

@@ -362,7 +362,7 @@ fn check_victim_set(
         });
         return violations;
     }
-    // Other preemptors occupy at most one node per rank.
+    // Count the ranks of the other preempting runs, as an upper bound on the nodes that they will occupy.
     let other_ranks: usize = groups
         .iter()
         .map(|group| group.preemptor)

@@ -48,7 +48,7 @@ pub fn check(
     if !is_unconstrained {
         return;
     }
-    // Spreading a model's replicas over different nodes takes precedence over topology.
+    // Exempt model replicas from this check: spreading them over nodes takes precedence over topology.
     if placement.members.len() == 1
         && run.spec.serving.is_none()
         && let Some(split_on) = is_split

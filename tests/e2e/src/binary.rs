@@ -44,7 +44,7 @@ fn check_fresh(program: &Path) -> Result<(), String> {
     let unreadable = |error| format!("cannot read {}: {error}", list.display());
     let rule = fs::read_to_string(&list).map_err(unreadable)?;
     let built_at = modified(program).map_err(unreadable)?;
-    // Makefile syntax: `PROGRAM: SOURCE...`, with a backslash before each space of a path.
+    // The rule has Makefile syntax, `PROGRAM: SOURCE...`. Mask escaped spaces, so that paths are not split.
     let rule = rule.replace("\\ ", "\0");
     // Ignore files in `.git`: a new commit changes only the `--version` output and must not fail running tests.
     let sources = rule.split_whitespace().skip(1);

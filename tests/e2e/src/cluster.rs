@@ -162,7 +162,7 @@ impl Cluster {
         let Some(network) = &self.network else {
             return free_address();
         };
-        // A tmpfs needs no block device and is fast to fill.
+        // Mount a small tmpfs as the data disk, because it needs no block device and is fast to fill.
         let data = self.data(id);
         let size = format!("size={DISK_MIB}m,mode=700");
         let mounted = fs::create_dir(&data).and_then(|()| {
@@ -545,7 +545,7 @@ impl Cluster {
         let docker = agent.docker.as_ref().map(DockerDaemon::address);
         let mut command = program(&self.binary, self.machine(&format!("a{number}")).as_deref());
         command
-            // The node name comes from the join token.
+            // Omit `--node`, because the join token determines the node name.
             .args(["agent", "--devices", &agent.devices])
             .args(extra_args)
             .arg("--data")

@@ -154,7 +154,7 @@ impl DockerDaemon {
         };
         if let Some(folder) = &self.cdi_specs {
             command.args(["--ip6tables=false", "--live-restore", "--cdi-spec-dir"]);
-            // The installed client may be older than this daemon's default minimum API version.
+            // Lower the daemon's minimum API version, because the installed Docker client may be older.
             command.arg(folder).env("DOCKER_MIN_API_VERSION", "1.24");
         }
         if let Some(programs) = &self.programs {

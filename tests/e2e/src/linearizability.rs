@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn agrees_with_brute_force_search() {
+    fn linearizability_check_agrees_with_brute_force_search_on_random_operations() {
         let mut random = Random::seeded("histories");
         let mut linearizable = 0;
         for _ in 0..3_000 {

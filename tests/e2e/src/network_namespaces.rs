@@ -88,7 +88,7 @@ impl VirtualNetwork {
 impl Drop for VirtualNetwork {
     fn drop(&mut self) {
         for name in self.names.iter().map(String::as_str).chain(["switch"]) {
-            // The namespace may not exist if setup failed.
+            // Ignore errors, because the namespace may not exist if setup failed.
             let _ = ip(&["netns", "delete", &self.namespace(name)]);
         }
     }

@@ -75,7 +75,7 @@ impl OverlapProbe {
         let at_us = |node: &Path, attempt: u32, file: &str| {
             let folder = format!("attempts/{}-{attempt}-0", self.id);
             let path = node.join(folder).join(file);
-            // An attempt may acquire the lock before its start is recorded.
+            // Wait for the timestamp, because an attempt may acquire the lock before its start is recorded.
             eventually(&format!("{} contains a timestamp", path.display()), || {
                 let record: Value = serde_json::from_slice(&fs::read(&path).ok()?).ok()?;
                 record["at_us"].as_f64()

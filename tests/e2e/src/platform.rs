@@ -281,7 +281,7 @@ impl Platform {
             "PLATFORM_SPOOL",
             "PLATFORM_RUN_ID",
             "PLATFORM_LOG",
-            // The first administrator's name comes from these variables and defaults to `local`.
+            // Unset these, so that the first administrator is always named `local`.
             "USER",
             "LOGNAME",
         ] {

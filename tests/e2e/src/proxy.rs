@@ -52,7 +52,7 @@ impl Proxy {
             max_delay,
         });
         let for_connections = Arc::clone(&shared);
-        // The thread runs until the process exits. Tests create only a few proxies.
+        // This thread is never stopped, which is acceptable because tests create only a few proxies.
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let Ok(server) = TcpStream::connect(target) else {

@@ -79,7 +79,7 @@ impl Drop for ReadOnly {
 fn with_disk(folder: &Path, size_mib: u32) -> Command {
     let mut command = Command::new("unshare");
     if !crate::preconditions::is_root() {
-        // Non-root users need a user namespace to mount. Root goes without, because it would hide all other user ids.
+        // Create a user namespace, which non-root users need to mount. For root, it would only hide other user ids.
         command.arg("--map-root-user");
     }
     command

@@ -313,7 +313,7 @@ impl Oracle {
         let mut charged = ledger.charged.clone();
         charged.retain(|_, amount| *amount > 0);
         let mut held = self.held.clone();
-        // The time between a rank's exit and the coordinator learning of it is not charged.
+        // Subtract the time between a rank's exit and its report to the coordinator, which is not charged.
         for run in self.reference.runs().values() {
             for member in run.attempts.iter().flat_map(|attempt| &attempt.members) {
                 if let (Some(known_us), Some(released_us)) = (member.known_us, member.released_us) {

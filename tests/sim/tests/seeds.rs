@@ -10,7 +10,7 @@ const CHECKED_INVARIANTS: [&str; 13] = [
 ];
 
 #[test]
-fn invariants_hold_for_50_seeds() {
+fn invariants_hold_in_50_random_simulations() {
     assert_invariants_hold(50);
 }
 
@@ -62,7 +62,7 @@ fn injected_defects_are_detected_and_cover_every_invariant() {
 }
 
 #[test]
-fn same_seed_gives_same_trace() {
+fn simulations_with_the_same_seed_produce_the_same_events() {
     for seed in 1..10 {
         let first = simulate(seed, None, false);
         let second = simulate(seed, None, true);

@@ -86,7 +86,8 @@ struct CertResolver {
 
 impl ResolvesServerCert for CertResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        // Platform clients always request `SERVER_NAME` and trust only the cluster's CA, so they never get `public`.
+        // Serve the public certificate except to platform clients, which request `SERVER_NAME` and trust only the
+        // cluster's CA.
         match &self.public {
             Some(public) if hello.server_name() != Some(SERVER_NAME) => Some(Arc::clone(public)),
             _ => Some(self.identity.certified_key()),

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn subject_round_trips_and_rejects_malformed_uris() {
+    fn certificate_identity_round_trips_as_uri_and_malformed_uris_are_rejected() {
         for party in [
             Party::Coordinator(3),
             Party::Agent("node-7".to_owned()),

@@ -15,7 +15,7 @@ fn search(without: Option<Rule>) -> (search::StateGraph<World>, Option<String>) 
 }
 
 #[test]
-fn protocol_is_safe_and_live() {
+fn lease_protocol_never_breaks_an_invariant_or_gets_stuck() {
     let (graph, counterexample) = search(None);
     assert_eq!(
         counterexample,

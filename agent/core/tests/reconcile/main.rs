@@ -155,7 +155,7 @@ fn warns_once_before_time_limit_unless_stopping() {
 }
 
 #[test]
-fn ended_rank_is_removed_only_when_retired() {
+fn ended_rank_is_kept_until_coordinator_has_recorded_its_end() {
     let mut core = running(assignment(1), 10);
     assert_eq!(report(&mut core, 11).unwrap().state, RankPhase::Running);
     assert_eq!(
@@ -276,7 +276,7 @@ fn preemption_sends_warning_then_sigterm_then_sigkill() {
         .apply_desired(desired_state(vec![preempted()]), at(SECOND))
         .unwrap();
     assert_eq!(signals(&actions), [Signal::Warn(WarningSignal::User2)]);
-    // Every new session repeats the assignment.
+    // Repeat the assignment, as the coordinator does after a reconnect. No second signal may be sent.
     let actions = core.apply_desired(desired_state(vec![preempted()]), at(30 * SECOND));
     assert_eq!(signals(&actions.unwrap()), []);
     for (seconds, sent) in [
@@ -294,7 +294,7 @@ fn preemption_sends_warning_then_sigterm_then_sigkill() {
 }
 
 #[test]
-fn checkpoint_or_cancellation_sends_sigterm_immediately() {
+fn preempted_rank_gets_sigterm_as_soon_as_it_checkpoints_or_is_cancelled() {
     let stopping = || {
         let mut core = running(before_stop(&preempted()), 0);
         core.apply_desired(desired_state(vec![preempted()]), at(10 * SECOND))
@@ -331,7 +331,7 @@ fn checkpoint_or_cancellation_sends_sigterm_immediately() {
 }
 
 #[test]
-fn agent_restart_preserves_stop_and_save_deadline() {
+fn stop_continues_after_agent_restart_with_same_checkpoint_deadline() {
     let mut core = running(before_stop(&preempted()), 0);
     let actions = core
         .apply_desired(desired_state(vec![preempted()]), at(SECOND))
@@ -384,7 +384,7 @@ fn batch_reports_only_latest_state_of_rank() {
 }
 
 #[test]
-fn notice_is_written_once_and_before_stop() {
+fn coordinator_message_is_logged_once_and_before_rank_is_stopped() {
     let with_notice = |notice: &str, intent| Assignment {
         notice: notice.to_owned(),
         intent,
@@ -519,7 +519,7 @@ fn stop_cancels_preparation_but_waits_for_pending_start() {
 }
 
 #[test]
-fn time_limit_counts_from_original_start_after_adoption() {
+fn time_limit_counts_from_original_start_after_agent_restart() {
     let mut limited = assignment(1);
     limited.workload.time_limit_ms = 5_000;
     let mut core = Core::new(1, None);
@@ -585,7 +585,7 @@ fn renewal_counts_from_request_and_never_shortens_lease() {
 }
 
 #[test]
-fn new_session_can_shorten_lease() {
+fn reconnecting_to_coordinator_can_shorten_lease() {
     let fenced = Assignment {
         fence: true,
         ..assignment(1)
@@ -608,7 +608,7 @@ fn rank_is_killed_at_once_if_lease_expired_while_agent_was_down() {
 }
 
 #[test]
-fn agent_restart_does_not_extend_grace_past_lease() {
+fn stopping_rank_is_killed_before_lease_expires_despite_agent_restart() {
     // The lease expires at 30 s: SIGTERM is due at 25 s and SIGKILL at 27.5 s.
     let lease = Lease::from((20 * SECOND, 30 * SECOND));
     let stopping = Assignment {
@@ -654,7 +654,7 @@ fn rank_prepared_after_lease_expiry_never_starts() {
 }
 
 #[test]
-fn rank_killed_by_watchdog_is_reported_as_fenced_unless_already_stopping() {
+fn watchdog_kill_is_reported_as_lost_lease_unless_rank_was_already_stopping() {
     let fenced = || Observation::Ended {
         exit: Exit::Fenced,
         at: at(4),
@@ -692,7 +692,7 @@ fn launch_failure_reports_whether_node_is_at_fault() {
 }
 
 #[test]
-fn ignores_stale_epochs_and_sessions() {
+fn ignores_outdated_assignments_and_rejects_messages_from_older_sessions() {
     let mut core = running(assignment(1), 10);
     let old = Assignment {
         epoch: 4,
@@ -714,7 +714,7 @@ fn ignores_stale_epochs_and_sessions() {
 }
 
 #[test]
-fn rank_missing_from_full_snapshot_is_stopped_and_retired() {
+fn rank_missing_from_full_assignment_list_is_stopped_and_removed() {
     let mut core = running(assignment(1), 10);
     let full = DesiredState {
         full: true,
@@ -730,7 +730,7 @@ fn rank_missing_from_full_snapshot_is_stopped_and_retired() {
 }
 
 #[test]
-fn adopted_unstarted_rank_waits_for_assignment() {
+fn unstarted_rank_found_after_agent_restart_waits_to_be_assigned_again() {
     let mut core = Core::new(1, None);
     assert_eq!(core.adopt(assignment(1), None, None, at(1)), vec![]);
     assert_eq!(core.hello()[0].state, RankPhase::Assigned);

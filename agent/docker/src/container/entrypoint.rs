@@ -39,7 +39,7 @@ pub(crate) async fn substitute_command(
     let missing =
         |what: &str, purpose: &str| failures::missing_program(&workload.image, what, purpose);
     if program.contains('/') && !program.starts_with('/') {
-        // A script in the run's folder: the image must have its shebang interpreter.
+        // For a script in the run's folder, check that the image has the interpreter named in the shebang line.
         let shebang = read_shebang(attempt, program).and_then(|words| words.into_iter().next());
         return match shebang {
             Some(shebang) if !has_program(&shebang).await? => Err(missing(

@@ -86,7 +86,7 @@ pub(crate) async fn copy(
             file.write_all(&new_bytes).await?;
             // Flush, so that clients following the log see the new lines.
             file.flush().await?;
-            // A crash before this write may duplicate the batch, but never loses it.
+            // Save the position after the lines, so that a crash in between duplicates lines instead of losing them.
             position_file.write_all_at(copier.last.to_string().as_bytes(), 0)?;
         }
         if let Some(error) = stream_error {
@@ -314,7 +314,7 @@ mod tests {
 
     #[tokio::test]
     async fn batches_lines_that_arrive_separately() {
-        // No line is ready immediately after the previous one.
+        // Yield before each line, so that the lines arrive one at a time.
         let later = |line: u32| async move {
             tokio::task::yield_now().await;
             line
@@ -323,13 +323,13 @@ mod tests {
         let first_batch = next_batch(&mut output).await;
         assert_eq!(first_batch, Some((0..3).collect()));
         assert_eq!(next_batch(&mut output).await, None);
-        // A silent stream does not block the batch.
+        // The batch is returned even if the stream stays open without further output.
         let silent = futures::stream::iter([1]).chain(futures::stream::pending());
         assert_eq!(next_batch(&mut silent.fuse()).await, Some(vec![1]));
     }
 
     #[test]
-    fn batched_chunks_are_written_together() {
+    fn output_chunks_of_one_batch_are_written_to_log_together() {
         let folder = tempfile::tempdir().unwrap();
         let log = folder.path().join("log");
         let mut copier = LogCopier {
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn resumes_within_partially_copied_chunk() {
+    fn resumed_log_copy_skips_bytes_already_copied_even_within_a_chunk() {
         let mut resume = ResumePoint::Bytes(7);
         assert_eq!(resume.rest(EARLY, b"first"), b"");
         assert_eq!(resume.rest(EARLY, b"second"), b"cond");

@@ -194,7 +194,7 @@ pub(crate) fn container(
         host_config.network_mode = Some(name.clone());
     }
     let user = rustix::process::geteuid();
-    // Libraries need a writable HOME for caches, and some need USER because the image does not know the UID.
+    // Default HOME to a writable folder for library caches. Set USER because the image has no account for the UID.
     for (name, value) in [("HOME", TEMPORARY), ("USER", "platform")] {
         environment
             .entry(name.to_owned())
@@ -349,10 +349,10 @@ fn host_config(
     HostConfig {
         mounts: Some(mounts),
         device_requests: request.map(|request| vec![request]),
-        // RDMA needs pinned memory.
+        // Lift the locked-memory limit if there are RDMA adapters, which need pinned memory.
         ulimits: (!adapters.is_empty()).then(|| vec![unlimited("memlock")]),
         devices: Some(adapters.into_iter().chain(nodes).collect()),
-        // Data loaders need more than Docker's default of 64 MiB. Shared memory counts against the memory limit.
+        // Default shared memory to the memory limit, which includes it: Docker's 64 MiB is too small for data loaders.
         shm_size: memory_bytes(assignment.workload.launch.shm_size_mib.unwrap_or(0))
             .or(sandbox.memory),
         pids_limit: sandbox
@@ -364,7 +364,7 @@ fn host_config(
                 .map(|(folder, options)| (folder.to_owned(), options.to_owned()))
                 .into(),
         ),
-        // Without an init process the workload would be PID 1, which ignores SIGTERM and reaps no orphans.
+        // Add an init process. Otherwise the workload would be PID 1, which ignores SIGTERM and reaps no orphans.
         init: Some(true),
         network_mode: Some(network(assignment, capabilities).to_owned()),
         ..sandbox
@@ -637,7 +637,7 @@ mod tests {
     use agent_core::{Intent, Key, Workload};
 
     #[test]
-    fn uses_cdi_only_if_daemon_knows_every_uuid() {
+    fn requests_gpus_by_cdi_name_only_if_docker_lists_all_of_them() {
         let devices = [("GPU-a".to_owned(), 0), ("GPU-b".to_owned(), 1)];
         let both: BTreeSet<String> = ["nvidia.com/gpu=GPU-a", "nvidia.com/gpu=GPU-b"]
             .map(str::to_owned)
@@ -672,7 +672,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_optional_and_clamped_to_node_capacity() {
+    fn cpu_and_memory_limits_are_optional_and_clamped_to_what_node_supports() {
         assert_eq!(memory_bytes(0), None);
         assert_eq!(memory_bytes(1), Some(6 << 20));
         assert_eq!(memory_bytes(64), Some(64 << 20));

@@ -43,7 +43,7 @@ pub(crate) struct UnsupportedLimits {
 pub(crate) async fn query(client: &Docker) -> Result<(Capabilities, SystemInfo), LaunchFailure> {
     let request = tokio::time::timeout(CONNECT_TIMEOUT, async {
         let _crash_point = around(DAEMON_REQUEST, "query capabilities");
-        // The negotiated version is shared by all clones of the client.
+        // Negotiating on a clone also updates `client`, because all clones share the API version.
         client.clone().negotiate_version().await?;
         let info = client.info().await?;
         let bridge = client
@@ -78,7 +78,7 @@ pub(crate) async fn query(client: &Docker) -> Result<(Capabilities, SystemInfo),
     let folders = info.cdi_spec_dirs.as_ref();
     let reads_cdi = folders.is_some_and(|folders| !folders.is_empty());
     if cdi_devices.is_empty() && reads_cdi {
-        // Docker before 28.2 accepts CDI devices but does not list them.
+        // Ask the NVIDIA toolkit instead, because Docker before 28.2 accepts CDI devices but does not list them.
         cdi_devices = toolkit::cdi_devices().await;
     }
     let positive = |number: Option<i64>| number.and_then(|number| u64::try_from(number).ok());

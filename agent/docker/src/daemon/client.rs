@@ -102,7 +102,7 @@ impl ContainerInfo {
 impl From<ContainerInspectResponse> for ContainerInfo {
     fn from(response: ContainerInspectResponse) -> Self {
         let state = response.state.unwrap_or_default();
-        // Docker uses a time before 1970 for events that have not happened.
+        // Map a time before 1970 to `None`: Docker uses such times for events that have not happened.
         let time_us = |at: Option<String>| {
             let at: jiff::Timestamp = at?.parse().ok()?;
             u64::try_from(at.as_microsecond()).ok()
@@ -282,7 +282,7 @@ impl Daemon {
         let request = self.client.get_container_archive_info(id, Some(options));
         match request.await {
             Ok(_) => Ok(true),
-            // A parent may not be a directory, or the path may contain a symlink loop.
+            // Treat other error responses as "no such file", e.g. for a symlink loop or a parent that is a file.
             Err(error) if status(&error).is_some() => Ok(false),
             Err(error) => Err(unavailable(error)),
         }
@@ -308,7 +308,7 @@ impl Daemon {
             .condition("not-running")
             .build();
         let mut responses = std::pin::pin!(self.client.wait_container(id, Some(options)));
-        // bollard reports a non-zero exit code as an error. The caller inspects the container anyway.
+        // Ignore the result: bollard treats a non-zero exit code as an error, and the caller inspects the container.
         let _ = responses.next().await;
     }
 

@@ -48,7 +48,8 @@ pub(crate) async fn for_image(image: &str, file: Option<PathBuf>) -> Option<Dock
             ..credentials
         }),
         Err(CredentialRetrievalError::NoCredentialConfigured) => None,
-        // Helpers report missing credentials as a failure (<https://github.com/docker/docker-credential-helpers>).
+        // Continue without a warning if the credential helper failed only because it has no credentials
+        // (<https://github.com/docker/docker-credential-helpers>).
         Err(CredentialRetrievalError::HelperFailure { stdout, .. })
             if stdout.starts_with("credentials not found") =>
         {

@@ -287,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn classifies_pull_errors() {
+    fn pull_error_states_its_cause_and_whether_node_is_at_fault() {
         let table = [
             (
                 "manifest for a:1 not found: manifest unknown: manifest unknown",

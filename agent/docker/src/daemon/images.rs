@@ -148,7 +148,7 @@ impl Daemon {
         let _crash_point = around(DAEMON_REQUEST, "prune intermediate images");
         for _ in 0..MAX_PRUNE_TRIES {
             match self.client().prune_images(Some(options.clone())).await {
-                // The daemon runs one prune at a time, and another is in progress.
+                // Another prune is in progress, and the daemon allows only one at a time. Wait and retry.
                 Err(error) if status(&error) == Some(409) => {
                     tokio::time::sleep(PRUNE_RETRY_INTERVAL).await
                 }
@@ -259,7 +259,7 @@ mod tests {
     use std::cell::Cell;
 
     #[tokio::test]
-    async fn image_watch_ends_when_listing_fails() {
+    async fn stops_watching_for_image_changes_when_listing_images_fails() {
         // One image event, and then no more.
         let changes = stream::iter([()]).chain(stream::pending());
         let local = BTreeSet::from(["a:1".to_owned()]);

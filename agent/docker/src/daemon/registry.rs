@@ -36,7 +36,7 @@ impl Daemon {
         if !is_latest || !(local.is_from_registry || is_pulled) {
             return false;
         }
-        // Docker Hub counts each lookup against its pull rate limit.
+        // Avoid repeating a recent lookup on Docker Hub, which counts each one against its pull rate limit.
         let is_rate_limited = is_on_docker_hub(&parsed);
         let lookups = || {
             self.registry_lookups

@@ -32,7 +32,8 @@ def make() -> pathlib.Path:
         sys.exit("the image has no pip, and installing pip with ensurepip failed")
     packages = next(ENVIRONMENT.glob("lib/python*/site-packages"))
     if sys.prefix != sys.base_prefix:
-        # The image's packages are in a virtual environment too, and one environment does not inherit from another.
+        # Expose the image's packages through a .pth file, because one virtual environment cannot inherit from
+        # another.
         (packages / "image.pth").write_text("".join(f"{folder}\n" for folder in site.getsitepackages()))
     # Install the hook that enforces the policy's package index rules, if there are any.
     for file in pathlib.Path().glob("platform_indexes.*"):
@@ -100,7 +101,7 @@ def main(folder: str = ".", *projects: str) -> None:
     """Installs the requirements from this folder, and the run's own projects in editable mode, because
     each run uploads their code. Exits with pip's exit code."""
     packages = make()
-    # The container's user has no home folder.
+    # Use the temporary folder as HOME, because the container's user has no home folder.
     os.environ["HOME"] = tempfile.gettempdir()
     install = [str(ENVIRONMENT / "bin/python"), "-m", "pip", *INSTALL]
     commands = [[*install, "-r", os.path.abspath("requirements.txt")]]

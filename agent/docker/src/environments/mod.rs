@@ -115,7 +115,7 @@ impl Environments {
                     .await?;
                 if self.settings.registry.is_some() {
                     progress.report("sharing the image with other nodes");
-                    // Not fatal: other nodes can build the image themselves.
+                    // Only warn if the push fails: other nodes can build the image themselves.
                     if let Err(error) = daemon.push(&repository, &tag).await {
                         tracing::warn!(image = name, %error, "failed to push the environment image");
                     }
@@ -217,7 +217,7 @@ impl Environments {
         for name in self.evictable(entries, SystemTime::now()) {
             match daemon.remove_image(&name).await {
                 Ok(true) => self.usage.forget(&name),
-                // A container still uses the image.
+                // Keep the image, because a container still uses it.
                 Ok(false) => {}
                 Err(error) => {
                     tracing::warn!(image = name, %error, "failed to evict an environment image");

@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn digest_depends_only_on_base_and_requirements() {
+    fn digest_depends_only_on_base_image_and_requirements() {
         let one = recipe("sha256:aa", "numpy\n").digest();
         assert_eq!(one.len(), 32);
         assert_eq!(one, recipe("sha256:aa", "numpy\r\n").digest());
@@ -252,13 +252,13 @@ mod tests {
         assert_eq!(one, same);
         let other = digest(&[list, project, ("base.txt", "scipy"), ("own.py", "1")]);
         assert_ne!(one, other);
-        // Compiled sources are part of the image.
+        // Editing a source file that is compiled into the image must change the digest.
         let compiled = |code| digest(&[list, project, ("base.txt", "numpy"), ("own.pyx", code)]);
         assert_ne!(compiled("1"), compiled("2"));
     }
 
     #[test]
-    fn installer_gets_referenced_files_at_their_run_paths() {
+    fn installer_gets_files_named_in_requirements_at_same_paths_as_the_run() {
         let made = recipe_with_files(&[
             ("more/requirements.txt", ""),
             ("requirements.txt", "-c pins.txt\n-e lib\n"),
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn forwards_only_index_and_proxy_variables() {
+    fn installer_gets_only_package_index_and_proxy_variables() {
         let environment = string_map(&[
             (
                 "PIP_INDEX_URL",

@@ -132,7 +132,7 @@ impl GangNetwork {
             labels: Some([(LABEL_AGENT.to_owned(), owner.agent.clone())].into()),
             ..NetworkCreateRequest::default()
         };
-        // Docker before 25 would create a duplicate with the same name.
+        // Check whether the network exists first, because Docker before 25 would create a second one of that name.
         if !daemon.networks(owner).await?.contains(&network.name) {
             daemon.create_network(network).await?;
         }
@@ -177,7 +177,7 @@ pub(crate) async fn check(owner: &Owner) -> Result<(), LaunchFailure> {
     let tunnel = link_name(TUNNEL_PREFIX, &owner.agent);
     let vni = u64::from(digest(&owner.agent)) % VNI_COUNT;
     let delete = format!("link delete {tunnel}\n");
-    // A previous agent may have been killed before it deleted the test device.
+    // First delete any test device left behind by an agent that was killed during this check.
     let before = if exists(&tunnel) { &delete } else { "" };
     let add = format!("link add {tunnel} type vxlan id {vni} dstport {VXLAN_PORT}\n");
     run_batch("ip", &format!("{before}{add}{delete}")).await
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn plans_addresses_for_second_of_two_ranks() {
+    fn second_of_two_ranks_gets_expected_subnet_address_and_peer() {
         let expected = GangNetwork {
             vni: 3,
             subnet: "198.18.0.24/29".to_owned(),
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_unique_for_any_gang_size() {
+    fn addresses_are_unique_for_any_number_of_ranks() {
         for ranks in 2..=u8::MAX {
             let epoch = 1_000_000_007;
             let all = (0..u32::from(ranks)).map(|rank| network(ranks, rank, epoch));

@@ -31,7 +31,7 @@ impl Shared {
         orphans.retain(|name| !wanted.contains_key(name));
         for name in orphans {
             tracing::info!(container = name, "removing an orphaned container");
-            // A container stuck in the kernel cannot be removed and must not block adoption.
+            // Use a timeout and retry in the background, because a container stuck in the kernel cannot be removed.
             let cleared = tokio::time::timeout(CLEANUP_TIMEOUT, self.clean_up(&name)).await;
             if !matches!(cleared, Ok(Ok(()))) {
                 self.handle
@@ -41,7 +41,7 @@ impl Shared {
         let mut observations = Vec::new();
         for attempt in attempts {
             let key = attempt.key();
-            // Adoption is being retried after a daemon error, and this container is already watched.
+            // Reuse the state of a container that an earlier call took over before failing with a daemon error.
             if let Some(RankState::Running {
                 observation: observed,
                 ..
@@ -53,7 +53,7 @@ impl Shared {
             let name = self.owner.container_name(key);
             let record = ContainerRecord::read(&attempt.folder)?;
             let observation = match (self.daemon.find(&name).await?, record) {
-                // Created but never started, even if a record exists. `start` reuses the container.
+                // Skip a container that never started, even if it has a record. `start` will reuse it.
                 (Some(info), _) if info.lifecycle == ContainerStatus::Created => continue,
                 (None, None) => continue,
                 (None, Some(_)) => exit::ended_now(lost(format!(

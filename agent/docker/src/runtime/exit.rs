@@ -40,7 +40,7 @@ fn is_stopped(has_stop_event: bool, recorded: Option<ContainerEnd>, has_restarte
 impl Shared {
     pub(super) fn end(&self, key: Key, observation: Observation) {
         let mut ranks = self.ranks();
-        // The rank may have been removed in the meantime.
+        // Report the exit only if the rank has not been removed in the meantime.
         if let Some(entry) = ranks.get_mut(&key) {
             *entry = RankState::Ended {
                 observation: observation.clone(),
@@ -136,7 +136,7 @@ mod tests {
     use agent_runtime::attempt::exit::ContainerEnd::{Ended, LeftRunning, Stopped};
 
     #[test]
-    fn detects_daemon_stop_from_events_or_launcher_record() {
+    fn distinguishes_container_stopped_by_docker_from_one_that_finished() {
         let table = [
             (
                 "finished while the daemon was up",

@@ -274,7 +274,7 @@ impl Runtime for DockerRuntime {
             .ranks()
             .iter()
             .filter_map(|(key, state)| match state {
-                // PID 0 means that the container has exited and the exit is about to be reported.
+                // Skip PID 0, which means that the container has exited and the exit is about to be reported.
                 RankState::Running { process, .. } if *process > 0 => Some((*key, *process)),
                 RankState::Starting { .. }
                 | RankState::Running { .. }
@@ -312,7 +312,7 @@ impl Shared {
                 let is_first = previous.is_none();
                 let trouble = match firewall::ensure_rules(&capabilities).await {
                     Ok(()) => None,
-                    // Without a bridge, containers have no network.
+                    // Ignore the firewall error if Docker has no bridge, because containers then have no network.
                     Err(_) if capabilities.bridge.is_none() => None,
                     Err(error) => Some(format!(
                         "containers can reach the cloud metadata service, which exposes the node's \
@@ -345,7 +345,7 @@ impl Shared {
         handle.spawn(async move {
             let name = self.owner.container_name(key);
             let shared = Arc::clone(&self);
-            // Reading /proc can block on a process that is stuck in a driver.
+            // Use a separate thread and a timeout, because reading /proc can block on a process stuck in a driver.
             let sent = tokio::task::spawn_blocking(move || shared.signal_directly(key, signal));
             if let Ok(Ok(true)) = tokio::time::timeout(DIRECT_SIGNAL_TIMEOUT, sent).await {
                 return;
@@ -376,14 +376,14 @@ impl Shared {
         // The command is init's oldest child. Any other children are reparented orphans.
         let mut children = process.map(processes::children).into_iter().flatten();
         match signal {
-            // A second SIGTERM would make a workload abort its checkpoint.
+            // Send SIGTERM only once, because a second one would make the workload abort its checkpoint.
             Signal::Terminate if marker.exists() => true,
             Signal::Terminate | Signal::Kill => {
                 let _crash_point = around("send", "a container stop request");
                 let is_sent =
                     signal == Signal::Terminate && children.next().is_some_and(signals::terminate);
-                // Write the marker even if the daemon sends the signal: Docker's events do not say who asked for a
-                // stop.
+                // Record in a file that the agent requested this stop, even if the daemon sends the signal. Docker's
+                // events do not say who asked for a stop.
                 if let Err(error) = fs::write(&marker, "") {
                     tracing::warn!(member = %key, %error, "failed to write the stop marker");
                 }

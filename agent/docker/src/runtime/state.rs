@@ -69,7 +69,7 @@ impl Shared {
     }
 
     pub(super) fn report(&self, key: Key, observation: Observation) {
-        // The receiver is only dropped when the agent shuts down.
+        // Ignore send errors, which occur only while the agent shuts down.
         let _ = self.context.events.send(RuntimeEvent { key, observation });
     }
 

@@ -77,7 +77,7 @@ impl ContainerRecord {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(storage_failure(&path, &error)),
         };
-        // The file is replaced atomically, so invalid content is not a partial write.
+        // Treat invalid content as an error. It cannot be a partial write, because the file is replaced atomically.
         serde_json::from_slice(&text).map(Some).map_err(|error| {
             LaunchFailure::node(format!("failed to parse {}: {error}", path.display()))
         })
@@ -89,7 +89,7 @@ impl ContainerRecord {
     }
 
     pub fn remove(folder: &Path) {
-        // A leftover record makes a later start report "lost", which is safe.
+        // Ignore errors: at worst, a leftover record makes a later start report the container as lost.
         let _ = fs::remove_file(folder.join(FILE));
     }
 }

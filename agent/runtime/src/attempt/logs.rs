@@ -125,7 +125,7 @@ fn range_to_drop(
             is_burst: true,
         });
     }
-    // The workload may have truncated the log itself.
+    // Use saturating subtraction, because the workload may have truncated the log itself.
     let retained = length.saturating_sub(ranges.iter().map(|range| range.length()).sum());
     let half = limits.log_bytes / 2;
     exceeds(retained, limits.log_bytes).then(|| DroppedRange {
@@ -161,10 +161,10 @@ fn enforce(folder: &Path, last_length: u64, limits: Limits) -> io::Result<u64> {
         ranges.retain(|earlier| earlier.to <= range.from || earlier.from >= range.to);
         ranges.push(range);
         ranges.sort_unstable_by_key(|range| range.from);
-        // Record the range first, so that readers do not mistake the hole for output.
+        // Record the range before freeing it, so that readers do not mistake the resulting zeros for output.
         agent_host::disk::replace(folder, DROPPED_RANGES_FILE, &serde_json::to_vec(&ranges)?)?;
     }
-    // A previous agent may have died between recording a range and punching the hole.
+    // On the first check, free all recorded ranges again: a previous agent may have died before freeing one.
     let dropped = match last_length {
         UNKNOWN_LENGTH => ranges.as_slice(),
         _ => new.as_slice(),
@@ -317,7 +317,7 @@ pub async fn serve(
                     }
                 }
             },
-            // A run that wrote nothing yet has an empty log.
+            // Treat a missing file as an empty log: the run has not written anything yet.
             Err(error) if error.kind() == io::ErrorKind::NotFound && folder.exists() => {}
             Err(error) => {
                 let text = format!("the log is no longer on this node: {error}");
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn follow_preserves_partial_lines_and_escapes() {
+    async fn following_a_log_preserves_partial_lines_and_escape_sequences() {
         let folder = tempfile::tempdir().unwrap();
         let (out, mut messages) = mpsc::channel(4);
         let ended = CancellationToken::new();
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn oversized_log_is_trimmed_with_markers() {
+    fn oversized_log_is_trimmed_and_says_where_output_was_dropped() {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
         let limits = Limits {
@@ -465,7 +465,7 @@ mod tests {
         assert!(!text.contains('\0'));
         let on_disk = fs::metadata(folder.join("log")).unwrap().blocks() * 512;
         assert!(on_disk < last_length / 2, "{on_disk} of {last_length}");
-        // The workload can truncate the file through its open descriptor.
+        // Simulate a workload that truncates its own log.
         log.set_len(10).unwrap();
         assert_eq!(enforce(folder, last_length, limits).unwrap(), 10);
     }
@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn reader_resumes_at_any_offset_including_inside_marker() {
+    async fn reading_resumes_at_any_offset_even_inside_note_about_dropped_output() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path();
         let letters: Vec<u8> = (b'a'..=b'z').cycle().take(1_000_000).collect();

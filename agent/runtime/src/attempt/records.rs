@@ -144,7 +144,7 @@ pub fn find(attempts: &Path, boot_id: &str) -> io::Result<RecoveredAttempts> {
             }
             // The agent died before writing the assignment or while removing the folder, so nothing is running.
             if let Err(error) = remove(&folder) {
-                // A leftover folder only wastes disk space and must not block start-up.
+                // Only warn: a leftover folder merely wastes disk space and must not block start-up.
                 tracing::warn!(folder = %folder.display(), %error, "cannot remove an attempt");
             }
             continue;
@@ -244,7 +244,7 @@ fn read(folder: &Path, key: Key) -> io::Result<Option<(Assignment, String)>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
-    // The file is replaced atomically, so only a machine crash leaves it blank, and that ended the workload.
+    // Treat a blank file as missing. Writes are atomic, so it implies a machine crash, which ended the workload.
     if is_blank(&bytes) {
         return Ok(None);
     }
@@ -286,7 +286,7 @@ mod tests {
     const GOLDEN: &str = r#"{"version":1,"boot_id":"b","assignment":{"key":{"run":17,"attempt":1,"member":0},"epoch":3,"intent":"run","grace_ms":10000,"workload":{"name":"n","command":["true"]},"member_count":1,"fence":false}}"#;
 
     #[test]
-    fn reads_version_1_and_rejects_newer_version() {
+    fn reads_assignment_file_of_version_1_and_rejects_newer_version() {
         let root = tempfile::tempdir().unwrap();
         let folder = root.path().join("run-17-1-0");
         fs::create_dir(&folder).unwrap();

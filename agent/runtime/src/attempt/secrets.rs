@@ -87,7 +87,7 @@ fn write(folder: &Path, values: &HashMap<String, Vec<u8>>) -> io::Result<()> {
     remove_folder(folder)?;
     let _crash_point = agent_host::crash_points::around("persist", "secrets");
     match create_folder(folder) {
-        // Another run's cleanup has just removed the empty parent folder.
+        // Retry, because another run's cleanup has just removed the empty parent folder.
         Err(error) if error.kind() == io::ErrorKind::NotFound => create_folder(folder)?,
         result => result?,
     }
@@ -149,7 +149,7 @@ pub fn values(attempt: &Attempt) -> Option<SecretValues> {
 /// Removes the attempt's secrets, if any.
 pub fn remove(attempt: &Path) -> io::Result<()> {
     remove_folder(&path(attempt))?;
-    // Succeeds only if the parent is now empty.
+    // Remove the parent folder too if it is now empty.
     let _ = fs::remove_dir(parent_folder(attempt));
     remove_folder(&legacy_path(attempt))
 }

@@ -144,7 +144,7 @@ impl BlobCache {
             return Some(blob);
         }
         let path = self.folder.join(sha256);
-        // The mtime records the last use, for LRU eviction.
+        // Open the file to check its size and update its mtime, which LRU eviction reads as the time of last use.
         let file = fs::File::open(&path).ok()?;
         if state.verified.get(sha256) != Some(&file.metadata().ok()?.len()) {
             return None;

@@ -37,7 +37,7 @@ impl Mps {
     /// Creates the manager for an agent folder. `caps` gives each device's memory cap mechanism without MPS.
     pub fn new(agent: &Path, caps: BTreeMap<String, MemoryCap>) -> Self {
         Self {
-            // The agent's folder may exceed the length limit of socket paths.
+            // Use a short tmpfs path, because a socket path inside the agent's folder could be too long.
             folder: tmpfs_path(FOLDER_PREFIX, agent),
             logs: agent.join("mps"),
             caps,
@@ -135,7 +135,7 @@ pub fn variables(attempt: &Attempt) -> Vec<(String, String)> {
     };
     let mut variables = vec![
         ("CUDA_MPS_PIPE_DIRECTORY", pipes),
-        // Device 0 is the only device visible to the attempt.
+        // Set the limit for device 0, the only device visible to the attempt.
         (
             "CUDA_MPS_PINNED_DEVICE_MEM_LIMIT",
             format!("0={}M", device.memory_mib),

@@ -62,7 +62,7 @@ def bind(finder: type) -> None:
             return search(self, project_name)
         urls, links = self.search_scope.index_urls, self.search_scope.find_links
         kept = list(urls), list(links)
-        # With --no-index there are no index URLs. Local files are trusted.
+        # Search only this package's index (none with --no-index) and local files, which are trusted.
         urls[:] = [index] if urls else []
         links[:] = [link for link in links if "://" not in link or link.startswith("file:")]
         try:

@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn follows_every_form_of_local_reference() {
+    fn finds_local_files_however_requirements_refer_to_them() {
         let place = Fixture::with(&[
             ("own.whl", ""),
             ("own-1.tar.gz", ""),
@@ -507,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn digest_changes_with_referenced_content() {
+    fn digest_changes_when_file_named_in_requirements_changes() {
         let place = Fixture::with(&[
             ("requirements.txt", "-r base.txt\n-e .\n"),
             ("base.txt", "numpy"),

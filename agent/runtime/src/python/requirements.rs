@@ -51,7 +51,7 @@ impl Requirements {
             Some(_) => References::collect(&folder(attempt)?, Path::new(path), &text),
             None => References::default(),
         };
-        // Hashed requirements pin every package already, and pip rejects constraints without hashes next to them.
+        // Drop the constraints if the requirements have hashes: all is pinned already, and pip would reject the mix.
         let constraints = match references.has_hashes {
             true => Vec::new(),
             false => attempt.assignment.workload.launch.constraints.clone(),

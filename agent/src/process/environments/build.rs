@@ -87,7 +87,7 @@ impl EnvironmentBuilder {
         folder: &Path,
         attempt: &Attempt,
     ) -> Result<(), LaunchFailure> {
-        // Errors here do not belong in the run's log.
+        // Use a separate log file, to keep errors from setting up pip out of the run's log.
         let log = attempt.folder.join("pip.log");
         if create(None, python, folder, attempt, &log).await.is_ok() {
             return mark_complete(folder).await;
@@ -174,7 +174,7 @@ impl EnvironmentBuilder {
     ) -> Result<(), LaunchFailure> {
         let attempt = request.attempt;
         let work = attempt.work();
-        // Build dependencies must come from the same indexes as the requirements.
+        // Pass on the requirements' options, so that build dependencies come from the same indexes.
         let options = attempt.folder.join(OPTIONS);
         fs::write(&options, request.requirements.references.options(&work))
             .map_err(|error| storage_failure(&options, &error))?;
@@ -218,7 +218,7 @@ impl EnvironmentBuilder {
         pip.args(["-m", "pip", "install", "--disable-pip-version-check"]);
         pip.args(["--no-input", "--progress-bar", "off"]);
         if request.sandbox.is_some() {
-            // A sandboxed pip has a different home and cannot read the agent user's configuration files.
+            // Pass pip's settings as variables, because a sandboxed pip cannot read the agent user's config files.
             pip.envs(pip::variables(self.settings().await));
         }
         if self.uv().await.is_some() {

@@ -30,7 +30,7 @@ pub(crate) fn link(environment: &Path, packages: &Path, cache: &Path) -> io::Res
     let name = Path::new(environment.file_name().unwrap_or_default());
     let cache_path = std::path::absolute(cache)?;
     fs::create_dir_all(cache)?;
-    // Runs and installers can place symlinks in these folders, so paths are resolved beneath them.
+    // Confine path lookups to these folders, because runs and installers can place symlinks in them.
     let cache = beneath::root(cache)?.ok_or(io::ErrorKind::NotFound)?;
     if cache.exists(name.join(LINKED)) {
         return Ok(());
@@ -51,7 +51,7 @@ pub(crate) fn link(environment: &Path, packages: &Path, cache: &Path) -> io::Res
                 pending.push(path.join(file_name));
             }
         }
-        // The top-level `__pycache__` may already exist: Python creates it at start-up for `.pth` file imports.
+        // Remove the top-level `__pycache__`, which Python may have created at start-up for `.pth` file imports.
         if is_compiled && path == packages {
             let _ = folder.remove_dir_all("__pycache__");
         } else if is_compiled || !has_source {
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_uncompiled_folders_and_restores_deleted_cache() {
+    fn links_pycache_of_uncompiled_folders_to_cache_and_recreates_deleted_cache() {
         let root = tempfile::tempdir().unwrap();
         let (environment, cache) = (root.path().join("environment"), root.path().join("cache"));
         let site = environment.join("site");

@@ -24,7 +24,7 @@ impl InstallSandbox {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });
         variables.extend(agent_variables.filter(|(name, _)| is_index_variable(name)));
-        // Hard links into the user's writable cache would let later runs modify the shared environment.
+        // Make uv copy files: hard links into the user's cache would let later runs modify the shared environment.
         variables.insert("UV_LINK_MODE".to_owned(), "copy".to_owned());
         Self {
             rules,

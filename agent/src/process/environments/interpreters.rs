@@ -90,7 +90,7 @@ fn cache_key(program: &Path) -> Option<String> {
         files.extend(folders.flat_map(|folder| LOCAL_VERSION_FILES.map(|name| folder.join(name))));
         variables.extend(SHIM_VARIABLE_PREFIXES);
     } else {
-        // Some version managers are multi-call binaries with their own configuration, so they cannot be cached.
+        // Cache only binaries named `python*`. Others may be version managers with their own configuration.
         let real = program.canonicalize().ok()?;
         real.file_name()?.to_str()?.strip_prefix("python")?;
     }
@@ -116,7 +116,7 @@ fn file_fingerprint(file: &Path) -> String {
     let Ok((metadata, real)) = metadata else {
         return format!("{} is not there", file.display());
     };
-    // ctime changes even if an installer resets the mtime.
+    // Include the ctime, which changes even if an installer resets the mtime.
     let times = [
         metadata.mtime(),
         metadata.mtime_nsec(),

@@ -139,7 +139,7 @@ impl Environments {
                 LaunchFailure::node(format!("requirements need Python: {error}"))
             })?;
         let pip = match self.builder.uv_for(attempt).await {
-            // Environments created by uv have no pip.
+            // Provide pip separately, because environments created by uv do not include it.
             Some(_) => self.pip(python, attempt, progress).await,
             None => BaseLayer::default(),
         };
@@ -184,7 +184,7 @@ impl Environments {
     async fn node(&self) -> Option<(&Python, &BaseLayer)> {
         let python = self.builder.python().await.ok()?;
         let inspect = || async {
-            // `python` may be a different interpreter than the configured one.
+            // Check whether `python` on PATH is the configured interpreter.
             let named = find_program(Path::new("python"));
             let is_same = match named {
                 Some(named) => self
@@ -257,7 +257,7 @@ impl Environments {
         let built = self.builder.build(python, &environment, request).await;
         drop(guard);
         built?;
-        // Pin the new environment first, so that it is not evicted.
+        // Mark the new environment as in use first, so that the eviction below skips it.
         let pinned = lock.pin_if_complete(&environment, attempt)?;
         drop(lock);
         self.evict(&attempt.folder);
@@ -352,7 +352,7 @@ impl Environments {
         let _lock = lock.ok()??;
         let day = Duration::from_secs(24 * 3600);
         let old = last_used(path)?.elapsed().is_ok_and(|age| age > day);
-        // If the pins cannot be read, evict nothing.
+        // Keep environments that are recent or in use. If their use cannot be determined, evict nothing.
         if !old || pinned_environments(attempts).ok()?.contains(path) {
             return None;
         }

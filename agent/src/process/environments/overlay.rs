@@ -65,7 +65,7 @@ impl Environment {
         let packages = folder.join(&python.packages);
         fs::create_dir_all(&programs)?;
         fs::create_dir_all(&packages)?;
-        // Some distributions install compiled packages into lib64.
+        // Link lib64 to lib, because some distributions install compiled packages into lib64.
         symlink("lib", folder.join("lib64"))?;
         let home = python.base.parent().unwrap_or(Path::new("/"));
         let settings = format!(
@@ -104,7 +104,7 @@ impl Environment {
 
     pub(crate) fn installed(&self) -> InstalledPackages {
         let mut installed = InstalledPackages::read(&self.sites);
-        // The node's packages may come from apt or conda and not exist in any index.
+        // Do not pin the node's own packages: they may come from apt or conda and not exist in any index.
         if !self.is_built {
             installed.pins.clear();
         }
@@ -167,7 +167,7 @@ impl BaseLayer {
             let partial = format!("partial-{}", std::process::id());
             write(folder, &partial, &found)?;
             let partial = folder.join(partial);
-            // Another process may have created the same folder first.
+            // Discard this copy if the rename fails: another process may have created the same folder first.
             if fs::rename(&partial, &programs).is_err() {
                 fs::remove_dir_all(&partial)?;
             }
@@ -289,7 +289,7 @@ mod tests {
     use std::process::Command;
 
     #[test]
-    fn parses_plain_and_trampoline_shebangs() {
+    fn parses_shebangs_that_start_python_directly_or_through_sh() {
         let folder = Path::new("/srv/env/bin");
         let read = |text: &'static str| parse_shebang(text.as_bytes(), &[folder]);
         let body = &b"import a\n"[..];
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn overlay_imports_and_shadows_shared_packages_at_any_path() {
+    async fn per_run_environment_at_any_path_imports_and_can_override_shared_packages() {
         let temp = tempfile::tempdir().unwrap();
         let python = Python::query(Path::new("python3")).await.unwrap();
         let environment = temp.path().join("shared");

@@ -119,7 +119,7 @@ pub(crate) fn variables_from_uv(
     let urls = |names: [&str; 2]| -> Vec<String> {
         let values = names.into_iter().filter_map(&variable);
         let words = values.collect::<Vec<_>>().join(" ");
-        // An index may have a name: `company=https://packages.example/simple`.
+        // Strip the optional name from an index such as `company=https://packages.example/simple`.
         let url = |word: &str| match word.split_once('=') {
             Some((name, url)) if !name.contains("://") => url.to_owned(),
             _ => word.to_owned(),

@@ -93,7 +93,7 @@ fn script_succeeds(overlay: &Environment, folder: &Path, script: &str) -> bool {
 }
 
 #[tokio::test]
-async fn packages_installed_by_run_are_private() {
+async fn packages_installed_by_one_run_are_invisible_to_others() {
     const WHEEL: &str = "python - <<'END'
 import zipfile
 with zipfile.ZipFile('late-1-py3-none-any.whl', 'w') as wheel:
@@ -286,7 +286,7 @@ async fn cache_key_depends_on_referenced_files_and_user() {
 }
 
 #[tokio::test]
-async fn pinned_environment_survives_restart_until_run_ends() {
+async fn environment_in_use_is_kept_across_agent_restart_until_run_ends() {
     let mut fixture = Fixture::new();
     let long = fixture.attempt(1, "# one\n");
     let environment = fixture.ensure(&long).await;
@@ -371,13 +371,13 @@ fn acquire_lock(environment: &Path, try_lock: TryLock) -> EnvironmentLock {
 }
 
 #[tokio::test]
-async fn eviction_skips_environment_being_pinned() {
+async fn eviction_skips_environment_that_another_process_is_about_to_use() {
     let fixture = Fixture::new();
     let first = fixture.attempt(1, "# one\n");
     let environment = fixture.ensure(&first).await;
     fs::remove_dir_all(&first.folder).unwrap();
     backdate(&environment);
-    // Eviction runs before the other process has recorded its pin.
+    // Simulate another process that has locked the environment but not yet marked it as in use.
     let other = acquire_lock(&environment, FileLock::try_shared);
     fixture.ensure(&fixture.attempt(2, "# two\n")).await;
     assert!(environment.join(COMPLETE_MARKER).exists());

@@ -158,7 +158,7 @@ fn detect_faults(
 fn device_faults(sample: &DeviceSample) -> Vec<Fault> {
     let mut faults = Vec::new();
     let device = Some(sample.device.as_str());
-    // A MIG instance can only be reset through its physical GPU.
+    // For a MIG instance, name its physical GPU, because only that can be reset.
     let board = sample.board.as_deref().unwrap_or(&sample.device);
     let fatal = |name: &str, message: String, times| Fault {
         is_fatal: true,
@@ -377,7 +377,7 @@ impl Faults {
             unresponsive.any(|sample| Some(&sample.device) == device.as_ref())
         };
         self.0.retain_mut(|tracked| {
-            // An unresponsive device yields no readings, which does not mean that the fault is gone.
+            // Keep the faults of an unresponsive device active: missing readings do not mean that it has recovered.
             if is_unresponsive(&tracked.fault.device) {
                 tracked.seen_boottime_us = now.boottime_us;
             }
@@ -495,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn xids_require_reset_according_to_nvidia_catalogue() {
+    fn xid_errors_require_gpu_reset_according_to_nvidia_catalogue() {
         for (xid, needs_reset) in [
             (31, false),
             (94, false),
@@ -514,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn reports_driver_recovery_action() {
+    fn advises_gpu_reset_or_node_restart_when_driver_asks_for_it() {
         for (action, advice) in [
             (0.0, None),
             (1.0, Some("--gpu-reset")),
@@ -629,7 +629,7 @@ mod tests {
     }
 
     #[test]
-    fn xid_is_reported_once_per_burst() {
+    fn rapidly_repeated_xid_error_is_reported_once() {
         let mut faults = Faults::default();
         let mut update = |errors: &[(u64, u64)], at_s: u64| {
             let sample = node_sample(DeviceSample {
@@ -645,7 +645,7 @@ mod tests {
         assert_eq!(update(&[(79, 1)], 3), (false, vec![2]));
         assert_eq!(update(&[(79, 9)], 61), (false, vec![2]));
         assert_eq!(update(&[(79, 10)], 62), (true, vec![62]));
-        // A restarted agent does not see the XID again, but the GPU is still faulty.
+        // The fault must remain, even though a restarted agent does not receive the XID error again.
         assert_eq!(update(&[], 4_000), (false, vec![62]));
     }
 
@@ -687,7 +687,7 @@ mod tests {
     }
 
     #[test]
-    fn off_platform_use_is_reported_after_grace_period() {
+    fn gpu_use_outside_platform_is_reported_after_grace_period() {
         let mut faults = Faults::default();
         let mut update = |jobs: u32, at_s: u64| {
             let changed =
@@ -707,7 +707,7 @@ mod tests {
     }
 
     #[test]
-    fn off_platform_fault_survives_agent_restart() {
+    fn gpu_use_outside_platform_is_still_reported_after_agent_restart() {
         let mut faults = Faults::default();
         for at_s in [1, 6] {
             faults.update(&used_by(1), NodeProblems::default(), |_| false, at(at_s));
@@ -787,7 +787,7 @@ mod tests {
             |_| false,
             at(1),
         );
-        // XID 31 is an application error.
+        // XID 31 is an application error, so the exit is not attributed to the GPU.
         assert_eq!(faults.explain(&["GPU-1"], at(1)), None);
         faults.update(
             &sample(&[(31, 1), (79, 1)]),

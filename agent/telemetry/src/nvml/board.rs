@@ -46,7 +46,7 @@ impl<'nvml> PendingBoard<'nvml> {
         let spawned = thread.spawn_scoped(scope, move || {
             match Board::open(nvml, number, timeout).map(Arc::new) {
                 Ok(board) => {
-                    // The caller may have timed out, in which case no queries follow.
+                    // Ignore send errors: if the caller has timed out, no queries follow.
                     let _ = open_result.send(Ok(Arc::clone(&board)));
                     for query in query_receiver {
                         query(&board);
@@ -106,7 +106,7 @@ impl<'nvml> BoardWorker<'nvml> {
             board.recover(started.elapsed());
             // Clear the flag before replying, because the reply may trigger the next query.
             is_busy.store(false, Ordering::Relaxed);
-            // The caller may have timed out.
+            // Ignore send errors: the caller may have timed out.
             let _ = reply.send(result);
         });
         self.queries.send(query).ok()?;
@@ -143,7 +143,7 @@ impl<'nvml> Board<'nvml> {
         let uuid = handle.uuid()?;
         let is_mig = handle.mig_mode().is_ok_and(|mode| mode.current == 1);
         let handles: Vec<_> = if is_mig {
-            // MIG slots may be empty, so gaps are normal.
+            // Skip MIG slots that cannot be opened, because empty slots are normal.
             let slots = 0..handle.mig_device_count().unwrap_or(0);
             let instances = slots.filter_map(|slot| handle.mig_device_by_index(slot).ok());
             instances.collect()
@@ -254,8 +254,8 @@ impl NvmlDevice<'_> {
         }
         let mut values = readings(handle);
         if memory.is_err() && values.is_empty() {
-            // Every call failed. A board that the driver no longer knows is lost, but a missing MIG instance may only
-            // have been repartitioned.
+            // Every call failed. Report a physical GPU as lost if the driver cannot find it by UUID. Do not do so for
+            // a MIG instance, which may only have been repartitioned.
             let known = handle.nvml().device_by_uuid(self.device.id.as_str());
             return without(match known {
                 Err(NvmlError::NotFound | NvmlError::GpuLost) if !is_mig_instance => {

@@ -327,7 +327,7 @@ impl<'nvml> Driver<'nvml> {
                     return;
                 }
                 Err(error) => {
-                    // Polling can fail when a board is lost. The new subscription leaves that board out.
+                    // Resubscribe: polling can fail when a GPU is lost, and the new subscription leaves that GPU out.
                     if !std::mem::replace(&mut self.event_poll_failed, true) {
                         tracing::warn!(%error, "failed to poll XID events: resubscribing");
                     }

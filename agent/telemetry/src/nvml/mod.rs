@@ -199,7 +199,7 @@ impl NvmlThread {
         };
         let timeouts = NvmlTimeouts {
             open,
-            // A hung board must time out before `open` does, so that the other boards are still found.
+            // Give each GPU a shorter timeout than `open`, so that the other GPUs are still found if one hangs.
             board: open * 5 / 6,
             query: QUERY_TIMEOUT,
         };
@@ -455,7 +455,7 @@ fn serve(
                 let _ = found.send(Err(error));
             }
         }
-        // No queries arrive before NVML is loaded, so the channel can only signal that `NvmlThread` was dropped.
+        // Wait before retrying, but exit if `NvmlThread` is dropped. No query can arrive before NVML is loaded.
         if !matches!(
             query_receiver.recv_timeout(LOAD_RETRY_DELAY),
             Err(mpsc::RecvTimeoutError::Timeout)

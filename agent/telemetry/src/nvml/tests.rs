@@ -76,7 +76,7 @@ fn sample_of(nvml: &NvmlThread, device: &str) -> DeviceSample {
 }
 
 #[test]
-fn reads_supported_quantities_and_omits_the_rest() {
+fn reads_metrics_that_gpu_supports_and_omits_the_rest() {
     let plain = json!({
         "uuid": "GPU-2", "name": "Tesla T4", "memory_mib": 15_360, "utilization_percent": 0,
     });
@@ -352,7 +352,7 @@ fn gpu_that_hangs_on_open_counts_as_missing() {
 }
 
 #[test]
-fn uses_cached_inventory_while_driver_is_unavailable() {
+fn uses_cached_gpu_list_while_driver_is_unavailable() {
     let script = machine(&[board(1)]);
     let library = Library::new(&script).unwrap();
     let cached = open(&library).unwrap().inventory;
@@ -472,7 +472,7 @@ fn detects_driver_upgrade_from_library_file_name() {
 }
 
 #[test]
-fn attributes_xids_to_mig_instance_or_entire_board() {
+fn attributes_xid_errors_to_mig_instance_or_entire_gpu() {
     let mut mig_board = board(1);
     mig_board["slices"] = json!([
         {"uuid": "MIG-a", "profile": "1g.10gb", "memory_mib": 9_728,
@@ -518,7 +518,7 @@ fn attributes_xids_to_mig_instance_or_entire_board() {
 }
 
 #[test]
-fn xid_subscription_survives_failing_or_lost_board() {
+fn xid_errors_are_still_received_when_one_gpu_fails_or_is_lost() {
     let mut failing = board(1);
     failing["fails"] = json!({"nvmlDeviceRegisterEvents": 3});
     let mut script = machine(&[failing, board(2)]);
@@ -565,7 +565,7 @@ fn mig_instance_inherits_readings_of_its_physical_gpu() {
 }
 
 #[test]
-fn detects_pending_or_failed_fabric_registration() {
+fn detects_gpu_whose_nvlink_fabric_registration_is_pending_or_failed() {
     let library = Library::new(&machine(&[board(1)])).unwrap();
     let nvml = open(&library).unwrap();
     // `nvmlGpuFabricState_t`: not supported, not started, in progress, completed. 999 is NVML_ERROR_UNKNOWN.
@@ -699,7 +699,7 @@ fn degrades_gracefully_when_driver_lacks_functions() {
     // Old drivers provide these readings through deprecated calls.
     assert_eq!(sample.value(Q::Temperature), Some(61.0));
     assert_eq!(sample.value(Q::ThrottleReasons), Some(4.0));
-    // Future drivers will remove the deprecated calls.
+    // Simulate a future driver that has removed the deprecated calls.
     let older = [
         "nvmlDeviceGetCurrentClocksThrottleReasons",
         "nvmlDeviceGetTemperature",
@@ -837,7 +837,7 @@ fn pcie_throughput_uses_driver_measurement() {
 }
 
 #[test]
-fn derives_topology_from_pairwise_queries() {
+fn derives_topology_by_querying_each_pair_of_gpus() {
     let wired = |number: u32, switch: u32, other: u32| {
         let mut board = board(number);
         board["pcie_switch"] = switch.into();

@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_islands_consecutively_across_groups() {
+    fn sets_of_nvlink_connected_gpus_are_numbered_consecutively_across_node() {
         let groups = [
             parse("4xA100-80G/2").unwrap(),
             parse("1xT4").unwrap(),

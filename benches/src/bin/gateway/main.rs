@@ -223,7 +223,7 @@ impl ProxyUnderTest {
     }
 
     async fn round(&mut self, load: Load, ca: &str) -> Result<()> {
-        // Handshakes are not measured.
+        // Connect before measuring, to exclude the handshakes.
         let streams = load.connect(self.address, ca).await?;
         let before = self.processor_seconds()?;
         let result = load.run(streams, ROUND).await?;

@@ -251,7 +251,7 @@ impl Cluster {
         Ok(())
     }
 
-    // `benches/planning_instructions` finds this function by name to count its instructions.
+    // Never inline this function: `benches/planning_instructions` finds it by name to count its instructions.
     #[inline(never)]
     pub fn plan(&mut self) -> Plan {
         plan(&mut self.planner, &self.state, self.now_us)

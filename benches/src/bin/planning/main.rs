@@ -161,7 +161,7 @@ fn reservations(nodes: usize) -> anyhow::Result<()> {
     cluster.fill()?;
     cluster.start_placed_runs()?;
     cluster.advance_time(2 * cluster.state.policy().reservation_after_ms * 1000);
-    // The first plan with reservations scans every node; later plans are incremental.
+    // Time the first plan separately, because it scans every node while later plans are incremental.
     let (first, _) = cluster.end_run_with_reservations()?;
     let mut times = Vec::new();
     let mut reserved = 0;

@@ -705,7 +705,7 @@ mod tests {
     }
 
     #[test]
-    fn nearest_suggests_only_close_matches() {
+    fn misspelled_name_gets_suggestion_only_if_one_is_similar() {
         assert_eq!(nearest("gpu", ["gpus", "memory", "name"]), Some("gpus"));
         assert_eq!(
             nearest("timelimit", ["time_limit", "tags"]),

@@ -110,7 +110,7 @@ async fn get_token(
 async fn has_provider(client: &Client) -> Result<bool, Failure> {
     match client.get::<SignOnOffer>("/v1/sign-on").await {
         Ok(offer) => Ok(offer.start_url.is_some()),
-        // Coordinators that predate SSO do not know this route, and reject it as unauthenticated.
+        // Treat this as "no SSO": coordinators that predate SSO reject the route as unauthenticated.
         Err(failure) if failure.body.code == "unauthenticated" => Ok(false),
         Err(failure) => Err(failure),
     }

@@ -159,6 +159,6 @@ async fn respond(mut stream: TcpStream, status: &str, text: &str) {
         "HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{text}",
         text.len()
     );
-    // The login succeeds even if the browser has disconnected.
+    // Ignore write errors, so that the login succeeds even if the browser has disconnected.
     let _ = stream.write_all(response.as_bytes()).await;
 }

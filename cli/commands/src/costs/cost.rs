@@ -122,7 +122,7 @@ async fn means_tag(
         .rows
         .iter()
         .any(|row| !row.key.is_empty());
-    // Only coordinators that support the `calendar:` prefix strip it from `by` in their response.
+    // Also check that the coordinator supports the `calendar:` prefix: if so, its response has `by` without it.
     Ok(is_tagged && report("calendar").await?.by == by)
 }
 

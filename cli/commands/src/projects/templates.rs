@@ -203,7 +203,7 @@ mod tests {
     use crate::fixtures;
 
     #[test]
-    fn template_stats_require_minimum_run_count() {
+    fn template_duration_and_cost_are_shown_only_after_enough_runs() {
         let run = |took_us: u64| RunView {
             started_us: Some(1_000_000),
             ended_us: Some(1_000_000 + took_us),

@@ -28,7 +28,7 @@ pub(crate) async fn fetch_run(client: &Client, run: &str) -> Result<RunDetails, 
             run: Some(view),
             tracked: tracked.ok(),
         }),
-        // The scheduler has no record of nested runs, or of runs that executed outside the platform.
+        // Fall back to tracking data: the scheduler has no record of nested runs or of runs outside the platform.
         (Err(failure), tracked) if matches!(failure.exit, exit::NOT_FOUND | exit::USAGE) => {
             let tracked = match tracked {
                 Ok(tracked) => tracked,

@@ -40,7 +40,7 @@ pub async fn show(
             .await
         {
             Ok(tracked) => replicas.push((run.clone(), tracked.metrics)),
-            // The replica has just started and has no metrics yet.
+            // Skip a replica that has just started and has no metrics yet.
             Err(failure) if failure.exit == exit::NOT_FOUND => {}
             Err(failure) => return Err(failure),
         }
@@ -83,7 +83,7 @@ fn merge_replicas(replicas: &[(String, BTreeMap<String, MetricLatest>)]) -> Vec<
                 figure: test.map(|(_, statistic)| statistic),
                 verdict: verdict(index.value),
                 run: run.clone(),
-                // The step of a drift metric is a Unix time in seconds.
+                // Convert to microseconds: drift metrics store a Unix time in seconds in their `step` field.
                 at_us: u64::try_from(index.step)
                     .unwrap_or(0)
                     .saturating_mul(1_000_000),

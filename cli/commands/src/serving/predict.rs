@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn not_served_error_suggests_available_version() {
+    fn predicting_with_unserved_model_suggests_available_version() {
         insta::assert_snapshot!(not_served("churn", None, Some(3)), @r"
         churn is not served in production
           hint: v3 is available: platform predict churn --version 3 ROWS

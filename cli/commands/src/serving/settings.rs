@@ -36,7 +36,7 @@ pub fn serving_override(text: &str) -> Result<ServingOverride, Failure> {
         "gpus" => count().map(ServingOverride::Gpus),
         "cpu" => cpus_milli(value).map(ServingOverride::Cpu),
         "memory" => size_mib(value).map(ServingOverride::Memory),
-        // The server validates the condition.
+        // Pass the condition on unchecked, because the server validates it.
         "metric" => Ok(ServingOverride::Metric(value.trim().to_owned())),
         _ => Err(unknown()),
     }
@@ -161,7 +161,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn override_requires_known_key_and_valid_value() {
+    fn serving_setting_requires_known_key_and_valid_value() {
         assert_eq!(
             serving_override("memory=64G"),
             Ok(ServingOverride::Memory(64 << 10))

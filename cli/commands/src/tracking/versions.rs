@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn diff_ignores_registration_fields() {
+    fn same_model_registered_again_shows_no_differences() {
         let [first, _] = sample_versions();
         let mut again = first.clone();
         again.version = 2;

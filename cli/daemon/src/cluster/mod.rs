@@ -232,7 +232,7 @@ fn status_text(view: &ClusterView, paint: Paint) -> String {
             member.state.clone(),
             if member.heard { "yes" } else { "no" }.to_owned(),
             match (view.leader, member.behind_entries) {
-                // Only a leader knows the replication lag of other coordinators.
+                // Show "?", because only a leader tracks the replication lag of other coordinators.
                 (0, 1..) => "?".to_owned(),
                 (_, entries) => entries.to_string(),
             },
@@ -313,7 +313,7 @@ async fn transfer_leader(client: &Client, printer: &Printer, id: u64) -> Outcome
 }
 
 async fn check_removal(client: &Client, printer: &Printer, id: u64, force: bool) -> Outcome {
-    // Older coordinators, which report no `storage`, would ignore `dry_run` and really remove the member.
+    // Refuse on older coordinators, which report no `storage`: they would ignore `dry_run` and remove the member.
     if client
         .get::<ClusterView>("/v1/cluster")
         .await?
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn status_shows_single_copies_and_full_disks() {
+    fn status_shows_full_disks_and_files_with_only_one_copy() {
         let storage = serde_json::json!({
             "files": 258, "under_replicated": 40, "single_copy": 16, "unavailable": 0, "unavailable_files": [], "may_fail": 0,
             "coordinators": [{"id": 2, "missing_files": 40, "disk": {"state": "full", "free_bytes": 9, "reserve_bytes": 9}}],

@@ -408,7 +408,7 @@ fn coordinators(facts: &NodeFacts) -> Vec<Finding> {
         .iter()
         .map(|(address, error)| match error {
             None => good("coordinator", address),
-            // An unreachable coordinator is not fatal as long as another is reachable.
+            // Only warn about an unreachable coordinator as long as another is reachable.
             Some(error) if is_any_reachable => {
                 degraded("coordinator", format!("{address}: {error}"), fix)
             }

@@ -103,9 +103,9 @@ pub async fn join(urls: &str, token: &str, data: &Path) -> Result<(), Failure> {
 /// Classifies a join error: `Ok` means try the next coordinator, `Err` means give up.
 fn classify_join_error(error: JoinError) -> Result<Failure, Failure> {
     match error {
-        // Give up on any rejection except `unavailable` (no leader known), since another coordinator may know one.
+        // Try another coordinator only if this one knows no leader (`unavailable`). Other rejections are final.
         JoinError::Rejected(body) if body.code != "unavailable" => Err(Failure::from_server(*body)),
-        // The join succeeded but could not be saved. The token is used up, so no other coordinator would accept it.
+        // Give up: the join could not be saved, but it used up the token, so no other coordinator would accept it.
         JoinError::Storage { .. } => Err(Failure::error(error.to_string())),
         JoinError::Rejected(_) | JoinError::Failed(_) => {
             Ok(Failure::unavailable(error.to_string()))

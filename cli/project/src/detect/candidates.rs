@@ -196,7 +196,7 @@ fn xgboost_plan(
     require_extension(&file.path, &[extension])?;
     let mut plan = single_file_plan(file, format, &["xgboost"])?;
     plan.class = Some(format!("xgboost.{}", class.unwrap_or("Booster")));
-    // XGBoost's estimator classes require scikit-learn.
+    // Add scikit-learn if the model uses one of XGBoost's estimator classes, which require it.
     plan.packages.extend(class.map(|_| "scikit-learn"));
     Ok(plan)
 }
@@ -294,7 +294,7 @@ fn transformers_plan(
         plan.versions.insert("transformers", version.clone());
     }
     if has(&["modules.json"]) {
-        // Sentence Transformers applies further modules, such as pooling, to the network's output.
+        // Load with Sentence Transformers, so that its extra modules, such as pooling, are applied to the output.
         plan.class = Some("sentence_transformers.SentenceTransformer".to_owned());
         plan.packages.insert("sentence-transformers");
         return Ok(plan);
@@ -366,7 +366,7 @@ fn pickle_candidates(
     is_compressed: bool,
     files: &[FileInfo],
 ) -> Vec<Candidate> {
-    // cloudpickle embeds a class's definition in the pickle, so the class does not appear among the imports.
+    // Ignore the detected class for cloudpickle, which embeds the model's class instead of importing it.
     let is_by_value = pickled
         .imports
         .first()

@@ -170,7 +170,7 @@ fn recognise_zip(file: &mut (impl Read + Seek)) -> io::Result<Content> {
     if has("config.json") && has("model.weights.h5") {
         return Ok(Content::Keras);
     }
-    // PyTorch puts all entries in one top-level folder named after the file.
+    // Ignore the first path component: PyTorch puts all entries in one folder named after the file.
     let find_nested = |name: &str| -> Option<&ZipEntry> {
         let is_match = |entry: &&ZipEntry| {
             entry
@@ -197,7 +197,7 @@ fn scan_compressed(stream: impl Read) -> io::Result<PickleInfo> {
     use io::ErrorKind::{InvalidData, InvalidInput};
     let mut stream = BufReader::new(stream.take(MAX_DECOMPRESSED_BYTES));
     match pickle::scan(&mut stream) {
-        // These errors indicate corrupt data rather than an I/O failure.
+        // Return an empty result for these errors, which mean corrupt data rather than an I/O failure.
         Err(error) if matches!(error.kind(), InvalidInput | InvalidData) => {
             Ok(PickleInfo::default())
         }

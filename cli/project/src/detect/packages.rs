@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn module_table_is_sorted_and_searchable() {
+    fn module_table_is_sorted_and_maps_submodules_to_their_package() {
         assert!(MODULE_PACKAGES.is_sorted());
         for (module, package) in MODULE_PACKAGES {
             assert_eq!(for_module(&format!("{module}.part")), Some(*package));

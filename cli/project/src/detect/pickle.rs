@@ -167,7 +167,7 @@ impl<R: BufRead> PickleScanner<R> {
                 self.info.container = container_kind(self.opcodes);
                 return Ok(());
             }
-            // Raw array data follows the BUILD opcode of a joblib array wrapper.
+            // Stop parsing opcodes here: in a joblib file, raw array data follows an array's BUILD opcode.
             if opcode == b'b' && self.info.has_arrays {
                 self.info.container = container_kind([self.opcodes[0], self.opcodes[1], opcode]);
                 return self.scan_after_arrays();
@@ -188,7 +188,7 @@ impl<R: BufRead> PickleScanner<R> {
                         self.memoize(number);
                         return Ok(());
                     }
-                    // The PROTO and FRAME opcodes do not change the pickle's stack.
+                    // Skip the PROTO and FRAME opcodes, which do not change the pickle's stack.
                     0x80 | 0x95 => return Ok(()),
                     _ => None,
                 }

@@ -61,7 +61,7 @@ fn detect(files: &[FileInfo]) -> Result<(Framework, &'static str, Option<String>
 }
 
 #[test]
-fn detects_models_by_content() {
+fn detects_model_framework_and_format_from_file_content() {
     let pipeline = Some("sklearn.pipeline.Pipeline");
     for (name, framework, format, class) in [
         (
@@ -198,7 +198,7 @@ const CONFIG: &[u8] =
     br#"{"architectures": ["BertForSequenceClassification"], "model_type": "bert"}"#;
 
 #[test]
-fn transformers_model_outranks_other_files() {
+fn transformers_model_is_preferred_over_other_model_files() {
     let files = [
         file_info("config.json", CONFIG),
         file_info("tokenizer.json", b"{}"),

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn loads_from_folder_and_rejects_symlinks() {
+    fn loads_templates_from_folder_and_rejects_symlinks() {
         let folder = tempfile::tempdir().unwrap();
         template(folder.path());
         let location = folder.path().display().to_string();
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn loads_from_commit_and_caches_it() {
+    fn loads_templates_from_git_commit_and_caches_them() {
         let (folder, cache) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         template(folder.path());
         let run_git = |arguments: &[&str]| {

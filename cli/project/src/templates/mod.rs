@@ -197,7 +197,7 @@ impl Template {
                 )));
             }
             let text = String::from_utf8_lossy(content);
-            // The YAML or JSON extension makes MiniJinja encode each value as JSON.
+            // Pass the file name, because its YAML or JSON extension makes MiniJinja encode each value as JSON.
             let text = environment.render_named_str(&name, &text, &values);
             let text = text.map_err(|error| invalid(error.to_string()))?;
             Ok((path, text.into_bytes()))

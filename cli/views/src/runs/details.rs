@@ -145,7 +145,7 @@ pub fn tracked_list(list: &TrackedList, now_us: u64, paint: Paint) -> String {
             vec![
                 run.run.clone(),
                 plain(&run.name),
-                // The status is unknown if the run never used the SDK.
+                // Leave the cell empty for the status `unknown`, which means that the run never used the SDK.
                 Some(&run.status)
                     .filter(|status| *status != "unknown")
                     .cloned()
@@ -562,7 +562,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn duration_stops_increasing_while_requeued() {
+    fn run_duration_does_not_grow_while_run_is_back_in_queue() {
         let mut run = crate::tests::fixtures::run();
         run.started_us = Some(60_000_000);
         run.ended_us = None;

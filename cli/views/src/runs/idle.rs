@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn list_omits_idle_cost_before_warning() {
+    fn run_list_omits_cost_of_idle_gpus_until_run_has_been_warned() {
         let mut run = warned();
         run.idle.as_mut().expect("idle").warned_us = None;
         assert_eq!(cost_suffix(&run), "");

@@ -213,7 +213,7 @@ pub fn release_history(deployment: &DeploymentView, paint: Paint) -> String {
                 plain(&release.user),
                 message.map(plain).unwrap_or_default(),
             ];
-            // The index orders steps that have the same timestamp.
+            // Include the index in the sort key, to order steps that have the same timestamp.
             steps.push(((step.at_us, at), row));
         }
     }

@@ -485,7 +485,7 @@ mod tests {
     ];
 
     #[test]
-    fn borrows_from_parent_quota_before_other_branches() {
+    fn tenant_borrows_from_its_parent_before_unrelated_tenants() {
         let tenants = tree(COMPANY);
         let table: &[(&str, Usage, QuotaStatus)] = &[
             ("nlp", &[], QuotaStatus::Guaranteed),
@@ -546,7 +546,7 @@ mod tests {
     }
 
     #[test]
-    fn lending_limit_restricts_only_tenants_outside_lenders_subtree() {
+    fn lending_limit_does_not_apply_to_lender_or_its_descendants() {
         let tenants = tree(&[
             ("research", "", 8_000, None, Some(2_000)),
             ("nlp", "research", 4_000, None, Some(0)),

@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn deserializes_legacy_quota_as_guarantee() {
+    fn quota_stored_as_plain_number_loads_with_no_usage_or_lending_limit() {
         let quota = Quota {
             quota_milli: 2_000,
             limit_milli: None,
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn unlendable_idle_quota_shrinks_as_owner_uses_more() {
+    fn idle_quota_withheld_from_borrowers_shrinks_as_owner_uses_more() {
         let quota = |lend_milli| Quota {
             quota_milli: 8_000,
             limit_milli: None,

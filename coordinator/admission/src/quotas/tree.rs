@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn indexes_follow_tenant_changes() {
+    fn child_and_quota_lookups_stay_correct_after_tenant_is_added_or_moved() {
         let name = |text: &str| TenantName::new(text).expect("the name is valid");
         let pool = PoolName::default_pool();
         let mut tree: TenantTree = ["company", "nlp", "vision"]

@@ -68,7 +68,7 @@ pub fn resolve<'a>(
             )),
         }
     }
-    // If the release skips the accuracy check (by a bypass or a different metric), still warn if accuracy misleads.
+    // Warn about a misleading accuracy score if the accuracy check is bypassed or replaced by another metric.
     if let Some(score) = &spec.request.score
         && let Some(flaw) = &score.flaw
         && (spec.request.bypass_pipeline || !is_accuracy(&score.metric))

@@ -156,7 +156,7 @@ impl ReleaseSpec {
             pool: request.pool.clone(),
             tags: request.tags.clone(),
             model: Some(request.model.to_string()),
-            // Training runs must not interrupt serving.
+            // Forbid preempting replicas, so that training runs cannot interrupt serving.
             preemptible: false,
             files_sha256: Some(request.files_sha256.clone()),
             serving: Some(Serving {

@@ -113,7 +113,7 @@ pub fn select_score<'a>(
         };
         is_match.then_some(found)
     };
-    // Accuracy is a fraction, so a value such as 91.2 is a percentage.
+    // If the accuracy threshold is a fraction, read a value above 1, such as 91.2, as a percentage.
     let in_percent = is_accuracy && threshold.bound <= 1.0;
     let value_of = |value: f64| match value {
         _ if !value.is_finite() => f64::NAN,
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn prefers_held_out_metrics() {
+    fn threshold_is_checked_against_held_out_metric_rather_than_training_metric() {
         let accuracy = threshold("accuracy", true, 0.75);
         let loss = threshold("loss", false, 0.5);
         let keras = [

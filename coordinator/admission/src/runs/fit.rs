@@ -115,7 +115,7 @@ pub fn check_ever_fits(
         .max()
         .copied()
         .unwrap_or(Shortfall::Devices);
-    // Rejections of releases and multi-pool runs are stored in the replicated state, so their text must not change.
+    // Keep the old error text for releases and multi-pool runs, because it is stored in the replicated state.
     let is_message_stored = spec.serving.is_some() || !spec.fallback_pools.is_empty();
     let would_fit = |runtime| {
         let demand = RankDemand {

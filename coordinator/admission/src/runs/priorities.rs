@@ -153,7 +153,7 @@ pub fn check_classes(policy: &Policy, tenants: &TenantTree) -> Result<(), Reject
         );
     }
     for (name, class) in classes {
-        // A name that begins with a digit would be read as a number.
+        // Require a leading letter, so that a class name cannot be mistaken for a priority number.
         if !is_name(name) || !name.starts_with(|first: char| first.is_ascii_lowercase()) {
             return Err(
                 Rejection::invalid(format!("priority class {name:?} is not valid")).allowed(

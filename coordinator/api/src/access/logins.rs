@@ -269,7 +269,7 @@ async fn start_in_console(
     mut page: String,
 ) -> Result<(String, Vec<HeaderValue>), ApiError> {
     let sso = SsoContext::new(app)?;
-    // The page is only appended to `/#`, so it cannot cause an open redirect.
+    // A syntax check is enough: `page` is only appended to `/#`, so it cannot redirect to another site.
     let is_plain = page
         .bytes()
         .all(|byte| byte.is_ascii_graphic() && !b"\"\\".contains(&byte));

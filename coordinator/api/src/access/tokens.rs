@@ -186,7 +186,7 @@ pub async fn issue(
         created_us: 0,
         expires_us: Some(expiry_us(identity, new.ttl_ms)?),
         revoked: false,
-        // Coordinators of older versions cannot read this field from the log.
+        // Set this field only once all coordinators are upgraded: older versions cannot read it from the log.
         created_by: app.supports(DEPLOYMENTS_LEVEL).then(|| identity.actor()),
     };
     let secret = token_secret()?;

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn records_new_counters_immediately_and_throttles_updates() {
+    fn new_gpu_usage_is_recorded_immediately_but_updates_are_rate_limited() {
         let node = NodeName::new("rig").unwrap();
         let mut throttle = UsageThrottle::default();
         let start = Instant::now();

@@ -172,7 +172,7 @@ async fn relay(
             part: Some(Part::End(true)),
         };
         let _ = inward.send(Ok(end)).await;
-        // The client has closed its input but is still reading the output.
+        // Keep the session open: the client has closed its input but is still reading the output.
         std::future::pending().await
     };
     let writing = async {

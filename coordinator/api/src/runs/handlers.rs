@@ -56,7 +56,7 @@ impl App {
         spec.launch
             .git
             .take_if(|_| !self.supports(CHECKPOINTS_LEVEL));
-        // With a default image in the policy, runs without an image also run in a container.
+        // Check the environment as for a container run if the policy has a default image, since the run may use it.
         if self
             .driver
             .read(|state| state.policy().default_image.is_some())

@@ -175,8 +175,8 @@ impl LogStreamer<'_> {
                 if let Some(sha256) = self.stored_log_sha256(key).await? {
                     return self.send_stored(&sha256).await;
                 }
-                // The log must have been empty, because a node stores any non-empty log before it forgets a finished
-                // rank.
+                // Treat a finished rank's missing log as empty: a node stores any non-empty log before it deletes its
+                // record of the rank.
                 if ended && absent {
                     return Ok(());
                 }

@@ -239,7 +239,7 @@ pub async fn change(
         "resume" => ScheduleChange::Resume,
         "start" => ScheduleChange::Start,
         "take-over" => {
-            // The new owner has to be able to submit runs for the tenant.
+            // Outside the schedule's tenant, require a platform administrator: nobody else can submit its runs.
             identity.require(match identity.tenant == key.tenant {
                 true => Role::TenantAdmin,
                 false => Role::PlatformAdmin,

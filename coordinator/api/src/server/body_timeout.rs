@@ -35,7 +35,7 @@ mod tests {
     use futures::stream;
 
     #[tokio::test]
-    async fn times_out_only_stalled_bodies() {
+    async fn request_body_times_out_only_when_data_stops_arriving() {
         let chunks =
             || stream::iter(["a", "b"].map(|chunk| Ok::<_, axum::Error>(Bytes::from(chunk))));
         let active = with_idle_timeout(Body::from_stream(chunks()), IDLE_TIMEOUT);

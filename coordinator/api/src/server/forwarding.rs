@@ -39,7 +39,7 @@ impl Forwarder {
     /// Creates a forwarder. `connector` must present this coordinator's client certificate.
     pub fn new(driver: DriverHandle, connector: Connector) -> Self {
         let connector = connector.with_timeout(CONNECT_TIMEOUT);
-        // Keep-alive pings detect a dead leader, which would otherwise hang proxied agent sessions.
+        // Send keep-alive pings, so that forwarded agent sessions do not hang when the leader dies.
         let client = HttpClient::with_keep_alive(connector, KEEP_ALIVE);
         Self { driver, client }
     }
@@ -93,7 +93,7 @@ pub async fn route_to_leader(
             Role::Follower {
                 leader: Some(leader),
             } if !is_forwarded => {
-                // Blob transfers are content-addressed, so they can continue after a leader change.
+                // Let blob transfers continue after a leader change, because a blob is identified only by its hash.
                 let needs_leader = !is_blob(&request);
                 let forwarded = tokio::select! {
                     forwarded = forward(forwarder, leader, &mut request) => forwarded,
@@ -143,7 +143,7 @@ async fn leader_changed(role: &mut watch::Receiver<Role>, leader: u64) {
         Role::Leader => true,
         Role::Follower { leader: current } => current.is_some_and(|current| current != leader),
     };
-    // An error means that this coordinator's Raft driver has stopped, which is not a leader change.
+    // Never return on an error: it means that the local Raft driver has stopped, not that the leader has changed.
     if role.wait_for(has_new_leader).await.is_err() {
         std::future::pending().await
     }

@@ -29,7 +29,7 @@ impl<T> BodySender<T> {
         tokio::spawn(async move {
             if let Err(error) = writing.await {
                 let aborted = io::Error::other(error.body.message);
-                // Sending fails only if the client has disconnected.
+                // Ignore a send error, which only means that the client has disconnected.
                 let _ = sender.send(Err(aborted)).await;
             }
         });

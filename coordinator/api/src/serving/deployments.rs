@@ -353,7 +353,7 @@ fn build_deploy_request(
         let charged = |run: &Run| (run.spec.source_sha256.clone(), run.spec.tags.clone());
         let mut known = run.map(charged).unwrap_or_default();
         if run.is_some_and(|run| state.pipelines().steps.contains_key(&run.id)) {
-            // Serving costs are not attributed to the pipeline or step that trained the model.
+            // Drop these tags, so that serving is not charged to the pipeline or step that trained the model.
             known
                 .1
                 .retain(|key, _| key != PIPELINE_TAG && key != STEP_TAG);
@@ -443,7 +443,7 @@ fn requirements(manifest: &serde_json::Value) -> String {
     let declared = manifest["requirements"].as_array().into_iter().flatten();
     let mut lines: Vec<&str> = declared.filter_map(serde_json::Value::as_str).collect();
     let known: Vec<String> = lines.iter().map(|line| package_name(line)).collect();
-    // The manifest takes precedence, so that the model keeps the package versions it was trained with.
+    // Add only packages that the manifest does not list, so that the model keeps the versions it was trained with.
     lines.extend(
         SERVING_REQUIREMENTS
             .iter()
@@ -614,7 +614,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requirements_keep_model_pins_and_add_server_dependencies() {
+    fn requirements_keep_versions_pinned_by_model_and_add_server_dependencies() {
         let manifest = serde_json::json!({
             "requirements": ["numpy==2.1.0; python_version >= \"3.11\"", "Prometheus_Client", "scikit-learn==1.6.0"]
         });

@@ -57,7 +57,7 @@ pub async fn report(
             );
         }
         (None, Some(quarter)) => {
-            // The quarterly report includes the costs of all tenants.
+            // Require a platform administrator, because the quarterly report includes the costs of all tenants.
             identity.require(Role::PlatformAdmin)?;
             Period::quarter(quarter, now_us, &zone)?
         }

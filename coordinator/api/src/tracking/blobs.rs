@@ -150,7 +150,7 @@ impl App {
 
     /// Whether the caller may read a blob. Does not consider the source packages of runs, which would take a full scan.
     async fn may_read_blob(&self, identity: &Identity, sha256: &str) -> Result<bool, ApiError> {
-        // `has_uploaded` would write to other coordinators, and a read must work even when their disks are full.
+        // Avoid `has_uploaded`: it writes to other coordinators, and reads must work even when their disks are full.
         let receipt = address(&self.cipher.receipt(&identity.tenant, sha256));
         Ok(identity.role.includes(Role::PlatformAdmin)
             || self.blobs.size(&receipt).await?.is_some()

@@ -83,7 +83,7 @@ impl BudgetPeriod {
         let (start_us, end_us) = match self {
             Self::Once => return (created_us, None),
             Self::Week => {
-                // The first of January 1970 was a Thursday.
+                // Add 3 so that Monday is 0: the first of January 1970 was a Thursday.
                 let weekday = (date.start_us() / DAY_US + 3) % 7;
                 let start_us = date.start_us().saturating_sub(weekday * DAY_US);
                 (start_us, date.start_us() + (7 - weekday) * DAY_US)
@@ -474,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn threshold_times_are_exact_to_the_microsecond() {
+    fn time_at_which_spending_reaches_threshold_is_exact_to_the_microsecond() {
         let budget = budget(BudgetPeriod::Once);
         let mut meter = BudgetMeter::new(&budget, &Zone::default(), 1_000, 0, 0);
         assert_eq!(meter.next_event(&budget), None, "nothing is spent");
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn forecast_extrapolates_current_rate() {
+    fn forecast_assumes_spending_continues_at_current_rate() {
         let budget = budget(BudgetPeriod::Week);
         // One milli-GPU at a price of 1 per GPU-hour costs 1000 millionths per hour.
         let mut meter = BudgetMeter::new(

@@ -47,7 +47,7 @@ pub fn check(policy: &Policy, tenants: &TenantTree) -> Result<(), Rejection> {
                     )
                 })?;
             }
-            // Users choose their own tags, so tags must not earn discounts.
+            // Reject discounts by tag, because users choose their own tags.
             Some(Selector::Tag(..)) | None => {
                 return Err(Rejection::invalid(format!(
                     "cannot set a discount for {selector:?}: unsupported selector"

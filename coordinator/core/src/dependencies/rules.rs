@@ -103,7 +103,7 @@ impl State {
                 Submission::Run(run) => self.runs.get(run).map(|run| &run.tenant),
                 Submission::Array(array) => self.arrays.get(array).map(|array| &array.tenant),
             };
-            // Do not reveal that another tenant's run exists.
+            // Report another tenant's run as not found, to avoid revealing that it exists.
             if owner != Some(tenant) {
                 return Err(Rejection::new(
                     RejectionKind::NotFound,

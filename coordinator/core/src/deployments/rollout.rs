@@ -322,8 +322,8 @@ impl State {
                     events.push(event);
                 }
                 Err(reason) => {
-                    // An admitted release can still have a new replica rejected, for example if a budget has run out
-                    // since.
+                    // The new replica was rejected, for example because a budget has run out. Fail the release if it
+                    // is still starting. Otherwise only record the reason.
                     if release.phase == ReleasePhase::Starting {
                         release.fail(reason, time_us);
                         return None;

@@ -367,7 +367,7 @@ impl State {
         let max = self.policy.serving.most_replicas;
         let release = self.release_mut(model, version)?;
         if !release.phase.needs_replicas() {
-            // The release was stopped while this command was in flight.
+            // Do nothing: the release was stopped after this command was proposed.
             return Ok(Vec::new());
         }
         let min = if release.can_scale_to_zero() && replicas == 0 {

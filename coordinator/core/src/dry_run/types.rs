@@ -107,7 +107,7 @@ mod tests {
     use coordinator_fixtures::spec;
 
     #[test]
-    fn wait_time_counts_after_submission_and_preemption() {
+    fn wait_time_includes_queueing_before_first_start_and_after_preemption() {
         let attempt = |placed_us, ended_us, preempted| AllocationPeriod {
             placed_us,
             ended_us,

@@ -123,7 +123,7 @@ mod tests {
     const DAY_US: u64 = 24 * HOUR_US;
 
     #[test]
-    fn average_decays_and_grows_by_half_life() {
+    fn average_gpu_use_moves_halfway_to_current_use_every_half_life() {
         let start = RecentUse::default();
         let full = start.at(100 * DAY_US, 8_000, DAY_US);
         assert_eq!(full.milli(), 8_000, "average converges to constant use");

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn unreported_fault_clears_but_quarantine_lasts_until_reboot() {
+    fn fault_clears_when_no_longer_reported_but_quarantine_lasts_until_reboot() {
         let known = merge(&[], &[fault("xid-79", 5), fault("off-platform", 5)], BOOT);
         assert_eq!(known.len(), 2);
         assert!(known.iter().all(KnownFault::blocks_placement));
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn released_device_stays_in_service_until_fault_recurs() {
+    fn device_taken_out_of_quarantine_stays_usable_until_fault_recurs() {
         let mut known = merge(&[], &[fault("xid-79", 5)], BOOT);
         known[0].is_released = true;
         assert!(!known[0].blocks_placement());
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn merge_ignores_reworded_fault_but_applies_policy_change() {
+    fn known_fault_is_updated_when_policy_changes_but_not_when_only_its_message_does() {
         let known = merge(&[], &[fault("disk-full", 5)], BOOT);
         let reworded = Fault {
             words: "97 % are used".to_owned(),

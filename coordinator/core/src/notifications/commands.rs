@@ -280,7 +280,7 @@ impl CommandHandler for ComposeMessage {
         let Some(channel) = state.notifications.channel_mut(self.channel) else {
             return Ok(Vec::new());
         };
-        // The log index alone would not give a unique message key: indexes repeat across clusters and after a restore.
+        // Hash the time and target into the message key, since log indexes repeat across clusters and after a restore.
         let mut hasher = blake3::Hasher::new();
         hasher.update(format!("{index} {now_us} ").as_bytes());
         let hash = hasher.update(&channel.target.sealed).finalize().to_hex();

@@ -153,7 +153,7 @@ impl CommandHandler for SubmitStep {
             match state.find_cached_step(self.pipeline, &tenant, &key, self.newer_than, accepts) {
                 Some(run) => run,
                 None => {
-                    // No role check: the step inherits the pipeline's priority, which was already admitted.
+                    // Skip the role check: the step inherits the pipeline's priority, which was checked at submission.
                     let admitted = state.admit(&tenant, None, spec)?;
                     let run = state.new_run(Arc::new(admitted.spec), &tenant, &user, None);
                     state.set_home_tenant(run, home);

@@ -210,7 +210,7 @@ impl State {
                 spare.above_share_milli,
                 StopReason::FairShare { claimant: id },
             ),
-            // The victim has used less GPU time than the preemptor, so it would immediately take the devices back.
+            // Do not preempt a run that has used less GPU time: it would immediately take the devices back.
             Ordering::Greater => return None,
         };
         (victim.held_milli() <= max_milli?).then_some(reason)

@@ -163,7 +163,7 @@ impl State {
         }
         let address = |member: &Rank| self.nodes.get(&member.node)?.description.gang_address;
         let addresses: Option<Vec<_>> = members.iter().map(address).collect();
-        // Nodes that share a machine, as in test setups, would conflict in the gang's private network.
+        // Return no addresses if two nodes share one, as in tests: they would conflict in the run's private network.
         addresses
             .filter(|all| all.iter().collect::<BTreeSet<_>>().len() == all.len())
             .unwrap_or_default()

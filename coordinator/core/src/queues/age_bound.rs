@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn each_wait_earns_one_time_slice_and_twelfth_slice_is_unlimited() {
+    fn each_long_wait_protects_run_for_one_time_slice_and_twelfth_protects_it_forever() {
         let bound = AgeBound::time_sliced(DAY_MS);
         for (earlier, total, due_after, slice_us) in [
             (0, 23, 24, 0),
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn overdue_run_stays_protected_without_time_slicing() {
+    fn without_time_slicing_run_that_waited_too_long_stays_protected_forever() {
         let bound = AgeBound::once(DAY_MS);
         assert_eq!(bound.slice_us(waited(0, 23)), 0);
         assert_eq!(bound.slice_us(waited(25, 26)), u64::MAX);

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn predicts_median_of_recent_runs() {
+    fn predicted_duration_is_median_of_recent_run_durations() {
         let mut recent = RecentDurations::default();
         for duration in [10, 1_000] {
             recent.add(duration);

@@ -96,7 +96,7 @@ mod tests {
     const SECOND_US: u64 = 1_000_000;
 
     #[test]
-    fn level_thresholds_grow_fourfold() {
+    fn each_usage_level_needs_four_times_the_gpu_time_of_the_previous_one() {
         for (attained, level) in [
             (0, 1),
             (SECOND_LEVEL - 1, 1),
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn larger_gangs_reach_the_next_level_sooner() {
+    fn run_with_more_gpus_reaches_next_usage_level_sooner() {
         let reaches = |attained, held_milli, level| {
             LevelSchedule::new(5, attained, held_milli, WaitTime::default())
                 .reaches_us(level, AgeBound::once(1))
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn overdue_run_stays_overdue_for_its_time_slice() {
+    fn run_that_waited_too_long_stays_most_urgent_for_its_time_slice() {
         let waited = WaitTime {
             earlier_us: 0,
             total_us: 24 * SECOND_US,

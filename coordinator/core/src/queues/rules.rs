@@ -109,7 +109,7 @@ fn due_us(run: &Run, age_bound: AgeBound, now_us: u64) -> u64 {
 
 fn queue_entry(run: &Run, pool: Option<&Pool>, rules: u32, now_us: u64) -> QueueEntry {
     let order = pool.map_or(PoolOrder::Fifo, |pool| pool.order);
-    // FIFO cannot starve a run, so it needs no age bound.
+    // Never mark a run as overdue in a FIFO queue, because that order cannot starve a run.
     let due_us = pool
         .filter(|_| order != PoolOrder::Fifo)
         .map(|pool| due_us(run, age_bound(pool, rules), now_us));

@@ -133,7 +133,7 @@ impl State {
             );
         }
         let capacity = self.capacity_on(dimension);
-        // Quotas may be set before any node joins the pool.
+        // Skip the capacity check for an empty pool, so that quotas can be set before any node joins.
         if capacity == 0 {
             return Ok(());
         }

@@ -519,7 +519,7 @@ impl CommandHandler for StartScheduled {
             return Ok(Vec::new());
         }
         if let Some(run) = schedule.current {
-            // The replacement starts only after this run has ended, so the two never write concurrently.
+            // Only cancel for now. The replacement starts after this run ends, so the two never write at once.
             let reason = format!("replaced by a later start of schedule {}", self.key.name);
             return state.cancel(run, LEADER, Some(reason));
         }

@@ -82,7 +82,7 @@ impl State {
             Some(tenant) if tenant != home => Role::PlatformAdmin,
             _ => Role::Member,
         };
-        // Before `PEOPLE_LEVEL`, a platform administrator from another tenant did not qualify as the owner.
+        // Below feature level `PEOPLE_LEVEL`, keep the old rule that the owner must be a user of the `home` tenant.
         let is_eligible = self.rules() >= PEOPLE_LEVEL || self.has_user(owner, home);
         self.role_of(owner, home, now_us)
             .filter(|role| is_eligible && role.includes(required))

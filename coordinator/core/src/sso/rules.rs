@@ -273,7 +273,7 @@ impl State {
         account.confirm(profile, now_us);
         account.last_us = now_us;
         account.active = true;
-        // Some providers send a refresh token only at the first consent.
+        // Keep the stored refresh token if none was sent: some providers send one only at the first consent.
         if login.sealed_refresh.is_some() {
             account.sealed_refresh.clone_from(&login.sealed_refresh);
         }
@@ -396,8 +396,8 @@ impl State {
                 (token.tenant, token.role) = (account.tenant.clone(), account.role);
                 token.expires_us = Some(valid_until_us.min(*end_us));
             } else if token.role == Role::Invitation {
-                // A user could regain access through their own invitation. Tenant admins may also invite to
-                // subtenants.
+                // Revoke the user's invitations that exceed their current access, or they could use one to regain it.
+                // Keep a tenant administrator's invitations to subtenants.
                 let is_creator = token.created_by.as_deref().map(without_tenant) == Some(&actor);
                 let below = || self.tenants.descendants(&account.tenant);
                 let administers = account.active && account.role == Role::TenantAdmin;

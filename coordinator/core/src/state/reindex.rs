@@ -32,7 +32,7 @@ impl State {
             match run.phase {
                 RunPhase::Held => {
                     self.arm_start_deadline(id);
-                    // The dependencies of array elements are indexed under the array.
+                    // Skip array elements, because their dependencies are indexed under the array.
                     if run.element.is_none() {
                         self.register_dependent(Submission::Run(id), &run.spec);
                     }

@@ -105,7 +105,7 @@ impl History {
             }
         }
         self.charge_until(until_us);
-        // The leader proposes a tick when a timer is due.
+        // Apply a tick when a timer is due, as the leader would.
         if self.world.state.has_due_cost_event(until_us) {
             self.apply(Command::Tick);
         }
@@ -542,7 +542,7 @@ impl History {
         }
         let mut policy = self.world.state.policy().clone();
         policy.gpu_memory_cap_sums_mib.clear();
-        // If the GPU memory reserve was raised after a run was admitted, the run may no longer fit on any GPU.
+        // Remove the GPU memory reserve: if it was raised after a run was admitted, the run may fit on no GPU.
         policy.gpu_memory_reserve_mib = 0;
         self.apply(Command::SetPolicy(commands::SetPolicy {
             policy: Box::new(policy),
@@ -654,14 +654,14 @@ proptest! {
     })]
 
     #[test]
-    fn random_histories_preserve_invariants_and_terminate(
+    fn random_command_sequences_preserve_invariants_and_terminate(
         steps in proptest::collection::vec((steps(), 0_u64..5_000), 1..120),
         cut in any::<prop::sample::Index>(),
     ) {
         let mut history = History::new();
         for (step, elapsed_us) in steps {
             history.advance(elapsed_us);
-            // World checks every invariant after every entry.
+            // `World` checks all invariants itself after applying each log entry.
             history.execute(step);
             history.assert_ledger_matches();
             history.plan();

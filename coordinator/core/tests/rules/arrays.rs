@@ -56,7 +56,7 @@ fn array_elements_are_separate_runs_sharing_one_spec() {
         runs.iter()
             .all(|run| std::sync::Arc::ptr_eq(&world.run(*run).spec, first))
     );
-    // The spec is still shared after a snapshot round trip.
+    // The array's runs still share one spec after the state is encoded and decoded.
     let bytes = rmp_serde::to_vec_named(&world.state).expect("encode state");
     let decoded: State = rmp_serde::from_slice(&bytes).expect("decode state");
     assert_eq!(decoded, world.state);
@@ -75,7 +75,7 @@ fn enforces_array_concurrency_limit() {
     assert_eq!(phases(&world, array), (4, 3, 0, 0));
     assert_eq!(world.plan_and_place(), runs[..3]);
     assert!(plan(&world.state, world.now_us).is_empty());
-    // The state enforces the limit even if a planner ignores it.
+    // The state machine rejects a placement that would exceed the concurrency limit.
     assert_eq!(
         world.try_place(placement(runs[3], 1, &[("node-1", &[5])])),
         Err("the run is not queued".to_owned())
@@ -116,7 +116,7 @@ fn rejects_invalid_array_ranges() {
 }
 
 #[test]
-fn limits_total_spec_size_of_array() {
+fn rejects_array_whose_run_specs_are_too_large_in_total() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     let large = WorkloadSpec {
         environment: BTreeMap::from([("WORDS".to_owned(), "x".repeat(200_000))]),
@@ -128,7 +128,7 @@ fn limits_total_spec_size_of_array() {
 }
 
 #[test]
-fn array_elements_go_through_admission() {
+fn array_is_rejected_if_required_cost_tag_is_missing() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     let rejection = world.reject(submit_array(
         "0-9",
@@ -180,7 +180,7 @@ fn cancelling_array_ends_queued_and_stops_running_elements() {
 }
 
 #[test]
-fn array_dependency_waits_for_all_elements_or_first_failure() {
+fn run_that_depends_on_array_waits_until_all_its_runs_succeed_or_one_fails() {
     for (kind, phase) in [
         (DONE, RunPhase::Queued),
         (
@@ -227,7 +227,7 @@ fn array_dependency_waits_for_all_elements_or_first_failure() {
 }
 
 #[test]
-fn dependent_array_is_held_then_respects_concurrency_limit() {
+fn array_waits_for_its_dependency_then_respects_concurrency_limit() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     let first = world.submit(gpus(1));
     let array = world.submit_array("0-4%2", after(format!("{first}:ok"), gpus(1)));
@@ -357,7 +357,7 @@ fn sweep_validates_and_substitutes_parameters() {
 }
 
 #[test]
-fn rejects_oversized_command_after_substitution() {
+fn rejects_sweep_whose_command_is_too_long_once_parameters_are_filled_in() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let rejection = world.reject(Command::SubmitArray(commands::SubmitArray {
         spec: Box::new(WorkloadSpec {

@@ -379,7 +379,7 @@ fn rejects_invalid_budgets() {
 }
 
 #[test]
-fn budget_rollover_terminates_at_max_timestamp() {
+fn advancing_budget_period_to_largest_timestamp_does_not_loop_forever() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     set(
         &mut world,

@@ -91,7 +91,7 @@ fn join_token_is_single_use() {
 }
 
 #[test]
-fn join_token_enforces_role_and_expiry() {
+fn join_token_is_rejected_if_expired_or_issued_for_another_role() {
     let mut cluster = bootstrap();
     let node = node_name("node-7");
     cluster.accept(token(Joiner::Agent { node: node.clone() }, HOUR_US));
@@ -212,7 +212,7 @@ fn coordinator_address_requires_host_and_port() {
 }
 
 #[test]
-fn ids_and_epochs_are_not_reused_after_log_loss() {
+fn run_ids_and_attempt_epochs_are_not_reused_after_restore_from_backup() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")]);
     let before = world.submit(gpus(1));
     world.place_on(before, &[("node-1", &[0])]);

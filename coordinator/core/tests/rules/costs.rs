@@ -152,7 +152,7 @@ fn rejects_invalid_finance_rules() {
 }
 
 #[test]
-fn records_price_and_device_history_after_feature_upgrade() {
+fn price_and_device_history_is_recorded_only_after_cluster_upgrade() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     adopt(&mut world, PEOPLE_LEVEL - 1);
     assert_eq!(world.state.finance_history(), &FinanceHistory::default());

@@ -33,7 +33,7 @@ fn place_and_end(world: &mut World, run: RunId, kind: EndKind) -> Vec<Event> {
 }
 
 #[test]
-fn run_is_held_until_dependency_condition_is_met() {
+fn run_waits_until_its_dependency_ends_with_required_outcome() {
     for (condition, end, outcome) in [
         ("ok", EndKind::Exited { code: 0 }, None),
         ("any", EndKind::Exited { code: 0 }, None),
@@ -82,7 +82,7 @@ fn failed_dependency_cancels_dependents_transitively() {
 }
 
 #[test]
-fn dependents_stay_held_during_retries() {
+fn run_keeps_waiting_while_its_dependency_is_retried() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let first = world.submit(WorkloadSpec {
         retries: 1,
@@ -114,7 +114,7 @@ fn run_with_multiple_dependencies_keeps_submission_order() {
 }
 
 #[test]
-fn ended_dependencies_are_resolved_at_submission() {
+fn run_whose_dependencies_already_ended_is_queued_or_rejected_immediately() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let good = world.submit(gpus(1));
     place_and_end(&mut world, good, EndKind::Exited { code: 0 });
@@ -135,7 +135,7 @@ fn ended_dependencies_are_resolved_at_submission() {
 }
 
 #[test]
-fn other_tenants_run_is_reported_as_not_found() {
+fn dependency_on_run_of_another_tenant_is_rejected_as_not_found() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let secret = world.submit_for("vision", gpus(1));
     let unknown = RunId(secret.0 + 1);
@@ -178,7 +178,7 @@ fn limits_dependencies_to_one_hundred() {
 }
 
 #[test]
-fn cancelling_held_run_cancels_dependents() {
+fn cancelling_waiting_run_also_cancels_runs_that_depend_on_it() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let first = world.submit(gpus(1));
     let second = world.submit(after(&[&ok(first)], gpus(1)));
@@ -256,7 +256,7 @@ fn explain_lists_pending_dependencies() {
 }
 
 #[test]
-fn start_deadline_cancels_held_run_and_releases_dependents() {
+fn missed_start_deadline_cancels_waiting_run_and_unblocks_its_dependents() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let first = world.submit(gpus(1));
     assert_eq!(world.plan_and_place(), vec![first]);

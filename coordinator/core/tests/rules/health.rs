@@ -80,10 +80,10 @@ fn run_causing_repeated_device_faults_eventually_fails() {
 }
 
 #[test]
-fn quarantined_device_is_unschedulable_until_released() {
+fn quarantined_device_gets_no_runs_until_quarantine_is_lifted() {
     let mut world = world();
     report_faults(&mut world, &[fault(Some(0), "remap-failed")]);
-    // A restarted agent reports no faults.
+    // The quarantine remains even if the agent reports no faults, as it does after a restart.
     assert_eq!(report_faults(&mut world, &[]), []);
     let rejection = {
         let run = world.submit(gpus(1));
@@ -150,7 +150,7 @@ fn fault_policy_cordons_node_only_once() {
     let condition = |world: &World| world.state.nodes()["node-1"].condition.clone();
     let reason = "it broke".to_owned();
     assert_eq!(condition(&world), NodeCondition::Cordoned { reason });
-    // A manual uncordon holds even though the fault persists.
+    // After a manual uncordon, reporting the same fault does not cordon the node again.
     let node = node_name("node-1");
     world.accept(Command::Uncordon(commands::Uncordon { node }));
     assert_eq!(report_faults(&mut world, &[fault(None, "disk-full")]), []);

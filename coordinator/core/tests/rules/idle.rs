@@ -48,7 +48,7 @@ fn justify(run: RunId, reason: &str, for_ms: Option<u64>) -> Command {
 }
 
 #[test]
-fn idle_run_is_warned_with_cost_then_cancelled() {
+fn idle_run_gets_warning_that_states_its_cost_and_is_later_cancelled() {
     let (mut world, run) = world();
     let since_us = world.now_us;
     let at = |minutes: u64| since_us + minutes * MINUTE_US;

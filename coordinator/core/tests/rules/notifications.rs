@@ -208,7 +208,7 @@ fn approval_request_notifies_eligible_approvers() {
 }
 
 #[test]
-fn drift_notifies_model_viewers_and_deployment_runs_notify_nobody() {
+fn drift_notifies_model_viewers_but_replica_runs_send_no_notifications() {
     let mut world = world();
     world.accept(deploy(request(1)));
     validate(&mut world, 1, 0);
@@ -303,7 +303,7 @@ fn notification_reaches_only_its_audience_once_per_key() {
 }
 
 #[test]
-fn channel_replacement_is_explicit_and_keeps_queue() {
+fn channel_is_replaced_only_on_request_and_keeps_its_unsent_notifications() {
     let (mut world, team) = (world(), ChannelOwner::PlatformTeam);
     let run = world.submit(gpus(1));
     world.cancel(run);

@@ -57,7 +57,7 @@ fn idempotency_keys_are_per_actor_and_rejections_are_not_cached() {
 }
 
 #[test]
-fn idempotency_keys_are_per_tenant_and_match_legacy_actors() {
+fn idempotency_keys_are_per_tenant_but_still_match_keys_stored_without_tenant() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let by = |world: &World, actor: &str, key: &str| Entry {
         actor: actor.to_owned(),
@@ -357,7 +357,7 @@ fn runs_on_lost_node_are_charged_until_last_heartbeat() {
 }
 
 #[test]
-fn tick_is_due_every_minute_while_runs_are_active() {
+fn billing_update_is_due_every_minute_while_runs_are_active() {
     const MINUTE_US: u64 = 60_000_000;
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let later = |world: &World, us: u64| world.state.needs_billing_tick(world.state.time_us() + us);
@@ -376,7 +376,7 @@ fn tick_is_due_every_minute_while_runs_are_active() {
 }
 
 #[test]
-fn ledger_covers_fractional_and_cpu_only_runs() {
+fn cost_ledger_includes_runs_with_part_of_a_gpu_or_no_gpu() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let half = world.submit(share(500));
     let none = world.submit(gpus(0));
@@ -393,7 +393,7 @@ fn ledger_covers_fractional_and_cpu_only_runs() {
 }
 
 #[test]
-fn ledger_rows_split_at_price_changes() {
+fn price_change_during_run_splits_its_cost_into_separate_ledger_rows() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G,T4-16G")]);
     let other = world.submit(WorkloadSpec {
         gpu_model: Some("T4-16G".to_owned()),
@@ -411,7 +411,7 @@ fn ledger_rows_split_at_price_changes() {
                 .insert("A100-80G".to_owned(), micro);
         });
     };
-    // A price change at the instant of the grant does not split the row.
+    // A price change at the instant when the run is placed does not split its ledger row.
     price(&mut world, 3_000_000);
     world.now_us += HOUR_US;
     price(&mut world, 4_000_000);
@@ -672,7 +672,7 @@ fn outbox_is_contiguous_and_drops_only_acknowledged_records() {
 }
 
 #[test]
-fn replay_and_snapshot_preserve_state_digest() {
+fn replaying_log_or_restoring_snapshot_gives_identical_state() {
     let world = busy();
     let mut other = State::default();
     for (index, entry) in (1_u64..).zip(&world.entries) {

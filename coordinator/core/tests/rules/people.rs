@@ -36,7 +36,7 @@ fn tenures(world: &World, name: &str) -> Vec<(u64, Option<u64>)> {
 }
 
 #[test]
-fn only_first_import_can_backdate_entries() {
+fn only_first_import_of_people_can_set_join_or_leave_dates_in_the_past() {
     let mut world = World::new();
     world.accept(Command::AdoptRules(AdoptRules {
         level: FEATURE_LEVEL,

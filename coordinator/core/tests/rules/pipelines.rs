@@ -137,7 +137,7 @@ fn cached_step_is_reused_only_if_recent_with_same_tenant_and_environment() {
 }
 
 #[test]
-fn pipeline_reuses_only_cached_step_that_it_selected() {
+fn pipeline_chooses_which_cached_step_to_reuse_within_its_own_tenant() {
     let mut world = world();
     world.tenant("vision");
     let checked = |pipeline, reuse| SubmitStep {
@@ -199,7 +199,7 @@ fn steps_continue_if_pipeline_is_killed_but_stop_if_it_fails() {
 }
 
 #[test]
-fn shared_step_runs_once_and_ends_with_last_pipeline() {
+fn step_shared_by_two_pipelines_runs_once_and_is_cancelled_only_when_both_fail() {
     let mut world = world();
     let (one, other) = (nightly(&mut world), nightly(&mut world));
     let shared = submit_step(&mut world, step(one, "a"));

@@ -125,7 +125,7 @@ fn start(world: &mut World) -> Option<RunId> {
 }
 
 #[test]
-fn missed_cron_times_follow_catch_up_policy() {
+fn missed_cron_times_start_no_run_one_run_or_all_runs_as_configured() {
     for (missed, on_time, starts) in [
         (Missed::Skip, false, 0),
         (Missed::Skip, true, 1),
@@ -177,7 +177,7 @@ fn cron_times_due_during_catch_up_still_start_runs() {
 }
 
 #[test]
-fn overlap_policies_prevent_concurrent_runs() {
+fn schedule_due_during_its_previous_run_skips_queues_or_replaces_as_configured() {
     for (overlap, is_stopped, follows) in [
         (Overlap::Refuse, false, false),
         (Overlap::Queue, false, true),
@@ -272,7 +272,7 @@ fn schedule_whose_owner_lost_access_pauses_until_it_gets_new_owner() {
         user: user("eve"),
         users_tenant: home.clone(),
     }));
-    // A pause that the leader decided on before the takeover is rejected.
+    // An automatic pause that the leader proposed before the schedule changed owner is rejected.
     world.reject(change(ScheduleChange::PauseIfUnable));
     world.accept(change(ScheduleChange::Start));
     let run = start(&mut world).unwrap();

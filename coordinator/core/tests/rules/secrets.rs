@@ -88,7 +88,7 @@ fn run_can_request_only_its_tenants_secrets() {
 }
 
 #[test]
-fn delivers_secrets_only_to_live_rank_in_current_epoch() {
+fn secrets_are_delivered_only_to_current_attempt_and_only_until_it_ends() {
     let mut world = World::with_nodes(&[("node-1", "1xA100-80G")]);
     world.accept(set("default", "HF_TOKEN", b"aa"));
     world.accept(set("default", "S3_KEY", b"bb"));
@@ -116,7 +116,7 @@ fn delivers_secrets_only_to_live_rank_in_current_epoch() {
 }
 
 #[test]
-fn validates_secret_name_size_and_count() {
+fn rejects_secrets_that_are_badly_named_empty_too_large_or_too_many() {
     let mut world = World::new();
     for bad in [
         set("default", "../key", b"aa"),
@@ -162,7 +162,7 @@ fn audit_log_has_secret_names_but_no_values() {
 }
 
 #[test]
-fn container_exception_requires_meaningful_reason_and_is_audited() {
+fn relaxing_container_restriction_requires_meaningful_reason_and_is_audited() {
     let mut world = World::new();
     let root = Exception::WritableRoot;
     for no_reason in ["", "because", "  "] {
@@ -187,7 +187,7 @@ fn container_exception_requires_meaningful_reason_and_is_audited() {
 }
 
 #[test]
-fn secret_commands_are_feature_gated() {
+fn commands_that_use_secrets_need_upgraded_cluster() {
     for new in [
         set("default", "KEY", b"aa"),
         remove("KEY"),

@@ -77,7 +77,7 @@ fn rejects_invalid_policy() {
 }
 
 #[test]
-fn pool_create_and_update_check_existence() {
+fn rejects_creating_existing_pool_or_updating_missing_pool() {
     let mut world = World::new();
     let set = |must_exist, description: &str| {
         Command::SetPool(commands::SetPool {
@@ -110,7 +110,7 @@ fn pool_create_and_update_check_existence() {
 }
 
 #[test]
-fn tenant_and_quota_commands_validate_references() {
+fn rejects_duplicate_tenant_and_quota_for_unknown_tenant_or_pool() {
     let mut world = World::new();
     let tenant = tenant_name("nlp");
     let quota = |tenant: &str, pool: &str, gpu_milli| {

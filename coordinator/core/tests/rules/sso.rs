@@ -150,7 +150,7 @@ fn notification_channel_follows_owner_to_new_tenant_and_survives_token_expiry() 
 }
 
 #[test]
-fn group_mapping_picks_highest_role_then_first_rule() {
+fn user_in_several_groups_gets_highest_role_and_first_rule_breaks_ties() {
     let mut world = world();
     world.accept(log_in("a", "1", "ana", &["vision", "nlp"]));
     world.accept(log_in("b", "2", "bob", &["vision", "leads"]));
@@ -161,7 +161,7 @@ fn group_mapping_picks_highest_role_then_first_rule() {
 }
 
 #[test]
-fn provider_outage_expires_tokens_but_preserves_owner_role() {
+fn tokens_expire_during_identity_provider_outage_but_user_keeps_role() {
     let mut world = world();
     world.accept(log_in("a", "1", "ana", &["nlp"]));
     world.now_us += HOUR_US;
@@ -264,7 +264,7 @@ fn login_under_existing_user_name_requires_admin_to_link_account() {
 }
 
 #[test]
-fn settings_apply_immediately_and_subjects_are_scoped_to_issuer() {
+fn settings_apply_immediately_and_new_identity_provider_requires_relinking_users() {
     let mut world = world();
     world.accept(log_in("a", "1", "ana", &["nlp"]));
     let outdated = set(&world, |_| {});
@@ -334,7 +334,7 @@ fn revoke(id: &str) -> Command {
 }
 
 #[test]
-fn delegated_token_survives_logout_but_not_tenant_change() {
+fn service_token_survives_its_creators_logout_but_not_their_move_to_another_tenant() {
     let mut world = world();
     world.accept(Command::AdoptRules(AdoptRules {
         level: INTEGRITY_LEVEL,

@@ -147,7 +147,7 @@ impl Shared {
         });
         let delay = ELECTION_STAGGER * u32::try_from(position).unwrap_or(u32::MAX);
         tokio::time::sleep(delay).await;
-        // A timeout may only be a network partition, so it does not count as down.
+        // Report the peer as down only if it refuses the connection. A timeout may be a network partition.
         let connecting = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(&address));
         if let Ok(Err(error)) = connecting.await
             && error.kind() == std::io::ErrorKind::ConnectionRefused
@@ -331,7 +331,7 @@ mod tests {
                 .collect();
             let batches = into_batches(messages.clone());
             for batch in &batches {
-                // Protobuf prefixes each message with a tag and a length.
+                // Add 6 bytes per message for the tag and length that Protobuf puts before it.
                 let bytes: usize = batch.messages.iter().map(|one| one.len() + 6).sum();
                 assert!(bytes <= MAX_MESSAGE_BYTES);
             }

@@ -73,7 +73,7 @@ impl PeerServer {
         let holder = CredentialHolder::Coordinator { id };
         let is_member = self.driver.read(|state| {
             let cluster = state.cluster();
-            // A new member has no state yet. Only the leader contacts it, with a certificate from the trusted CA.
+            // A new member has no member list yet, so accept any CA-signed peer. Only the leader contacts it.
             cluster.coordinators.is_empty() || cluster.is_credential_of(credential, &holder)
         });
         if !is_member {

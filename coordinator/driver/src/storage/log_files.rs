@@ -105,7 +105,7 @@ impl SyncMarker {
         bytes[MARK_BYTES - CHECKSUM_BYTES..]
             .copy_from_slice(&checksum.as_bytes()[..CHECKSUM_BYTES]);
         let mut marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
-        // If this write fails, the previous marker remains a valid lower bound.
+        // Ignore a failed write: the previously recorded length is still a lower bound on the synced data.
         if self
             .file
             .write_all_at(&bytes, (queue * MARK_BYTES) as u64)

@@ -146,7 +146,7 @@ impl Store {
             last_snapshot_bytes,
             received: None,
         };
-        // Handle a crash between installing the leader's snapshot and compacting the log.
+        // Compact the log now if a crash prevented that after the leader's snapshot was installed.
         if store
             .engine
             .last_index(GROUP)
@@ -289,7 +289,7 @@ impl Snapshotter {
             });
         };
         if from >= metadata.index {
-            // A newer snapshot has arrived from the leader.
+            // Skip creating the snapshot, because a newer one has arrived from the leader.
             return Ok(std::fs::metadata(&path).map_or(0, |metadata| metadata.len()));
         }
         let (_, mut state) = snapshots::load(&path)?;
@@ -316,7 +316,7 @@ impl Snapshotter {
         self.engine
             .compact_to(GROUP, compact_to.min(metadata.index) + 1);
         snapshots::remove_older(&folder, metadata.index)?;
-        // Purging rewrites the live entries of old files into new files.
+        // Delete old log files. The engine first copies entries that are still needed into new files.
         self.engine
             .purge_expired_files()
             .map_err(|error| log_error(&self.directory, error))?;

@@ -25,7 +25,7 @@ pub struct ReceivedSnapshot {
 impl IncomingSnapshot {
     /// Creates a temporary file in the member's snapshot folder.
     pub fn create(directory: &Path, disk: Arc<dyn Disk>) -> Result<Self, StoreError> {
-        // Unique names avoid overwriting a received snapshot that is not installed yet.
+        // Use a unique file name, to avoid overwriting a received snapshot that is not installed yet.
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         let number = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         let path = directory
@@ -50,7 +50,7 @@ impl IncomingSnapshot {
             .and_then(|()| self.file.file().sync_all())
             .map_err(|error| StoreError::io(&self.path, error))?;
         let (_, state) = snapshots::load(&self.path).inspect_err(|_| {
-            // The file is truncated or corrupt. The leader will resend it.
+            // Delete the truncated or corrupt file. The leader will resend the snapshot.
             let _ = std::fs::remove_file(&self.path);
         })?;
         Ok(ReceivedSnapshot {

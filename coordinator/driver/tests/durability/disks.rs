@@ -79,7 +79,7 @@ async fn propose_with_retry(handle: &DriverHandle, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rejects_proposals_while_free_space_is_below_minimum() {
+async fn rejects_commands_while_free_disk_space_is_below_minimum() {
     let (_folder, disk, handle, _thread) = on_faulty_disk(|config| config.min_free_bytes = 1000);
     propose(&handle, "before").await;
     disk.free.store(999, Ordering::SeqCst);

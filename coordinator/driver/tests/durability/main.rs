@@ -112,7 +112,7 @@ fn copy_folder(from: &Path, to: &Path) {
         if entry.path().is_dir() {
             copy_folder(&entry.path(), &target);
         } else {
-            // The caller detects concurrently deleted files and retries.
+            // Skip a file that was deleted concurrently. The caller detects this and retries the copy.
             match std::fs::copy(entry.path(), target) {
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 copied => drop(copied.expect("copy file")),
@@ -216,7 +216,7 @@ fn crash_copy_under_load(folder: &Path) -> Option<tempfile::TempDir> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restores_same_state_from_snapshot_and_log_tail() {
+async fn restart_restores_same_state_from_snapshot_and_later_log_entries() {
     let folder = tempfile::tempdir().expect("create folder");
     let mut config = DriverConfig::new(folder.path());
     config.snapshot_after_entries = 100;
@@ -266,7 +266,7 @@ async fn discards_partial_last_write_but_refuses_to_start_on_corruption() {
     let clean = std::fs::read(&file).expect("read test data");
     let end = written_end(&clean);
 
-    // Simulate a torn, unacknowledged write.
+    // Append garbage to simulate a write that a crash interrupted before it was acknowledged.
     let mut torn = clean.clone();
     let garbage: Vec<u8> = (0..300u32).map(|number| (number * 7 + 13) as u8).collect();
     torn[end..end + garbage.len()].copy_from_slice(&garbage);
@@ -330,7 +330,7 @@ async fn discards_partial_last_write_but_refuses_to_start_on_corruption() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn log_time_stays_monotonic_when_clock_steps_back() {
+async fn log_timestamps_never_decrease_when_wall_clock_is_set_back() {
     let folder = tempfile::tempdir().expect("create folder");
     let clock = Arc::new(AtomicU64::new(5_000_000));
     let steady_clock = Arc::new(AtomicU64::new(0));

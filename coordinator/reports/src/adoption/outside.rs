@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn classifies_sessions_by_length() {
+    fn gpu_use_outside_platform_counts_as_experiment_or_service_by_its_duration() {
         let busy = |hours: Range<u64>, minutes: u64| {
             hours.map(move |hour| (hour * HOUR_US, minutes * MINUTE_US))
         };

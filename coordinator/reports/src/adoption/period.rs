@@ -205,7 +205,7 @@ mod tests {
 
     #[test]
     fn parses_weeks_and_quarters_in_platform_time_zone() {
-        // Monday in Berlin, still Sunday in UTC.
+        // At this instant it is Monday in Berlin but still Sunday in UTC.
         let now_us = us("2027-01-03T23:30Z");
         let week = |text| Period::week(text, now_us, &berlin()).map(|week| week.label());
         for (text, label) in [

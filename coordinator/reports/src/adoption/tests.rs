@@ -125,7 +125,7 @@ fn html_escapes_user_text() {
 }
 
 #[test]
-fn csv_rows_match_header() {
+fn every_csv_row_has_as_many_columns_as_the_header() {
     let table = csv(&report(team(), true));
     assert!(table.ends_with("2026-W51,66.67,2,3,25.00,1,4,33.33,1,3,1.08,1.08,1,1.00,1,1\r\n"));
     assert!(table.lines().all(|line| line.split(',').count() == 16));
@@ -133,14 +133,14 @@ fn csv_rows_match_header() {
 }
 
 #[test]
-fn change_never_renders_as_negative_zero() {
+fn tiny_decrease_is_not_shown_as_negative_zero() {
     let mut summary = report(team(), true).figures.remove(0);
     summary.change = Some(-0.04);
     assert_eq!(summary.change_text(), "+0.0 percentage points");
 }
 
 #[test]
-fn records_latest_action_within_period() {
+fn report_keeps_latest_action_of_person_and_ignores_actions_after_the_period() {
     let week = Period::week_at(monday_us(), &TimeZone::UTC);
     let mut person = report(team(), true)
         .follow_up

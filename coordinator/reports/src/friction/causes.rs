@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn classifies_errors_by_phrase_then_by_code() {
+    fn cause_of_error_is_derived_from_its_message_or_else_its_error_code() {
         for (code, message, cause) in [
             ("refused", "required cost tag missing: team", Cause::TeamTag),
             (

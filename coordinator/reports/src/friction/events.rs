@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn merge_evicts_most_frequent_cause_first() {
+    fn when_event_list_is_full_events_with_most_frequent_cause_are_dropped_first() {
         let rare = event(0, FrictionCause::TeamTag);
         let flood = (1..=900).map(|at_us| event(at_us, FrictionCause::NotFound));
         let stored = merge(vec![rare.clone()], flood.collect(), 1_000);
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn accepts_only_bare_command_names() {
+    fn command_name_is_accepted_only_without_arguments_or_flags() {
         for (command, is_name) in [
             ("platform", true),
             ("platform cluster snapshot save", true),

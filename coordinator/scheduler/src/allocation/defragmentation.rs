@@ -151,7 +151,7 @@ impl<'a> MoveSearch<'a> {
         }
         let is_vacated = |node: &NodeName| ranks().any(|rank| rank.node == *node);
         let moves = movers.iter().zip(&taken[1..]).map(|(run, (_, placed))| {
-            // `apply` checks that the moved run fits its destination in the current state.
+            // Never move a run to a node that another run is leaving: `apply` requires it to fit there already.
             let to = Some(&placed.first()?.node).filter(|node| !is_vacated(node))?;
             Some(Preemption {
                 run: run.id,

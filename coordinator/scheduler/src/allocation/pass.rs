@@ -211,7 +211,7 @@ impl<'a> Pass<'a> {
             match self.try_place(run, Phase::Borrowing, plan) {
                 // The preemptor started elsewhere, so its victims' capacity is available to other preemptors.
                 Outcome::Placed => leaving.extend(victims),
-                // The run is blocked by a memory cap, not by capacity.
+                // Set no nodes aside for this run: it is blocked by a memory cap, not by capacity.
                 Outcome::Capped if victims.is_empty() => {}
                 _ => waiting.push(Preemptor { run, victims }),
             }

@@ -46,7 +46,7 @@ fn describe(pool: &PoolName, reason: &WaitReason) -> String {
             format!("pool {pool}: {}", reason.reasons.join(", "))
         }
         WaitKind::WaitingForGang => format!("pool {pool}: {}", reason.summary),
-        // Quota and readiness summaries already name the pool.
+        // Do not add the pool's name: quota and readiness summaries already include it.
         _ => reason.summary.clone(),
     }
 }

@@ -141,7 +141,7 @@ fn desired_replicas(ready: u32, busy_percent: f64, bounds: Bounds) -> u32 {
     } else {
         f64::from(ready) * ratio
     };
-    // The epsilon keeps floating-point error from adding a replica.
+    // Subtract a tiny amount before rounding up, so that floating-point error cannot add a replica.
     let desired = (exact - 1e-9).ceil().max(0.0) as u32;
     desired.clamp(bounds.min, bounds.max.max(bounds.min))
 }
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn scales_up_on_gpu_utilization_with_few_requests() {
+    fn scales_up_when_gpus_are_busy_even_with_few_requests() {
         let mut scaler = Scaler::default();
         let mut observe = |second: u64, gpu_percent| {
             let load = Load {

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn low_traffic_canary_is_decided_at_timeout() {
+    fn canary_with_too_few_requests_passes_or_fails_at_timeout() {
         let nothing = RequestStats::default();
         let probed = RequestStats {
             probes: 40,

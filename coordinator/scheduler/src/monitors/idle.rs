@@ -81,7 +81,7 @@ impl IdleMonitor {
         let policy = &state.policy().idle;
         let mut live = BTreeSet::new();
         let mut updates = Vec::new();
-        // Replicas are exempt, because they are expected to idle between requests.
+        // Skip serving runs, because replicas are expected to be idle between requests.
         for run in state.active_runs().filter(|run| run.spec.serving.is_none()) {
             let Some(attempt) = run
                 .last_attempt()
@@ -143,7 +143,7 @@ impl SampleWindow {
 
     fn add(&mut self, used_percent: Vec<f64>, policy: &IdlePolicy, now_us: u64) {
         let threshold = f64::from(policy.below_percent);
-        // The device count changes when a rank of the gang exits.
+        // Start over if the device count has changed, as it does when a rank of a multi-node run exits.
         if self
             .samples
             .back()
@@ -248,7 +248,7 @@ fn observe(run: &Run, readings: &BTreeMap<DeviceId, Reading>, last_us: Option<u6
         compute.push(used_percent.max(0.0));
     }
     match compute.is_empty() {
-        // A run without devices is never idle.
+        // Return `Unknown` for a run without devices, so that it never counts as idle.
         true => Observation::Unknown,
         false => Observation::Compute(compute),
     }

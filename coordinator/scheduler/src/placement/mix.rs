@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mix_stays_bounded_and_retains_frequent_shapes() {
+    fn request_histogram_has_bounded_size_and_keeps_frequent_requests() {
         let mut mix = Mix::new();
         mix.observe(&share_of(500, 0), 1_000);
         for cpu_milli in 1..10_000 {
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn mix_without_gpu_requests_counts_as_empty() {
+    fn request_histogram_with_only_cpu_requests_counts_as_empty() {
         let mut mix = Mix::new();
         assert!(mix.is_empty());
         let mut cpu_only = share_of(1_000, 1_000);

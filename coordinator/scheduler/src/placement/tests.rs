@@ -84,7 +84,7 @@ fn could_host(node: &Node, free: &FreeNode, shape: &Shape) -> bool {
 }
 
 #[test]
-fn uses_best_fit_without_workload_mix() {
+fn picks_tightest_fitting_gpu_when_there_is_no_request_history() {
     let nodes = [
         node("node-1", "2xA100-80G", 64_000),
         node("node-2", "2xA100-80G", 64_000),
@@ -173,7 +173,7 @@ fn request_for_any_gpu_avoids_scarce_gpu_model() {
 }
 
 #[test]
-fn gang_allocation_is_atomic_and_uses_distinct_nodes() {
+fn multi_node_request_gets_distinct_nodes_or_nothing_at_all() {
     let nodes: Vec<Node> = (0..4)
         .map(|number| node(&format!("node-{number}"), "2xA100-80G", 64_000))
         .collect();
@@ -378,7 +378,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn placement_finds_any_fit_can_be_undone_and_never_overcommits(
+    fn placement_succeeds_whenever_request_fits_is_reversible_and_never_overcommits(
         nodes in any_nodes(),
         requested in prop::collection::vec((any_shape(), 1_usize..4, any::<bool>()), 1..60),
         has_mix in any::<bool>(),

@@ -198,7 +198,7 @@ pub(super) fn across_racks<T: Copy>(
     spread: bool,
 ) -> Vec<T> {
     let mut racks: BTreeMap<Option<u32>, Vec<T>> = BTreeMap::new();
-    // Racks in the order of their best candidate.
+    // List the racks in the order of their best candidate node.
     let mut order: Vec<Option<u32>> = Vec::new();
     for (rack, candidate) in candidates {
         let in_rack = racks.entry(*rack).or_default();
@@ -272,8 +272,8 @@ mod tests {
     }
 
     #[test]
-    fn picks_closest_devices_from_best_fitting_island() {
-        // Free share of each device, devices requested, expected indices, description.
+    fn picks_best_connected_gpus_from_tightest_fitting_nvlink_group() {
+        // Columns: free share of each device, devices requested, expected indices, description.
         type Row = ([i32; 8], usize, &'static [usize], &'static str);
         let table: &[Row] = &[
             ([1000; 8], 4, &[0, 1, 2, 3], "a whole island"),
@@ -310,8 +310,8 @@ mod tests {
     }
 
     #[test]
-    fn falls_back_to_one_numa_node_when_no_island_fits() {
-        // Three islands of two devices. The last two share a NUMA node.
+    fn picks_gpus_on_one_numa_node_when_no_nvlink_group_has_enough() {
+        // Three pairs of NVLink-connected devices. The last two pairs share a NUMA node.
         let locations = with_topology(&[
             [1, 1, 1],
             [1, 1, 1],
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn extra_islands_counts_only_free_devices() {
+    fn number_of_nvlink_groups_that_request_must_span_depends_on_free_gpus_only() {
         let table = [
             ([1000; 8], 4, 0),
             ([1000; 8], 5, 1),
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn gang_packs_into_fewest_racks_unless_spread() {
+    fn multi_node_run_uses_fewest_racks_unless_it_asks_to_be_spread() {
         let rack = |text: &str| -> Vec<(Option<u32>, usize)> {
             text.bytes()
                 .enumerate()
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn falls_back_to_pcie_and_numa_without_nvlink() {
+    fn gpus_without_nvlink_are_grouped_by_pcie_switch_or_else_numa_node() {
         assert_eq!(fastest_known([[None, Some(0), Some(0)]].iter()), Some(1));
         assert_eq!(fastest_known([[None, None, Some(0)]].iter()), Some(2));
     }

@@ -85,7 +85,7 @@ impl Valuation {
                     take(&mut after, taken, shape, needs);
                     let rest =
                         values.value_of(catalogue, state.layout, cpu_milli, memory_mib, &after);
-                    // With an extreme workload mix, both node values can be at the limits of `i64`.
+                    // Saturate, because an extreme workload mix can put both node values at the limits of `i64`.
                     value.saturating_sub(rest)
                 };
                 let (loss, taken) = if wanted == 1 {
@@ -119,7 +119,7 @@ pub(super) fn required_mib(needs: &MemoryNeeds, kind: KindId) -> Option<i64> {
 
 fn remaining(free: i64, requested: u64) -> Option<i64> {
     let requested = i64::try_from(requested).ok()?;
-    // An overcommitted node rejects even a request for zero.
+    // On an overcommitted node `free` is negative, so return `None` even if nothing is requested.
     (free >= requested).then(|| free - requested)
 }
 

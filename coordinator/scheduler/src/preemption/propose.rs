@@ -85,7 +85,7 @@ fn run_round<'a>(
         .filter_map(|id| state.runs().get(id))
         .map(|run| {
             let queue = state.queues().same_shape_from(run);
-            // Skip runs that are already waiting for their victims to exit.
+            // Skip runs that are already waiting for preempted runs to exit.
             queue.filter(|id| !nominated.contains_key(id))
         })
         .collect();
@@ -110,7 +110,7 @@ fn run_round<'a>(
             let (victims, nodes) = victims.filter(|(victims, _)| !victims.is_empty())?;
             Some((victims, nodes, search.freed, demand))
         });
-        // Earlier preemptions may already free enough GPUs of another type that the run accepts.
+        // Preempt nothing if earlier preemptions already free enough GPUs of another model that the run accepts.
         let has_room = |demand| search_for(demand).has_room();
         let found = found.filter(|_| variants.len() == 1 || !variants.iter().any(has_room));
         let Some((victims, nodes, freed, demand)) = found else {

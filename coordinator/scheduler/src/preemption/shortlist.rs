@@ -73,7 +73,7 @@ impl VictimRule {
     fn max_milli(self, largest_milli: u64) -> u64 {
         match self {
             Self::Own { .. } => u64::MAX,
-            // The last victim may hold more GPUs than the tenant still borrows.
+            // Add `largest_milli`, because the last preempted run may hold more GPUs than its tenant still borrows.
             Self::Reclaim { borrowed_milli } => borrowed_milli.saturating_add(largest_milli),
             Self::FairShare { spare, level: None } => spare.above_share_milli.unwrap_or(0),
             Self::FairShare { spare, .. } => spare.borrowed_milli.unwrap_or(0),

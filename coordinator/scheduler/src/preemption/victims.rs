@@ -146,12 +146,12 @@ impl<'a> VictimSearch<'a> {
             self.context.promised.on(dimension, name)
         };
         for tenant in self.context.borrowers.iter().filter(|name| **name != own) {
-            // This is a tenant-level filter. Each run is checked individually later.
+            // Check only whether this tenant's runs can be preempted at all. Each run is checked later.
             let any = (*tenant, true);
             let spare = || state.spare_for(self.run, self.demand, any, freed, promised);
             if may_reclaim && state.can_reclaim_with(self.run, self.demand, any, freed, promised) {
-                // With quotas per GPU model, the amount borrowed under one quota does not limit reclaims under
-                // another.
+                // With quotas per GPU model, set no limit here: the amount borrowed under one quota does not limit
+                // what can be reclaimed under another.
                 let known = self.demand.only_model.is_none().then(spare);
                 let borrowed_milli = known.and_then(|spare| spare.borrowed_milli);
                 let borrowed_milli = borrowed_milli.unwrap_or(u64::MAX);

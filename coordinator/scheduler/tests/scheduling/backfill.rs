@@ -68,7 +68,7 @@ fn with_waiting_gang() -> (World, [RunId; 2], RunId) {
 }
 
 #[test]
-fn long_waiting_gang_holds_reservation_until_it_starts() {
+fn long_waiting_multi_node_run_keeps_nodes_reserved_until_it_starts() {
     let (mut world, holders, gang) = with_waiting_gang();
     assert!(reservations(&world).is_empty());
     world.now_us += 5 * MINUTE_US;
@@ -96,14 +96,14 @@ fn long_waiting_gang_holds_reservation_until_it_starts() {
 }
 
 #[test]
-fn small_run_overtakes_gang_before_reservation_is_due() {
+fn small_run_overtakes_multi_node_run_that_has_no_reservation_yet() {
     let (mut world, _, _) = with_waiting_gang();
     let forever = world.submit(gpus(1));
     assert_eq!(world.plan_and_place(), [forever]);
 }
 
 #[test]
-fn unreserved_nodes_stay_available() {
+fn other_runs_can_start_on_nodes_outside_a_reservation() {
     let (mut world, _, gang) = with_waiting_gang();
     world.now_us += 5 * MINUTE_US;
     world.join(describe("node-3", "default", "T4-16G"));
@@ -274,7 +274,7 @@ fn explain_reports_reservation_and_backfill_time_limit() {
 }
 
 #[test]
-fn preemptor_avoids_nodes_reserved_for_run_within_quota() {
+fn preempting_run_avoids_nodes_reserved_for_run_within_quota() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xT4-16G")]);
     world.quota("nlp", 2, None, None);
     world.quota("vision", 2, None, None);
@@ -287,7 +287,7 @@ fn preemptor_avoids_nodes_reserved_for_run_within_quota() {
     world.report(holder, 0, RankPhase::Running);
     let borrower = world.submit_for("guests", gpus(2));
     world.place_on(borrower, &[("node-2", &[0, 1])]);
-    // This run is blocked on CPU held by its own tenant's run.
+    // This run must wait for CPUs that another run of the same tenant holds.
     let whole = WorkloadSpec {
         cpu_milli: Some(64_000),
         gpu_model: Some("A100".to_owned()),
@@ -381,7 +381,7 @@ fn gang_wait_us(nodes: u32, arrivals: &[Arrival], gang_after: usize) -> Option<u
                 );
                 shapes.insert(run, arrival.clone());
                 if position == gang_after {
-                    // Cancel all queued runs so that the gang is at the head of the queue.
+                    // Cancel all queued runs, so that the multi-node run is first in the queue.
                     for run in world.state.live().clone() {
                         if world.run(run).attempts.is_empty() {
                             world.cancel(run);
@@ -421,7 +421,7 @@ proptest! {
     /// Small runs with time limits cannot starve a gang that needs the whole pool. If first in the queue and from an
     /// idle tenant, the gang waits at most: reservation delay + longest time limit + setup and stop overhead.
     #[test]
-    fn pool_sized_gang_has_bounded_wait(
+    fn run_that_needs_whole_pool_waits_a_bounded_time(
         nodes in 1_u32..5,
         arrivals in arrivals(),
         gang_after in 0_usize..60,

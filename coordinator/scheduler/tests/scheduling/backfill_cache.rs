@@ -163,7 +163,7 @@ proptest! {
 }
 
 #[test]
-fn generated_histories_exercise_reservations() {
+fn random_test_scenarios_include_node_reservations() {
     use proptest::strategy::ValueTree as _;
     use proptest::test_runner::TestRunner;
     let mut runner = TestRunner::deterministic();

@@ -31,7 +31,7 @@ fn cancel(world: &mut World, run: RunId) {
 }
 
 #[test]
-fn requeued_preemptor_loses_nodes_set_aside_for_it() {
+fn preempting_run_loses_nodes_set_aside_for_it_when_requeued() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G"), ("node-2", "A100-80G")]);
     let holders = [0, 1].map(|_| world.submit(gpus(1)));
     world.plan_and_place();
@@ -56,7 +56,7 @@ fn requeued_preemptor_loses_nodes_set_aside_for_it() {
 }
 
 #[test]
-fn quota_blocked_preemptor_does_not_block_its_tenant() {
+fn preempting_run_blocked_by_quota_does_not_block_other_runs_of_its_tenant() {
     let nodes = ["node-1", "node-2", "node-3"].map(|name| (name, "A100-80G"));
     let mut world = World::with_nodes(&nodes);
     world.quota("nlp", 2, None, None);
@@ -72,7 +72,7 @@ fn quota_blocked_preemptor_does_not_block_its_tenant() {
     for guest in &guests[..2] {
         world.end(*guest, 0, EndKind::Stopped);
     }
-    // Another run of the tenant is placed first, so the gang would now have to borrow.
+    // Another run of the tenant is placed first, so the multi-node run would now have to borrow quota.
     let other = world.submit_for("nlp", gpus(1));
     world.place_on(other, &[("node-1", &[0])]);
     cancel(&mut world, guests[2]);
@@ -136,7 +136,7 @@ fn does_not_preempt_for_capacity_set_aside_for_another_run() {
 }
 
 #[test]
-fn sets_no_nodes_aside_when_limits_would_block_preemptor() {
+fn sets_no_nodes_aside_when_limits_would_block_the_preempting_run() {
     let changes: [(&str, Change); 3] = [
         ("per-model limit", |world| {
             world.accept(Command::SetQuota(QuotaChange {
@@ -199,7 +199,7 @@ fn sets_aside_only_gpu_models_within_tenant_limit() {
 }
 
 #[test]
-fn freed_gpus_go_to_second_preemptor_if_first_starts_elsewhere() {
+fn freed_gpus_go_to_second_preempting_run_if_first_starts_elsewhere() {
     let mut world = World::with_nodes(&[
         ("node-1", "2xA100-80G"),
         ("node-2", "A100-80G"),

@@ -97,7 +97,7 @@ fn placement_decision_lists_granted_devices() {
 }
 
 #[test]
-fn records_wait_only_when_reason_changes() {
+fn records_why_a_run_waits_only_when_the_reason_changes() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     let running = world.submit(gpus(3));
     let next = world.submit(gpus(1));

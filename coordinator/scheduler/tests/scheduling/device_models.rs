@@ -57,7 +57,7 @@ fn stop(world: &mut World, runs: &[RunId]) {
 }
 
 #[test]
-fn prefers_device_model_within_quota() {
+fn prefers_gpu_model_for_which_tenant_has_unused_quota() {
     let mut world = two_models();
     set(&mut world, "nlp", "T4-16G", 2, None);
     set(&mut world, "vision", "A100-80G", 4, None);
@@ -195,7 +195,7 @@ fn does_not_reclaim_gpu_model_quota_beyond_pool_quota() {
 }
 
 #[test]
-fn gang_uses_one_device_model_under_per_model_quotas() {
+fn multi_node_run_uses_one_gpu_model_if_quotas_are_per_gpu_model() {
     let mut world = World::with_nodes(&[
         ("node-1", "2xA100-80G"),
         ("node-2", "2xA100-80G"),

@@ -100,7 +100,7 @@ fn zero_half_life_ignores_past_usage_and_invalid_half_life_is_rejected() {
 }
 
 #[test]
-fn half_life_change_is_not_retroactive() {
+fn changing_usage_half_life_does_not_recompute_past_usage() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     use_one_gpu(&mut world, "ads", 24);
     world.now_us += 24 * HOUR_US;
@@ -118,7 +118,7 @@ fn half_life_change_is_not_retroactive() {
 }
 
 #[test]
-fn guaranteed_run_precedes_borrower_regardless_of_recent_usage() {
+fn run_within_quota_starts_before_borrower_regardless_of_recent_usage() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.quota("nlp", 1, None, None);
     for _ in 0..5 {

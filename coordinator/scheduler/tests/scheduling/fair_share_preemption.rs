@@ -148,7 +148,7 @@ fn runs_take_turns_in_time_sharing_pool() {
 }
 
 #[test]
-fn time_slicing_requires_least_attained_order_and_equal_priority() {
+fn runs_take_turns_only_at_equal_priority_in_pool_ordered_by_least_gpu_time() {
     for (order, priority) in [
         (PoolOrder::Fifo, 0),
         (PoolOrder::ShortestPredicted, 0),
@@ -168,7 +168,7 @@ fn time_slicing_requires_least_attained_order_and_equal_priority() {
 }
 
 #[test]
-fn run_past_age_bound_is_exempt_from_time_slicing() {
+fn run_that_waited_past_age_limit_is_not_preempted_to_take_turns() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.order(PoolOrder::LeastAttained, Some(HOUR_US / 1000));
     let first = world.submit(gpus(1));

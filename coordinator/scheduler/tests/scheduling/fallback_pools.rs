@@ -62,7 +62,7 @@ fn run_starts_in_first_pool_with_capacity() {
 }
 
 #[test]
-fn primary_pool_runs_precede_fallback_runs() {
+fn pool_starts_runs_that_chose_it_first_before_runs_that_fall_back_to_it() {
     let mut world = world();
     let holder = world.submit(in_pools(&["a100"], gpus(2)));
     world.plan_and_place();
@@ -125,7 +125,7 @@ fn no_preemption_when_fallback_pool_has_capacity() {
 }
 
 #[test]
-fn run_reclaims_only_in_primary_pool_and_waits_for_victims() {
+fn run_reclaims_only_in_its_first_pool_and_waits_for_preempted_runs_to_stop() {
     let mut world = world();
     for pool in ["a100", "t4"] {
         set_quota(&mut world, "nlp", pool, 2, None);

@@ -39,7 +39,7 @@ fn with_gpu_model(model: &str, spec: WorkloadSpec) -> WorkloadSpec {
 }
 
 #[test]
-fn lists_blocking_runs_by_latest_end_time() {
+fn lists_runs_that_block_a_queued_run_ordered_by_latest_possible_end() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G,2xT4-16G")]);
     let forever = world.submit_for("nlp", with_gpu_model("A100-80G", gpus(1)));
     let long = world.submit_for(
@@ -118,7 +118,7 @@ fn lists_only_first_blocking_runs_and_counts_the_rest() {
 }
 
 #[test]
-fn position_reports_tenant_order_and_place_within_tenant() {
+fn queue_position_gives_order_among_tenants_and_place_within_own_tenant() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     world.submit_for("vision", gpus(3));
     world.submit_for("nlp", gpus(1));
@@ -272,7 +272,7 @@ fn suggests_allowing_preemption_so_run_can_borrow() {
 }
 
 #[test]
-fn reports_victims_and_earliest_preemption_time() {
+fn reports_which_runs_would_be_preempted_and_how_soon() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     let guest = world.submit_for("guests", gpus(4));
     world.plan_and_place();
@@ -307,7 +307,7 @@ fn suggestion_to_raise_priority_lists_runs_it_would_preempt() {
 }
 
 #[test]
-fn capacity_needed_by_runs_ahead_is_unavailable() {
+fn gpus_needed_by_runs_ahead_in_queue_do_not_count_as_free() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let ahead = world.submit(priority(5, gpus(2)));
     let behind = world.submit(gpus(1));
@@ -342,7 +342,7 @@ fn forecast_is_read_only_and_skips_placed_runs() {
 }
 
 #[test]
-fn suggests_time_limit_that_allows_backfill() {
+fn suggests_time_limit_short_enough_to_start_on_reserved_nodes() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G"), ("node-2", "A100-80G")]);
     let holder = world.submit(with_time_limit(3600, gpus(1)));
     world.place_on(holder, &[("node-1", &[0])]);

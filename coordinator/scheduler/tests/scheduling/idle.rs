@@ -97,7 +97,7 @@ fn idle_run_is_flagged_warned_and_stopped_in_three_log_entries() {
 }
 
 #[test]
-fn gang_with_one_busy_gpu_is_not_idle() {
+fn multi_node_run_with_one_busy_gpu_is_not_idle() {
     let mut fixture = IdleFixture::new();
     for _ in 0..400 {
         fixture.sample([Some((Some(0.0), Some(10))), Some((Some(60.0), Some(10)))]);
@@ -129,7 +129,7 @@ fn high_memory_with_low_utilization_is_not_idle() {
 }
 
 #[test]
-fn missing_readings_never_count_as_idle() {
+fn run_with_missing_gpu_measurements_never_counts_as_idle() {
     type Readings = [Option<(Option<f64>, Option<u64>)>; 2];
     let idle = Some((Some(0.0), Some(10)));
     let table: [(&str, Readings); 6] = [
@@ -209,7 +209,7 @@ fn frozen_or_rewound_clock_does_not_extend_idle_period() {
 }
 
 #[test]
-fn readings_near_threshold_do_not_flap() {
+fn utilization_near_threshold_does_not_toggle_idle_state() {
     let mut fixture = IdleFixture::new();
     fixture.run_at(4.0, 10 * MINUTE_US);
     assert!(fixture.idle_since().is_some());
@@ -240,7 +240,7 @@ fn busy_run_is_not_stopped_for_earlier_idleness() {
 }
 
 #[test]
-fn pause_between_steps_is_not_idle() {
+fn short_pause_between_training_steps_does_not_count_as_idle() {
     let mut fixture = IdleFixture::new();
     for _ in 0..100 {
         fixture.run_at(95.0, SAMPLE_INTERVAL_US);

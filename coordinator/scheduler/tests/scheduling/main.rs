@@ -75,7 +75,7 @@ fn limit_blocks_only_its_own_tenant() {
 }
 
 #[test]
-fn gang_is_placed_on_distinct_nodes_or_not_at_all() {
+fn multi_node_run_is_placed_on_distinct_nodes_or_not_at_all() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "A100-80G")]);
     let holder = world.submit(gpus(1));
     world.place_on(holder, &[("node-2", &[0])]);
@@ -172,7 +172,7 @@ fn every_pool_has_its_own_queue() {
 }
 
 #[test]
-fn identical_runs_cost_one_failed_search_per_pass() {
+fn planner_stops_trying_identical_runs_after_one_does_not_fit() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     for _ in 0..2_000 {
         world.submit(gpus(1));
@@ -183,7 +183,7 @@ fn identical_runs_cost_one_failed_search_per_pass() {
 }
 
 #[test]
-fn unplaceable_backlog_does_not_block_other_tenants() {
+fn many_queued_runs_that_do_not_fit_do_not_block_other_tenants() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     let holder = world.submit(gpus(7));
     world.plan_and_place();
@@ -202,7 +202,7 @@ fn unplaceable_backlog_does_not_block_other_tenants() {
 }
 
 #[test]
-fn runs_over_limit_cost_no_placement_searches() {
+fn planner_searches_no_nodes_for_runs_over_their_tenants_limit() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     for _ in 0..600 {
         world.submit_for("capped", priority(10, gpus(1)));
@@ -224,7 +224,7 @@ fn runs_over_limit_cost_no_placement_searches() {
 }
 
 #[test]
-fn pass_skips_tenant_after_too_many_distinct_requests_do_not_fit() {
+fn planner_skips_tenant_after_too_many_distinct_requests_do_not_fit() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.submit(gpus(1));
     world.plan_and_place();
@@ -241,7 +241,7 @@ fn pass_skips_tenant_after_too_many_distinct_requests_do_not_fit() {
 }
 
 #[test]
-fn after_gang_does_not_fit_skips_identical_gangs_but_tries_smaller_gang() {
+fn if_multi_node_run_does_not_fit_skips_identical_runs_but_tries_smaller_one() {
     let mut world = World::with_nodes(&[
         ("node-1", "A100-80G"),
         ("node-2", "A100-80G"),
@@ -262,7 +262,7 @@ fn after_gang_does_not_fit_skips_identical_gangs_but_tries_smaller_gang() {
 }
 
 #[test]
-fn plan_is_capped_at_max_placements() {
+fn runs_beyond_maximum_placements_per_plan_are_placed_by_next_plan() {
     let mut world = World::with_nodes(&[("node-1", "")]);
     for _ in 0..MAX_PLACEMENTS + 10 {
         world.submit(gpus(0));

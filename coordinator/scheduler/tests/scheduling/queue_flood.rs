@@ -33,7 +33,7 @@ fn plan_searches_once_per_distinct_request_regardless_of_queue_length() {
     for number in 0..RUNS {
         let spec = shapes[(number % shapes.len() as u64) as usize].clone();
         apply(&mut state, submit(spec));
-        // Drain the outbox, as the exporter would.
+        // Acknowledge the records waiting for export, as the exporter would, so that they do not pile up.
         if number % 1_000 == 0 {
             let through = state.outbox_sequence();
             apply(

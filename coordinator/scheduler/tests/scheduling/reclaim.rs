@@ -22,7 +22,7 @@ fn stop(world: &mut World, runs: &[RunId]) {
 }
 
 #[test]
-fn guaranteed_run_precedes_earlier_borrower() {
+fn run_within_quota_starts_before_borrower_submitted_earlier() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     world.quota("nlp", 1, None, None);
     let borrower = world.submit_for("guests", priority(100, gpus(1)));
@@ -140,7 +140,7 @@ fn node_is_reserved_for_owner_during_borrowers_minimum_run_time() {
 }
 
 #[test]
-fn victim_selection_minimizes_lost_work() {
+fn preempts_runs_that_lose_the_least_work() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xT4-16G")]);
     world.quota("nlp", 2, None, None);
     let old = world.submit_for("guests", gpus(1));
@@ -207,7 +207,7 @@ fn no_preemption_when_run_would_still_not_fit() {
 }
 
 #[test]
-fn gang_reclaims_only_as_many_nodes_as_needed() {
+fn multi_node_run_reclaims_only_as_many_nodes_as_needed() {
     let mut world = World::with_nodes(&[
         ("node-1", "2xA100-80G"),
         ("node-2", "2xA100-80G"),
@@ -334,7 +334,7 @@ fn tenant_fair_share_is_independent_of_its_number_of_children() {
 }
 
 #[test]
-fn preemptor_gets_freed_gpus_before_older_runs() {
+fn preempting_run_gets_freed_gpus_before_older_queued_runs() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let holders = [
         world.submit_for("busy", gpus(1)),
@@ -412,7 +412,7 @@ fn no_preemption_when_lending_limit_would_still_block_run() {
 }
 
 #[test]
-fn unlendable_quota_stays_reserved_while_owner_awaits_victims() {
+fn quota_that_may_not_be_lent_stays_reserved_while_preempted_runs_stop() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xT4-16G")]);
     let borrower = world.submit_for("guests", gpus(2));
     world.place_on(borrower, &[("node-1", &[0, 1])]);
@@ -473,7 +473,7 @@ fn one_plan_reclaims_for_several_runs_up_to_quota() {
 }
 
 #[test]
-fn gang_reclaims_from_several_tenants() {
+fn multi_node_run_reclaims_from_several_tenants() {
     let mut world = World::with_nodes(&[
         ("node-1", "4xA100-80G"),
         ("node-2", "4xA100-80G"),
@@ -505,7 +505,7 @@ fn gang_reclaims_from_several_tenants() {
 }
 
 #[test]
-fn preempts_only_necessary_victims_at_tenant_limit() {
+fn run_of_tenant_at_its_limit_preempts_no_more_runs_than_needed() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G"), ("node-2", "8xA100-80G")]);
     world.quota("nlp", 8, Some(8), None);
     let small = [

@@ -33,7 +33,7 @@ fn observe(world: &mut World, run: RunId, nodes: &[(u64, u64, u32)]) {
 }
 
 #[test]
-fn run_stalls_when_all_nodes_are_unusually_quiet() {
+fn run_counts_as_stalled_when_no_node_has_logged_for_unusually_long() {
     let mut world = world();
     let run = world.submit(gang(2));
     world.plan_and_place();
@@ -103,7 +103,7 @@ fn each_wasted_second_counts_once() {
     observe(&mut world, run, &[(200, 1, 100)]);
     world.end(run, 0, EndKind::Exited { code: 1 });
     let waste = world.run(run).waste(world.attempt(run), Some(at(300)));
-    // The fixture's clock advances a little with each command.
+    // Round down to hundreds of seconds, because the fixture's clock advances a little with each command.
     let hundreds = |at_us: u64| (at_us.clamp(at(0), at(1000)) - placed_us) / (100 * SECOND_US);
     let waste: Vec<_> = waste
         .into_iter()

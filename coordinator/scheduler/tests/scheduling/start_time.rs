@@ -31,7 +31,7 @@ fn no_estimate_without_history_or_time_limits() {
 }
 
 #[test]
-fn time_limit_bounds_start_of_next_run() {
+fn time_limit_of_running_run_gives_latest_start_of_next_run() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let holder = world.submit(WorkloadSpec {
         time_limit_ms: Some(600_000),
@@ -52,7 +52,7 @@ fn time_limit_bounds_start_of_next_run() {
 }
 
 #[test]
-fn estimates_from_runs_of_same_user_and_model() {
+fn estimates_start_from_durations_of_past_runs_of_same_user_and_model() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let bert = || WorkloadSpec {
         model: Some("bert".to_owned()),
@@ -81,7 +81,7 @@ fn estimates_from_runs_of_same_user_and_model() {
 }
 
 #[test]
-fn run_with_free_capacity_starts_now() {
+fn run_that_fits_on_free_gpus_is_estimated_to_start_now() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let queued = world.submit(gpus(1));
     let estimate = estimate_start(&world, queued).expect("free capacity should give an estimate");

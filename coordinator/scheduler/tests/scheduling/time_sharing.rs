@@ -40,7 +40,7 @@ fn lent_evenly(level: u32) -> (World, RunId) {
 }
 
 #[test]
-fn time_slicing_preempts_borrowed_gpus_but_not_quota() {
+fn taking_turns_preempts_borrowing_runs_but_not_runs_within_quota() {
     let (mut world, long) = lent_evenly(TIME_SHARING_LEVEL);
     let short = world.submit_for("vision", gpus(1));
     world.submit_for("vision", gpus(1));
@@ -58,7 +58,7 @@ fn time_slicing_preempts_borrowed_gpus_but_not_quota() {
 }
 
 #[test]
-fn cross_tenant_time_slicing_requires_feature_level() {
+fn tenants_do_not_take_turns_on_gpus_at_older_feature_level() {
     let (mut world, _) = lent_evenly(TIME_SHARING_LEVEL - 1);
     world.submit_for("vision", gpus(1));
     assert_eq!(world.plan_and_preempt(), []);
@@ -103,7 +103,7 @@ fn with_aged_run(level: u32) -> (World, RunId) {
 }
 
 #[test]
-fn one_day_wait_earns_one_hour_time_slice() {
+fn run_that_waited_one_day_is_not_preempted_for_one_hour() {
     let (mut world, long) = with_aged_run(TIME_SHARING_LEVEL);
     let slice_end_us = world.now_us + HOUR_US;
     world.now_us += MINUTE_US;
@@ -125,7 +125,7 @@ fn long_waiting_run_gets_unlimited_time_slice_at_older_feature_level() {
 }
 
 #[test]
-fn preemptor_does_not_take_node_of_another_preemptors_victim() {
+fn preempting_run_does_not_take_node_being_freed_for_another_run() {
     let nodes = ["node-1", "node-2", "node-3", "node-4"].map(|name| (name, "4xA100-80G"));
     let mut world = least_attained_world(&nodes, TIME_SHARING_LEVEL);
     let first = world.submit(WorkloadSpec {
@@ -175,7 +175,7 @@ fn fragmented(mut world: World, small: WorkloadSpec) -> (World, [RunId; 2], RunI
 const TWO_NODES: &[(&str, &str)] = &[("node-1", "4xA100-80G"), ("node-2", "4xA100-80G")];
 
 #[test]
-fn small_run_migrates_so_large_run_fits() {
+fn small_run_is_moved_to_another_node_so_large_run_fits() {
     let world = least_attained_world(TWO_NODES, TIME_SHARING_LEVEL);
     let (mut world, small_runs, large) = fragmented(world, gpus(1));
     let [moved] = world.plan_and_preempt()[..] else {
@@ -212,7 +212,7 @@ fn preemptors(world: &World) -> Vec<RunId> {
 }
 
 #[test]
-fn borrower_reservation_does_not_block_migration_for_in_quota_run() {
+fn borrowers_reservation_does_not_prevent_moving_runs_for_run_within_quota() {
     let (mut world, borrower) = fragmented_within_quota();
     world.now_us += 5 * MINUTE_US;
     assert_eq!(preemptors(&world), [borrower]);
@@ -243,7 +243,7 @@ fn moving_runs_for_run_within_quota_wins_over_time_slicing_for_borrower() {
 }
 
 #[test]
-fn migration_is_replanned_after_minimum_run_time() {
+fn moving_a_run_is_reconsidered_after_its_minimum_run_time() {
     let mut world = least_attained_world(TWO_NODES, TIME_SHARING_LEVEL);
     let small_runs = ["node-1", "node-2"].map(|node| {
         let run = world.submit(gpus(1));
@@ -259,7 +259,7 @@ fn migration_is_replanned_after_minimum_run_time() {
 }
 
 #[test]
-fn no_migration_while_cancelled_run_frees_capacity() {
+fn no_run_is_moved_while_cancelled_run_is_freeing_enough_gpus() {
     let nodes = [TWO_NODES, &[("node-3", "4xA100-80G")]].concat();
     let mut world = least_attained_world(&nodes, TIME_SHARING_LEVEL);
     let leaving = world.submit(gpus(4));
@@ -293,7 +293,7 @@ fn migration_requires_pool_order_feature_level_and_preemptible_run() {
 }
 
 #[test]
-fn rejects_migration_to_full_node() {
+fn rejects_moving_a_run_to_a_full_node() {
     let world = least_attained_world(TWO_NODES, TIME_SHARING_LEVEL);
     let (mut world, [small, _], large) = fragmented(world, gpus(1));
     let late = world.submit(gpus(3));
@@ -316,7 +316,7 @@ fn save_checkpoint(world: &mut World, run: RunId) {
 }
 
 #[test]
-fn time_slicing_requires_checkpoint_or_allow_restart() {
+fn run_is_preempted_to_take_turns_only_if_it_has_checkpoint_or_allows_restart() {
     for (has_checkpoint, allows_restart) in [(false, false), (true, false), (false, true)] {
         let mut world = least_attained_world(&[("node-1", "1xA100-80G")], CHECKPOINTS_LEVEL);
         let mut spec = gpus(1);
@@ -336,7 +336,7 @@ fn time_slicing_requires_checkpoint_or_allow_restart() {
 }
 
 #[test]
-fn migration_requires_checkpoint() {
+fn run_is_moved_to_another_node_only_if_it_has_a_checkpoint() {
     let (mut world, small_runs, _) =
         fragmented(least_attained_world(TWO_NODES, CHECKPOINTS_LEVEL), gpus(1));
     assert_eq!(world.plan_and_preempt(), []);

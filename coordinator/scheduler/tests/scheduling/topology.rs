@@ -42,7 +42,7 @@ fn indexes(world: &World, run: RunId) -> Vec<u32> {
 }
 
 #[test]
-fn prefers_single_nvlink_island_over_fuller_node() {
+fn prefers_gpus_connected_by_nvlink_over_fuller_node() {
     let mut world = World::new();
     join_with_islands(&mut world, "node-1");
     join_with_islands(&mut world, "node-2");
@@ -60,14 +60,14 @@ fn prefers_single_nvlink_island_over_fuller_node() {
     world.plan_and_place();
     assert_eq!(nodes_of(&world, four), ["node-2"]);
     assert_eq!(indexes(&world, four), [4, 5, 6, 7]);
-    // A run that fits no single island still starts.
+    // A run still starts if no group of NVLink-connected GPUs has enough free for it.
     let rest = world.submit(gpus(5));
     world.plan_and_place();
     assert_eq!(nodes_of(&world, rest), ["node-1"]);
 }
 
 #[test]
-fn prefers_single_nvlink_island_over_tighter_fit_on_mixed_gpu_models() {
+fn prefers_gpus_connected_by_nvlink_over_tighter_fit_on_mixed_gpu_models() {
     let mut world = World::new();
     let mut description = describe("node-1", "default", "2xH100-80G,1xA100-80G");
     for device in &mut description.devices {
@@ -80,7 +80,7 @@ fn prefers_single_nvlink_island_over_tighter_fit_on_mixed_gpu_models() {
 }
 
 #[test]
-fn gang_stays_in_one_rack_unless_spread() {
+fn multi_node_run_stays_in_one_rack_unless_asked_to_spread() {
     let mut world = World::new();
     for (name, rack) in [
         ("node-1", "r1"),
@@ -129,7 +129,7 @@ fn gang_stays_in_one_rack_unless_spread() {
 }
 
 #[test]
-fn cached_files_break_placement_ties() {
+fn among_equal_nodes_prefers_one_that_has_cached_the_runs_files() {
     let mut world = World::with_nodes(&[
         ("node-1", "A100-80G"),
         ("node-2", "A100-80G"),

@@ -14,7 +14,7 @@ fn priority(priority: i32, spec: WorkloadSpec) -> WorkloadSpec {
 }
 
 #[test]
-fn preempts_one_gang_to_free_two_nodes() {
+fn preempts_one_multi_node_run_to_free_two_nodes() {
     let mut world = World::with_nodes(&[
         ("node-1", "2xA100-80G"),
         ("node-2", "2xA100-80G"),
@@ -28,7 +28,7 @@ fn preempts_one_gang_to_free_two_nodes() {
     let second = world.submit_for("guests", pair(gpus(2)));
     world.place_on(second, &[("node-2", &[0, 1]), ("node-4", &[0, 1])]);
     world.now_us += MINUTE_US;
-    // Choosing the cheapest victim node by node would preempt both gangs.
+    // Preempting one multi-node run is enough. Choosing the cheapest run on each node would preempt both.
     world.submit_for("nlp", pair(gpus(2)));
     let stopped = world.plan_and_preempt();
     assert_eq!(stopped.len(), 1, "{stopped:?}");
@@ -69,7 +69,7 @@ fn no_preemption_when_cancelled_run_brings_tenant_under_its_limit() {
 }
 
 #[test]
-fn combined_sibling_reclaims_stay_within_parent_quota() {
+fn sibling_tenants_together_reclaim_no_more_than_their_parents_quota() {
     let mut world = World::with_nodes(&[
         ("node-1", "4xA100-80G"),
         ("node-2", "4xA100-80G"),
@@ -143,7 +143,7 @@ fn gpus_freed_on_cordoned_node_are_not_lendable() {
 }
 
 #[test]
-fn victim_gpus_stay_reserved_after_memory_cap_change() {
+fn gpus_of_preempted_run_stay_reserved_after_memory_cap_change() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let low = world.submit(WorkloadSpec {
         model: Some("bert".to_owned()),
@@ -165,7 +165,7 @@ fn victim_gpus_stay_reserved_after_memory_cap_change() {
 }
 
 #[test]
-fn gpus_of_cancelled_run_are_reserved_for_preemptor() {
+fn gpus_of_cancelled_run_are_reserved_for_preempting_run() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let low = world.submit(priority(-1, gpus(1)));
     world.place_on(low, &[("node-1", &[0])]);
@@ -186,7 +186,7 @@ fn gpus_of_cancelled_run_are_reserved_for_preemptor() {
 }
 
 #[test]
-fn partly_ended_gang_frees_only_its_remaining_gpus() {
+fn partly_ended_multi_node_run_frees_only_its_remaining_gpus() {
     let mut world = World::with_nodes(&[
         ("node-1", "A100-80G,T4-16G"),
         ("node-2", "A100-80G,T4-16G"),
@@ -226,7 +226,7 @@ fn reclaims_for_identical_runs_without_waiting() {
     for _ in 0..8 {
         world.submit_for("nlp", gpus(1));
     }
-    // Each plan serves one preemptor per node, and the next plan follows immediately.
+    // Plan repeatedly, because each plan makes room for only one waiting run per node.
     let mut stopped = Vec::new();
     loop {
         match world.plan_and_preempt() {

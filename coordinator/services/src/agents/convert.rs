@@ -37,7 +37,7 @@ pub fn key_from_proto(key: &proto::MemberKey) -> RankKey {
 }
 
 pub fn fault(mut reported: proto::Fault) -> Fault {
-    // Truncate, so that one long message cannot get the other faults rejected.
+    // Truncate the message, because one that is too long would get the whole fault report rejected.
     let length = reported.words.floor_char_boundary(MAX_FAULT_MESSAGE_BYTES);
     reported.words.truncate(length);
     Fault {

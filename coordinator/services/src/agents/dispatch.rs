@@ -93,7 +93,7 @@ pub fn desired_changes(state: &State, affected: &AffectedRuns) -> BTreeMap<NodeN
             ..Desired::default()
         }));
     };
-    // Once the first rank of a gang ends, the others can no longer write a checkpoint.
+    // Detect when a run has just had its first rank end, because the other ranks can then no longer checkpoint.
     let aborts_checkpoint = |id: &RunId| {
         let run = state.runs().get(id);
         let run = run.filter(|run| run.can_checkpoint_before_stop());

@@ -56,7 +56,7 @@ impl ExecSessions {
         let (sender, receiver) = oneshot::channel();
         {
             let mut inner = self.inner();
-            // Drop abandoned requests.
+            // Drop requests whose client is no longer waiting.
             inner.pending.retain(|_, exec| !exec.sender.is_closed());
             let node = node.clone();
             inner
@@ -82,7 +82,7 @@ impl ExecSessions {
     pub fn attach(&self, request: u64, streams: ExecStreams) {
         let pending = self.inner().pending.remove(&request);
         if let Some(pending) = pending {
-            // If the client has left, dropping the streams ends the session.
+            // Ignore a send error: the client has disconnected, and dropping the streams ends the session.
             let _ = pending.sender.send(streams);
         }
     }

@@ -133,7 +133,7 @@ impl AgentSessions {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        // Poisoning is harmless: every update leaves the maps consistent.
+        // Use the lock even if it is poisoned, because every update leaves the maps consistent.
         self.shared
             .inner
             .lock()
@@ -191,7 +191,7 @@ impl AgentSessions {
         inner.heartbeats.clear();
         inner.pending_loss.clear();
         inner.readers.clear();
-        // These records would go stale while agents report to another leader.
+        // Clear these records, because they would go stale while agents report to another leader.
         inner.opened_by.clear();
         inner.unsent.clear();
     }
@@ -574,11 +574,11 @@ mod tests {
     }
 
     #[test]
-    fn tracks_unsent_ranks_from_node_reports() {
+    fn node_reports_determine_which_runs_still_have_unsent_data() {
         let sessions = AgentSessions::new(RunTokens::new("a key"));
         let node = NodeName::new("node-1").expect("valid name");
         assert_eq!(sessions.has_unsent(key(1), &node), None, "no report yet");
-        // A new leader learns of runs that ended before its term.
+        // The agent tells a new leader about unsent data of a run that ended before the election.
         sessions.set_unsent(&node, [key(1)]);
         assert_eq!(sessions.has_unsent(key(1), &node), Some(true));
         assert_eq!(sessions.has_unsent(key(2), &node), Some(false));
@@ -587,10 +587,10 @@ mod tests {
         assert_eq!(sessions.has_unsent(key(1), &node), Some(false));
         assert_eq!(sessions.has_unsent(key(2), &node), Some(true));
         assert_eq!(sessions.unsent_on(&node), Some(BTreeSet::from([key(2)])));
-        // A duplicate end report arrives after the rank was drained.
+        // A duplicate end report arrives after all of the rank's data was uploaded.
         sessions.mark_ended(&node, [key(1)]);
         assert_eq!(sessions.has_unsent(key(1), &node), Some(false));
-        // The session dropped before the agent could report run 2 as drained.
+        // The session dropped before the agent could report that it had uploaded all data of run 2.
         sessions.set_unsent(&node, []);
         assert_eq!(sessions.has_unsent(key(2), &node), Some(false));
         sessions.disconnect_all();

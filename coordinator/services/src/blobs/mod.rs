@@ -70,7 +70,7 @@ impl Blobs {
         if let Some(size_bytes) = self.local.size(sha256).await? {
             return Ok(Some(size_bytes));
         }
-        // Boxed: every submit calls this, and the fetch future is large.
+        // Box the large fetch future, so that it does not enlarge the future of every submit request.
         match Box::pin(self.fetch(sha256)).await? {
             FetchOutcome::Remote { size_bytes, .. } => Ok(Some(size_bytes)),
             FetchOutcome::Stored | FetchOutcome::Missing => self.local.size(sha256).await,
@@ -141,7 +141,7 @@ impl Blobs {
         let mut needed = write_quorum(others.len() + 1) - local_copies;
         let copies = others.into_iter().map(|peer| {
             let (copier, sha256) = (self.clone(), sha256.to_owned());
-            // Spawned, so that the copy continues after a majority is reached.
+            // Copy in a separate task, so that the copy continues after a majority has stored the blob.
             tokio::spawn(async move { copier.copy_to(peer, &sha256).await })
         });
         let mut copies: FuturesUnordered<_> = copies.collect();
@@ -199,7 +199,7 @@ impl Blobs {
             if parts.send(name).await.is_err() {
                 return;
             }
-            // A read error truncates the copy, which then fails the peer's hash check.
+            // Just stop on a read error: the peer rejects the truncated copy when it checks the hash.
             while let Some(Ok(bytes)) = content.next().await {
                 let part = BlobPart {
                     sha256: String::new(),
@@ -267,7 +267,7 @@ impl Blobs {
             }
             match self.local.replace(sha256, content).await {
                 Ok(()) => return Ok(FetchOutcome::Stored),
-                // The peer's copy is damaged, or the peer has stopped.
+                // Try the next peer: this one has stopped, or its copy is damaged.
                 Err(error @ (BlobError::Source(_) | BlobError::Mismatch { .. })) => {
                     outcome = Err(BlobError::Unavailable(format!(
                         "failed to copy from coordinator {peer}: {error}"

@@ -247,7 +247,7 @@ impl Replication {
             }
             match copies.next().await {
                 Some(Ok(FetchOutcome::Stored)) => copied += 1,
-                // Files that stay missing appear in the cluster status.
+                // Report nothing here: files that stay missing appear in the cluster status.
                 Some(Ok(FetchOutcome::Remote { .. } | FetchOutcome::Missing)) => {}
                 Some(Err(error)) => last_error = Some(error),
                 None => break,

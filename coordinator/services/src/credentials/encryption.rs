@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn receipt_is_bound_to_tenant_blob_and_key() {
+    fn upload_receipt_differs_by_tenant_file_hash_and_key() {
         let (cipher, other) = (SecretCipher::new("one"), SecretCipher::new("other"));
         let receipt = cipher.receipt(&tenant("nlp"), "ab");
         assert_eq!(
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn standalone_key_survives_restart() {
+    fn encryption_key_of_standalone_coordinator_survives_restart() {
         use std::os::unix::fs::PermissionsExt as _;
         let folder = tempfile::tempdir().unwrap();
         let nlp = tenant("nlp");

@@ -62,7 +62,7 @@ impl RunTokens {
         let mut parts = token.strip_prefix(PREFIX)?.splitn(3, '-');
         let run = parts.next()?.parse().ok()?;
         let epoch = parts.next()?.parse().ok()?;
-        // Hashes are compared in constant time.
+        // Compare as `Hash` values, whose `==` takes constant time.
         let is_valid = Hash::from_hex(parts.next()?).ok()? == self.hash(run, epoch);
         is_valid.then_some((RunId(run), Epoch(epoch)))
     }

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn last_use_of_busy_token_is_stored_hourly() {
+    fn last_use_time_of_frequently_used_token_is_stored_once_per_hour() {
         const MINUTE_US: u64 = 60 * 1_000_000;
         let (uses, mut stored) = (TokenUses::default(), Vec::<u64>::new());
         for minute in 0..200 {

@@ -112,7 +112,7 @@ mod tests {
                 "2027-04-01T00:00Z",
                 "Tue 2027-04-27 14:00 Europe/Berlin",
             ),
-            // This time falls in the DST gap.
+            // Daylight saving time skips 02:30 on 28 March, so the event moves to 03:30.
             (
                 "2027-03-21T02:30",
                 Some(Weekly),

@@ -35,7 +35,7 @@ pub fn people(state: &State, now_us: u64) -> BTreeMap<UserName, Person> {
             );
         }
     }
-    // SSO tokens are short-lived, so the account decides whether its user is still active.
+    // Use the account's `active` flag to tell whether an SSO user is active, because SSO tokens are short-lived.
     for account in state.accounts() {
         let first_us = first_access
             .get(&account.user)

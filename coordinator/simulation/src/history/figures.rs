@@ -119,7 +119,7 @@ fn figures(
             };
             run.attempts.iter().filter(within).count()
         });
-        // The replay has no wait time for runs submitted before the period.
+        // Skip runs submitted before the replayed period, because the replay has no wait time for them.
         if run.submitted_us < history.since_us {
             continue;
         }

@@ -308,7 +308,7 @@ fn array_respects_its_concurrency_limit() {
 }
 
 #[test]
-fn estimates_are_scored_once_similar_runs_have_ended() {
+fn start_estimates_are_checked_for_accuracy_once_similar_runs_have_ended() {
     let runs = (0..40)
         .map(|nth| past_run(nth + 1, "nlp", 8, nth * 50, 100))
         .collect();

@@ -183,7 +183,7 @@ fn describe(
                 id: DeviceId(index.to_string().into()),
                 index: index as u32,
                 model: model_name(model),
-                // Traces have no GPU memory sizes, and their pods request none.
+                // Use 0: traces do not record GPU memory sizes, and their pods request no GPU memory.
                 memory_mib: 0,
                 simulated: true,
                 wiring: DeviceTopology::default(),

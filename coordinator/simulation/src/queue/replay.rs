@@ -156,7 +156,7 @@ fn bootstrap(
         &mut sim,
         Command::AdoptRules(commands::AdoptRules { level }),
     )?;
-    // Traces have no cost tags.
+    // Do not require cost tags, because runs in a trace have none.
     let mut policy = sim.state().policy().clone();
     policy.tag_mode = TagMode::Off;
     try_apply(
@@ -188,7 +188,7 @@ fn bootstrap(
         let pool = match (cluster.mode, owner) {
             (Mode::Shared, _) => 0,
             (Mode::Partition, Some(tenant)) => tenant,
-            // No run can use a node without an owner.
+            // Skip a node that no tenant owns: in partition mode, no run could use it.
             (Mode::Partition, None) => continue,
         };
         let name = node_name(position).map_err(invalid_name)?;
@@ -235,7 +235,7 @@ fn bootstrap(
                 weight: None,
             }),
         )?;
-        // In partition mode each tenant has its own pool, so quotas do not apply.
+        // Set quotas only in shared mode. In partition mode, each tenant has its own pool instead.
         if cluster.mode == Mode::Shared {
             try_apply(&mut sim, quota(tenant, *quota_milli)?)?;
         }
@@ -314,7 +314,7 @@ fn describe(name: &NodeName, pool: PoolName, gpus: u32) -> NodeDescription {
                 wiring: DeviceTopology::default(),
             })
             .collect(),
-        // Trace runs request only GPUs.
+        // The CPU and memory sizes are arbitrary, because runs in a trace request only GPUs.
         cpu_milli: 1_000,
         memory_mib: 1_024,
         runtimes: BTreeSet::from(["process".to_owned()]),
@@ -382,7 +382,7 @@ impl Replay<'_> {
             gpu_model: Some(GPU_MODEL.to_owned()),
             nodes: run.gpus.div_ceil(self.node_gpus),
             pool: Some(pool_name(pool_of(self.cluster, tenant)).map_err(invalid_name)?),
-            // The traces assume that every job resumes where it was stopped.
+            // Allow restarts, because the traces assume that every job resumes where it was stopped.
             launch: LaunchOptions {
                 allow_restart: true,
                 ..LaunchOptions::default()
@@ -396,7 +396,7 @@ impl Replay<'_> {
         let mut ended: Vec<&TraceRun> = history.runs.iter().collect();
         ended.sort_by_key(|run| run.submitted_us.saturating_add_unsigned(run.duration_us));
         for run in ended {
-            // Runs of tenants that no longer exist are useless for prediction.
+            // Skip runs of tenants that no longer exist: they do not help to predict later runs.
             if !self.tenants.contains_key(run.tenant.as_str()) {
                 continue;
             }
@@ -521,7 +521,7 @@ impl Replay<'_> {
             &mut self.sim,
             Command::Submit(commands::Submit {
                 spec,
-                // The trace's user, if any, is already part of the run's `kind`.
+                // Use the tenant's name as the user. The trace's user, if any, is already in the run's `kind`.
                 user: UserName::new(tenant.as_str()).map_err(invalid_name)?,
                 tenant,
                 role: None,

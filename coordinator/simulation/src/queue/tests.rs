@@ -82,7 +82,7 @@ fn runs_complete_on_fewest_nodes_without_oversubscription() {
 }
 
 #[test]
-fn decisions_do_not_depend_on_future_durations() {
+fn scheduler_does_not_use_durations_of_runs_that_have_not_ended() {
     let (trace, cluster) = (trace(JOBS), cluster(CLUSTER));
     let baseline = replay(&trace, &cluster);
     for at_us in [40_000_000_000_u64, 170_000_000_000, 400_000_000_000] {
@@ -119,7 +119,7 @@ fn decisions_do_not_depend_on_future_durations() {
                     .iter()
                     .filter(|segment| segment.start_us < at_us)
                     .map(|segment| {
-                        // End times after the cutoff may differ.
+                        // Mask end times after the cutoff, because they may differ between the two replays.
                         let end_us = match segment.end_us {
                             end_us if end_us <= at_us => end_us,
                             _ => u64::MAX,
@@ -142,7 +142,7 @@ fn decisions_do_not_depend_on_future_durations() {
 }
 
 #[test]
-fn padded_gang_is_charged_only_for_requested_gpus() {
+fn run_rounded_up_to_equal_gpus_per_node_uses_quota_only_for_requested_gpus() {
     let cluster = cluster(
         r#"{"mode": "shared", "nodes": [{"prefix": "n", "count": 3, "gpus": 8}],
             "tenants": {"x": {"quota": 16}, "y": {"quota": 8}}}"#,

@@ -107,7 +107,7 @@ async fn deliver(leader: &Leader, id: u64) -> Option<()> {
     let is_composed =
         |state: &State| Some(state.notifications().channel(id)?.queue.sending.is_some());
     if leader.read(is_composed)? {
-        // A deposed leader must not resend an old message after newer ones.
+        // Confirm leadership first, so that a former leader cannot resend an old message after newer ones.
         leader.driver.linearize().await.ok()?;
     } else {
         leader

@@ -168,7 +168,7 @@ fn outage_and_failover_lose_nothing_and_delay_no_other_channel() {
 }
 
 #[test]
-fn bursts_are_batched_for_at_most_one_minute() {
+fn notifications_in_quick_succession_are_batched_for_at_most_one_minute() {
     let mut simulation = Simulation::default();
     let id = simulation.add_channel("chat");
     for number in 0..90 {

@@ -70,7 +70,7 @@ fn scaling_targets(state: &State) -> BTreeMap<(ModelName, u64), ScalingTarget> {
                 devices.map(|grant| (rank.node.clone(), grant.device.clone()))
             });
             let min = release.least_replicas;
-            // Without a CPU reservation, replicas share a small machine's cores and scaling up does not help.
+            // Scale up only if replicas reserve CPU. Otherwise, new replicas may just share the same cores.
             let can_scale_up = policy.busy_percent > 0 && release.spec.cpu_milli.is_some();
             let scales_to_zero = release.can_scale_to_zero() && policy.staging_sleeps_after_ms > 0;
             let release = ScalingTarget {

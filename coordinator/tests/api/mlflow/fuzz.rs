@@ -25,7 +25,7 @@ fn boundary_numbers() -> Vec<Value> {
 }
 
 fn edge_case_values() -> Vec<Value> {
-    // Must be incompressible: PostgreSQL compresses text before checking the index size limit.
+    // Use hashes, which compress poorly: PostgreSQL compresses text before checking the index size limit.
     let long: String = (0..100).map(|at| blake3::hash(&[at]).to_string()).collect();
     let nested = (0..125).fold(json!(1), |inner, _| json!([inner]));
     let names: Vec<String> = (0..1_200).map(|at| format!("tags.t{at}")).collect();

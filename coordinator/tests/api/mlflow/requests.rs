@@ -88,7 +88,7 @@ async fn runs_are_readable_by_tenant_and_writable_by_creator() {
     );
     let denied = call_expecting_error(&platform, &outsider, "POST", "runs/log-batch", batch).await;
     assert_eq!(denied, (404, "RESOURCE_DOES_NOT_EXIST".to_owned()));
-    // Experiment names are scoped to the tenant.
+    // Another tenant can create an experiment with the same name.
     call(
         &platform,
         &outsider,

@@ -118,7 +118,7 @@ impl<'a> Fixture<'a> {
 }
 
 #[test]
-fn table_covers_every_mlflow_route() {
+fn access_table_lists_every_mlflow_route() {
     for (prefix, routes) in [
         ("mlflow", tracking_routes()),
         ("mlflow-artifacts", artifact_routes()),

@@ -53,7 +53,7 @@ impl AuditFilter {
         // Treat 0 as unbounded, so that tampered rows with a sequence number below 1 are returned too.
         let after = self.after.filter(|after| *after > 0);
         let actors = self.actors.iter().map(Value::from).collect::<Vec<_>>();
-        // The database index returns one actor's entries in order. Filtering by several actors requires a sort.
+        // Use `=` for one actor, so that the index returns the entries in order. Several actors require a sort.
         let actor_sql = match actors.len() {
             1 => "actor = ?".to_owned(),
             count => format!("actor IN ({})", vec!["?"; count].join(", ")),

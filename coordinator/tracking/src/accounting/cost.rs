@@ -149,7 +149,7 @@ impl CostReport {
         let mut at_us = since_us;
         loop {
             let (key, group_end_us) = self.by.group(row, at_us);
-            // The calendar ends with the year 9999.
+            // Also stop if time no longer advances, which happens at the calendar's limit, the year 9999.
             let is_last = group_end_us >= until_us || group_end_us <= at_us;
             let end_us = if is_last { until_us } else { group_end_us };
             self.groups.entry(key).or_default().add(row, at_us, end_us);

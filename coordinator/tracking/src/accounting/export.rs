@@ -100,7 +100,7 @@ pub(crate) async fn store(
             .execute()
             .await?;
     }
-    // Acknowledge only the given records: the database may be ahead of this member's state.
+    // Acknowledge only the given records: the database may have newer ones that this coordinator has not seen.
     Ok(Ok(records.last().map_or(before, |record| record.sequence)))
 }
 

@@ -187,7 +187,7 @@ impl BlobStore {
         S: Stream<Item = Result<Bytes, E>>,
         E: std::fmt::Display,
     {
-        // Verify the existing copy, because the sender will delete its own.
+        // Check that an already stored blob is intact, because the sender deletes its copy after the upload.
         let existed = self.exists(sha256).await? && self.is_intact(sha256).await?;
         let (_, size_bytes) = match existed {
             true => receive(bytes, Some(sha256), limit_bytes, None).await?,

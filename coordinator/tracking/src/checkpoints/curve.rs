@@ -17,7 +17,7 @@ impl SupersededPoints {
         let rollback =
             |resume: &ResumeView| Some((resume.checkpoint.as_ref()?.saved_us..resume.at_us, None));
         let rollbacks: Vec<_> = resumes.iter().filter_map(rollback).collect();
-        // System metrics are never superseded, because their steps count samples instead of training steps.
+        // Keep all points of system metrics after a resume: their steps count samples, not training steps.
         (!rollbacks.is_empty() && !key.starts_with("system/")).then_some(Self { rollbacks })
     }
 

@@ -54,7 +54,7 @@ pub(super) async fn check(folder: &Path, database: &Path) -> Result<(), Tracking
     };
     if !database.exists() {
         tracing::warn!(database = %database.display(), "tracking database was deleted and its data is lost; creating an empty one");
-        // The new database counts from zero.
+        // Remove the old counter file, because the new database counts its commits from zero.
         let _ = fs::remove_file(folder.join(FILE));
         return Ok(());
     }
@@ -63,7 +63,7 @@ pub(super) async fn check(folder: &Path, database: &Path) -> Result<(), Tracking
     let mut connection = options.read_only(true).connect().await?;
     let actual = read_counter(&mut connection).await?;
     connection.close().await?;
-    // The counter wraps around.
+    // Use wrapping subtraction, because the counter wraps around on overflow.
     let missing = expected.wrapping_sub(actual);
     if missing <= 0 {
         return Ok(());

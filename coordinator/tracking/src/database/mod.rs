@@ -95,7 +95,8 @@ impl Database {
         // Discard sqlx's error, which would echo the invalid value.
         let options = PgConnectOptions::from_str(url)
             .map_err(|_| invalid("invalid port or parameter value".to_owned()))?;
-        // A `/` in the password ends the host, so the rest of the password would be displayed as the database name.
+        // Reject `@` in the database name: an unescaped `/` in the password puts the rest of the password there, where
+        // it would be displayed.
         if options
             .get_database()
             .is_none_or(|name| name.is_empty() || name.contains('@'))
@@ -202,7 +203,7 @@ async fn migrate(migrations: Migrator, connection: &mut impl Migrate) -> Result<
 /// still considers the transaction open. The next `begin` would only set a savepoint, and all later reads would see a
 /// stale snapshot.
 async fn has_no_transaction(connection: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
-    // The ping waits for the rollback that was queued when the transaction was dropped.
+    // Ping first, to wait for the rollback that was queued when the transaction was dropped.
     connection.ping().await?;
     Ok(!connection.is_in_transaction())
 }

@@ -248,7 +248,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn packing_round_trips_bit_for_bit(
+        fn metric_points_are_bit_identical_after_packing_and_unpacking(
             raw in proptest::collection::vec((any::<i64>(), any::<u64>(), any::<u64>()), 0..300)
         ) {
             let points: Vec<Point> = raw.iter()
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn rejects_oversized_count_without_allocating() {
+    fn unpack_rejects_impossibly_large_point_count_without_allocating() {
         let mut corrupt = vec![VERSION];
         push_varint(&mut corrupt, u64::MAX);
         assert!(unpack(&corrupt, &mut Vec::new()).is_err());

@@ -90,7 +90,7 @@ pub(crate) async fn find(
             query = query.bind(*name);
         }
         let mut rows: Vec<SeriesRow> = query.fetch_all().await?;
-        // After corruption, a series may have two partly filled chunks. Sort so that the later chunk is appended to.
+        // Sort so that new points go to the later chunk if corruption has left a series two partly filled chunks.
         rows.sort_by_key(|row| row.6);
         for (name, id, points, step, time_us, bits, first, packed) in rows {
             let stored = StoredSeries {

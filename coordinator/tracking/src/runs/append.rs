@@ -334,7 +334,7 @@ impl Appender<'_, '_> {
                 error,
                 ended_us,
             } => {
-                // One rank's success must not overwrite another rank's failure.
+                // Keep a `failed` status, so that one rank's success does not overwrite another rank's failure.
                 self.transaction
                     .query(
                         "UPDATE tracked_run SET \
@@ -414,7 +414,7 @@ impl Appender<'_, '_> {
                 self.register(sequence, &name, framework, manifest, &files, version)
                     .await
             }
-            // The caller buffers points separately.
+            // Nothing to store here: the caller buffers metric points and writes them separately.
             Body::Points(_) => Ok(()),
         }
     }

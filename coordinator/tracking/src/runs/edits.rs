@@ -203,7 +203,7 @@ impl WritableRun {
         let mut all = Vec::with_capacity(by_name.len());
         for (name, mut points) in by_name {
             let stored = found.remove(&name);
-            // A point newer than the latest stored one cannot be a duplicate.
+            // Skip loading stored points if all new points are newer, because none of them can be stored already.
             let is_newer = |point: &Point| {
                 let stored = stored.as_ref();
                 stored
@@ -279,7 +279,7 @@ impl Tracking {
                     let reason = format!("run {} has already started", run.run);
                     return Ok(Err(TrackingError::Exists(reason)));
                 }
-                // A platform run may already have a row, created by its node's system metrics.
+                // Update the row if it exists: system metrics from the run's node may have created it already.
                 let (id,): (i64,) = transaction
                     .query(
                         "INSERT INTO tracked_run \

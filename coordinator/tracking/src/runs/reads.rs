@@ -115,7 +115,7 @@ impl Tracking {
             .bind(sha256)
             .fetch_all()
             .await?;
-        // Model files are stored as JSON text. A scan is acceptable, since there are far fewer models than runs.
+        // Scan each version's JSON file list. This is fast enough, since there are far fewer models than runs.
         let from_models: Vec<(String, String, String, String)> = snapshot
             .query(
                 "SELECT r.run, r.user_name, r.tenant, m.tenant FROM model_version v \
@@ -228,7 +228,7 @@ impl Tracking {
             )
             .bind(id)
             .bind(column(end))
-            // A chunk holds at most `CHUNK_POINTS` points, so earlier chunks cannot overlap the page.
+            // Skip chunks that start over `CHUNK_POINTS` before the page: they are too short to overlap it.
             .bind(column(skip) - CHUNK_POINTS as i64)
             .fetch_all()
             .await?;

@@ -242,7 +242,7 @@ impl Tracking {
             let rows = query.fetch_batch(&mut snapshot, cursor, batch).await?;
             let is_last = rows.len() < batch as usize;
             match rows.last() {
-                // A custom order uses an offset, so the database sorts again for each batch.
+                // With a custom sort order, page by offset. The database sorts again for each batch.
                 _ if query.is_ordered => cursor.skip += u64::from(batch),
                 Some(last) => {
                     cursor.started_us = last.run.started_us;
@@ -363,7 +363,7 @@ impl RunSearch {
             false => " AND $2 = $2 AND r.id < $3",
         };
         if let Some(experiments) = &self.experiments {
-            // `IN ()` is not portable SQL.
+            // Use an always-false condition for an empty list, because `IN ()` is not portable SQL.
             sql += &match experiments.len() {
                 0 => " AND 1 = 0".to_owned(),
                 count => format!(

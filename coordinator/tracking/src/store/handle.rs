@@ -206,7 +206,7 @@ impl Tracking {
                 .for_each(|record| record.reject_files(&forbidden));
         }
         for record in &mut records {
-            // Boxed to keep every caller's future small, because stacks are small.
+            // Box this future to keep the callers' futures small, because stack space is limited.
             Box::pin(self.assign_version(run, author, writer, record)).await?;
         }
         let (reply, response) = oneshot::channel();
@@ -281,7 +281,7 @@ impl Tracking {
     pub async fn close(self) {
         let (reply, done) = oneshot::channel();
         if self.write(WriteRequest::Close { reply }).await.is_ok() {
-            // An error means that the writer has already exited.
+            // Ignore an error, which only means that the writer task has already exited.
             let _ = done.await;
         }
         self.readers.close().await;

@@ -46,7 +46,7 @@ fn files(folder: &Path) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn put_round_trips_and_is_idempotent() {
+async fn stored_blob_is_read_back_unchanged_and_can_be_stored_twice() {
     let folder = tempfile::tempdir().unwrap();
     let store = BlobStore::open(folder.path()).await.unwrap();
     assert!(!store.exists(HELLO).await.unwrap());
@@ -128,7 +128,7 @@ async fn rejects_names_that_are_not_sha256_hashes() {
 }
 
 #[tokio::test]
-async fn open_removes_partial_uploads() {
+async fn opening_the_store_removes_partial_uploads() {
     let folder = tempfile::tempdir().unwrap();
     let store = BlobStore::open(folder.path()).await.unwrap();
     store.put(HELLO, bytes(&["hello"]), 5).await.unwrap();
@@ -194,7 +194,7 @@ async fn put_repairs_truncated_corrupt_or_deleted_blob() {
 }
 
 #[tokio::test]
-async fn stale_reader_does_not_quarantine_repaired_blob() {
+async fn reader_of_old_corrupt_copy_does_not_remove_repaired_blob() {
     let folder = tempfile::tempdir().unwrap();
     let store = BlobStore::open(folder.path()).await.unwrap();
     let blob = Bytes::from(vec![7; 400_000]);

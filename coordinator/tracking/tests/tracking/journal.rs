@@ -433,7 +433,7 @@ async fn model_name_belongs_to_first_registering_tenant(db: TestDatabase) {
             .append_journal(run, &ana(tenant), "w-1", line)
             .await
             .unwrap();
-        // A rejected record still advances the watermark, so it does not block later ones.
+        // A rejected record is still acknowledged, so it does not block later records.
         assert_eq!(appended.watermark, 1);
         results.push(appended.results.concat());
     }

@@ -29,7 +29,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 20, ..ProptestConfig::default() })]
 
     #[test]
-    fn arbitrary_delivery_stores_points_once_in_order_on_sqlite(
+    fn metrics_are_stored_once_and_in_order_however_delivered_on_sqlite(
         calls in calls(),
         sizes in proptest::collection::vec(1..900_u64, 12),
     ) {
@@ -37,7 +37,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_delivery_stores_points_once_in_order_on_postgres(
+    fn metrics_are_stored_once_and_in_order_however_delivered_on_postgres(
         calls in calls(),
         sizes in proptest::collection::vec(1..900_u64, 12),
     ) {

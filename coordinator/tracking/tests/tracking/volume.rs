@@ -20,7 +20,7 @@ fn peak_kib() -> u64 {
 }
 
 async fn downsamples_million_points_in_bounded_memory(db: TestDatabase) {
-    // One database at a time, because peak memory is measured for the whole process.
+    // Test one database at a time, because peak memory is measured for the whole process.
     static SERIAL: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let _serial = SERIAL.lock().await;
     let tracking = db.open().await;
@@ -40,7 +40,7 @@ async fn downsamples_million_points_in_bounded_memory(db: TestDatabase) {
         .unwrap()
         .unwrap();
     let grown = peak_kib() - before;
-    // Loading all points would take 24 MB.
+    // Allow 8 MiB of growth, well below the 24 MB that loading all points would take.
     assert!(grown < 8 << 10, "reading grew the process by {grown} KiB");
     assert_eq!(series.count, records * points_per_record);
     assert!(series.points.len() <= 1_000 && series.points.len() > 500);

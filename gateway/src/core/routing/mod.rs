@@ -564,7 +564,7 @@ impl<R: Clone> Version<R> {
         }
         let served = self.replicas.iter().filter(|replica| replica.is_served);
         let peers = PeerHealth::summarize(served.map(|replica| &replica.health));
-        // If healthy replicas were removed, more than half of the rest may now be ejected.
+        // Reinstate all replicas if over half are ejected, which can happen when healthy replicas are removed.
         if peers.ejected * 2 > peers.count {
             self.replicas
                 .iter_mut()

@@ -75,7 +75,7 @@ const RETRIED: Completion = Completion {
 };
 
 #[test]
-fn weights_hold_across_unrelated_table_updates() {
+fn traffic_split_is_kept_across_unrelated_routing_table_updates() {
     let mut routing = routing(&[
         (1, 99, false, &["a"]),
         (2, 1, true, &["b"]),
@@ -199,7 +199,7 @@ fn retries_each_replica_once_then_falls_back_to_another_version() {
 }
 
 #[test]
-fn pinned_version_never_falls_back() {
+fn request_for_specific_version_never_falls_back_to_another() {
     let mut routing = routing(&[(1, 50, false, &["a"]), (2, 50, false, &["b"])]);
     let mut tried = RetryState::default();
     let target = RequestTarget::parse("/churn/v2");
@@ -241,7 +241,7 @@ fn old_table_stays_active_until_its_last_request_ends() {
 }
 
 #[test]
-fn endpoint_change_replaces_replica() {
+fn replica_whose_address_changes_is_treated_as_new_replica() {
     let mut routing = routing(&[(1, 100, false, &["a"])]);
     let before = route(&mut routing, "/churn", 0).unwrap();
     let mut moved = table(2, &[(1, 100, false, &["a"])]);

@@ -58,7 +58,7 @@ class _Training:
 
     def __init__(self) -> None:
         self.number = next(_trainings)
-        # Some file systems round modification times down.
+        # Round down to whole seconds, as some file systems do with modification times.
         self._started_s = int(time.time())
         self._script_listens = stopping.is_listening()
         self._is_active: Optional[bool] = None
@@ -73,7 +73,7 @@ class _Training:
 
     def report(self, paths: list[str], step: int, local_rank: int) -> None:
         """Logs a checkpoint as one shard per node that has written to it. Every rank calls it after its own save."""
-        # The reduction also acts as a barrier, because the other ranks of this node may still be writing.
+        # Count the nodes. This also waits for the other ranks of this node, which may still be writing.
         (nodes,) = ranks.all_reduce("SUM", int(local_rank == 0))
         own = [path for path in dict.fromkeys(paths) if local_rank == 0 and os.path.exists(path)]
         if nodes > 1:
@@ -85,7 +85,7 @@ class _Training:
             guarded(self._log, None, step, None)
         elif own and found:
             guarded(self._log, own, step, shards)
-        # No rank may overwrite the files during the snapshot.
+        # Make all ranks wait, so that none overwrites the files while they are being copied.
         ranks.barrier()
 
     def _own_parts(self, path: str) -> list[str]:
@@ -163,7 +163,7 @@ def transformers_train(module: Any) -> Callable[..., Any]:
     def around(trainer: Any, arguments: dict[str, Any]) -> Iterator[None]:
         args, resume = trainer.args, arguments.get("resume_from_checkpoint")
         if resume is True and not (os.path.isdir(args.output_dir) and module.get_last_checkpoint(args.output_dir)):
-            # The Trainer raises an error if asked to resume without a checkpoint, as on the first attempt.
+            # Start from scratch if there is no checkpoint yet, or the Trainer would raise an error.
             arguments["resume_from_checkpoint"] = None
         if getattr(args, "save_only_model", False):
             notify("checkpoints are not reported: save_only_model omits the optimizer state", once="save_only_model")
@@ -268,7 +268,7 @@ class _LightningCheckpoints:
             name = last.CHECKPOINT_NAME_LAST + last.FILE_EXTENSION
             path = last.last_model_path = last.last_model_path or os.path.join(last.dirpath, name)
             if trainer.is_global_zero and os.path.islink(path):
-                # With save_last="link", writing through the symlink would overwrite the best model.
+                # Remove the symlink of save_last="link": writing through it would overwrite the best model.
                 os.unlink(path)
         trainer.save_checkpoint(path, weights_only=False)
 
@@ -278,7 +278,7 @@ class _LightningCheckpoints:
         (path, step), self.pending = self.pending, None
         writer = getattr(trainer.strategy.checkpoint_io, "_executor", None)
         if writer is not None:
-            # AsyncCheckpointIO has one thread, so this waits for its earlier writes.
+            # Wait for pending writes by queuing a no-op behind them on AsyncCheckpointIO's only thread.
             writer.submit(int).result()
         paths = [path]
         for callback in _model_checkpoints(trainer):

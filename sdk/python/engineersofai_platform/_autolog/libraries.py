@@ -26,7 +26,7 @@ _LEARNERS = ("sklearn", "imblearn", "xgboost", "lightgbm")
 def _simple(values: dict[str, Any]) -> dict[str, Any]:
     """Returns the scalar parameters. Skips objects and None values (None means the library's default)."""
     known = {str(name): value for name, value in values.items() if isinstance(value, (bool, int, float, str))}
-    # NaN marks a missing value.
+    # Drop parameters that are NaN, which stands for a missing value. Only NaN is unequal to itself.
     return {name: value for name, value in known.items() if value == value}
 
 
@@ -169,7 +169,7 @@ def _patch_xgboost(module: Any) -> None:
 
 
 def _last(values: Any) -> Any:
-    # Cross-validation reports (mean, standard deviation).
+    # Take the mean if the value is a (mean, standard deviation) pair from cross-validation.
     return values[-1][0] if isinstance(values[-1], tuple) else values[-1]
 
 
@@ -243,7 +243,7 @@ def _patch_lightning(module: Any) -> None:
         def _log(self, trainer: Any, metrics: Any, others: set[str], ours: set[str]) -> None:
             # Skip tensors that were already seen. Compare by identity, because a new value may equal the old.
             fresh = {name: value for name, value in metrics.items() if self._seen.get(name) is not value}
-            # Step metrics and epoch metrics each contain stale copies of the other kind.
+            # Exclude `others`: Lightning's step metrics include stale epoch metrics, and vice versa.
             found = _numbers(fresh, others)
             self._seen.update({name: fresh[name] for name in found})
             # Do not use `|=` here: with a dict view it makes a new set and leaves the caller's unchanged.
@@ -268,7 +268,7 @@ def _patch_lightning(module: Any) -> None:
         }
 
     def prepare(run: Run, arguments: Any, options: dict[str, Any]) -> dict[str, Any]:
-        # A failed earlier training may have left its callback behind.
+        # Remove any callback that an earlier, failed training left behind.
         finish(run, arguments, options)
         arguments[0].callbacks.append(LoggingCallback(run))
         return options
@@ -311,7 +311,7 @@ def _patch_transformers(module: Any) -> None:
         return {**_simple(output), "model_class": type(model).__name__, "resumable_model": model}
 
     def prepare(run: Run, arguments: Any, options: dict[str, Any]) -> dict[str, Any]:
-        # A failed earlier training may have left its callback behind.
+        # Remove any callback that an earlier, failed training left behind.
         arguments[0].remove_callback(LoggingCallback)
         arguments[0].add_callback(LoggingCallback(run))
         return options

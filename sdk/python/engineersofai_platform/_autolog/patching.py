@@ -166,7 +166,8 @@ def with_logging(
     def call(*arguments: Any, **options: Any) -> Any:
         own, thread = None, threading.get_ident()
         with _lock:
-            # Fits in sklearn's worker threads (a forest's trees) are nested. Fits in the script's threads are not.
+            # Treat fits that sklearn starts in worker threads (a forest's trees) as part of the outer training, but
+            # not fits in the script's own threads.
             is_part = thread in _fits or bool(_fits) and _is_called_by("sklearn.", "imblearn.")
             if _originals is not None and not is_part:
                 _fits[thread] = own = Fit()

@@ -246,7 +246,7 @@ def _copy(result_for: http.client.HTTPResponse, into: BinaryIO) -> None:
         try:
             into.write(block)
         except OSError as error:
-            # A local disk error must not be retried like a network error.
+            # Raise PlatformError, so that a local disk error is not retried like a network error.
             raise PlatformError(f"cannot save the download ({reason(error)}); free some space") from error
 
 

@@ -35,7 +35,7 @@ def is_secondary(error: BaseException) -> bool:
     """Returns whether the error only reports a peer's death or the timeout of a collective."""
     text = f"{type(error).__module__}.{type(error).__name__}: {error}"
     if type(error).__name__ == "ProcessRaisedException":
-        # torch.multiprocessing.spawn quotes the worker's traceback, including its source lines.
+        # Drop indented lines, so that source code quoted by torch.multiprocessing.spawn cannot match the patterns.
         text = "\n".join(line for line in text.splitlines() if not line.startswith(" "))
     if _COLLECTIVE.search(text) and _LOST_PEER.search(text):
         return True
@@ -60,7 +60,7 @@ def record(error: BaseException, rank: Optional[int]) -> None:
         if ranks.count() > 1:
             rank = ranks.rank()
         elif kind in ("ProcessRaisedException", "ProcessExitedException"):
-            # The index of a spawned process is its rank only on the first node.
+            # Use the failed process's index as its rank only on the first node. On other nodes the two differ.
             rank = None if rank else getattr(error, "error_index", None)
         elif "torch.distributed.run" in sys.modules and "LOCAL_WORLD_SIZE" not in os.environ:
             rank = None
@@ -73,7 +73,7 @@ def _marker(pid: int) -> str:
 
 def _record_worker(error: Any) -> None:
     """Records a worker of torchrun that ended without an exception: by a signal, or by `sys.exit`."""
-    # torchrun's timestamps are whole seconds, so it may blame any of the workers that failed in that second.
+    # Check every worker that failed within a second of the first: torchrun's whole-second times cannot order them.
     until = error.get_first_failure()[1].timestamp + 1
     for rank, worker in error.failures.items():
         is_stopped = worker.exitcode in (-signal.SIGTERM, 128 + signal.SIGTERM)

@@ -166,7 +166,7 @@ def exit_together() -> None:
     try:
         ranks.barrier()
     except RuntimeError:
-        # A faster rank has left the barrier and closed its connections.
+        # Ignore the error: a faster rank has already left the barrier and closed its connections.
         pass
     release()
 

@@ -36,7 +36,7 @@ class Files:
             return True
         try:
             folder = self._source.folder(old)
-        # Each storage backend raises its own exception types.
+        # Catch every exception, because each storage backend raises its own types.
         except Exception as error:
             return self._cannot_list(label, old, error)
         known = self._platform.files(new) if skip_existing and new.startswith(PLATFORM_URI_PREFIX) else {}
@@ -74,7 +74,7 @@ class Files:
     def _copy_one(self, label: str, folder: Any, path: str, new: str) -> bool:
         try:
             with tempfile.TemporaryDirectory(prefix="platform-import-") as location:
-                # Local files are read in place.
+                # Read a local file in place, and download any other file.
                 at_source = getattr(folder, "artifact_dir", None)
                 local = (
                     os.path.join(at_source, path) if at_source else folder.download_artifacts(path, dst_path=location)

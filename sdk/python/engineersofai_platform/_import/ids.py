@@ -20,7 +20,7 @@ COMPLETE = "platform.import.whole"
 # Value of `COMPLETE` for a run that was still active when it was imported. Its files may have changed since.
 UNFINISHED = "no"
 
-# MLflow's own tags may contain ids, such as those of a run's parent or its logged models.
+# Prefix of MLflow's own tags, whose values may contain ids, such as those of a run's parent or logged models.
 MLFLOW_TAG_PREFIX = "mlflow."
 PARENT = "mlflow.parentRunId"
 _ID = re.compile(r"\b(?:m-)?[0-9a-f]{32}\b")

@@ -65,10 +65,10 @@ class Locations:
         if parts.scheme == "file":
             return Path(unquote(parts.path).replace("\\", "/"))
         if parts.scheme == "mlflow-artifacts" and self._store:
-            # The default destination of `mlflow server`.
+            # Look in `mlartifacts`, where `mlflow server` stores artifacts by default.
             served = self._store.parent / "mlartifacts"
             return served / unquote(parts.path).lstrip("/") if served.is_dir() else None
-        # A scheme of one letter is a Windows drive.
+        # Treat a one-letter scheme as a Windows drive letter, and so as a local path.
         return Path(uri.replace("\\", "/")) if len(parts.scheme) <= 1 else None
 
     @staticmethod

@@ -66,7 +66,7 @@ class Models:
         if not experiment:
             return None
         run = model.source_run_id and self.runs.ensure(model.source_run_id)
-        # Creating the run may have created the model too.
+        # Look the model up again, because creating its run may have created the model too.
         known = self._ids.models.get(id)
         return known.id if known else self.create(id, experiment, model.name, run or None, model.model_type, model)
 

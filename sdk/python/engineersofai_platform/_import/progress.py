@@ -103,5 +103,5 @@ class Progress:
             self._stream.write(text)
             self._stream.flush()
         except (OSError, ValueError):
-            # A closed output stream must not abort the import.
+            # Drop the message if the output stream is closed, so that the import continues.
             pass

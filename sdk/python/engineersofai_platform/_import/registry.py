@@ -56,7 +56,7 @@ class Registry:
         existing = self._ensure(model, origin)
         if existing is None:
             return False
-        # Some MLflow stores return version numbers as strings.
+        # Convert version numbers to int, because some MLflow stores return them as strings.
         numbers = {int(version.version): self._copy_version(version) for version in versions}
         aliases = {alias["alias"] for alias in existing.get("aliases", [])}
         if COMPLETE not in tags_of(existing):
@@ -120,7 +120,7 @@ class Registry:
         existing = self._existing.setdefault(name, {})
         number, is_complete = existing.get(origin, (0, False))
         try:
-            # A version numbered below `wanted` is a placeholder that an interrupted `_create` left behind.
+            # Delete a version numbered below `wanted`: it is a placeholder left by an interrupted `_create`.
             if 0 < number < wanted:
                 self._delete(name, number)
                 number = 0

@@ -141,7 +141,8 @@ class Runs:
         batch.pairs(TAGS, {key: value for key, value in self._ids.tags(run.data.tags).items() if key != NAME})
         self._copy_metrics(run, batch, known)
         batch.flush()
-        # If the run was active during the last import, its files may have changed without changing size.
+        # Skip existing files only when resuming an incomplete copy. If the run was active during the last import, its
+        # files may have changed without changing size.
         skip_existing = not known.is_new and known.complete is None
         known.lacks_files = not self._files.copy(label, run.info.artifact_uri, known.files, skip_existing)
         is_complete = batch.is_complete and not known.lacks_files

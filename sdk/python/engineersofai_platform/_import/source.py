@@ -78,7 +78,7 @@ class Source:
         store = _sqlite_file(uri) if uri.startswith("sqlite:") else uri
         self._locations = Locations(None if "://" in store else store)
         self.Failure: type[Exception] = mlflow.exceptions.MlflowException
-        # URIs such as mlflow-artifacts:/1 are resolved against the global tracking URI.
+        # Set the global tracking URI too, because MLflow resolves URIs such as mlflow-artifacts:/1 against it.
         mlflow.set_tracking_uri(uri)
         mlflow.set_registry_uri(uri)
         self._client = self._open(lambda: mlflow.MlflowClient(tracking_uri=uri, registry_uri=uri))
@@ -136,7 +136,7 @@ class Source:
         """Yields every point of a metric in a stable order."""
         store = getattr(getattr(self._client, "_tracking_client", None), "store", None)
         if store is None or self.given.startswith("file:") or "://" not in self.given:
-            # File stores do not paginate.
+            # Fetch the whole history in one call, because MLflow's file stores do not paginate.
             yield from self._client.get_metric_history(run, key)
             return
         token = None

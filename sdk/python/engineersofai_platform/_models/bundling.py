@@ -61,7 +61,7 @@ class Code:
             return
         self.files[name] = path
         if "." in name:
-            # Importing a module also runs its parent packages.
+            # Add the parent packages too, because importing a module also runs them.
             self._add_module(name.rpartition(".")[0])
         for imported in _imports(_parsed(path), module):
             self._add_module(imported)
@@ -116,7 +116,7 @@ def code_of(model: Any, traverse: bool) -> Code:
     for kind in type(model).__mro__:
         code.add(kind)
     if hasattr(model, "_flatten_layers"):
-        # Keras saves only the class names of layers, so loading needs their source.
+        # Bundle the source of each layer's class, because Keras saves only the class names.
         for layer in model._flatten_layers():
             code.add(type(layer))
             for value in list(vars(layer).values()):
@@ -141,7 +141,7 @@ class _ObjectWalker(pickle.Pickler):
     """Visits every object that pickling would, and discards the output."""
 
     def __init__(self, code: Code) -> None:
-        # Out-of-band buffers avoid copying large arrays.
+        # Pass `buffer_callback`, so that pickle does not copy large arrays.
         super().__init__(_NullWriter(), protocol=5, buffer_callback=lambda buffer: None)
         self._code = code
 

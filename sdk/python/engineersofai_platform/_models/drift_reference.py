@@ -161,7 +161,7 @@ def _described(value: Any, names: list[str], what: str) -> list[dict[str, Any]]:
         return [column(name, [_cell(cell) for cell in item.to_list()]) for name, item in zip(names, columns)]
     if len(getattr(rows_sample, "shape", ())) == 2:
         rows_sample = rows_sample[:, :MAX_COLUMNS]
-    # Sparse matrices have no `tolist`.
+    # Convert a sparse matrix to a dense array first, because sparse matrices have no `tolist`.
     rows = to_jsonable(rows_sample.toarray() if hasattr(rows_sample, "toarray") else rows_sample)
     return [column(name, [value_of(row, name, index) for row in rows]) for index, name in enumerate(names)]
 
@@ -218,7 +218,7 @@ def _tail(frequencies: dict[str, int]) -> Optional[dict[str, Any]]:
     rows = sum(frequencies.values())
     if 2 * sum(times for text, times in frequencies.items() if times == 1 or _TIME.fullmatch(text)) >= rows:
         return None
-    # A new category is a sign of drift only if the reference covers nearly all existing categories.
+    # Store no list of known categories if over 5 % of rows have a rare one: new categories are then not drift.
     if 20 * sum(times for times in frequencies.values() if times <= 2) > rows:
         return {}
     return {"known": sorted({_checksum(text) for text, times in frequencies.items() if times > 1})}
@@ -246,7 +246,7 @@ def _edges(numbers: list[float]) -> list[float]:
     """Returns the deciles as bin edges. A value that spans several deciles, such as 0, gets its own bin."""
     if not numbers:
         return []
-    # No edge may separate values that differ only by rounding.
+    # Shift the edges so that values that differ only by rounding error fall into the same bin.
     error = rounding_error(numbers)
     exact = (numbers[math.ceil(len(numbers) * part / 10) - 1] for part in range(1, 10))
     deciles = Counter(numbers[bisect_right(numbers, value + error) - 1] for value in exact)

@@ -110,7 +110,7 @@ def requirements_of(
     """Returns the versions of the model's dependencies, and the matching requirement lines."""
     wanted = {*chosen.needs, *needs, *(code.packages if chosen.names_classes else ())}
     if takes_table:
-        # The server converts requests to a DataFrame.
+        # Require pandas, because the model server converts requests to a DataFrame.
         wanted.add("pandas")
     stable = _STABLE if chosen.names_classes else wanted
     return requirements.versions_and_lines(wanted, stable, chosen.needs[0] if chosen.needs else "")
@@ -121,7 +121,7 @@ def _copy(source: str, folder: str) -> dict[str, Any]:
         shutil.copytree(source, folder, dirs_exist_ok=True)
     elif os.path.isfile(source):
         shutil.copy(source, folder)
-        # Large ONNX models store their weights in a sibling file, model.onnx.data or model.onnx_data.
+        # Also copy model.onnx.data or model.onnx_data, where large ONNX models store their weights.
         parent, name = os.path.dirname(os.path.abspath(source)), os.path.basename(source)
         for other in os.listdir(parent) if name.endswith(".onnx") else []:
             if other.startswith(name) and other != name and os.path.isfile(os.path.join(parent, other)):
@@ -162,7 +162,7 @@ def _save_sklearn(model: Any, folder: str) -> dict[str, Any]:
     except OSError:
         raise
     except Exception:
-        # skops is not installed, or does not support an object in the model.
+        # Fall back to joblib: skops is not installed, or does not support an object in the model.
         _remove(folder, "model.skops")
     import joblib  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
@@ -171,7 +171,7 @@ def _save_sklearn(model: Any, folder: str) -> dict[str, Any]:
     except OSError:
         raise
     except Exception:
-        # Lambdas can only be pickled by value.
+        # Fall back to `_save_pickle`, which can save lambdas if cloudpickle is installed.
         _remove(folder, "model.joblib")
         return {**_save_pickle(model, folder), **_classes(model)}
     return {
@@ -187,7 +187,7 @@ def _save_xgboost(model: Any, folder: str) -> dict[str, Any]:
         model.save_model(os.path.join(folder, "model.ubj"))
         path = "model.ubj"
     except (ValueError, TypeError):
-        # XGBoost releases before 1.6 write JSON only.
+        # Fall back to JSON, because XGBoost before 1.6 cannot write the .ubj format.
         _remove(folder, "model.ubj")
         path = "model.json"
         model.save_model(os.path.join(folder, path))
@@ -205,8 +205,8 @@ def _save_xgboost(model: Any, folder: str) -> dict[str, Any]:
 def _save_lightgbm(model: Any, folder: str) -> dict[str, Any]:
     booster = getattr(model, "booster_", model)
     booster.save_model(os.path.join(folder, "model.txt"))
-    # The file has only class indices, so the manifest stores the labels. A model with a custom objective returns raw
-    # scores instead of classes.
+    # Store the class labels in the manifest, because the file has only their indices. Omit them for a model with a
+    # custom objective, which returns raw scores instead of classes.
     classes = {} if callable(getattr(model, "objective", None)) else _classes(model, 100_000)
     return {"format": "text", "path": "model.txt", "loads_code": False, **classes}
 
@@ -248,12 +248,12 @@ def _save_torch(model: Any, folder: str) -> dict[str, Any]:
         fields.update(format="state_dict", path="state_dict.pt", loads_code=False)
     try:
         torch.save(model, os.path.join(folder, "module.pt"))
-        # The server loads this file, because the weights do not describe the architecture.
+        # Have the server load the whole pickled module, because the weights do not describe the architecture.
         fields.update(module="module.pt", loads_code=True)
     except OSError:
         raise
     except Exception as error:
-        # Pickling fails if the module contains a lambda, for example. The weights are still worth registering.
+        # Register only the weights if the module cannot be pickled, for example because it contains a lambda.
         _remove(folder, "module.pt")
         fields["module"] = None
         fields["module_error"] = f"{type(error).__name__}: {error}"
@@ -264,7 +264,7 @@ def _save_tensorflow(model: Any, folder: str) -> dict[str, Any]:
     if hasattr(model, "save"):
         try:
             model.save(os.path.join(folder, "model.keras"))
-            # The backend is a separate package, which must be selected before Keras is imported.
+            # Record the backend: it is a separate package, which must be selected before Keras is imported.
             keras = sys.modules.get("keras")
             backend = str(keras.backend.backend()) if keras is not None else "tensorflow"
             fields = {"path": "model.keras", "loads_code": False, "backend": backend}
@@ -273,9 +273,9 @@ def _save_tensorflow(model: Any, folder: str) -> dict[str, Any]:
             raise
         except Exception:
             if "tensorflow" not in sys.modules:
-                # Keras runs on another backend, so there is no second format to try.
+                # The SavedModel fallback below needs TensorFlow, but Keras is using another backend.
                 raise
-            # TensorFlow releases before 2.12 do not know the .keras format.
+            # Fall back to SavedModel, because TensorFlow before 2.12 does not support the .keras format.
             _remove(folder, "model.keras")
     import tensorflow  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
@@ -295,7 +295,7 @@ def _save_onnx(model: Any, folder: str) -> dict[str, Any]:
         try:
             content = model.SerializeToString()
         except Exception:
-            # Protocol buffers are limited to 2 GiB.
+            # Serializing fails above protobuf's 2 GiB limit. Save the weights in a separate file instead.
             content = None
     if content is not None:
         with open(path, "wb") as file:
@@ -331,7 +331,7 @@ def _remove(folder: str, name: str) -> None:
         os.unlink(path)
 
 
-# These libraries have no native format that preserves the complete model.
+# Use pickle for these libraries, because none of their own formats preserves the complete model.
 PICKLE = Framework("pickle", ("catboost", "statsmodels"), (), _save_pickle, names_classes=True)
 
 # Detection tries these in order, because a model's class may also inherit from a framework further down the list.

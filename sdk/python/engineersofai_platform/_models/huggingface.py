@@ -11,7 +11,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-# Pipeline task by class name suffix. With a task and a tokenizer, a model is served as a pipeline.
+# Hugging Face task by class name suffix. A model with a task and a tokenizer is served as a Transformers pipeline.
 _TASKS = {
     "ForTokenClassification": "token-classification",
     "ForQuestionAnswering": "question-answering",
@@ -23,7 +23,7 @@ _TASKS = {
     "ForDepthEstimation": "depth-estimation",
     "ForSemanticSegmentation": "image-segmentation",
 }
-# Pipeline task by class name suffix, for audio models.
+# Hugging Face task by class name suffix, for audio models.
 _AUDIO_TASKS = {
     "ForCTC": "automatic-speech-recognition",
     "ForConditionalGeneration": "automatic-speech-recognition",
@@ -75,7 +75,7 @@ def _find_preprocessor(model: Any) -> Any:
         found = None
     words = getattr(model.config, "vocab_size", None)
     if found is not None and takes_text and isinstance(words, int) and len(found) > words:
-        # The model was trained with a different tokenizer, so the token ids would not match.
+        # Discard a tokenizer that is larger than the model's vocabulary: its token ids would not match.
         found = None
     if found is not None:
         notify(f"the model was saved with the {named} of {origin}")
@@ -161,7 +161,7 @@ def options_of(pipeline: Any) -> dict[str, Any]:
         retained[part] = {}
         for name, value in (getattr(pipeline, f"_{part}_params", None) or {}).items():
             if name == "tokenizer":
-                # The tokenizer is saved separately.
+                # Skip the tokenizer, which is saved separately.
                 continue
             if hasattr(value, "name") and hasattr(type(value), "__members__"):
                 kind = type(value)
@@ -180,7 +180,7 @@ def options_of(pipeline: Any) -> dict[str, Any]:
         known = {**(config.to_diff_dict() if config is not None else {}), **requested}
         retained["generation"] = {name: value for name, value in known.items() if name != "transformers_version"}
     elif generation is not None:
-        # Save all options, because the pipeline's defaults differ from the model's.
+        # Save all options, because the Transformers pipeline's defaults differ from the model's.
         config = json.loads(generation.to_json_string(use_diff=False))
         known = {name: value for name, value in config.items() if not name.startswith("_")}
         retained["generation"] = {name: value for name, value in known.items() if name != "transformers_version"}

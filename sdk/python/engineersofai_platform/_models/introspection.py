@@ -111,9 +111,9 @@ def candidates(model: Any) -> Iterator[InputCandidate]:
             yield from _safely(propose, model)
             return
     if hasattr(model, "n_features_in_"):
-        # Many libraries follow this scikit-learn convention.
+        # Try scikit-learn's attributes, such as `n_features_in_`, because many other libraries set them too.
         yield from _safely(_sklearn, model)
-    # A custom class often wraps a model of a known framework.
+    # Also inspect the model's attributes, because a custom class often wraps a model of a known framework.
     for inner in list(getattr(model, "__dict__", {}).values())[:20]:
         for names, propose in _KNOWN:
             if _modules(inner) & names:
@@ -152,7 +152,7 @@ def _sklearn(model: Any) -> Iterator[InputCandidate]:
         yield {"kind": "list", "items": None, "alike": False}, [{str(getattr(first, "feature_names_", ["a"])[0]): 1}]
         return
     names = getattr(model, "feature_names_in_", None)
-    # An unfitted model has no feature count. Probing it reports the error.
+    # Assume one feature for an unfitted model, which has no count. The trial prediction reports the error later.
     count = len(names) if names is not None else int(getattr(model, "n_features_in_", 1))
     columns = [_Column() for _ in range(count)]
     _inspect(model, columns)
@@ -211,7 +211,7 @@ def _inspect(step: Any, columns: list[_Column]) -> None:
             if inner is None or inner == "passthrough":
                 continue
             _inspect(inner, columns)
-            # Only one-to-one transformers preserve column positions.
+            # Stop at a transformer that does not map columns one-to-one, because their positions may change.
             if not any(kind.__name__ == "OneToOneFeatureMixin" for kind in type(inner).__mro__):
                 return
     elif hasattr(step, "transformer_list"):
@@ -240,7 +240,7 @@ def _inspect_column_transformer(step: Any, columns: list[_Column]) -> None:
         if not isinstance(inner, str):
             _inspect(inner, [columns[index] for index in indices])
     for index in dropped - used:
-        # The column was in the training data, but the model drops it.
+        # Make the column optional and accept any value: it was in the training data, but the model drops it.
         columns[index].set_once({"dtype": "object", "holds": "anything", "optional": True}, None)
 
 
@@ -290,7 +290,7 @@ def _xgboost(model: Any) -> Iterator[InputCandidate]:
         kind = types[index] if index < len(types) else "float"
         if kind == "c":
             if not categories.get(name):
-                # The model has only category codes, so values cannot be mapped to them.
+                # Propose no signature: the model stores only category codes, not the values that they stand for.
                 return
             columns.append({"name": name, "dtype": "category", "categories": to_jsonable(categories[name])})
             row.append(to_jsonable(categories[name][0]))
@@ -314,7 +314,7 @@ def _lightgbm(model: Any) -> Iterator[InputCandidate]:
     output = re.search(r"^\[categorical_feature: ([\d,]*)\]$", text, re.MULTILINE)
     indices = [int(index) for index in output[1].split(",") if index] if output else []
     if known and len(indices) != len(known):
-        # LightGBM treats ordered categoricals as numbers, so their columns cannot be identified.
+        # Propose no signature: LightGBM treats ordered categoricals as numbers, so their columns cannot be found.
         return
     categories = dict(zip(indices, known))
     columns: list[dict[str, Any]] = []
@@ -368,7 +368,7 @@ def _onnx(model: Any) -> Iterator[InputCandidate]:
     for item in model.get_inputs():
         named = item.type[7:-1]
         dtype = types.get(named, named)
-        # A symbolic dimension accepts any size.
+        # Use -1, meaning any size, for a dimension that has no fixed size.
         shape = [size if isinstance(size, int) and size > 0 else -1 for size in item.shape]
         value: Any = "a" if dtype == "object" else True if dtype == "bool" else 1 if "int" in dtype else 1.0
         for index, size in reversed(list(enumerate(shape[1:], 1))):

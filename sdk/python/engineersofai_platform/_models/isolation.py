@@ -121,7 +121,7 @@ def _script(path: str, names: Optional[list[str]]) -> Iterator[None]:
     here = main.__dict__
     is_same = _content(getattr(main, "__file__", None) or "") == _content(path)
     if is_same and names is not None and all(name in here for name in names):
-        # This is the script that trained the model, so use its own classes.
+        # The running script is the one that trained the model, so use the classes that it already defines.
         yield
         return
     defined: dict[str, Any] = {"__name__": "__main__"}

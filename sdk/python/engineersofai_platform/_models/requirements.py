@@ -40,8 +40,8 @@ def versions_and_lines(
             owners = _owners() if owners is None else owners
             names = sorted(set(owners.get(module, [])))
         if not names and module == framework:
-            # A model file can be registered without its framework installed. Other missing modules are skipped, because
-            # an index may have an unrelated package of that name.
+            # Require the framework even if it is not installed, as when a model file is registered. Skip other
+            # missing modules, because a package index may have an unrelated package of that name.
             lines.append(_NAMES.get(module, module))
         for name in names:
             distribution = metadata.distribution(name)
@@ -61,7 +61,7 @@ def modules_from_folders() -> Iterator[str]:
 def _origin(distribution: metadata.Distribution) -> dict[str, Any]:
     """Where a distribution came from, when not from an index: its `direct_url.json`."""
     if (distribution.read_text("INSTALLER") or "").strip() == "conda":
-        # For conda packages, direct_url.json only points to conda's build folder.
+        # Ignore direct_url.json for conda packages, where it only points to conda's build folder.
         return {}
     text = distribution.read_text("direct_url.json")
     try:
@@ -84,7 +84,7 @@ def _address(origin: dict[str, Any]) -> str:
         commit = origin["vcs_info"]
         url = f"{commit['vcs']}+{url}@{commit['commit_id']}"
     archive = origin.get("archive_info") or {}
-    # Older installers wrote one hash as `sha256=...`.
+    # Fall back to the `hash` field, in which older installers wrote a single `sha256=...`.
     hashes = archive.get("hashes") or dict([str(archive["hash"]).split("=", 1)] if "hash" in archive else [])
     if "sha256" in hashes:
         fragments.append(f"sha256={hashes['sha256']}")
@@ -123,9 +123,9 @@ def _lines(name: str, distribution: metadata.Distribution, is_stable: bool) -> l
     if "url" in origin:
         return [f"{name} @ {_address(origin)}"]
     if re.search(r"dev|\+git", distribution.version):
-        # A development build of unknown origin. No index has this version.
+        # Do not pin a development build of unknown origin, because no package index has this version.
         return [name]
-    # A local part ("2.1+cu121") names a build that an index may not have.
+    # Drop a suffix such as "+cu121" from the version, because a package index may not have that build.
     pin = f"{name}=={distribution.version.partition('+')[0]}"
     classifiers = "\n".join(distribution.metadata.get_all("Classifier") or [])
     minors = [int(minor) for minor in re.findall(r":: Python :: 3\.(\d+)$", classifiers, re.MULTILINE)]

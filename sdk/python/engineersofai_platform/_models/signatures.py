@@ -97,7 +97,7 @@ def _column(name: Any, values: Any) -> dict[str, Any]:
     dtype = values.dtype
     column: dict[str, Any] = {"name": str(name), "dtype": str(dtype)}
     if isinstance(name, int):
-        # A DataFrame built from an array has integer column labels, which the model may use.
+        # Record an integer column label, as in a DataFrame built from an array: the model may select by it.
         column["label"] = int(name)
     if type(dtype).__module__.startswith("polars"):
         named = column["dtype"].partition("(")[0]
@@ -177,12 +177,12 @@ def to_jsonable(value: Any) -> Any:
     if hasattr(value, "detach"):
         value = value.detach().cpu()
     if hasattr(value, "toarray"):
-        # Sparse matrices have no `tolist`.
+        # Convert a sparse matrix to a dense array first, because sparse matrices have no `tolist`.
         value = value.toarray()
     if hasattr(value, "numpy") and not hasattr(value, "tolist"):
         value = value.numpy()
     if getattr(getattr(value, "dtype", None), "kind", "") in ("M", "m") and hasattr(value, "astype"):
-        # `tolist` would return dates as nanosecond counts.
+        # Convert dates separately, because `tolist` would return them as nanosecond counts.
         return _dates(value)
     if hasattr(value, "tolist"):
         listed = value.tolist()

@@ -128,7 +128,7 @@ def _figure(value: Any, extension: str) -> bytes:
                 f"plotly could not write {extension} ({message}); use .html or .json, which need no extra package"
             ) from None
     if not hasattr(value, "savefig"):
-        # Axes, which pandas and seaborn also return, refer to their figure.
+        # Accept a matplotlib Axes, which pandas and seaborn return, by using the figure that contains it.
         value = getattr(value, "figure", value)
     if not hasattr(value, "savefig"):
         raise PlatformError(f"{type(value).__name__} is not a figure; pass a matplotlib or plotly figure")
@@ -168,7 +168,7 @@ def _pixels(value: Any) -> Any:
     if pixels.ndim == 2:
         pixels = pixels[:, :, None]
     if pixels.ndim == 3 and pixels.shape[2] not in _COLOUR_TYPES and pixels.shape[0] in _COLOUR_TYPES:
-        # PyTorch uses channels-first order.
+        # Convert PyTorch's (channels, height, width) order to (height, width, channels).
         pixels = pixels.transpose(1, 2, 0)
     if pixels.ndim != 3 or pixels.shape[2] not in _COLOUR_TYPES or 0 in pixels.shape:
         raise PlatformError(

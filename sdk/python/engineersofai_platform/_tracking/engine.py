@@ -113,7 +113,7 @@ class Sender:
                 self._wake.wait()
             pause = self._pause()
             if pause:
-                # New records do not interrupt the back-off, but a waiting caller does.
+                # Back off. Only a caller that waits for delivery ends the pause early; new records do not.
                 self._flush_requested.wait(pause)
             self._wake.clear()
             try:
@@ -298,7 +298,7 @@ class Engine:
                     end = 0.0
                 left = sender.left(recorder)
             if left > 0:
-                # `platform run --dev` provides the SDK to its run, so the user may not have it installed.
+                # Suggest the CLI for `platform run --dev`, whose user may not have the SDK installed.
                 is_dev_run = recorder.run.startswith("dev-")
                 sync = "platform sync" if is_dev_run else "python -m engineersofai_platform sync"
                 notify(

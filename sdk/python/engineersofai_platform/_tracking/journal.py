@@ -55,7 +55,7 @@ class Journal:
         for record in records:
             sequence += 1
             lines.append(f'{{"s":{sequence},{record}}}\n')
-        # A lone surrogate (an undecodable file name, say) would make the line unreadable elsewhere.
+        # Replace lone surrogates (from an undecodable file name, say), so that every line is valid UTF-8.
         content = "".join(lines).encode("utf-8", "replace")
         written = 0
         try:
@@ -102,7 +102,7 @@ class Journal:
         """Syncs the journal and writes the `closed` marker."""
         if self.closed:
             return
-        # Set `self.closed` last, or the sender could remove the folder while the marker is being written.
+        # Set `self.closed` last, or the sender could remove the folder while the `closed` file is being written.
         try:
             if self._segment == 0:
                 return
@@ -133,7 +133,7 @@ def sync_folder(folder: str) -> None:
     try:
         os.fsync(descriptor)
     except OSError:
-        # Some network file systems cannot sync directories. The file contents are unaffected.
+        # Ignore the error: some network file systems cannot sync directories. File contents are unaffected.
         pass
     finally:
         os.close(descriptor)
@@ -186,7 +186,7 @@ def _copy_and_hash(source: str, target: str) -> tuple[str, int]:
     thread = threading.Thread(target=follow)
     try:
         if os.path.getsize(source) > 16 * BLOCK_BYTES:
-            # Fails if Python is exiting, or the process has reached its thread limit.
+            # Copy without the hashing thread if it cannot start: Python is exiting or has reached the thread limit.
             with contextlib.suppress(RuntimeError):
                 thread.start()
         shutil.copyfile(source, target)

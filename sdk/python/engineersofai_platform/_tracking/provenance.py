@@ -27,7 +27,7 @@ _METADATA_HEAD_BYTES = 4096
 def collect() -> dict[str, Any]:
     """Returns `git` and `packages`. Never raises: a part that cannot be determined is left out."""
     provenance: dict[str, Any] = {}
-    # A platform run works in a copy without the repository; the CLI records its git state instead.
+    # Skip git in a submitted run, whose copy of the project has no repository. The CLI records the git state.
     if not _settings.agent_sends():
         with contextlib.suppress(Exception):
             git = _git_state(_script_folder())
@@ -40,7 +40,7 @@ def collect() -> dict[str, Any]:
 
 def _script_folder() -> str:
     script = getattr(sys.modules.get("__main__"), "__file__", None)
-    # The main module of a notebook or of `python -m pytest` is an installed tool, not the user's code.
+    # Use the working directory if the main module is an installed tool, as in a notebook or `python -m pytest`.
     if not script or not os.path.isfile(script) or re.search(r"(site|dist)-packages", script):
         return os.getcwd()
     return os.path.dirname(os.path.realpath(str(script)))
@@ -100,7 +100,7 @@ def _packages() -> dict[str, str]:
             head = _metadata_head(os.path.join(folder, entry))
             name, version = (re.search(rf"^{field}: *(\S+)", head, re.MULTILINE) for field in ("Name", "Version"))
             if name and version:
-                # If a package is installed twice, Python imports the copy that is first on sys.path.
+                # If a package is installed twice, record the copy that Python imports: the first on sys.path.
                 versions.setdefault(re.sub(r"[-_.]+", "-", name[1]).lower(), version[1])
     return dict(sorted(versions.items()))
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from typing import Any, Optional
 
-# Buffer length at which the flusher is woken early.
+# Buffer length at which the background thread that writes to disk is woken early.
 WAKE_ENTRIES = 4096
 # Buffer length, about 12 MB, above which the caller flushes synchronously.
 INLINE_ENTRIES = 32768
@@ -87,7 +87,7 @@ class Recorder:
         self.delivered = False
         self.rejected = False
         self._start()
-        # Threads do not survive a fork. The first entry calls `on_buffer_full`, which restarts them.
+        # Make the next entry call `on_buffer_full`, which restarts the background threads lost in the fork.
         self.wake_entries = 0
 
     def wake_with(self, wake: Callable[[], None]) -> None:
@@ -188,7 +188,7 @@ class Recorder:
             else:
                 kind, rest = entry
                 if kind == "progress":
-                    # Only the latest progress record matters.
+                    # Keep only the latest progress record.
                     self._progress = rest
                     continue
                 self._put_points(keys, points)
@@ -200,8 +200,8 @@ class Recorder:
 
     def _put_points(self, keys: dict[str, int], points: list[object]) -> None:
         if points:
-            # A single `%` operation is the fastest encoding, which matters because it competes with training for the
-            # GIL. Python formats finite floats as valid JSON.
+            # Encode all points with one `%` operation, the fastest way, because encoding competes with training for
+            # the GIL. Python formats finite floats as valid JSON.
             count = len(points) // 4
             written = ("[%s,%s,%s,%s]," * count)[:-1] % tuple(points)
             self._waiting.append((f'"k":"points","keys":{to_json(list(keys))},"points":[{written}]', count))

@@ -104,7 +104,7 @@ def end_if_dead(folder: str) -> bool:
             try:
                 fcntl.flock(file.fileno(), fcntl.LOCK_EX | fcntl.LOCK_NB)
             except OSError:
-                # The writer is alive and still holds the lock.
+                # Leave the journal open: the process that writes it is alive and still holds the lock.
                 return False
             written_us = os.fstat(file.fileno()).st_mtime_ns // 1000
             content = file.read()
@@ -112,7 +112,7 @@ def end_if_dead(folder: str) -> bool:
             last = _unclosed(folder, segments)
             if last is not None:
                 file.seek(0, os.SEEK_END)
-                # The last write is the best estimate of the end time.
+                # Close the run as failed, using the time of the last write as the best estimate of when it ended.
                 record = {
                     "s": last + 1,
                     "k": "close",
@@ -137,7 +137,7 @@ def _unclosed(folder: str, segments: list[int]) -> Optional[int]:
             for line in file:
                 if not line.endswith(b"\n"):
                     break
-                # The uploader reports unreadable lines.
+                # Skip unreadable lines silently here, because the uploader reports them.
                 last, kind = parse(line) or (last, None)
                 opened = opened or kind == "open"
                 closed = closed or kind == "close"

@@ -84,8 +84,8 @@ def _descendants() -> list[int]:
         os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
     except (OSError, AttributeError):
         return []
-    # Every read waits for the GIL while the script computes, so all of /proc is scanned only on kernels that do not
-    # list children.
+    # Scan all of /proc only if the kernel does not list a process's children. The scan is slow, because every read
+    # waits for the GIL while the script computes.
     lists_children = os.path.exists("/proc/thread-self/children")
     parents = {} if lists_children else {process: _stat(process)[1:2] for process in _numbered("/proc")}
     found, pending = [], [os.getpid()]

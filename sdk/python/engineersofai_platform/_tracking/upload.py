@@ -52,7 +52,8 @@ class Uploader:
                 stored = int(file.read().strip() or 0)
         except (OSError, ValueError):
             return 0
-        # Ignore a watermark past the journal's end: it is corrupt and would skip records. Resending is harmless.
+        # Ignore a saved upload position (watermark) past the journal's end: it is corrupt and would skip records.
+        # Resending is harmless.
         for number in reversed(self.segments()):
             with contextlib.suppress(OSError), open(os.path.join(self.folder, f"{number:08d}.ndjson"), "rb") as segment:
                 segment.seek(max(0, os.fstat(segment.fileno()).st_size - BATCH_BYTES))
@@ -71,7 +72,7 @@ class Uploader:
     def _read(self) -> list[tuple[int, str, bytes]]:
         """Reads the next complete lines above the watermark, and advances the read position."""
         while True:
-            # Check the `closed` marker before reading: if it exists, no more data can follow.
+            # Check for the `closed` file before reading: if it exists, no more data can follow.
             ended = os.path.exists(os.path.join(self.folder, "closed"))
             segments = self.segments()
             path = os.path.join(self.folder, f"{self._segment:08d}.ndjson")
@@ -155,7 +156,7 @@ class Uploader:
                         if parsed is not None:
                             return parsed[0]
             except FileNotFoundError:
-                # Another sender has delivered and deleted this segment.
+                # Skip a segment file that another sender has already uploaded and deleted.
                 continue
         return None
 
@@ -269,7 +270,7 @@ class Uploader:
             self._save_watermark()
             self._delete_uploaded(lines)
         except OSError:
-            # On a full disk these lines are sent again later, and the server ignores the duplicates.
+            # Ignore a disk error, such as a full disk: the lines are resent later, and the server drops duplicates.
             pass
 
     def _version_of(self, client: Client, sequence: int, line: bytes) -> Optional[dict[str, Any]]:

@@ -52,5 +52,5 @@ if __name__ == "__main__":
     try:
         main()
     except PlatformError as error:
-        # Print only the message: a traceback through the SDK would bury it.
+        # Print only the error message, which would be hard to find in a traceback of SDK internals.
         sys.exit(f"error: {error}")

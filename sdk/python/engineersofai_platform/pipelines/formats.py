@@ -74,7 +74,7 @@ def _write_pandas(table: Any, path: str) -> None:
     pandas.testing.assert_frame_equal(back, table, check_exact=True, check_index_type=True, check_column_type=True)
     for name in table.columns:
         item, other = table[name], back[name]
-        # The comparison above does not distinguish None from NaN, or one time zone class from another.
+        # Compare types too: the check above does not distinguish None from NaN, or time zone classes.
         is_same = type(getattr(item.dtype, "tz", None)) is type(getattr(other.dtype, "tz", None))
         if not is_same or item.dtype == object and any(type(a) is not type(b) for a, b in zip(item, other)):
             raise ValueError(f"saving as Parquet would change the column {name}")
@@ -139,7 +139,7 @@ def _read_pretrained(path: str, kind: Any) -> Any:
     state = json.loads(_read_bytes(file, None)) if os.path.exists(file) else {}
     if "frozen" not in state:
         return kind.from_pretrained(folder, **state)
-    # Before version 5, Transformers loads weights as float32 by default, whatever dtype was saved.
+    # Request the saved dtype, because Transformers before version 5 loads weights as float32 by default.
     options = {"torch_dtype": "auto"} if _import("transformers").__version__.startswith("4.") else {}
     model = kind.from_pretrained(folder, **options)
     for name, module in model.named_modules():
@@ -198,7 +198,7 @@ FORMATS = {
     "xgboost": Format("ubj", lambda value: False, _write_bytes, _read_xgboost, True),
     "lightgbm": Format(
         "txt",
-        # LightGBM's text format drops validation scores and the trees after the best iteration.
+        # Skip boosters with validation scores or a best iteration: the format drops the scores and later trees.
         lambda value: _is_exactly("lightgbm", "Booster")(value) and value.best_iteration <= 0 and not value.best_score,
         lambda value, path: value.save_model(path),
         lambda path, kind: _import("lightgbm").Booster(model_file=path),
@@ -310,7 +310,7 @@ def unpacked(path: str, name: str) -> str:
                 is_within = not os.path.isabs(entry.name) and ".." not in entry.name.split("/")
                 if not is_within or not (entry.isfile() or entry.isdir()):
                     raise PlatformError(f"the stored folder {name!r} has an unsafe entry: {entry.name!r}")
-            # On Python versions without extraction filters, the check above gives the same protection.
+            # Use tarfile's `data` filter if this Python has it. If not, the check above gives the same protection.
             filtered: dict[str, Any] = {"filter": "data"} if hasattr(tarfile, "data_filter") else {}
             archive.extractall(location, **filtered)
     return location

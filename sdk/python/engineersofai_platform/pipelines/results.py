@@ -34,7 +34,7 @@ def failure(message: str, run: str, traceback: str, kind: Any) -> StepFailed:
             both: Any = type(f"StepFailed({kind.__name__})", (StepFailed, kind), {})
             error = both.__new__(both)
         except TypeError:
-            # The class cannot be subclassed, or requires arguments.
+            # Keep the plain `StepFailed` if the step's exception class cannot be subclassed or requires arguments.
             pass
     error.args = (f"{message}\n\n{traceback}".rstrip(),)
     error.run, error.traceback = run, traceback

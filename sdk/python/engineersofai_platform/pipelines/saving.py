@@ -41,7 +41,7 @@ class ResultEncoder(Encoder):
         self.names_data = False
 
     def text(self, value: str) -> Any:
-        # `_exists` is not traced, so the strings in a result do not all become dependencies of the step.
+        # Use `_exists`, which bypasses file tracking, or every string in a result would become a dependency.
         exists = len(value) < 4096 and value.strip("./") != "" and _exists(value)
         if exists and self._is_scratch(value):
             return self._content(value, "str")
@@ -87,7 +87,7 @@ def save(run: Run, value: Any, started: float, dependencies: Optional[Callable[[
     encoder = ResultEncoder(run._recorder.journal.files_folder, started)
     document = {"value": encoder.encode(value)}
     if value is None or encoder.names_data:
-        # The step's real output is external, so equal results do not imply equal data. The run id keeps them distinct.
+        # Add the run id to make the result unique: the step's real output is stored elsewhere and may differ.
         document["run"] = run.id
     names = {encoder.in_file(document)[0]: DOCUMENT}
     if dependencies is not None:

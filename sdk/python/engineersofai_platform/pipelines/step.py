@@ -90,7 +90,7 @@ def main(path: str, target: str, call: str, *arguments: str) -> int:
             value = function(*args, **kwargs)
         saving.save(run, value, started, lambda: dependencies.record(trace, strings))
     except (Exception, SystemExit) as error:
-        # `sys.exit(0)` also fails the step, because it leaves no result.
+        # Treat even `sys.exit(0)` as a failure, because the step has returned no result.
         error.__traceback__ = error.__traceback__ and error.__traceback__.tb_next
         message = _process.traceback_of(error)
         sys.stderr.write(message)

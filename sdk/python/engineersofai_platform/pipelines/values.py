@@ -57,7 +57,7 @@ class Encoder:
         try:
             is_one_file = _is_container(value) and _count_files(value) > MAX_FILES
         except RecursionError:
-            # The value has a reference cycle.
+            # The value has a reference cycle, so store it whole in one file.
             is_one_file = True
         return self.store(value) if is_one_file else self._encode(value)
 

@@ -140,7 +140,7 @@ def apply(variables: list[tuple[Name, bool, Any]]) -> None:
         if module == _ENVIRONMENT:
             os.environ[name] = value
             continue
-        # A step with other packages may be unable to import a module that only the pipeline uses.
+        # Skip modules that cannot be imported: the step may have different packages than the pipeline.
         with contextlib.suppress(ImportError):
             target = importlib.import_module(module)
             target = getattr(target, owner) if owner else target

@@ -111,7 +111,7 @@ class _Replica:
             self.child.dump_stacks()
             raise Failed(f"the model timed out after {RESPONSE_TIMEOUT_SECONDS:g} s {phase}") from None
         except (OSError, ValueError, http.client.HTTPException) as error:
-            # A dying process closes its connections shortly before it exits.
+            # Wait for the exit status, because a crashing process closes its connections shortly before it exits.
             with contextlib.suppress(Exception):
                 self.child.process.wait(5)
             raise Failed(
@@ -139,7 +139,7 @@ class _Replica:
         elapsed = 0.0
         while elapsed < self.within_seconds:
             with contextlib.suppress(OSError, ValueError, http.client.HTTPException):
-                # Native code that holds the GIL can block even the health check.
+                # Limit the health check to the remaining time: native code that holds the GIL can block it.
                 self._connection.timeout = self.within_seconds - elapsed
                 if self.request("GET", "/v2/health/ready")[0] == 200:
                     self._connection.close()
@@ -210,7 +210,7 @@ def _check_example(replica: _Replica, manifest: dict[str, Any]) -> None:
     outputs: Any = signature.get("outputs")
     result_for = first["predictions"]
     if Inputs(signature.get("inputs")).is_single and isinstance(result_for, list) and result_for:
-        # The model was registered with a single record, so its signature describes one prediction.
+        # Check only the first prediction: the model's example was one record, so its signature describes one.
         result_for = result_for[0]
     actual = described(result_for)
     if not fits(result_for, outputs):
@@ -259,7 +259,7 @@ def fits(result_for: Any, outputs: Optional[dict[str, Any]]) -> bool:
     wanted = outputs.get("shape") or []
     if len(shape) != len(wanted) or any(size not in (-1, actual) for size, actual in zip(wanted, shape)):
         return False
-    # Responses encode NaN as null, and infinities as strings.
+    # Accept null, "inf" and "-inf", which is how responses encode NaN and infinities.
     if leaf is None or isinstance(leaf, str) and leaf in ("inf", "-inf"):
         return True
     dtype = str(outputs.get("dtype"))
@@ -276,7 +276,7 @@ def _check_load(replica: _Replica, run: Run, latency_p99_ms: Optional[float]) ->
     """Checks latency and memory growth under load. Returns the median latency in milliseconds."""
     before = replica.child.memory_mib()
     leaks = []
-    # A cache stops growing, so only growth that continues in a second load test counts as a leak.
+    # If memory grows, repeat the load test to tell a leak from a cache, which stops growing.
     for _ in range(2):
         latencies, leak = _load(replica)
         leaks.append(leak)
@@ -365,7 +365,7 @@ def _run_project_tests(model_path: str, run: Run, within_seconds: float) -> None
         raise Failed("the tests timed out", f"more than {within_seconds:g} s", f"{within_seconds:g} s")
     if passed < total:
         raise Failed("failing tests", total - passed, 0)
-    # pytest and unittest exit with 5 if they find no tests.
+    # Accept exit code 5 too, which pytest and unittest use if they find no tests.
     if child.process.returncode not in (0, 5):
         raise Failed(f"the test process {end}")
 

@@ -31,7 +31,7 @@ class Child:
         self.process = subprocess.Popen(
             command,
             cwd=folder,
-            # faulthandler prints stack traces on a native crash, and for `dump_stacks`.
+            # Enable faulthandler, which prints stack traces on a native crash and for `dump_stacks`.
             env={**environment, "PYTHONFAULTHANDLER": "1"},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -73,7 +73,7 @@ class Child:
 
     def reason(self) -> Optional[str]:
         """Returns the last error message that `platform-server` printed."""
-        # Not anchored to the start of a line: the model's own output may end without a newline.
+        # Match anywhere in a line, because the model's preceding output may not end with a newline.
         output = re.findall(r"platform: error: (.*)$", self.tail(), re.MULTILINE)
         return output[-1] if output else None
 
@@ -134,7 +134,7 @@ def _process_tree(first: int) -> list[int]:
         return [first]
     for process in processes:
         with contextlib.suppress(OSError), open(f"/proc/{process}/stat", "rb") as file:
-            # The command name in parentheses may contain any character. State and parent id follow it.
+            # Split at the last ")", as the command name may contain any character. State and parent id follow.
             parent = int(file.read().rpartition(b")")[2].split()[1])
             children.setdefault(parent, []).append(process)
     tree = [first]

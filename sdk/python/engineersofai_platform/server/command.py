@@ -130,8 +130,8 @@ def main(arguments: Optional[list[str]] = None) -> NoReturn:
         help="interval between drift checks; 0 disables them (default: %(default)g)",
     )
     args = parser.parse_args(arguments)
-    # Spin-waiting OpenMP threads starve each other when a replica has fewer cores than it can see. This must be set
-    # before the model's libraries load.
+    # Make idle OpenMP threads sleep: spinning threads starve each other when a replica may use only some of the
+    # machine's cores. This must be set before the model's libraries load.
     os.environ.setdefault("OMP_WAIT_POLICY", "passive")
     try:
         import uvicorn

@@ -133,7 +133,7 @@ def load_predictor(manifest: dict[str, Any], folder: str) -> Predictor:
 def _read_sidecar(manifest: dict[str, Any], folder: str, what: str) -> Any:
     """Reads the model's example or drift reference. Returns None if it has none."""
     if not manifest.get(what):
-        # An imported model may have an example file that its manifest does not list.
+        # Fall back to the default example file, which the manifest of an imported model may not list.
         path = os.path.join(folder, EXAMPLE)
         return _imported_example(path) if what == "example" and os.path.isfile(path) else None
     path = os.path.join(folder, manifest[what])
@@ -160,7 +160,7 @@ def _infer_format(manifest: dict[str, Any]) -> str:
     extension = os.path.splitext(name)[1].lower()
     forms = {
         "sklearn": {".skops": "skops"},
-        # joblib also reads plain pickles, and the extensions are used interchangeably.
+        # Use joblib for all three extensions: they are used interchangeably, and joblib also reads plain pickles.
         "xgboost": {".pkl": "joblib", ".pickle": "joblib", ".joblib": "joblib"},
         "lightgbm": {".pkl": "joblib", ".pickle": "joblib", ".joblib": "joblib"},
         "pytorch": {".pt2": "pt2"},
@@ -231,7 +231,7 @@ def define_script(path: str, names: Optional[list[str]], into: dict[str, Any]) -
         try:
             exec(compile(ast.Module([node], []), path, "exec"), into)
         except (Exception, SystemExit):
-            # Training-only dependencies may be missing. If the model needs one, loading it fails later.
+            # Skip the statement, which may need a training-only package. If the model uses it, loading fails later.
             continue
 
 

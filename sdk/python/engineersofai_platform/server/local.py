@@ -141,7 +141,7 @@ def _convert(given: Any, input_schema: Inputs) -> Any:
         given = {"inputs": given}
     elif isinstance(given, (list, tuple)) and (input_schema.kind == "list" or input_schema.is_single):
         try:
-            # The model may take objects that JSON cannot represent, such as images.
+            # Try the values without converting them to JSON first: they may be objects such as images.
             return input_schema.build([input_schema.read(list(given))])
         except InvalidRequest:
             pass

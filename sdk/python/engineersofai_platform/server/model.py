@@ -52,7 +52,7 @@ class Model:
         inputs = _any_length(inputs) if self.framework == "transformers" else inputs
         self.input_schema = Inputs(inputs, predictor.computes_with_floats)
         if self.input_schema.is_single and self.outputs is not None:
-            # The signature describes one prediction, but a response has a list of them.
+            # Wrap the output signature in a list: it describes one prediction, but a response has one per row.
             self.outputs = {"kind": "list", "items": self.outputs}
 
     @property
@@ -118,7 +118,7 @@ class Model:
             alone = [to_jsonable(self.predict_batch([part])[PREDICTIONS])[0] for part in parts]
         except Exception:  # some models take only one row, or return a scalar
             return False
-        # The probe proves nothing if different rows get the same prediction.
+        # Also require the first and last predictions to differ, or the comparison could not detect mixed-up rows.
         return alone[0] != alone[-1] and approx_equal(together, alone)
 
     def _try_example(self) -> None:
@@ -202,7 +202,7 @@ def _varied(value: Any, index: int) -> Any:
         return value * (1 + index % 7 / 8) + index % 5 / 16
     if isinstance(value, str) and value.startswith("data:image"):
         return media.grey(64 + 32 * (index % 5))
-    # The model may know only the example's words and integers, so repeat words instead of inventing new ones.
+    # Vary a text by repeating it, and keep integers: other words or ids may be outside the model's vocabulary.
     return " ".join([value] * (1 + index % 3)) if isinstance(value, str) and not value.startswith("data:") else value
 
 

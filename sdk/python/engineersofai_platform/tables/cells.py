@@ -15,7 +15,7 @@ UNIX_TIME = "unix-time"
 is_plain_number = re.compile(r"-?[0-9]{1,30}(?:\.(?:[0-9]{4,30}|[0-9]{1,2}))?").fullmatch
 _AFFIXES = re.compile(r"([-+]?)([$€£¥₹]?) ?([-+]?)([0-9.,](?:[0-9.,' ]*[0-9.])?)([eE][-+]?[0-9]+)? ?([$€£¥₹%]?)")
 _TYPOGRAPHY = str.maketrans("\u2212\u00a0\u202f\u2009\u2019", "-   '")
-# Full-width forms of ASCII, as East Asian keyboards type them.
+# Map the full-width characters of East Asian keyboards to ASCII.
 _TYPOGRAPHY.update({code + 0xFEE0: code for code in range(0x21, 0x7F)})
 # Digits are grouped in threes (1,234,567), or in the Indian style (12,34,567).
 _DIGITS = {
@@ -82,7 +82,7 @@ def _day(text: str, style: str) -> Optional[tuple[int, int, int]]:
     found = re.fullmatch(r"(\d{4})[-/.](\d\d?)[-/.](\d\d?)", text) or re.fullmatch(r"(19\d\d|20\d\d)(\d\d)(\d\d)", text)
     if found:
         return int(found[1]), int(found[2]), int(found[3])
-    # 1.2.10 is more likely a version than a date.
+    # With a two-digit year, require a two-digit day and month too: 1.2.10 is more likely a version than a date.
     if found := re.fullmatch(r"(\d\d?)\. ?(\d\d?)\. ?(\d{4})", text) or re.fullmatch(r"(\d\d)\.(\d\d)\.(\d\d)", text):
         return _year(found[3]), int(found[2]), int(found[1])
     if found := re.fullmatch(r"(\d\d?)/(\d\d?)/(\d{4}|\d\d)", text) or re.fullmatch(r"(\d\d?)-(\d\d?)-(\d{4})", text):

@@ -127,7 +127,7 @@ def split(text: str, source: str, expected: Sequence[str] = (), has_header: bool
             raise TableError(f"the header of {source} has {name!r} {count} times; give each column its own name")
     columns: list[list[str]] = [[] for _ in indices]
     lines = []
-    # Equal cells share one string, which saves most of the memory.
+    # Reuse one string object for all equal cells, to save memory.
     shared: dict[str, str] = {}
     repeated = 0
     for line, row in rows if indices else ():

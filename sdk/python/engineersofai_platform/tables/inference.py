@@ -47,7 +47,7 @@ def declared(sheet: Sheet, name: str, type_name: str, missing: Collection[str]) 
     found = Format(type_name, missing=missing)
     if type_name == "date":
         texts = _present(sheet.columns[name], found)
-        # 2025013112 could be YYYYMMDDHH as well as a Unix time in 2034.
+        # Infer Unix time only from a value that does not start with a date: 2025013112 could be YYYYMMDDHH.
         if any(unix_time(text) and not date_readings(text[:8]) for text in texts):
             return replace(found, style=UNIX_TIME)
     return found

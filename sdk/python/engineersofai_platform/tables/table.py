@@ -105,7 +105,7 @@ def read_csv(
 
     for name, values in columns.items():
         if types.get(name) == "id" and formats[name].kind == "number":
-            # pandas exports integers as 1.0 if some are missing.
+            # Convert back to integers: pandas exports 1 as 1.0 if the column has missing values.
             values = [value if value is None else int(value) for value in values]
         columns[name] = [value for at, value in enumerate(values) if at not in incomplete]
     return Table(columns, formats)

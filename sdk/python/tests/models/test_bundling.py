@@ -167,14 +167,14 @@ def test_conda_build_folder_is_not_treated_as_a_local_install(monkeypatch):
     assert list(_requirements.modules_from_folders()) == []
 
 
-def test_uninstalled_modules_are_omitted_except_the_framework():
+def test_requirements_omit_modules_that_are_not_installed_except_the_framework():
     versions, lines = _requirements.versions_and_lines(
         {"a_module_of_the_project", "onnxruntime_"}, set(), "onnxruntime_"
     )
     assert (versions, lines) == ({}, ["onnxruntime_"])
 
 
-def test_server_extra_matches_replica_requirements():
+def test_server_extra_in_pyproject_lists_the_packages_that_replicas_require():
     with open(os.path.join(os.path.dirname(__file__), "..", "..", "pyproject.toml"), encoding="utf-8") as file:
         assert "server = " + json.dumps(_requirements.SERVING) + "\n" in file.read()
 

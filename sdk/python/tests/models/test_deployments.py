@@ -12,7 +12,7 @@ def deploy(script, store, call, **variables):
     return script(call, PLATFORM_URL=store.url, PLATFORM_TOKEN=TOKEN, **variables)
 
 
-def test_wait_survives_a_coordinator_restart(script, store):
+def test_waiting_for_a_deployment_continues_after_a_coordinator_restart(script, store):
     store.releases = [
         release("validating"),
         release("starting", detail="1 of 2 replicas"),

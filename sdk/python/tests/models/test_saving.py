@@ -76,7 +76,7 @@ def test_each_framework_is_saved_in_its_own_format(script, store, online, framew
     (version,) = store.models["a-model"]
     manifest, files = version["manifest"], {entry["path"] for entry in version["files"]}
     assert manifest["framework"] == framework and manifest["python"]
-    # Some frameworks also have a -cpu distribution.
+    # Accept a -cpu suffix, because some frameworks also have a CPU-only package.
     assert any(re.match(rf"{package}(-cpu)?(==|;|$)", line) for line in manifest["requirements"])
     assert files & weights and "manifest.json" in files
     stored = next(entry for entry in version["files"] if entry["path"] == "manifest.json")
@@ -102,7 +102,7 @@ def test_saved_sklearn_model_can_be_reloaded(script, store, online, tmp_path):
     assert json.loads(blobs["example.json"]) == [[0.0, 1.0]]
 
 
-def test_version_numbers_increase(script, store, online):
+def test_each_registration_gets_the_next_version_number(script, store, online):
     code = REGISTER.format(build="model = {'a': 1}", options='framework="pickle"')
     assert [script(code, **online)[0].split()[1] for _ in range(3)] == ["1", "2", "3"]
 
@@ -127,7 +127,7 @@ def test_explicit_signature_is_stored_unchanged(script, store, online):
     assert store.models["a-model"][0]["manifest"]["signature"] == {"x": "float"}
 
 
-def test_a_marked_class_is_pickled_with_the_script_that_defines_it(script, store, online):
+def test_class_with_model_decorator_is_pickled_with_the_script_that_defines_it(script, store, online):
     build = "@platform.model\nclass Doubler:\n    def predict(self, x):\n        return 2 * x\nmodel = Doubler()"
     script(REGISTER.format(build=build, options="example=3"), **online)
     (version,) = store.models["a-model"]
@@ -193,7 +193,7 @@ def test_invalid_model_name_is_rejected(script, name):
     assert "is not a model name; expected" in err
 
 
-def test_offline_model_gets_its_version_after_sync(script, store):
+def test_model_registered_offline_gets_its_version_after_sync(script, store):
     out, err = script(REGISTER.format(build="model = 1", options='framework="pickle"'))
     assert out.split() == ["a-model", "None"] and "gets its version when" in err
     script.sync(store)

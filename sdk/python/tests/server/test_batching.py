@@ -72,7 +72,7 @@ def test_queued_requests_share_one_batch():
     assert sums.calls == [1, sum(map(len, requests)) - 1]
 
 
-def test_disconnected_request_never_reaches_the_model(monkeypatch):
+def test_request_of_disconnected_client_never_reaches_the_model(monkeypatch):
     monkeypatch.setattr(batching, "DISCONNECT_CHECK_SECONDS", 0)
     sums = Sums()
     model = model_of(sums.predict, [[1.0, 2.0]])
@@ -112,7 +112,7 @@ def test_bad_row_fails_only_its_own_request():
     assert len(sums.calls) < 12, "not each by itself"
 
 
-def test_different_shapes_are_batched_separately():
+def test_requests_with_different_input_shapes_are_batched_separately():
     sums = Sums()
     answers = request_all(sums, [[[1.0]], [[1.0, 2.0]], [[1.0, 2.0, 3.0]], [[2.0, 2.0]]])
     assert answers == [[1.0], [3.0], [6.0], [4.0]] and sums.calls == [1, 2, 1]

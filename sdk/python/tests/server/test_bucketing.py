@@ -13,7 +13,7 @@ def test_texts_of_similar_length_share_a_batch():
     assert len(groups([50, 55, 52, 58], 64)) == 1
 
 
-def test_batches_are_larger_when_padding_is_skipped():
+def test_short_and_long_texts_share_a_batch_if_the_model_skips_padding():
     texts = ["a" * 10, "b" * 150]
     assert by_length(texts, 64, lambda part: [len(part)] * len(part)) == [1, 1]
     assert by_length(texts, 64, lambda part: [len(part)] * len(part), skips_padding=True) == [2, 2]

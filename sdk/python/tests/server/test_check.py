@@ -73,14 +73,14 @@ def test_valid_model_passes_and_metrics_are_recorded(validate, tmp_path, store, 
     assert store.records(kind="close")[0]["status"] == "finished"
 
 
-def test_model_without_example_is_probed_with_a_synthetic_row(validate):
+def test_model_without_example_is_validated_with_a_synthetic_row(validate):
     code, lines = validate(VALID_MODEL, example=None)
     assert code == 0, validate.stderr
     assert "answers a synthetic row (no example was registered) with numbers of shape [1]" in lines
     assert any(line.startswith("no tests") for line in lines)
 
 
-def test_model_that_cannot_be_probed_fails_with_advice(validate):
+def test_model_without_example_that_rejects_synthetic_rows_fails_with_advice(validate):
     code, lines = validate(
         "class Model:\n    def predict(self, table):\n        return table['when'].year", example=None
     )
@@ -99,7 +99,7 @@ def test_model_that_cannot_be_probed_fails_with_advice(validate):
             "failed: the model's process was killed (SIGKILL; probably out of memory) while loading",
         ),
         ("import ctypes\nctypes.string_at(0)", "failed: the model's process crashed (SIGSEGV) while loading"),
-        # Native code that holds the GIL and never returns.
+        # Simulate a hang in native code: this regex backtracks practically forever while holding the GIL.
         (
             "import re\nre.match('(a+)+$', 'a' * 64 + 'b')",
             "failed: the model took too long to load (given more than 3 s, allowed 3 s)",
@@ -141,7 +141,7 @@ def test_out_of_memory_during_loading_is_reported(validate):
     assert (code, lines) == (1, ["failed: the model cannot be loaded: MemoryError"]), validate.stderr
 
 
-def test_excessive_output_is_truncated(validate):
+def test_excessive_printing_by_the_model_is_truncated(validate):
     prints = (
         "import sys\nfor _ in range(1024):\n    sys.stdout.write('x' * (1 << 20))\nprint()\nraise ValueError('dry')"
     )

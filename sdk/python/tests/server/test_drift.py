@@ -46,7 +46,7 @@ def test_only_frequent_categories_are_stored():
     assert not drift_reference.is_monitored(column([f"person {number}" for number in range(200)]))
 
 
-def test_drift_reference_size_is_bounded():
+def test_summary_of_large_training_data_has_a_bounded_size():
     profile = drift_reference.profile(numpy.random.default_rng(1).random((300_000, 20)))
     assert profile["rows"] == 300_000 and profile["inputs"][3]["count"] == 10_000
     assert len(json.dumps(profile)) < 600_000
@@ -54,7 +54,7 @@ def test_drift_reference_size_is_bounded():
     assert len(wide["inputs"]) == drift_reference.MAX_COLUMNS
 
 
-def test_tables_arrays_and_lists_give_the_same_reference():
+def test_tables_arrays_and_lists_give_the_same_summary_of_training_data():
     rows = [[number / 7, number % 3] for number in range(200)]
     table = pandas.DataFrame(rows, columns=["a", "b"])
     table["learned"] = "yes"
@@ -88,7 +88,7 @@ def test_invalid_drift_reference_is_rejected():
             drift_reference.profile(given, example=example)
 
 
-def test_psi_matches_a_known_value():
+def test_population_stability_index_matches_a_known_value():
     # (0.3 - 0.5) ln(0.3 / 0.5) + (0.7 - 0.5) ln(0.7 / 0.5)
     assert drift.population_stability_index([50, 50], [30, 70]) == pytest.approx(0.169460, abs=1e-6)
     assert drift.population_stability_index([50, 50, 0], [5, 5, 0]) == 0.0
@@ -126,7 +126,7 @@ def test_sampling_noise_is_not_reported_as_drift():
     assert max(indices) < drift.PSI_DRIFT
 
 
-def test_reservoir_sample_is_uniform():
+def test_early_and_late_requests_are_equally_likely_to_be_sampled():
     halves = [0, 0]
     for seed in range(40):
         sample = drift_monitor.Reservoir([], capacity=100, seed=seed)
@@ -136,11 +136,11 @@ def test_reservoir_sample_is_uniform():
         assert len(retained) == 100 and sample.take(1) == []
         for row, _ in retained:
             halves[row >= 2500] += 1
-    # With 4,000 sampled rows, the count in one half has a standard deviation of 32.
+    # Allow four standard deviations, which are 32 each for the count in one half of 4,000 sampled rows.
     assert abs(halves[0] - 2000) < 130
 
 
-def test_reservoir_truncates_large_values():
+def test_large_values_in_sampled_requests_are_truncated():
     sample = drift_monitor.Reservoir(["a"])
     long = "x" * 10_000
     sample.add([{"a": long, "b": long}, [long] * 1000, [[long]], 10**4000], [long, None, {"a": long}, {"b": long}])

@@ -70,7 +70,7 @@ def test_padding_is_not_computed_and_the_last_layer_computes_one_token_of_each_t
     assert rows == [9] * 9 + [2] * 5
 
 
-def test_optimized_encoder_respects_a_masked_first_token():
+def test_optimized_encoder_matches_the_original_when_the_first_token_is_masked():
     import torch
 
     original = classifier("bert")

@@ -21,7 +21,7 @@ def fitted(name, targets):
 
 @pytest.mark.parametrize("count", [1, 64, MAX_ROWS + 1])
 @pytest.mark.parametrize("kind", ["RandomForest", "ExtraTrees"])
-def test_predictions_are_bit_identical(kind, count):
+def test_optimized_forest_predicts_exactly_the_same_as_the_original(kind, count):
     for name, targets, methods in (
         ("Classifier", LABELS, ["predict", "predict_proba"]),
         ("Regressor", NUMBERS, ["predict"]),
@@ -33,7 +33,7 @@ def test_predictions_are_bit_identical(kind, count):
             assert getattr(direct, method)(ROWS[-count:]).tolist() == getattr(original, method)(ROWS[-count:]).tolist()
 
 
-def test_last_pipeline_step_is_optimized():
+def test_forest_at_the_end_of_an_sklearn_pipeline_is_optimized():
     from sklearn.pipeline import make_pipeline
     from sklearn.preprocessing import StandardScaler
 
@@ -43,7 +43,7 @@ def test_last_pipeline_step_is_optimized():
     assert pipeline.predict(ROWS[-50:]).tolist() == expected
 
 
-def test_invalid_rows_still_raise():
+def test_optimized_forest_still_rejects_invalid_rows():
     forest = fitted("RandomForestClassifier", LABELS)
     assert optimize(forest)
     with pytest.raises(ValueError, match="4 features"):

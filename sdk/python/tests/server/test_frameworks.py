@@ -573,7 +573,7 @@ def transformers_questions():
     try:
         pipeline = transformers.pipeline("question-answering", model=model, tokenizer=tokenizer, device="cpu")
     except KeyError:
-        # Transformers 5 has no such pipeline, but the model can still be served.
+        # Transformers 5 has no question-answering pipeline, so register the model and tokenizer instead.
         return model, [row], [own], {"tokenizer": tokenizer}
     assert approx_equal(own, pipeline(**row)), (own, pipeline(**row))
     return pipeline, [row], [pipeline(**row)]
@@ -725,7 +725,7 @@ def test_served_predictions_match_direct_predictions(serve, name):
     assert status == 200, response
     inputs = tensors_of(rows, url)
     if not inputs:
-        # A plain function has no input signature.
+        # Skip the tensor request if no tensors can be built, as for a plain function, which has no signature.
         return
     status, response = url.request({"inputs": inputs}, f"/v2/models/{NAME}/infer")
     assert status == 200, response
@@ -745,7 +745,7 @@ def tensors_of(rows, url):
         # Conversations cannot be sent as tensors.
         return []
     if isinstance(rows[0], dict) and len(response["inputs"]) > 1:
-        # LightGBM replaces spaces in names with underscores.
+        # Replace spaces in column names with underscores, as LightGBM does.
         rows = [{name.replace(" ", "_"): value for name, value in row.items()} for row in rows]
         columns = [(item, [row.get(item["name"]) for row in rows]) for item in response["inputs"]]
         return [{**item, "shape": [len(rows)], "data": values} for item, values in columns]

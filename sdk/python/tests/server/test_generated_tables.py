@@ -120,7 +120,7 @@ class Doubled:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_training_rows_do_not_drift_in_any_notation(tmp_path, seed):
+def test_training_rows_are_not_reported_as_drift_in_any_request_format(tmp_path, seed):
     table = random_table(seed, 400)
     options = {"example": table, "reference": table.iloc[:, ::-1], "reference_answers": Doubled().predict(table)}
     served = loading.load(str(registered(tmp_path, Doubled(), **options)))
@@ -163,6 +163,6 @@ def test_rare_categories_are_monitored_without_being_stored(skew):
     assert compare([shop.upper() for shop in SHOPS]).index > drift.PSI_DRIFT
 
 
-def test_new_dates_are_not_drift():
+def test_date_columns_are_not_monitored_for_drift():
     days = to_jsonable(pandas.Series(pandas.date_range("2025-01-01", periods=200)))
     assert not drift_reference.is_monitored(drift_reference.column("day", days * 10))

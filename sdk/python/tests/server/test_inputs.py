@@ -57,7 +57,7 @@ def test_timestamps_are_converted_to_the_column_time_zone():
     assert list(column) == [noon] * 4 and column.dtype == berlin.dtype
 
 
-def test_float_models_accept_fractions_in_integer_columns():
+def test_model_that_takes_floats_accepts_fractions_in_integer_columns():
     described = signatures.describe(pandas.DataFrame({"age": [25], "rooms": [3]}))
     input_schema = inputs.Inputs(described, accepts_floats=True)
     table = input_schema.build(
@@ -84,7 +84,7 @@ def test_ambiguous_durations_are_rejected(written):
         read(pandas.to_timedelta(["1 days"]), written)
 
 
-def test_pandas_json_round_trips():
+def test_table_written_as_json_by_pandas_is_read_back_unchanged():
     table = pandas.DataFrame(
         {
             "when": pandas.to_datetime(["2009-05-01 10:11:12.345", None]),
@@ -138,7 +138,7 @@ def test_null_becomes_nan_only_in_float_arrays():
             inputs.arrange(rows, {"kind": "tensor", "dtype": "int64", "shape": [-1, 2]})
 
 
-def test_mixed_arrays_preserve_value_types():
+def test_array_of_text_and_numbers_keeps_the_type_of_each_value():
     described = signatures.describe(numpy.array([["red", 3.5]], dtype=object))
     assert inputs.arrange([["blue", 4.5]], described).tolist() == [["blue", 4.5]]
 
@@ -164,7 +164,7 @@ def test_mixed_list_is_described_by_its_common_type():
     assert signatures.describe([[1, 2.5], [3, 4]])["items"]["items"] == {"kind": "scalar", "dtype": "float"}
     assert signatures.describe([[25, "ulm"]])["items"] == {"kind": "list", "items": None, "alike": False}
     assert inputs.arrange([[25, "bern"]], signatures.describe([[25, "ulm"]])) == [[25, "bern"]]
-    # Signatures of earlier releases describe only the first item, and are not enforced.
+    # Signatures from older SDK versions describe only a list's first item, so they are not enforced.
     old = {"kind": "list", "items": {"kind": "list", "items": {"kind": "scalar", "dtype": "int"}}}
     assert inputs.arrange([[25, "bern"]], old) == [[25, "bern"]]
 
@@ -178,7 +178,7 @@ class Fitted:
         return [len(str(town)) for town in table["town"]] + 0 * (table["when"].dt.year + table["age"])
 
 
-def test_unknown_column_types_are_inferred_by_probing(capsys):
+def test_unknown_column_types_are_inferred_by_trying_inputs_on_the_model(capsys):
     Fitted.__module__ = "sklearn.fitted"
     signature, rows = introspection.signature_of(Fitted(), "churn")
     assert [(item["name"], item["dtype"]) for item in signature["inputs"]["columns"]] == [

@@ -101,7 +101,7 @@ def test_embeddings_match_the_model_output(url):
 
 @pytest.mark.system
 @pytest.mark.parametrize("name", ["sentence_embeddings", "transformers_classes", "transformers_names_in_texts"])
-def test_truncation_is_reported(serve, capsys, monkeypatch, name):  # noqa: F811
+def test_truncation_of_too_long_input_text_is_reported(serve, capsys, monkeypatch, name):  # noqa: F811
     monkeypatch.setattr("engineersofai_platform._errors._reported", set())
     model, _, _, *options = KINDS[name][1]()
     url = serve(model, **(options[0] if options else {}))
@@ -162,7 +162,7 @@ def test_chat_completion_returns_an_assistant_message(url):
     assert "".join(item["choices"][0]["delta"].get("content", "") for item in others) == "schöne neue Welt"
 
 
-def test_model_lookup_and_stream_keep_alive(url, monkeypatch):
+def test_only_the_served_model_is_found_and_waiting_stream_sends_keep_alives(url, monkeypatch):
     assert url.request(b"", "/v1/models/churn", "GET")[1]["id"] == "churn"
     assert url.request(b"", "/v1/models/gpt", "GET")[0] == 404
     monkeypatch.setattr(openai, "KEEP_ALIVE_SECONDS", 0.01)
@@ -229,7 +229,7 @@ def test_bad_prompt_fails_only_its_own_request(url, monkeypatch):
     assert "takes no '!'" in json.dumps(rejected)
 
 
-def test_min_new_tokens_disables_continuous_batching(url, monkeypatch):
+def test_requests_do_not_join_a_running_batch_if_min_new_tokens_is_set(url, monkeypatch):
     generator = url.service.model.predictor.generator
     generator._config.min_new_tokens = 2
     bodies = [{"prompt": "o", "max_tokens": limit} for limit in (18, 5, 3)]
@@ -291,7 +291,7 @@ def test_served_completion_matches_the_transformers_pipeline(serve):  # noqa: F8
     assert url.service.model.max_batch_rows > 1
     status, response = url.request({"prompt": prompt, "max_tokens": 4, "temperature": 0}, "/v1/completions")
     assert status == 200, response
-    # From Transformers 5 on, the pipeline drops the space between prompt and output.
+    # Ignore spaces, because Transformers 5 and later drop the space between prompt and output.
     written = prompt + response["choices"][0]["text"]
     assert written.replace(" ", "") == wanted[0][0]["generated_text"].replace(" ", "")
 

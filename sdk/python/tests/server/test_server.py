@@ -151,7 +151,7 @@ def test_compressed_body_is_decoded_up_to_the_size_limit(churn):
         assert given == status and message in response["error"], response
 
 
-def test_columns_of_tensors_may_have_a_second_axis(churn):
+def test_column_tensors_of_shape_n_by_1_are_accepted(churn):
     inputs = [
         {"name": "age", "shape": [2, 1], "datatype": "INT64", "data": [25, 65]},
         {"name": "spent", "shape": [2, 1], "datatype": "FP64", "data": [[2.0], [9.5]]},
@@ -175,7 +175,7 @@ def test_malformed_tensors_are_rejected(churn):
     assert churn.request("/v2/models/other/infer", {"inputs": []})[0] == 404
 
 
-def test_metadata_and_openapi_follow_the_signature(churn):
+def test_metadata_and_openapi_describe_the_inputs_of_the_model(churn):
     _, metadata, _ = churn.request("/v2/models/churn")
     assert metadata["inputs"] == [
         {"name": "age", "datatype": "INT64", "shape": [-1]},
@@ -197,7 +197,7 @@ def test_metadata_and_openapi_follow_the_signature(churn):
     assert churn.request("/predict", request_body["example"])[0] == 200
 
 
-def test_requests_get_ids_and_metrics(churn):
+def test_requests_get_an_id_header_and_are_counted_in_metrics(churn):
     _, _, headers = churn.request("/predict", [[25, 2.0]], {"X-Request-Id": "req-7"})
     assert headers["x-request-id"] == "req-7"
     _, _, headers = churn.request("/predict", [[25, 2.0]], {"X-Request-Id": "a b"})
@@ -208,7 +208,7 @@ def test_requests_get_ids_and_metrics(churn):
     assert 'platform_server_requests_total{route="/predict",status="413"}' in metrics
 
 
-def test_examples_round_trip_through_json():
+def test_example_inputs_keep_their_type_and_values_when_sent_as_json():
     import numpy
     import pandas
 
@@ -239,7 +239,7 @@ def test_examples_round_trip_through_json():
     ("dtype", "rows"),
     [("int64", [[1.5]]), ("uint8", [[300]]), ("bool", [["no"]]), ("float32", [["1"]]), ("int64", [[10**30]])],
 )
-def test_no_value_is_rounded_wrapped_or_guessed(dtype, rows):
+def test_input_that_does_not_fit_the_dtype_is_rejected_instead_of_converted(dtype, rows):
     with pytest.raises(inputs.InvalidRequest):
         inputs.arrange(rows, {"kind": "tensor", "dtype": dtype, "shape": [-1, 1]})
 
@@ -372,7 +372,7 @@ def test_class_defined_in_training_script_loads_without_rerunning_training(doubl
     assert server.end()[0] == 0
 
 
-def test_socket_is_private_and_replaces_a_stale_one(doubles, tmp_path):
+def test_unix_socket_is_owner_only_and_replaces_a_leftover_socket_file(doubles, tmp_path):
     path = tmp_path / "serve"
     with socket.socket(socket.AF_UNIX) as dead:
         dead.bind(str(path))
@@ -397,7 +397,7 @@ def test_invalid_socket_path_is_rejected(doubles, tmp_path):
     assert (tmp_path / "notes").read_text() == "kept"
 
 
-def test_server_drains_by_default_on_the_platform_socket(doubles, tmp_path):
+def test_server_started_by_platform_answers_503_with_retry_after_on_sigterm(doubles, tmp_path):
     server = Server(doubles, PLATFORM_SERVE_SOCKET=str(tmp_path / "serve")).wait_until(200)
     server.process.terminate()
     server.wait_until(503)
@@ -425,7 +425,7 @@ def test_shutdown_finishes_in_flight_requests_and_reports_not_ready(doubles):
     server = Server(doubles, "--drain-seconds", "1").wait_until(200)
     with ThreadPoolExecutor() as pool:
         slow = pool.submit(server.request, "/predict", [[1500]])
-        # Two requests are in flight: the slow one, and this metrics request.
+        # Wait until two requests are in flight: the slow one, and this metrics request.
         while "platform_server_requests_in_flight 2.0" not in server.request("/metrics")[1]:
             assert not slow.done()
         server.process.send_signal(signal.SIGTERM)
@@ -459,7 +459,7 @@ def test_model_that_fails_on_its_example_never_becomes_ready(doubles):
     ("code", "response"),
     [
         ("import threading\nthreading.Event().wait()", "the model was not ready within 1 s"),
-        # Native code that holds the GIL and never returns.
+        # Simulate a hang in native code: this regex backtracks practically forever while holding the GIL.
         ("import re\nre.match('(a+)+$', 'a' * 64 + 'b')", "Timeout"),
     ],
 )

@@ -54,7 +54,7 @@ def test_library_is_patched_on_import_and_restored_on_disable(script, store, onl
     assert closed == [("failed", "ValueError: no data\n"), ("finished", ""), ("finished", "")]
 
 
-def test_failing_hook_does_not_break_training(script, store, online):
+def test_error_in_autologging_does_not_break_training(script, store, online):
     (script.folder / "lightgbm.py").write_text(LIBRARY)
     _, err = script(
         """
@@ -107,7 +107,7 @@ BOOSTED = {
 
 
 @pytest.mark.parametrize("library", sorted(BOOSTED))
-def test_boosted_trees_log_each_round(script, store, online, library):
+def test_gradient_boosting_libraries_log_metrics_for_each_round(script, store, online, library):
     script(
         f"""
         platform.autolog()
@@ -127,7 +127,7 @@ def test_boosted_trees_log_each_round(script, store, online, library):
 
 
 @pytest.mark.system
-def test_lightning_logs_steps_and_epochs(script, store, online):
+def test_lightning_metrics_are_logged_per_training_step_and_per_epoch(script, store, online):
     script(
         """
         platform.autolog()
@@ -191,7 +191,7 @@ def test_transformers_trainer_metrics_are_logged(script, store, online):
     assert params["model_class"] == "BertForSequenceClassification" and params["max_steps"] == 2
 
 
-def test_later_models_get_nested_runs_and_script_values_are_preserved(script, store, online):
+def test_later_fits_get_child_runs_and_values_logged_by_the_script_are_kept(script, store, online):
     _, err = script(
         """
         platform.autolog()

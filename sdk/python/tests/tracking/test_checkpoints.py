@@ -37,7 +37,7 @@ def test_a_file_that_changes_during_the_copy_is_copied_again(tmp_path, monkeypat
     ("rank", "path", "count"),
     [(0, "model.pt", 1), (0, "shard-00.pt", 4), (0, "lora-rank8.pt", 1), (2, "model.pt", 2), (3, "part3.pt", 4)],
 )
-def test_the_number_of_shards_is_inferred_from_rank_and_name(monkeypatch, rank, path, count):
+def test_number_of_checkpoint_parts_is_inferred_from_rank_and_file_name(monkeypatch, rank, path, count):
     for name, value in {"RANK": rank, "WORLD_SIZE": 4, "PET_NNODES": 2}.items():
         monkeypatch.setenv(name, str(value))
     assert _checkpoints.Sequence().shard([path], [], 1, None, 0)["count"] == count

@@ -109,7 +109,7 @@ def test_pil_images_figures_and_dataframes_are_logged(script, store, online):
     assert files == {"loss.svg": b"svg", "loss.png": b"png", "plot.json": b"{}"}
 
 
-def test_notes_are_timestamped_and_continue_after_resume(script, store, online):
+def test_notes_are_timestamped_and_a_resumed_run_appends_to_them(script, store, online):
     out, _ = script(
         """
         with platform.training_run() as run:

@@ -20,7 +20,7 @@ def numbers(store):
     return [value for _, value in store.series().get("number", [])]
 
 
-def test_points_arrive_once_in_order_and_the_spool_is_empty_afterwards(script, store, online):
+def test_metrics_arrive_once_in_order_and_their_local_copy_is_deleted(script, store, online):
     _, err = script(POINTS.format(count=20_000), **online)
     assert numbers(store) == list(range(20_000))
     assert [step for step, _ in store.series()["number"]] == list(range(20_000))
@@ -57,7 +57,7 @@ def test_slow_server_does_not_block_logging_and_close_times_out(script, store, o
         import socket
         from engineersofai_platform._tracking import engine
 
-        # Without socket timeouts, a call that depends on the server's response never returns.
+        # Disable socket timeouts, so that any call that waits for the server hangs and fails the test.
         socket.socket.settimeout = lambda self, seconds: None
         wait = engine.Sender.wait
 
@@ -84,7 +84,7 @@ def test_slow_server_does_not_block_logging_and_close_times_out(script, store, o
     assert numbers(store) == list(range(10_000))
 
 
-def test_offline_run_is_spooled_and_synced_once(script, store):
+def test_offline_run_is_saved_to_disk_and_sync_uploads_it_once(script, store):
     _, err = script(POINTS.format(count=100))
     assert err.count("no server configured") == 1 and "engineersofai_platform sync" in err
     first = script.sync(store)
@@ -94,7 +94,7 @@ def test_offline_run_is_spooled_and_synced_once(script, store):
     assert numbers(store) == list(range(100))
 
 
-def test_dev_run_suggests_platform_sync(script):
+def test_local_dev_run_prints_a_hint_to_upload_with_platform_sync(script):
     _, err = script(POINTS.format(count=1), PLATFORM_RUN_ID="dev-0a1b2c3d")
     assert "send them with `platform sync`" in err
 
@@ -108,7 +108,7 @@ def test_unreachable_server_warns_once_and_does_not_block(script, store, online)
             run.log_metrics({"number": 1})
             run.close()
         """,
-        # A script that waited for the server would hang.
+        # Allow an hour for delivery at exit, so that the test hangs if the script waits for the server.
         PLATFORM_DRAIN_SECONDS=3600,
         **online,
     )
@@ -125,7 +125,7 @@ def test_invalid_token_warns_once_and_run_continues_offline(script, store, onlin
     assert script.sync(store).returncode == 0 and numbers(store) == list(range(10))
 
 
-def test_client_json_is_used_when_no_variable_is_set(script, store, online):
+def test_server_is_read_from_client_json_when_no_environment_variable_is_set(script, store, online):
     (script.folder / "home").mkdir()
     text = json.dumps({"url": store.url, "token": online["PLATFORM_TOKEN"]})
     (script.folder / "home" / "client.json").write_text(text)
@@ -202,7 +202,7 @@ def test_rejected_run_does_not_block_other_runs(script, store, online, explanati
     assert any(path.startswith(foreign) for path in script.leftovers())
 
 
-def test_segments_rotate_and_are_deleted_once_delivered(script, store, online):
+def test_local_record_files_are_split_by_size_and_deleted_once_delivered(script, store, online):
     script(
         """
         from engineersofai_platform._tracking import journal as _journal
@@ -219,7 +219,7 @@ def test_segments_rotate_and_are_deleted_once_delivered(script, store, online):
     assert numbers(store) == list(range(20_000)) and script.leftovers() == []
 
 
-def test_full_disk_buffers_records_in_memory(script, store):
+def test_records_are_kept_in_memory_while_the_disk_is_full(script, store):
     out, err = script(
         """
         import errno, os, time
@@ -270,7 +270,7 @@ def test_a_home_that_cannot_be_written_falls_back_to_the_temporary_folder(script
     assert list(spool.glob("local-*/w-*/closed"))
 
 
-def test_inside_a_platform_run_nothing_is_sent_by_the_sdk(script, store, online):
+def test_sdk_leaves_uploading_to_the_agent_when_running_on_a_node(script, store, online):
     spool = script.folder / "agent-spool"
     script(
         POINTS.format(count=5),
@@ -286,7 +286,7 @@ def test_inside_a_platform_run_nothing_is_sent_by_the_sdk(script, store, online)
     assert kinds == ["open", "points", "close"]
 
 
-def test_model_version_is_read_from_agent_results(script):
+def test_register_model_on_a_node_gets_the_version_number_from_the_agent(script):
     spool = script.folder / "agent-spool"
     process = script.start(
         """
@@ -310,7 +310,7 @@ def test_model_version_is_read_from_agent_results(script):
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="no fork here")
-def test_forked_child_has_its_own_journal_and_does_not_close_the_run(script, store, online):
+def test_forked_child_writes_its_own_record_file_and_does_not_close_the_run(script, store, online):
     script(
         """
         import os, sys
@@ -381,7 +381,7 @@ def test_eight_threads_log_without_loss(script, store, online):
     assert [step for step, _ in series["shared"]] == list(range(40_000))
 
 
-def test_a_million_points_are_delivered_in_bounded_memory(script, store, online):
+def test_a_million_metric_values_are_delivered_in_bounded_memory(script, store, online):
     out, _ = script(
         """
         import resource
@@ -460,7 +460,7 @@ def test_corrupt_last_sequence_number_does_not_hide_later_records(tmp_path, stor
     client.close()
 
 
-def test_journal_directories_are_synced_before_the_first_write(tmp_path, monkeypatch):
+def test_folders_of_record_files_are_fsynced_before_the_first_write(tmp_path, monkeypatch):
     from engineersofai_platform._tracking import journal as _journal
 
     happened = []

@@ -39,14 +39,14 @@ def stacks(script, inside):
     return json.loads(result.stdout)
 
 
-def test_the_hook_imports_the_sitecustomize_that_it_shadows(script, inside):
+def test_platform_sitecustomize_also_imports_the_sitecustomize_of_the_user(script, inside):
     assert script("", **inside) == ("", "")
     (script.folder / "sitecustomize.py").write_text("print('theirs'); name = 'theirs'")
     assert script("import sitecustomize; print(sitecustomize.name)", **inside) == ("theirs\ntheirs\n", "")
     assert os.listdir(script.spool) == ["stack-0"]
 
 
-def test_stacks_show_a_rank_that_holds_the_gil_and_its_child(script, inside):
+def test_stack_dump_includes_a_process_stuck_holding_the_gil_and_its_child(script, inside):
     code = """
         import ctypes, os
 
@@ -78,7 +78,7 @@ def test_stacks_show_a_rank_that_holds_the_gil_and_its_child(script, inside):
     assert process.communicate() == ("", "")
 
 
-def test_stacks_leave_out_processes_that_have_ended(script, inside):
+def test_stack_dump_omits_processes_that_have_ended(script, inside):
     script("", **inside)
     assert stacks(script, inside) == []
 
@@ -108,7 +108,7 @@ def test_non_distributed_run_writes_no_failure_record(script, inside):
         ("[Errno 104] Connection reset by peer", False),
     ],
 )
-def test_only_errors_about_peers_count_as_secondary_failures(message, expected):
+def test_only_errors_about_peers_count_as_caused_by_another_rank(message, expected):
     assert _failures.is_secondary(RuntimeError(message)) is expected
 
 

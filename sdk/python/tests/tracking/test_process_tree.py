@@ -33,7 +33,7 @@ def test_usage_includes_child_processes_and_counts_shared_pages_once(script, lis
     """)
 
 
-def test_platform_run_leaves_system_metrics_sampling_to_the_agent(script):
+def test_sdk_leaves_sampling_system_metrics_to_the_agent_on_a_node(script):
     script.spool.mkdir(parents=True)
     code = """
         from engineersofai_platform._tracking.system_metrics import System

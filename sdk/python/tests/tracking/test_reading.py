@@ -56,7 +56,7 @@ def test_search_filters_sorts_and_paginates_lazily(script, store, online, traine
     assert [item["limit"] for item in queries[3:5]] == ["2", "1"]
 
 
-def test_a_run_is_read_with_its_series_files_and_log(script, store, online, trained):
+def test_fetched_run_gives_access_to_its_metrics_artifacts_and_log(script, store, online, trained):
     store.logs["run-7"] = b"epoch 1\n"
     out, _ = script(
         f"""
@@ -96,7 +96,7 @@ def test_a_run_is_read_with_its_series_files_and_log(script, store, online, trai
     ]
 
 
-def test_history_keeps_every_value_of_a_step(script, online):
+def test_metric_history_keeps_all_values_logged_with_the_same_step_number(script, online):
     out, _ = script(
         """
         import sys

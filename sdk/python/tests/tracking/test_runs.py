@@ -111,7 +111,7 @@ def test_a_private_run_and_its_children_are_private_from_their_first_record(scri
     assert visibility == {"outer": "private", "child": "private", "later": None}
 
 
-def test_nested_runs_know_their_parent(script, store, online):
+def test_nested_runs_record_the_id_of_their_parent(script, store, online):
     script(
         """
         with platform.training_run("outer") as outer:
@@ -131,7 +131,7 @@ def test_nested_runs_know_their_parent(script, store, online):
     assert opened["outer"]["parent"] is None and opened["next"]["parent"] is None
 
 
-def test_implicit_nesting_requires_a_with_block_in_the_same_thread(script, store, online):
+def test_run_is_a_child_by_default_only_inside_a_with_block_of_the_same_thread(script, store, online):
     script(
         """
         import threading
@@ -152,7 +152,7 @@ def test_implicit_nesting_requires_a_with_block_in_the_same_thread(script, store
     )
 
 
-def test_first_sdk_run_attaches_to_the_platform_run_and_later_runs_are_children(script, store, online):
+def test_first_training_run_call_uses_the_submitted_run_and_later_calls_create_children(script, store, online):
     script(
         """
         with platform.training_run() as first:
@@ -175,7 +175,7 @@ def test_first_sdk_run_attaches_to_the_platform_run_and_later_runs_are_children(
     assert [store.records(run, "open")[0]["parent"] for run in runs[1:]] == ["run-17", "run-17"]
 
 
-def test_resume_continues_the_run_and_its_steps(script, store, online):
+def test_resume_logs_to_the_same_run_and_continues_its_step_numbers(script, store, online):
     out, _ = script(
         """
         with platform.training_run("first") as run:
@@ -289,7 +289,7 @@ def test_params_tags_and_progress_are_recorded(script, store, online):
     assert (progress[-1]["done"], progress[-1]["total"]) == (1000, 1000) and len(progress) < 20
 
 
-def test_checkpoint_records_timestamp_and_step_and_optional_file(script, store, online):
+def test_log_checkpoint_stores_the_time_the_step_number_and_an_optional_file(script, store, online):
     before_us = time.time_ns() // 1000
     script(
         """
@@ -309,7 +309,7 @@ def test_checkpoint_records_timestamp_and_step_and_optional_file(script, store, 
     assert (weights["path"], store.blobs[weights["sha256"]]) == ("weights.bin", b"0.5")
 
 
-def test_artifacts_are_snapshotted_when_logged(script, store, online):
+def test_changing_a_file_after_log_artifact_does_not_change_the_artifact(script, store, online):
     script(
         """
         import os
@@ -386,7 +386,7 @@ int nvmlDeviceGetMemoryInfo(void *device, unsigned long long *memory) {
 """
 
 
-def test_real_devices_are_read_from_the_driver_library(script):
+def test_gpu_metrics_are_read_from_the_nvidia_driver_library(script):
     compiler = shutil.which("cc") or shutil.which("gcc")
     if compiler is None:
         pytest.skip("no C compiler for a stand-in of the driver library")

@@ -38,7 +38,7 @@ def test_sigterm_is_deferred_until_the_checkpoint_is_saved(script, store, online
     assert saved["step"] > 0
 
 
-def test_forwarded_sigterm_counts_as_a_duplicate(script):
+def test_sigterm_repeated_right_away_does_not_interrupt_the_checkpoint(script):
     code = LOOPS.replace('print("saves", flush=True)', 'os.kill(os.getpid(), 15); print("saves", flush=True)')
     assert signal_and_wait(script.start("import os" + code)) == ("saves\n", -signal.SIGTERM)
 
@@ -71,7 +71,7 @@ def test_stop_right_after_a_warning_signal_saves_no_second_checkpoint(script):
     assert (out, process.returncode) == ("", -signal.SIGTERM), err
 
 
-def test_warning_during_a_deferred_stop_does_not_interrupt_the_save(script):
+def test_warning_signal_after_sigterm_does_not_interrupt_the_checkpoint(script):
     code = LOOPS.replace(
         'print("saves", flush=True)', 'os.kill(os.getpid(), signal.SIGUSR1); print("saves", flush=True)'
     )
@@ -79,7 +79,7 @@ def test_warning_during_a_deferred_stop_does_not_interrupt_the_save(script):
     assert signal_and_wait(process) == ("saves\n", -signal.SIGTERM)
 
 
-def test_before_stop_runs_between_steps_and_second_sigterm_exits(script):
+def test_before_stop_callback_runs_between_training_steps_and_second_sigterm_exits(script):
     code = """
         import time
 
@@ -104,7 +104,7 @@ def test_before_stop_runs_between_steps_and_second_sigterm_exits(script):
     assert signal_and_wait(script.start(code.format(more=again))) == (saves, -signal.SIGTERM)
 
 
-def test_before_stop_records_a_checkpoint(script, store, online):
+def test_checkpoint_is_recorded_after_the_before_stop_callback(script, store, online):
     code = """
         import time
 

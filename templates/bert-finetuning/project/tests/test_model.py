@@ -31,7 +31,7 @@ class DataTest(unittest.TestCase):
             file.write_text(content, encoding="utf-8")
             return read_rows(file, "text", "label")
 
-    def test_reads_each_format(self) -> None:
+    def test_every_supported_file_format_gives_the_same_rows(self) -> None:
         for name, content in FORMATS.items():
             with self.subTest(name):
                 self.assertEqual(self.read(content), ROWS)

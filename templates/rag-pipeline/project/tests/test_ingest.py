@@ -32,7 +32,7 @@ class IngestTest(unittest.TestCase):
         self.assertTrue(all(len(part) <= 100 and part.endswith(".") for part in parts))
         self.assertEqual(" ".join(parts), text.strip())
 
-    def test_unreadable_documents_are_named_and_left_out(self) -> None:
+    def test_unreadable_documents_are_skipped_with_a_warning_that_names_them(self) -> None:
         (self.folder / "good.txt").write_text("text")
         (self.folder / "bad.txt").write_bytes(b"caf\xe9 au lait")
         (self.folder / "empty.md").write_text("# Only a heading\n")

@@ -49,22 +49,22 @@ class PipelineTest(unittest.TestCase):
         self.assertNotIn("Sunday", llm.prompt)
         self.assertTrue(llm.prompt.endswith("How many euros is the deposit?"))
 
-    def test_expands_quotation_to_its_sentence(self) -> None:
+    def test_answer_quoted_from_a_passage_is_expanded_to_the_whole_sentence(self) -> None:
         expected = {
             "answer": "The deposit is 50 euros for a bicycle.",
             "sources": [{"document": "fees.md", "section": "Deposit"}],
         }
         self.assertEqual(answer("How many euros is the deposit?", "50 euros"), expected)
 
-    def test_long_quotation_cites_one_source(self) -> None:
+    def test_answer_that_quotes_a_whole_passage_cites_only_that_passage(self) -> None:
         result = answer("How many euros is a year?", PASSAGES[0].text)
         self.assertEqual(result["answer"], PASSAGES[0].text)
         self.assertEqual([one["section"] for one in result["sources"]], ["Fees"])
 
-    def test_partial_number_is_not_a_quotation(self) -> None:
+    def test_answer_that_matches_only_part_of_a_number_is_not_expanded(self) -> None:
         self.assertEqual(answer("How many euros is a year?", "6 euros")["answer"], "6 euros")
 
-    def test_paraphrase_cites_all_passages(self) -> None:
+    def test_paraphrased_answer_cites_all_retrieved_passages(self) -> None:
         result = answer("How many euros is a year?", "You pay 36 euros each year.")
         self.assertEqual(result["answer"], "You pay 36 euros each year.")
         self.assertEqual([one["section"] for one in result["sources"]], ["Fees", "Deposit"])

@@ -18,7 +18,7 @@ class RecommenderTest(unittest.TestCase):
         times = np.datetime64("2025-01-01", "s") + np.arange(1200) * np.timedelta64(3600, "s")
         cls.model = Recommender(recommendations=5).fit(cls.users, cls.items, times)
 
-    def test_users_get_new_items_of_their_group(self) -> None:
+    def test_recommends_unseen_items_that_similar_users_chose(self) -> None:
         first, second = self.model.predict([3, 77]).tolist()
         self.assertLess(max(first), 30)
         self.assertGreaterEqual(min(second), 30)
@@ -29,11 +29,11 @@ class RecommenderTest(unittest.TestCase):
         self.assertEqual(answer.shape, (1, 5))
         self.assertEqual(len(set(answer[0].tolist())), 5)
 
-    def test_predictions_are_independent_of_batch(self) -> None:
+    def test_user_gets_the_same_recommendations_alone_or_in_a_batch(self) -> None:
         together = self.model.predict(list(range(80)))
         self.assertEqual(together[50].tolist(), self.model.predict([50])[0].tolist())
 
-    def test_metrics(self) -> None:
+    def test_hit_rate_counts_users_with_a_hit_and_ndcg_rewards_earlier_hits(self) -> None:
         wanted = [{"a"}, {"b", "c"}]
         self.assertEqual(hit_rate([["a", "x"], ["x", "y"]], wanted), 0.5)
         self.assertEqual(ndcg([["a", "x"], ["c", "b"]], wanted), 1.0)

@@ -28,11 +28,11 @@ class FeaturesTest(unittest.TestCase):
         self.assertEqual(self.features.categories_, {"color": ["blue", "red"]})
         self.assertEqual(list(self.features.unused_), ["id", "constant"])
 
-    def test_days_between_two_dates(self) -> None:
+    def test_two_date_columns_yield_a_feature_with_the_days_between_them(self) -> None:
         days = self.features.transform(TABLE)["days from ordered to delivered"]
         self.assertEqual(days.tolist()[:2], [2.0, 3.0])
 
-    def test_new_and_missing_values(self) -> None:
+    def test_unseen_category_becomes_other_and_missing_values_stay_missing(self) -> None:
         row = TABLE.head(1).assign(color="green", ordered=None, age=None)
         made = self.features.transform(row).iloc[0]
         self.assertEqual(made["color"], OTHER)

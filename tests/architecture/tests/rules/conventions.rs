@@ -41,11 +41,11 @@ fn source_files_start_with_a_doc_comment() {
 }
 
 #[test]
-fn limits_are_named_max_or_min() {
+fn constants_for_limits_are_named_max_or_min() {
     let prefixes = ["MOST_", "LONGEST_", "LARGEST_", "LEAST_"];
     let paths = [sources(), files_in("coordinator/console/", ".js")].concat();
     let violations = find_lines(paths, |line| {
-        // Python declares a constant without a keyword.
+        // If there is no `const` or `static`, check the start of the line, where Python constants are declared.
         let declared = line
             .split_once("const ")
             .or_else(|| line.split_once("static "));
@@ -80,7 +80,7 @@ fn public_types_have_specific_names() {
 }
 
 #[test]
-fn markers_of_unfinished_work_cite_an_issue() {
+fn todo_and_fixme_comments_cite_an_issue() {
     let violations = find_lines(sources(), |line| {
         let has_marker = |marker| line.contains(marker) && words(line).any(|word| word == marker);
         (has_marker("TODO") || has_marker("FIXME")) && !line.contains("(#")

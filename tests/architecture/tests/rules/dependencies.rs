@@ -80,7 +80,7 @@ fn crates_depend_only_on_lower_layers() {
 
 /// Coordinator and agent are upgraded separately, so neither may depend on the other, even as a dev-dependency.
 #[test]
-fn only_the_cli_combines_coordinator_and_agent() {
+fn only_the_cli_depends_on_both_coordinator_and_agent_crates() {
     let mut violations = Vec::new();
     for member in product_crates().filter(|member| top_folder(&member.folder) != "cli") {
         let names = member

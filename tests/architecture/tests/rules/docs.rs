@@ -127,7 +127,7 @@ fn troubleshooting_page_quotes_real_messages() {
         .collect();
     assert!(messages.len() > 20, "too few messages: {messages:?}");
     messages.retain(|message| !SYSTEM_MESSAGES.contains(&message.as_str()));
-    // `...` is a placeholder for a name or a number.
+    // Search separately for the parts around each `...`, which stands for a name or a number.
     messages.retain(|message| {
         message
             .split("...")

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 /// Returns the third-party crates, with their enabled features, that `cargo tree` lists for `selection`.
 fn resolved(selection: &str) -> BTreeSet<String> {
-    // Without a target, `cargo tree` merges the host and target builds of a crate and shows the dependencies of only one.
+    // Pass `--target`, or `cargo tree` merges a crate's host and target builds and shows the dependencies of one.
     let arguments =
         format!("tree --frozen --target=host-tuple --prefix=none --format={{p}}:{{f}} {selection}");
     let tree = run(env!("CARGO"), &arguments);

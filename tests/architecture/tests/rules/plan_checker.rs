@@ -55,7 +55,7 @@ fn checker_uses_no_decision_logic_of_the_planner() {
 }
 
 #[test]
-fn forbidden_names_exist_in_the_planner() {
+fn planner_names_that_the_checker_must_not_use_still_exist() {
     let modules = Vec::from_iter(PLANNER.iter().copied().flat_map(modules_in));
     let missing: Vec<String> = FORBIDDEN_NAMES
         .split(' ')

@@ -27,7 +27,7 @@ const IMPURE_NAMES: &str = "HashMap HashSet SystemTime Instant rand getrandom to
 const IMPURE_STD_MODULES: &[&str] = &["env", "fs", "net", "os", "process", "time"];
 
 #[test]
-fn pure_crates_depend_only_on_pure_crates() {
+fn crates_without_side_effects_depend_only_on_other_such_crates() {
     let mut violations = Vec::new();
     for (folder, libraries) in PURE_CRATES {
         let mut allowed = Vec::from_iter(PURE_CRATES.iter().map(|(folder, _)| *folder));

@@ -62,7 +62,7 @@ fn summary(logs: &[&str], allowed_skips: Option<&str>) -> (String, bool) {
 }
 
 #[test]
-fn lists_skips_then_failures_with_their_causes() {
+fn summary_lists_skipped_tests_then_failed_tests_with_their_causes() {
     let expected = "skipped: gpu (no NVIDIA device)
 skipped: ignored test crash::child (started by its parent)
 skipped: test docker::starts (no Docker daemon)
@@ -90,7 +90,7 @@ fn killed_test_binary_counts_as_failure() {
 }
 
 #[test]
-fn failed_step_without_tests_shows_its_last_lines() {
+fn failed_ci_step_without_tests_shows_its_last_log_lines() {
     let log = "error: rejected licence\n== licences: FAILED, 1 s\n";
     let expected =
         "16 passed, 1 failed, 0 skipped\nfailed: licences\n    error: rejected licence\n";
@@ -98,7 +98,7 @@ fn failed_step_without_tests_shows_its_last_lines() {
 }
 
 #[test]
-fn fails_on_unfinished_step_or_when_no_tests_ran() {
+fn summary_fails_if_a_ci_step_is_unfinished_or_no_tests_ran() {
     for logs in [&[PASSED, "Compiling\n"][..], &[PASSED, ""], &[NO_GPU], &[]] {
         assert!(!summary(logs, None).1, "{logs:?}");
     }

@@ -21,7 +21,7 @@ fn checked_plan(world: &World) -> Plan {
 }
 
 #[test]
-fn runs_queued_for_emptied_pool_do_not_block_others() {
+fn runs_queued_for_a_pool_that_lost_its_nodes_do_not_block_others() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     world.join(describe("gold-1", "gold", "2xH100-80G"));
     let golden = |count| WorkloadSpec {
@@ -129,7 +129,7 @@ fn lowering_quota_preempts_nothing_until_owner_reclaims() {
 }
 
 #[test]
-fn maximum_values_do_not_overflow() {
+fn requesting_the_maximum_integer_of_a_resource_does_not_overflow() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     for spec in [
         gpus(u32::MAX),
@@ -198,7 +198,7 @@ fn apply(state: &mut State, command: Command) -> Vec<Event> {
 }
 
 #[test]
-fn huge_backlog_does_not_delay_other_tenants() {
+fn huge_queue_of_one_tenant_does_not_delay_other_tenants() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G"), ("node-2", "8xA100-80G")]);
     world.tenant("modest");
     let running = world.submit(gpus(8));

@@ -20,7 +20,7 @@ fn checked_plan(world: &World) -> Plan {
 }
 
 #[test]
-fn two_preemptors_can_wait_for_the_same_node() {
+fn two_runs_can_wait_for_preemptions_on_the_same_node() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")]);
     world.quota("nlp", 2, None, None);
     let pair = WorkloadSpec {
@@ -53,7 +53,7 @@ fn two_preemptors_can_wait_for_the_same_node() {
 }
 
 #[test]
-fn freed_quota_is_held_for_second_preemptor_after_first_starts() {
+fn quota_freed_by_preemption_stays_reserved_for_second_run_after_first_starts() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G"), ("node-2", "8xA100-80G")]);
     world.quota("nlp", 0, Some(6), None);
     world.submit_for("nlp", gpus(2));
@@ -71,7 +71,7 @@ fn freed_quota_is_held_for_second_preemptor_after_first_starts() {
 }
 
 #[test]
-fn victim_is_necessary_if_earlier_preemptor_may_use_same_gpu_model() {
+fn preemption_is_necessary_if_an_earlier_preempting_run_may_use_the_same_gpu_model() {
     let mut world = World::with_nodes(&[
         ("node-1", "2xA100-80G"),
         ("node-2", "2xA100-80G"),

@@ -603,7 +603,7 @@ proptest! {
     })]
 
     #[test]
-    fn all_plans_in_random_histories_are_valid(
+    fn scheduler_plans_stay_valid_under_random_event_sequences(
         setup in setups(),
         steps in proptest::collection::vec((steps(), 0_u64..20_000), 20..160),
     ) {

@@ -202,7 +202,7 @@ proptest! {
     }
 
     #[test]
-    fn large_gang_wait_is_bounded_by_backfill_time_limit(
+    fn wait_of_multi_node_run_is_bounded_by_the_time_limit_of_smaller_runs(
         small in proptest::collection::vec((1_u32..5, 60_u64..600), 60..140),
         nodes in 2_u32..4,
     ) {

@@ -55,7 +55,7 @@ fn limited(minutes: u64, spec: WorkloadSpec) -> WorkloadSpec {
 }
 
 #[test]
-fn detects_rank_needlessly_split_across_nvlink_islands() {
+fn detects_gpus_on_one_node_needlessly_chosen_from_separate_nvlink_groups() {
     let mut world = World::new();
     join_with_islands(&mut world, "node-1");
     join_with_islands(&mut world, "node-2");

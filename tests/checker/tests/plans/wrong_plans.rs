@@ -754,7 +754,7 @@ fn detects_preemption_of_non_preemptible_run() {
 }
 
 #[test]
-fn detects_placement_on_capacity_held_for_preemptor() {
+fn detects_placement_on_gpus_reserved_for_a_preempting_run() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     world.quota("nlp", 2, None, None);
     let borrower = world.submit_for("guests", gpus(1));
@@ -773,7 +773,7 @@ fn detects_placement_on_capacity_held_for_preemptor() {
 }
 
 #[test]
-fn detects_victim_in_another_pool() {
+fn detects_preemption_of_a_run_in_another_pool() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.join(describe("gold-1", "gold", "A100-80G"));
     let golden = world.submit(WorkloadSpec {

@@ -163,7 +163,7 @@ fn failed_run_is_retried_and_all_attempts_are_recorded() {
     platform
         .cli(&["policy", "set", "--retry-wait", "10ms"])
         .expect(0);
-    // Without root, a run cannot create files directly in a folder that contains the platform's home.
+    // Use a subfolder: without root, a run cannot create files in the folder that contains the platform's home.
     let counter = platform.code("state", &[("tries", "")]).join("tries");
     let script = format!(
         "echo x >> {0}; test $(wc -l < {0}) -ge 3",
@@ -231,7 +231,7 @@ fn detached_run_supports_wait_cancel_and_json_output() {
         Some(143),
         "a cancelled run should exit with 143"
     );
-    // The script's shell may append its own termination message.
+    // Check only the start of the log, because the script's shell may append a termination message.
     let log = String::from_utf8_lossy(&followed.stdout);
     assert!(log.starts_with("started\n"), "{log}");
     let shown = platform.wait_for_end(&id);
@@ -296,7 +296,7 @@ fn detached_run_supports_wait_cancel_and_json_output() {
 }
 
 #[test]
-fn attached_run_with_json_prints_json_lines() {
+fn run_with_json_flag_and_without_detach_prints_json_lines() {
     let platform = Platform::start();
     let script = format!("{TRAIN}print('the end\\n\\n')\n");
     let folder = platform.code("toy", &[("train.py", &script)]);
@@ -347,7 +347,7 @@ fn dry_run_shows_plan_without_submitting() {
 }
 
 #[test]
-fn runs_can_be_compared_and_artifacts_round_trip() {
+fn runs_can_be_compared_and_their_artifacts_downloaded() {
     let platform = Platform::start();
     let script = r#"
 import os, sys
@@ -405,7 +405,7 @@ with platform.training_run() as run:
 }
 
 #[test]
-fn unchanged_folder_produces_same_package_hash() {
+fn submitting_an_unchanged_folder_again_gives_the_same_code_hash() {
     let platform = Platform::start();
     let folder = platform.code("toy", &[("train.py", "print('hello')\n")]);
     let arguments = ["run", "--quiet", "--tag", "team=nlp", "train.py"];

@@ -364,7 +364,7 @@ impl World {
     }
 
     fn send_to_peer(&mut self, m: usize, message: Message) {
-        // The recipient may have been replaced by a member with a new ID.
+        // Drop the message if its recipient has been replaced by a member with a new ID.
         let Some(to) = self.position(message.to) else {
             return;
         };
@@ -372,7 +372,7 @@ impl World {
         let (from, peer) = (Endpoint::Member(m), Endpoint::Member(to));
         let arrivals = self.network.datagram(from, peer, &mut self.random);
         if is_snapshot {
-            // The snapshot transport reports whether delivery succeeded.
+            // Tell the sender whether the snapshot arrived, as the real transport does.
             let arrived = !arrivals.is_empty() && self.members[to].running.is_some();
             let to = message.to;
             self.schedule_member_event(m, 60_000, MemberEvent::SnapshotSent { to, arrived });

@@ -105,7 +105,7 @@ impl World {
         };
         let mut actions = Vec::new();
         match event {
-            // The timer fires late if the agent was paused.
+            // Accept overdue timers too, because a timer fires late if the agent was paused.
             MachineEvent::Wake if machine.wake_us.is_some_and(|due_us| due_us <= self.now_us) => {
                 machine.wake_us = None;
             }
@@ -491,7 +491,7 @@ impl World {
 
     fn launch(&mut self, a: usize, key: Key) {
         let machine = &mut self.machines[a];
-        // Starting a process is idempotent per key.
+        // Do not start a second process for the same key, unless the test has injected that bug.
         let starts_again = matches!(
             self.planted,
             Some(Defect::ForgetfulAgent | Defect::StartedAgain)

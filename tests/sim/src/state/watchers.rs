@@ -72,7 +72,7 @@ impl WatchBuffer {
     ) -> Option<(u64, Vec<WatchUpdate>)> {
         let (session, sent_index) = self.watcher.as_mut()?;
         let before = *sent_index;
-        // This coordinator may have applied fewer entries than the watcher has already received from another.
+        // Never move `sent_index` back: the watcher may have received later entries from another coordinator.
         if applied_index > before || planted == Some(Defect::WatchRepeats) {
             *sent_index = applied_index;
         }

@@ -65,7 +65,7 @@ fn nvidia_variables_cannot_expose_extra_devices() {
 }
 
 #[test]
-fn image_pythonpath_follows_sdk_unless_run_overrides_it() {
+fn image_pythonpath_is_appended_after_sdk_unless_run_sets_its_own() {
     let megatron = Some("/opt/Megatron-LM");
     let overrides = ("PYTHONPATH", "/platform/work/src");
     for (image_path, run_path, expected) in [

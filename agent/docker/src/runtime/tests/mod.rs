@@ -109,7 +109,7 @@ pub(crate) fn attempt(folder: &Path, run: u64, image: &str, command: &[&str]) ->
 }
 
 #[test]
-fn inspects_container_from_record_and_proc_without_daemon() {
+fn container_state_is_read_from_saved_file_and_proc_without_docker() {
     let attempt = tempfile::tempdir().unwrap();
     let found = || inspect_without_daemon(attempt.path()).unwrap();
     assert_eq!(found(), None);

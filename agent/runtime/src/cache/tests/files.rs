@@ -15,7 +15,7 @@ fn parse_paths(paths: &[&str]) -> Result<Vec<String>, FileListError> {
 }
 
 #[test]
-fn accepts_valid_list_in_any_order() {
+fn file_list_is_accepted_in_any_order_and_sorted() {
     let paths = parse_paths(&["model/a", "model-b", "model/c/d", ".hidden", "a b"]).unwrap();
     assert_eq!(paths, [".hidden", "a b", "model/a", "model/c/d", "model-b"]);
     assert_eq!(parse_paths(&[]).unwrap(), [""; 0]);
@@ -45,7 +45,7 @@ fn rejects_escaping_and_unnormalized_paths() {
 }
 
 #[test]
-fn rejects_duplicate_and_nested_paths() {
+fn rejects_duplicate_path_and_path_used_as_both_file_and_folder() {
     assert!(
         matches!(parse_paths(&["a", "b", "a"]), Err(FileListError::Duplicate(path)) if path == "a")
     );

@@ -106,7 +106,7 @@ fn rejects_oversized_header_without_buffering_it() {
         let (mut header, _) = entry(kind, "name", "", b"");
         header.set_size(SIZE_BYTES);
         header.set_cksum();
-        // A zstd stream may consist of many frames.
+        // Build the large archive by concatenating small zstd frames.
         let head = zstd::encode_all(header.as_bytes().as_slice(), 1).unwrap();
         let zeros = zstd::encode_all(vec![0; PART_BYTES].as_slice(), 1).unwrap();
         let parts = usize::try_from(SIZE_BYTES).unwrap() / PART_BYTES;
@@ -135,7 +135,7 @@ fn corrupt_archive_is_user_fault_and_full_disk_is_node_fault() {
         .unwrap();
     let error = unpack(&path, &root.path().join("work")).unwrap_err();
     assert!(!error.node_fault, "{error}");
-    // Writes to /dev/full fail with ENOSPC.
+    // Get a real "disk full" error (ENOSPC) by writing to /dev/full.
     let full = fs::OpenOptions::new()
         .write(true)
         .open("/dev/full")

@@ -98,7 +98,7 @@ impl ChainVerifier {
     /// page was read. Returns `true` if the entire log is verified, and `false` if another page is needed.
     pub fn is_complete(&self, head: &AuditHead, page_was_full: bool) -> Result<bool, ChainBreak> {
         let last_sequence = self.last_sequence();
-        // Earlier pages were read before `head`, so none of their entries can be newer than `head`.
+        // Reject entries newer than `head` on earlier pages, because those pages were read before `head`.
         if head.sequence < self.before_page {
             return Err(mismatch(
                 head.sequence + 1,
@@ -106,7 +106,7 @@ impl ChainVerifier {
             ));
         }
         match head.sequence.cmp(&last_sequence) {
-            // Entries were appended after `head` was read.
+            // Keep reading, because entries were appended after `head` was read.
             Ordering::Less => Ok(false),
             Ordering::Equal => {
                 if self.hash() == head.hash {
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn valid_chain_verifies_with_any_page_size() {
+    fn untampered_audit_log_verifies_with_any_page_size() {
         for length in [0, 1, 2, 9, 10] {
             let chain = valid_chain(length);
             for page in 2..12 {

@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn preserves_version_and_omitted_settings() {
+    fn policy_change_preserves_version_and_omitted_settings() {
         let changes = PolicyChanges {
             tag_mode: Some("warn".to_owned()),
             no_prices: vec!["T4".to_owned()],
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn scheduled_prices_are_keyed_by_model_and_date() {
+    fn future_prices_are_kept_per_gpu_model_and_start_date() {
         let price = |model: &str, micro| PolicyChanges {
             prices: vec![(model.to_owned(), micro)],
             prices_from: Some("2027-01-01".to_owned()),

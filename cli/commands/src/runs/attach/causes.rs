@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn local_module_hint_suggests_pythonpath() {
+    fn failed_import_of_uploaded_module_suggests_setting_pythonpath() {
         let (_folder, listing) = folder();
         let missing = |name: &str| {
             let line = format!("ModuleNotFoundError: No module named '{name}'\n");

@@ -184,7 +184,7 @@ impl<'a> RunDisplay<'a> {
 
     fn write(&self, log: &[u8]) {
         if self.printer.json && self.show_status {
-            // Standard output is reserved for JSON.
+            // Write the log to standard error, because standard output is reserved for JSON.
             self.printer.stderr_bytes(log);
         } else {
             self.printer.bytes(log);

@@ -99,7 +99,7 @@ pub fn client_exit(run: &RunView) -> u8 {
 
 /// Converts a reported exit code to a process exit code.
 pub fn client_code(code: Option<i32>) -> u8 {
-    // An out-of-range code must not wrap around to success.
+    // Map an out-of-range code to an error, because a plain cast could wrap it around to 0.
     u8::try_from(code.unwrap_or(125)).unwrap_or(exit::ERROR)
 }
 
@@ -294,7 +294,7 @@ impl LogReader {
             match result {
                 Ok(()) if ended => return true,
                 Ok(()) => {}
-                // Older coordinators reject the `attach` parameter.
+                // Retry without the `attach` parameter, which older coordinators reject.
                 Err(failure)
                     if self.follow.is_attach
                         && matches!(failure.exit, exit::ERROR | exit::USAGE) =>

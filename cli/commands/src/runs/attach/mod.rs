@@ -141,7 +141,7 @@ async fn display_loop(
 /// Prints the run's final summary. Waits briefly for tracking data such as metrics, and omits it if it is late.
 async fn summarise(client: &Client, printer: &Printer, ended: &RunView) {
     let short_timeout_client = client.with_retry_timeout(Duration::from_millis(300));
-    // A pipeline's results and costs are recorded on its steps.
+    // For a pipeline, summarise its steps, because results and costs are recorded on them.
     if ended.spec.launch.pipeline.is_some()
         && let Ok(pipeline) = short_timeout_client
             .get::<PipelineView>(&format!("/v1/pipelines/{}", ended.id))

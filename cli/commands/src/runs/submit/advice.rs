@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_processes_and_suggests_launcher_flag() {
+    fn counts_training_processes_and_suggests_launcher_for_multi_gpu_script() {
         let wrapped = launcher::wrap("accelerate", &["python".to_owned(), "train.py".to_owned()])
             .unwrap()
             .join(" ");

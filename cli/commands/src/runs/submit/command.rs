@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn resolves_scripts_notebooks_and_programs() {
+    fn builds_command_line_for_script_notebook_or_program() {
         let (_temp, folder) = folder();
         let absolute = folder.join("train.py").display().to_string();
         for (input, expected) in [

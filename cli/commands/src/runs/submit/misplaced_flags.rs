@@ -83,7 +83,7 @@ impl MisplacedFlags {
     /// If `error` asks for a flag that the user put after the script name, rewrites the hint to point out the mistake.
     pub fn explain(&self, mut error: Failure) -> Failure {
         let hint = error.body.hint.as_deref().unwrap_or_default();
-        // Only hints of the form "add --flag" indicate a missing flag.
+        // Look for a missing flag only in hints of the form "add --flag".
         let suggested = hint.strip_prefix("add ").unwrap_or_default();
         let diagnosis = suggested
             .split_whitespace()

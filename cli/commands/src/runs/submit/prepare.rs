@@ -240,7 +240,7 @@ mod tests {
                 .as_deref(),
             Some("requirements.txt")
         );
-        // In Windows PowerShell, `pip freeze > requirements.txt` writes UTF-16.
+        // Test UTF-16, which `pip freeze > requirements.txt` writes in Windows PowerShell.
         let utf_16 = b"\xff\xfen\0u\0m\0p\0y\0\n\0";
         std::fs::write(folder.path().join("requirements.txt"), utf_16).unwrap();
         assert!(prepare(train_args(folder.path(), RunArgs::default())).is_ok());

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn parses_keys_like_their_flags() {
+    fn project_file_settings_are_parsed_like_their_command_line_flags() {
         let project = parse(
             "name = 'bert'\ngpu_fraction = 0.5\ngpu_memory = '20G'\ngpu_model = 'A100'\nnodes = 2\ncpus = 4\nmemory = '16G'\npool = 'big'\n\
              model = 'm'\npriority = -5\npreemptible = false\nspread = true\ntime_limit = '2h'\nretries = 1\nimage = 'i'\nrequirements = 'r.txt'\nsecrets = ['HF_TOKEN']\n[tags]\nteam = 'nlp'\n[env]\nSEED = 1\n",

@@ -61,7 +61,7 @@ fn parse(text: &str) -> Result<(String, SearchSpace), Failure> {
         .split_once('=')
         .filter(|(name, _)| !name.is_empty())
         .ok_or_else(|| invalid("expected NAME=VALUES"))?;
-    // In a path such as `../data`, the dots are not a range.
+    // Do not parse `..` as a range in a path such as `../data`.
     let range = values.split_once("..").filter(|_| !values.contains('/'));
     let values = match range {
         None => parse_list(values).ok_or_else(|| invalid("a value is empty"))?,
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn parses_lists_and_ranges() {
+    fn sweep_parameter_accepts_list_of_values_or_range() {
         for (text, values) in [
             (
                 "lr=0.1,1e-2,3",
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn random_sweep_is_bounded_and_reproducible() {
+    fn random_sweep_stays_within_ranges_and_repeats_with_same_seed() {
         let mut random = sweep(
             &[
                 "lr=0.0001..0.1:log",

@@ -7,7 +7,7 @@ pub fn read(text: &str) -> Result<Vec<String>, Failure> {
     let joined = text.replace("\\\r\n", " ").replace("\\\n", " ");
     let mut lines = Vec::new();
     for line in joined.lines() {
-        // A comment needs a space before `#`. Without the space, `#` may start a URL fragment.
+        // Strip a trailing comment only if a space precedes `#`. Otherwise `#` may start a URL fragment.
         let line = match line.find(" #") {
             Some(comment) => &line[..comment],
             None => line,
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn rejects_local_references() {
+    fn rejects_requirements_that_refer_to_local_files() {
         for line in [
             "-r base.txt",
             "-e .",

@@ -43,7 +43,7 @@ fn rejects_unknown_duplicate_or_too_many_pools() {
 }
 
 #[test]
-fn skips_unsuitable_pool_with_warning() {
+fn requested_pool_that_can_never_fit_run_is_skipped_with_warning() {
     let world = world();
     let (pools, warnings) =
         admit(&world, in_pools(&["t4", "a100", "cpu"], gpus(4))).expect("one pool fits");
@@ -105,7 +105,7 @@ fn placement_uses_exactly_one_requested_pool() {
 }
 
 #[test]
-fn legacy_attempt_without_pool_uses_primary_pool() {
+fn attempt_stored_without_pool_uses_first_pool_that_run_requested() {
     let mut world = world();
     let run = world.submit(in_pools(&["a100"], gpus(1)));
     world.place_on(run, &[("big", &[0])]);

@@ -282,7 +282,7 @@ fn add_non_preempting_class(world: &mut World) {
 }
 
 #[test]
-fn non_preempting_run_leads_queue_but_waits_for_free_gpus() {
+fn run_that_may_not_preempt_is_first_in_queue_but_waits_for_free_gpus() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     add_non_preempting_class(&mut world);
     let running = enqueue(&mut world, Role::Member, prioritized(Some("low"), 0));
@@ -291,7 +291,7 @@ fn non_preempting_run_leads_queue_but_waits_for_free_gpus() {
     let patient = enqueue(&mut world, Role::Member, prioritized(Some("patient"), 0));
     let plan = coordinator_scheduler::plan(&world.state, world.now_us);
     assert!(plan.preemptions.is_empty(), "{plan:?}");
-    // The state rejects the preemption even if a planner proposes it.
+    // The state machine rejects the preemption even if the scheduler proposes it.
     let events = world.apply(Command::Preempt(commands::Preempt {
         preemptions: vec![Preemption {
             run: running,

@@ -286,7 +286,7 @@ fn admits_run_that_fits_only_cordoned_node() {
 }
 
 #[test]
-fn defaults_to_one_gpu_only_in_gpu_pools() {
+fn run_without_gpu_count_gets_one_gpu_only_if_its_pool_has_gpus() {
     let mut world = world();
     let run = world.submit(spec());
     assert_eq!(world.run(run).spec.gpus, Some(1));
@@ -483,7 +483,7 @@ fn lowered_gpu_memory_cap_applies_to_queued_run() {
 }
 
 #[test]
-fn admission_lists_defaulted_fields() {
+fn admission_reports_which_fields_were_filled_in_with_defaults() {
     let world = world();
     let context = world
         .state

@@ -174,7 +174,7 @@ fn replicas_ignore_default_image() {
 }
 
 #[test]
-fn policy_dry_run_checks_default_image() {
+fn policy_dry_run_reports_runs_that_could_not_start_with_new_default_image() {
     let mut world = with_runtimes(&["process"]);
     let run = world.submit(spec());
     let policy = with_default(world.state.policy(), IMAGE);
@@ -194,7 +194,7 @@ fn policy_dry_run_checks_default_image() {
 }
 
 #[test]
-fn package_indexes_are_validated_and_feature_gated() {
+fn package_index_settings_must_be_valid_and_need_upgraded_cluster() {
     let mut world = World::new();
     let policy = world.state.policy().clone();
     let bind = |packages: &str, url: &str| {
@@ -229,7 +229,7 @@ fn package_indexes_are_validated_and_feature_gated() {
 }
 
 #[test]
-fn shm_size_requires_image() {
+fn shared_memory_size_can_only_be_set_for_run_with_container_image() {
     let mut world = World::new();
     let with_shm = |image: Option<&str>| WorkloadSpec {
         image: image.map(str::to_owned),
@@ -251,7 +251,7 @@ fn shm_size_requires_image() {
 }
 
 #[test]
-fn default_image_is_validated_and_feature_gated() {
+fn default_image_must_be_valid_and_needs_upgraded_cluster() {
     let mut world = World::new();
     let policy = world.state.policy().clone();
     let set = |image: &str| {

@@ -139,7 +139,7 @@ fn expired_or_denied_approval_blocks_release() {
 }
 
 #[test]
-fn promotion_from_staging_reapplies_production_guardrails() {
+fn promotion_from_staging_is_checked_against_production_policy() {
     let mut world = world();
     token(&mut world, "of-bob", "bob", "root");
     let staged = |version| DeployRequest {

@@ -83,7 +83,7 @@ fn assert_guardrails(world: &World, case: &str) {
 }
 
 #[test]
-fn guardrails_cannot_be_bypassed() {
+fn deployment_policy_checks_cannot_be_bypassed() {
     type Violation = fn(&mut DeployRequest);
     let lax = |input: &mut DeployRequest| {
         input.overrides.threshold = Some(Threshold {

@@ -278,7 +278,7 @@ fn model_that_fails_validation_is_never_served() {
 }
 
 #[test]
-fn replaces_dead_replica_and_fails_crash_looping_release() {
+fn crashed_replica_is_replaced_but_repeated_crashes_fail_the_release() {
     let mut world = world();
     roll_out(&mut world, 1);
     let dead = *release(&world, 1).runs.first().unwrap();
@@ -310,7 +310,7 @@ fn replaces_dead_replica_and_fails_crash_looping_release() {
 }
 
 #[test]
-fn drain_stops_replicas_only_after_replacements_are_ready() {
+fn draining_node_stops_its_replicas_only_after_replacements_are_ready() {
     let mut world = world();
     roll_out(&mut world, 1);
     let runs_on = |world: &World, node: &str| -> Vec<RunId> {
@@ -471,7 +471,7 @@ fn only_staged_releases_receive_shadow_traffic() {
 }
 
 #[test]
-fn each_guardrail_rejects_with_explanation() {
+fn deployment_that_violates_policy_is_rejected_with_explanation() {
     let mut world = world();
     let overrides = |change: fn(&mut ServingOverrides)| {
         let mut input = request(1);
@@ -596,7 +596,7 @@ fn each_guardrail_rejects_with_explanation() {
 }
 
 #[test]
-fn rejects_guardrail_override_with_reused_reason() {
+fn rejects_policy_override_that_repeats_an_earlier_reason() {
     let mut world = world();
     let mut input = request(1);
     input.overrides.replicas = Some(3);
@@ -674,7 +674,7 @@ fn image(framework: &str, name: &str) -> impl FnOnce(&mut Policy) {
 }
 
 #[test]
-fn validates_and_serves_with_framework_image() {
+fn model_is_validated_and_served_in_image_configured_for_its_framework() {
     let mut world = world();
     world.set_policy(image("default", "python:3.13"));
     let rejection = world.reject(deploy(request(1)));

@@ -70,7 +70,7 @@ fn replacement_avoids_node_of_surviving_replica() {
 }
 
 #[test]
-fn scale_down_keeps_replicas_spread_after_feature_level_upgrade() {
+fn scaling_down_keeps_replicas_on_separate_racks_only_in_upgraded_cluster() {
     for (level, expected) in [
         (INTEGRITY_LEVEL, ["a1", "b1"]),
         (INTEGRITY_LEVEL - 1, ["a1", "a1"]),

@@ -96,7 +96,7 @@ fn returning_agent_reclaims_abandoned_node() {
 }
 
 #[test]
-fn replacement_agent_waits_until_old_runs_are_fenced() {
+fn replacement_agent_is_rejected_until_node_with_active_runs_is_declared_lost() {
     let mut world = bound("credential-1", "a");
     let run = world.submit(gpus(1));
     world.place_on(run, &[("node-1", &[0])]);

@@ -52,7 +52,7 @@ fn explanation(world: &World, run: RunId) -> (String, String) {
 }
 
 #[test]
-fn fence_policy_reschedules_run_immediately() {
+fn by_default_run_on_lost_node_is_rescheduled_on_another_node_immediately() {
     let (mut world, run) = running(OnDisconnect::Fence);
     lose(&mut world);
     assert_eq!(world.plan_and_place(), [run]);
@@ -60,7 +60,7 @@ fn fence_policy_reschedules_run_immediately() {
 }
 
 #[test]
-fn keep_policy_leaves_run_on_lost_node() {
+fn run_set_to_keep_running_stays_active_when_its_node_is_lost() {
     let (mut world, run) = running(OnDisconnect::Keep);
     lose(&mut world);
     assert_eq!(world.run(run).phase, RunPhase::Active);
@@ -88,7 +88,7 @@ fn keep_policy_leaves_run_on_lost_node() {
 }
 
 #[test]
-fn keep_policy_requeues_run_after_reboot() {
+fn run_set_to_keep_running_is_requeued_if_its_node_rebooted() {
     let (mut world, run) = running(OnDisconnect::Keep);
     lose(&mut world);
     let mut description = describe("node-1", "default", "2xA100-80G");
@@ -122,7 +122,7 @@ fn abandoning_node_requeues_runs_and_ignores_late_reports() {
 }
 
 #[test]
-fn wait_policy_restarts_run_in_place_on_reconnect() {
+fn run_set_to_wait_for_its_node_restarts_there_when_node_reconnects() {
     let (mut world, run) = running(OnDisconnect::Wait { for_ms: HOUR_MS });
     lose(&mut world);
     assert_eq!(world.run(run).phase, RunPhase::Queued);
@@ -145,7 +145,7 @@ fn wait_policy_restarts_run_in_place_on_reconnect() {
 }
 
 #[test]
-fn wait_policy_restarts_run_on_same_node_after_lease_expiry() {
+fn run_set_to_wait_for_its_node_restarts_there_after_node_lease_expires() {
     let (mut world, run) = running(OnDisconnect::Wait { for_ms: HOUR_MS });
     world.end(run, 0, EndKind::Fenced);
     let attempt = world.attempt(run);
@@ -168,7 +168,7 @@ fn run_stops_waiting_for_node_on_timeout_or_when_node_is_abandoned() {
 }
 
 #[test]
-fn wait_policy_restarts_run_after_uncordon() {
+fn run_set_to_wait_for_its_node_restarts_once_node_is_uncordoned() {
     let (mut world, run) = running(OnDisconnect::Wait { for_ms: HOUR_MS });
     let node = node_name("node-1");
     let reason = "smells of smoke".to_owned();
@@ -197,7 +197,7 @@ fn waiting_run_is_requeued_if_quota_was_removed() {
 }
 
 #[test]
-fn waiting_gang_restarts_when_all_nodes_are_back() {
+fn waiting_multi_node_run_restarts_when_all_its_nodes_reconnect() {
     let (mut world, _) = running(OnDisconnect::Fence);
     let gang = WorkloadSpec {
         on_disconnect: OnDisconnect::Wait { for_ms: HOUR_MS },
@@ -215,14 +215,14 @@ fn waiting_gang_restarts_when_all_nodes_are_back() {
 }
 
 #[test]
-fn rejects_zero_disconnect_wait() {
+fn rejects_zero_as_time_to_wait_for_disconnected_node() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let rejection = world.reject(submit(with_policy(OnDisconnect::Wait { for_ms: 0 })));
     assert_eq!(rejection.kind, RejectionKind::Invalid);
 }
 
 #[test]
-fn legacy_spec_defaults_to_fence_policy() {
+fn spec_stored_without_on_disconnect_defaults_to_restarting_on_another_node() {
     let (world, run) = running(OnDisconnect::Fence);
     let spec = rmp_serde::to_vec_named(&*world.run(run).spec).expect("encode spec");
     let text = String::from_utf8_lossy(&spec).into_owned();

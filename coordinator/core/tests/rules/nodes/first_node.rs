@@ -46,7 +46,7 @@ fn first_node_determines_default_gpu_count_and_starts_queued_runs() {
 }
 
 #[test]
-fn unschedulable_run_is_explained_until_suitable_node_joins() {
+fn run_that_fits_no_node_reports_why_it_waits_until_suitable_node_joins() {
     type Change = fn(&mut WorkloadSpec);
     let table: [(Change, &str, &str); 4] = [
         (|s| s.gpus = Some(4), "largest node", "up to --gpus 2"),
@@ -83,7 +83,7 @@ fn unschedulable_run_is_explained_until_suitable_node_joins() {
 }
 
 #[test]
-fn invalid_runs_are_rejected_before_first_node() {
+fn invalid_runs_are_rejected_even_before_any_node_has_joined() {
     let mut world = World::new();
     // Entries from older coordinators do not set `precedes_nodes`.
     let old = world.reject(submit(spec()));

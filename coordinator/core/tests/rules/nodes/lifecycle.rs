@@ -33,7 +33,7 @@ fn joining_node_creates_its_pool() {
 }
 
 #[test]
-fn identical_registration_is_noop() {
+fn registering_unchanged_node_again_changes_nothing() {
     let (mut world, run) = with_placed_run();
     let description = NodeDescription::clone(&world.state.nodes()["node-1"].description);
     let outbox = world.state.outbox().len();
@@ -96,7 +96,7 @@ fn reordered_devices_keep_their_allocations() {
 }
 
 #[test]
-fn device_that_shrinks_below_its_allocations_counts_as_removed() {
+fn device_reporting_less_memory_than_is_allocated_counts_as_removed() {
     let (mut world, run) = with_placed_run();
     let mut description = describe("node-1", "default", "2xA100-80G");
     description.devices[1].memory_mib -= 1;
@@ -176,7 +176,7 @@ fn cordon_survives_node_loss() {
 }
 
 #[test]
-fn losing_one_node_stops_and_requeues_gang() {
+fn losing_one_node_stops_and_requeues_whole_multi_node_run() {
     let (mut world, _) = with_placed_run();
     let run = world.submit(gang(2));
     world.place_on(run, &[("node-1", &[0]), ("node-2", &[0])]);
@@ -224,7 +224,7 @@ fn unknown_node_error_lists_existing_nodes() {
 }
 
 #[test]
-fn max_drain_grace_does_not_overflow() {
+fn draining_node_with_largest_grace_period_does_not_overflow() {
     let (mut world, _) = with_placed_run();
     world.accept(Command::Drain(commands::Drain {
         node: node_name("node-1"),

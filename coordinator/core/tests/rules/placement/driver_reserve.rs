@@ -40,7 +40,7 @@ fn gpu_shares_divide_memory_not_reserved_for_driver() {
 }
 
 #[test]
-fn exclusive_device_gets_all_memory() {
+fn run_with_whole_gpu_gets_all_its_memory_including_part_reserved_for_driver() {
     let mut world = with_reserve("2xA100-80G", RESERVE_MIB);
     let implicit = world.submit(gpus(1));
     let explicit = world.submit(WorkloadSpec {
@@ -82,7 +82,7 @@ fn runs_sharing_gpu_cannot_use_memory_reserved_for_driver() {
 }
 
 #[test]
-fn rejects_share_above_allocatable_memory() {
+fn rejects_fractional_gpu_request_that_needs_memory_reserved_for_driver() {
     let mut world = with_reserve("A100-80G", RESERVE_MIB);
     let rejection = world.reject(submit(share_with_memory(500, USABLE_MIB + 1)));
     assert_eq!(
@@ -118,7 +118,7 @@ fn gpu_cannot_be_shared_if_driver_reserve_takes_all_its_memory() {
 }
 
 #[test]
-fn raising_driver_reserve_affects_only_new_placements() {
+fn reserving_more_memory_for_driver_affects_only_runs_placed_later() {
     let mut world = with_reserve("A100-80G", 0);
     let halves = [(); 2].map(|()| world.submit(share_with_memory(400, 40 * 1024)));
     assert_eq!(world.plan_and_place(), halves);
@@ -139,7 +139,7 @@ fn raising_driver_reserve_affects_only_new_placements() {
 }
 
 #[test]
-fn rejects_driver_reserve_above_half_of_smallest_gpu_memory() {
+fn rejects_reserving_over_half_of_smallest_gpus_memory_for_driver() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G"), ("node-2", "T4-16G")]);
     let with_reserve = |world: &World, reserve_mib| {
         Command::SetPolicy(commands::SetPolicy {

@@ -41,7 +41,7 @@ fn place_with_image(world: &mut World, image: &str) -> String {
 }
 
 #[test]
-fn prefers_node_with_image_under_equivalent_name() {
+fn run_prefers_node_that_has_its_image_cached_even_under_an_equivalent_name() {
     let mut world = world();
     report_images(&mut world, "node-2", &["python:3.12", "train:latest"]);
     report_images(&mut world, "node-3", &["registry:5000/team/train:2"]);

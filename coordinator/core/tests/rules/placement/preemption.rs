@@ -78,7 +78,7 @@ fn preempted_run_keeps_queue_position() {
 }
 
 #[test]
-fn run_finishing_within_grace_period_succeeds() {
+fn preempted_run_that_finishes_within_grace_period_succeeds() {
     let (mut world, [first, _], owner) = borrowed();
     let command = preempt(&world, first, owner);
     world.accept(command);
@@ -87,7 +87,7 @@ fn run_finishing_within_grace_period_succeeds() {
 }
 
 #[test]
-fn reclaim_does_not_push_tenant_below_quota() {
+fn reclaiming_gpus_does_not_push_borrower_below_its_own_quota() {
     let (mut world, [first, second], owner) = borrowed();
     world.quota("guests", 1, None, None);
     let command = preempt(&world, first, owner);
@@ -225,7 +225,7 @@ fn non_preemptible_run_cannot_borrow() {
 }
 
 #[test]
-fn state_machine_enforces_quota_lending_limit() {
+fn rejects_placement_that_borrows_more_than_quota_owner_lends() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     world.quota("nlp", 1, None, Some(0));
     let (first, second) = (

@@ -12,7 +12,7 @@ fn two_nodes() -> World {
 }
 
 #[test]
-fn placement_grants_devices_in_new_epoch() {
+fn each_placement_assigns_devices_and_a_new_epoch_number_to_the_attempt() {
     let mut world = two_nodes();
     let first = world.submit(gpus(1));
     let second = world.submit(gang(2));
@@ -33,7 +33,7 @@ fn placement_grants_devices_in_new_epoch() {
 }
 
 #[test]
-fn container_gang_gets_private_network_if_all_nodes_support_it() {
+fn multi_node_container_run_gets_private_network_if_all_nodes_support_it() {
     let mut world = World::new();
     for (number, address) in (1..).zip(["10.0.0.1", "10.0.0.2", "10.0.0.2", "none"]) {
         let mut node = describe(&format!("node-{number}"), "default", "8xA100-80G");
@@ -231,7 +231,7 @@ fn only_ready_nodes_accept_runs() {
 }
 
 #[test]
-fn state_machine_enforces_tenant_gpu_limit() {
+fn rejects_placement_that_would_exceed_tenant_gpu_limit() {
     let mut world = two_nodes();
     let (first, second) = (world.submit(gpus(1)), world.submit(gpus(1)));
     let quota = |gpu_milli: Option<u64>| {
@@ -262,7 +262,7 @@ fn state_machine_enforces_tenant_gpu_limit() {
 }
 
 #[test]
-fn shares_and_memory_cannot_exceed_device_capacity() {
+fn runs_sharing_a_gpu_cannot_together_exceed_its_capacity_or_memory() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.set_policy(|policy| policy.gpu_memory_reserve_mib = 0);
     let runs: Vec<_> = (0..3).map(|_| world.submit(share(400))).collect();

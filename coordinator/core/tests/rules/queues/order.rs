@@ -40,7 +40,7 @@ fn with_history(durations: &[(&str, u64)]) -> World {
 }
 
 #[test]
-fn orders_by_predicted_duration_with_unknown_last() {
+fn shortest_predicted_run_goes_first_and_runs_without_prediction_go_last() {
     let mut world = with_history(&[("long", 5 * HOUR_US), ("short", HOUR_US)]);
     world.order(PoolOrder::ShortestPredicted, None);
     let bob = |spec| {
@@ -175,7 +175,7 @@ fn run_that_waited_too_long_moves_to_front_of_queue() {
 }
 
 #[test]
-fn time_spent_running_does_not_make_run_overdue() {
+fn time_spent_running_does_not_count_as_time_waited_in_queue() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.order(PoolOrder::LeastAttained, Some(3_600_000));
     let old = world.submit(gpus(1));
@@ -220,7 +220,7 @@ fn changing_pool_order_setting_reorders_queued_runs() {
 }
 
 #[test]
-fn legacy_pool_defaults_to_fifo() {
+fn pool_stored_without_queue_order_defaults_to_fifo() {
     #[derive(serde::Serialize)]
     struct OldPool {
         name: &'static str,
@@ -271,7 +271,7 @@ proptest! {
     /// A run that has waited past the age bound goes before all runs of equal priority that have not. After each step,
     /// `violations` also checks that the queue is the same when rebuilt from a snapshot.
     #[test]
-    fn overdue_runs_are_never_overtaken(steps in steps()) {
+    fn runs_that_waited_too_long_are_never_overtaken_in_queue(steps in steps()) {
         let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
         for step in steps {
             match step {

@@ -53,7 +53,7 @@ fn retries_back_off_exponentially() {
 }
 
 #[test]
-fn held_run_is_requeued_when_backoff_expires() {
+fn failed_run_is_requeued_when_its_retry_delay_ends() {
     let mut world = world();
     let run = world.submit(with_retries(1));
     world.place_on(run, &[("node-1", &[0])]);
@@ -119,7 +119,7 @@ fn explain_reports_retry_time_attempt_and_cause() {
 }
 
 #[test]
-fn cancelling_held_run_clears_its_timer() {
+fn cancelling_run_that_waits_for_retry_clears_its_timer() {
     let mut world = world();
     let run = world.submit(with_retries(1));
     world.place_on(run, &[("node-1", &[0])]);

@@ -114,7 +114,7 @@ fn lowered_cap_counts_active_runs_without_stopping_them() {
 }
 
 #[test]
-fn total_memory_cap_spans_pools() {
+fn total_gpu_memory_cap_counts_runs_in_all_pools() {
     let mut world = capped("1xA100-80G", &[("*", 15_000)]);
     world.join(describe("node-2", "gold", "1xH100-80G"));
     let first = world.submit(for_model("bert", 10_000));

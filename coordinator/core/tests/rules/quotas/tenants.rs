@@ -214,7 +214,7 @@ fn rejects_inconsistent_quota_settings() {
 }
 
 #[test]
-fn usage_rolls_up_to_ancestors_and_moves_with_tenant() {
+fn gpu_usage_counts_toward_ancestor_tenants_and_follows_tenant_to_new_parent() {
     let mut world = company();
     let run = world.submit_for("nlp", gpus(2));
     world.place_on(run, &[("node-1", &[0, 1])]);

@@ -19,7 +19,7 @@ fn active(world: &mut World, spec: WorkloadSpec) -> RunId {
 }
 
 #[test]
-fn maps_each_end_kind_to_run_outcome() {
+fn run_outcome_depends_on_how_its_process_ended() {
     use EndKind::*;
     let table = [
         (Exited { code: 0 }, Some(RunOutcome::Succeeded), 0, 0),
@@ -55,7 +55,7 @@ fn maps_each_end_kind_to_run_outcome() {
 }
 
 #[test]
-fn only_user_failures_consume_retries() {
+fn infrastructure_failures_do_not_count_toward_retry_limit() {
     let mut world = world();
     let run = active(
         &mut world,
@@ -100,7 +100,7 @@ fn run_fails_after_too_many_lost_attempts() {
 }
 
 #[test]
-fn failed_rank_stops_rest_of_gang() {
+fn failure_on_one_node_stops_multi_node_run_on_other_nodes() {
     let mut world = world();
     let run = active(&mut world, gang(2));
     let events = world.end(run, 1, EndKind::Exited { code: 1 });
@@ -121,7 +121,7 @@ fn failed_rank_stops_rest_of_gang() {
 }
 
 #[test]
-fn gang_succeeds_when_all_ranks_succeed() {
+fn multi_node_run_succeeds_only_after_succeeding_on_every_node() {
     let mut world = world();
     let run = active(&mut world, gang(2));
     assert!(
@@ -134,7 +134,7 @@ fn gang_succeeds_when_all_ranks_succeed() {
 }
 
 #[test]
-fn crash_caused_by_lost_peer_is_not_user_failure() {
+fn crash_caused_by_losing_another_node_of_the_run_counts_as_infrastructure_failure() {
     // A rank's crash is often reported before its peer's node is declared lost, because leases take time to expire.
     for crash_first in [true, false] {
         let mut world = world();
@@ -175,7 +175,7 @@ fn cancels_queued_run_immediately() {
 }
 
 #[test]
-fn active_run_is_cancelled_after_all_ranks_stop() {
+fn multi_node_run_counts_as_cancelled_only_after_stopping_on_every_node() {
     let mut world = world();
     let run = active(&mut world, gang(2));
     assert_eq!(world.cancel(run), [Event::RunStopping { run }]);
@@ -217,7 +217,7 @@ fn cannot_cancel_ended_or_unknown_run() {
 }
 
 #[test]
-fn drain_evicts_at_deadline_and_preserves_queue_position() {
+fn draining_node_evicts_run_at_deadline_and_run_keeps_its_queue_position() {
     let mut world = world();
     let first = active(
         &mut world,
@@ -266,7 +266,7 @@ fn drain_evicts_at_deadline_and_preserves_queue_position() {
 }
 
 #[test]
-fn drain_without_grace_evicts_immediately_but_accepts_success() {
+fn draining_without_grace_period_stops_run_at_once_but_run_can_still_succeed() {
     let mut world = world();
     let run = active(&mut world, gpus(1));
     let node = world.attempt(run).members[0].node.clone();
@@ -296,7 +296,7 @@ fn cancellation_takes_precedence_over_eviction() {
 }
 
 #[test]
-fn accepts_late_records_from_superseded_attempt() {
+fn earlier_attempt_can_still_record_data_after_run_is_retried() {
     let mut world = world();
     let mut spec = gpus(1);
     spec.retries = 1;
@@ -317,7 +317,7 @@ fn accepts_late_records_from_superseded_attempt() {
 }
 
 #[test]
-fn accepts_records_of_lost_attempt_up_to_time_of_loss() {
+fn lost_attempt_can_record_only_data_from_before_it_was_lost() {
     let mut world = world();
     let run = active(&mut world, gpus(1));
     let (node, first) = world.build_report(run, 0, RankPhase::Running);

@@ -17,7 +17,7 @@ fn running() -> (World, RunId) {
 }
 
 #[test]
-fn checkpoint_time_is_monotonic_and_capped_at_now() {
+fn checkpoint_time_never_moves_backward_or_into_the_future() {
     let (mut world, run) = running();
     let placed_us = world.attempt(run).placed_us;
     let minute_us = 60_000_000;
@@ -121,7 +121,7 @@ fn duplicate_end_report_is_noop() {
 }
 
 #[test]
-fn out_of_order_report_does_not_revert_phase() {
+fn report_arriving_late_does_not_move_run_back_to_earlier_phase() {
     let (mut world, run) = running();
     let (node, mut late) = world.build_report(run, 0, RankPhase::Preparing);
     late.detail = Some("installing".to_owned());
@@ -134,7 +134,7 @@ fn out_of_order_report_does_not_revert_phase() {
 }
 
 #[test]
-fn enforcement_mode_is_stored_and_audited() {
+fn reported_method_of_enforcing_limits_is_stored_and_audited_once() {
     let (mut world, run) = running();
     let audited = world.audit().len();
     let (node, mut report) = world.build_report(run, 0, RankPhase::Running);
@@ -150,7 +150,7 @@ fn enforcement_mode_is_stored_and_audited() {
 }
 
 #[test]
-fn gang_starts_when_last_rank_is_running() {
+fn multi_node_run_counts_as_started_once_running_on_every_node() {
     let (mut world, _) = running();
     let run = world.submit(gang(2));
     world.place_on(run, &[("node-1", &[1]), ("node-2", &[0])]);
@@ -165,7 +165,7 @@ fn gang_starts_when_last_rank_is_running() {
 }
 
 #[test]
-fn gang_starts_even_if_first_rank_already_exited() {
+fn multi_node_run_counts_as_started_even_if_it_already_exited_on_one_node() {
     let (mut world, _) = running();
     let run = world.submit(gang(2));
     world.place_on(run, &[("node-1", &[1]), ("node-2", &[0])]);
@@ -177,7 +177,7 @@ fn gang_starts_even_if_first_rank_already_exited() {
 }
 
 #[test]
-fn gang_does_not_start_if_rank_fails_to_launch() {
+fn multi_node_run_does_not_count_as_started_if_launch_fails_on_one_node() {
     let (mut world, _) = running();
     let run = world.submit(gang(2));
     world.place_on(run, &[("node-1", &[1]), ("node-2", &[0])]);
@@ -187,7 +187,7 @@ fn gang_does_not_start_if_rank_fails_to_launch() {
 }
 
 #[test]
-fn rank_counts_as_started_if_only_its_end_is_reported() {
+fn run_counts_as_started_even_if_only_its_end_is_reported() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let run = world.submit(gpus(1));
     world.place_on(run, &[("node-1", &[0])]);
@@ -246,7 +246,7 @@ fn three_consecutive_launch_failures_cordon_node() {
 }
 
 #[test]
-fn user_launch_failure_does_not_count_against_node() {
+fn launch_failures_caused_by_user_do_not_cordon_node() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     for _ in 0..5 {
         let run = world.submit(gpus(1));
@@ -258,7 +258,7 @@ fn user_launch_failure_does_not_count_against_node() {
 }
 
 #[test]
-fn report_can_mix_stale_and_current_ranks() {
+fn stale_entry_in_node_report_does_not_block_its_other_entries() {
     let (mut world, run) = running();
     let other = world.submit(gpus(1));
     world.place_on(other, &[("node-1", &[1])]);
@@ -276,7 +276,7 @@ fn report_can_mix_stale_and_current_ranks() {
 }
 
 #[test]
-fn exec_requires_running_rank_and_is_audited() {
+fn exec_is_allowed_only_while_run_is_running_and_is_audited() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let run = world.submit(gpus(1));
     let enter = |member: u32| {

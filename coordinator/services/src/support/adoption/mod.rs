@@ -44,7 +44,7 @@ pub fn directory(state: &State) -> BTreeMap<&UserName, DirectoryEntry<'_>> {
 impl DirectoryEntry<'_> {
     /// Returns the periods in which the person counts as an engineer. An imported record overrides the SSO account.
     pub fn active_periods(self) -> Vec<Tenure> {
-        // A viewer cannot run or deploy anything.
+        // Ignore viewer accounts, because a viewer cannot run or deploy anything.
         let account = self.account.filter(|account| account.role != Role::Viewer);
         let sso_period = account.map(|account| {
             let left_us = (!account.active).then_some(account.confirmed_us + 1);

@@ -143,7 +143,8 @@ impl Catalog {
         if ranks.len() < expected {
             return Some(format!("has {} of {expected} shards", ranks.len()));
         }
-        // A script that logs its model and optimizer separately may have been killed between the two calls.
+        // Compare with the previous checkpoint to detect missing files: a script that logs its model and optimizer
+        // separately may have been killed between the two calls.
         let next = self.checkpoints.get(at + 1);
         let has_successor = next.is_some_and(|next| next.attempt() == checkpoint.attempt());
         let previous = &self.checkpoints[at.checked_sub(1)?];
@@ -254,7 +255,7 @@ impl Catalog {
         }
         for at in other.to_restore() {
             let shards = other.checkpoints[at].0.iter().cloned();
-            // An inherited checkpoint is complete regardless of this run's number of ranks.
+            // Set the expected shard count to 1, so that the checkpoint is complete however many ranks this run has.
             let shards = shards.map(|shard| Shard {
                 attempt: 0,
                 count: 1,

@@ -55,7 +55,7 @@ fn restores_rarely_logged_path_from_older_checkpoint() {
 }
 
 #[test]
-fn best_model_does_not_block_restoring_latest_checkpoint() {
+fn rarely_saved_best_model_file_does_not_prevent_restoring_latest_checkpoint() {
     let calls = [(1, "last.pt"), (1, "best.pt"), (2, "last.pt")];
     let mut not_improved = catalog(calls.map(|(step, path)| shard(step, 0, 1, path)));
     assert_eq!(
@@ -83,7 +83,7 @@ fn restore_does_not_mix_steps_if_newest_checkpoint_is_incomplete() {
 }
 
 #[test]
-fn all_nodes_restore_same_checkpoint_despite_late_shard() {
+fn all_nodes_restore_same_checkpoint_even_if_newer_one_completes_meanwhile() {
     let mut catalog = catalog([
         shard(1, 0, 1, "a"),
         shard(1, 1, 2, "b"),

@@ -397,7 +397,7 @@ async fn rejects_divergent_history_at_first_mismatch(db: TestDatabase) {
 
 proptest! {
     #[test]
-    fn gpu_time_is_additive_over_window_splits(
+    fn gpu_time_of_a_period_equals_sum_over_its_parts(
         rows in proptest::collection::vec((0..1000_u64, 0..1000_u64, 1..1000_u32), 1..20),
         cuts in proptest::collection::btree_set(1..1999_u64, 0..6),
     ) {

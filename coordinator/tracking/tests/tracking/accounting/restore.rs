@@ -36,7 +36,7 @@ fn repair_sql(block: usize, record: u64) -> AssertSqlSafe<String> {
 }
 
 #[tokio::test]
-async fn repair_of_older_database_records_gap_on_postgres() {
+async fn repair_of_database_behind_coordinator_records_missing_range_on_postgres() {
     let Some(db) = TestDatabase::postgres() else {
         return;
     };
@@ -55,7 +55,7 @@ async fn repair_of_older_database_records_gap_on_postgres() {
 }
 
 #[tokio::test]
-async fn repair_of_newer_database_preserves_tracked_runs_on_postgres() {
+async fn repair_of_database_ahead_of_coordinator_keeps_tracked_runs_on_postgres() {
     let Some(db) = TestDatabase::postgres() else {
         return;
     };

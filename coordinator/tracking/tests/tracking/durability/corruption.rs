@@ -80,7 +80,7 @@ async fn detects_truncated_corrupt_or_missing_sqlite_wal() {
 }
 
 #[tokio::test]
-async fn corrupt_sqlite_page_never_yields_wrong_points() {
+async fn corrupt_sqlite_page_never_yields_wrong_metric_values() {
     let folder = tempfile::tempdir().unwrap();
     let database = Database::sqlite(folder.path());
     let tracking = Tracking::open(&database).await.unwrap();

@@ -55,7 +55,7 @@ async fn acknowledged_records_survive_sigkill_without_duplicates(db: TestDatabas
         let mut acknowledged = 0_u64;
         let mut seen = 0;
         for line in BufReader::new(child.stdout.take().unwrap()).lines() {
-            // The first acknowledgement may share a line with the test harness's output.
+            // Search the whole line: the first acknowledgement may follow output from the test harness.
             if let Some((_, number)) = line.unwrap().split_once("acknowledged ") {
                 acknowledged = number.parse().unwrap();
                 seen += 1;

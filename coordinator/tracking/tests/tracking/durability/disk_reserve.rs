@@ -11,7 +11,7 @@ use platform_e2e::small_disk;
 const MIB: usize = 1 << 20;
 
 #[tokio::test]
-async fn concurrent_uploads_and_metrics_leave_the_reserve_free() {
+async fn concurrent_uploads_and_metrics_leave_reserved_disk_space_free() {
     let Some(disk) = small_disk(32) else {
         return;
     };

@@ -176,7 +176,8 @@ fn full_disk_loses_no_acknowledged_data_on_postgres() {
     if !Postgres::require() {
         return;
     }
-    // PostgreSQL refuses to run as root, and an unprivileged user namespace has no other user.
+    // Require real root to switch users: PostgreSQL refuses to run as root, the only user in an unprivileged user
+    // namespace.
     if !preconditions::is_root() {
         return skip("needs root");
     }
@@ -194,7 +195,7 @@ async fn fill_under_postgres(disk: &Path) {
         fill_disk(&disk.join("filler"));
         load.wait_for_rejections().await;
         std::fs::remove_file(disk.join("filler")).unwrap();
-        // The server may already have exited because of the full disk.
+        // Restart PostgreSQL, which may have exited because of the full disk.
         server.stop();
         server.resume();
         load.wait_for_acks().await;
@@ -274,7 +275,7 @@ async fn external_lock_delays_writes_without_losing_them(db: TestDatabase) {
                     "reads should still succeed"
                 );
             }
-            // Acknowledgements of earlier commits may still have been in flight.
+            // Allow one more acknowledged call per sender: the reply to an earlier commit may have been in flight.
             let after = load.acknowledged();
             let late = after
                 .iter()

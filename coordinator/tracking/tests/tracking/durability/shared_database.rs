@@ -136,7 +136,7 @@ async fn send(members: &[Tracking; 2], run: &str, writer: &str, line: impl Fn(u6
 }
 
 #[tokio::test]
-async fn journals_sent_via_two_members_are_stored_once_on_postgres() {
+async fn records_sent_via_two_coordinators_are_stored_once_on_postgres() {
     let Some(db) = TestDatabase::postgres() else {
         return;
     };

@@ -64,7 +64,7 @@ class Code:
         try:
             self._parts.append(to_json(Encoder(None).encode(value)))
         except PlatformError:
-            # Functions, classes and modules are covered by the hash of their source.
+            # Skip functions, classes and modules, because their source is hashed separately.
             pass
 
     def _add_file(self, text: str, parent: str) -> None:
@@ -81,8 +81,8 @@ def _statements(module: types.ModuleType, tree: ast.Module, name: str, names: se
     pipelines = {name for name, value in vars(module).items() if isinstance(value, PipelineDefinition)}
     steps = {name for name, value in vars(module).items() if isinstance(value, Step)}
     body: list[ast.stmt] = []
-    # Statements that define no name have side effects, such as seeding. They count up to the first pipeline call, where
-    # a step's process stops running the script.
+    # Include statements that define no name, because they have side effects such as seeding. Do so only up to the
+    # first pipeline call, where a step's process stops running the script.
     effects: list[ast.stmt] = []
     is_reached = True
     for statement in tree.body:

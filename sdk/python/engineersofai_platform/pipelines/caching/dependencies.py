@@ -119,9 +119,9 @@ def _modules(trace: Trace) -> tuple[dict[str, Any], set[str]]:
     ):
         namespace = own.get(path, {})
         if namespace.get("__name__") == "__main__" and "__builtins__" not in namespace:
-            # The step is in another module, and the script was not run.
+            # Skip the main script: it was not run, because the step is defined in another module.
             continue
-        # Attribute lookups are traced only for the main script.
+        # Assume that any name may have been used, except in the main script, where attribute lookups are traced.
         used = {sources.ANY_NAME, *definitions.called}
         if namespace.get("__name__") == "__main__":
             used = definitions.called | trace.names
@@ -151,7 +151,7 @@ def _files(trace: Trace) -> Iterator[tuple[tuple[str, str], str]]:
         if is_within(path, states.INPUTS) or kind != LISTING and _is_run_folder(path):
             continue
         if path in trace.written and (kind == STATUS or not state):
-            # A result often refers to a file that the step wrote, which another run may overwrite later.
+            # Track files that the step wrote as dependencies too: its cached result may refer to them.
             kind = SCRATCH if is_within(path, _temporary_folder()) else OUTPUT
             yield (kind, path), state_of(kind, path, {})
         elif kind != STATUS or not (path in trace.modules or path in trace.appended or (CONTENT, path) in trace.files):

@@ -95,7 +95,7 @@ class Cache:
         by_name = set(map(os.path.normpath, request.by_name))
 
         def current(kind: str, path: str) -> Optional[str]:
-            # The cache key covers these paths by content, so a large file that was merely copied again still matches.
+            # Skip paths whose content is in the cache key, so that recopying a large file causes no cache miss.
             is_in_key = any(path.rsplit("/", up)[0] in in_key for up in range(path.count("/")))
             is_named = path in by_name or os.path.join(script.ROOT, path) in by_name
             is_skipped = is_named or is_in_key and kind != states.LISTING and not os.path.islink(path)

@@ -46,7 +46,7 @@ def statements(path: str, spelled: dict[str, str], used: Iterable[str]) -> list[
     def counts(at: int) -> bool:
         if names[at] is None or kinds[at] is None and ANY_NAME in reached:
             return True
-        # A step's process stops where the script calls a pipeline, so merely naming a pipeline does not run it.
+        # Include a pipeline only if it was called: a step's process stops before the script's pipeline call.
         return names[at] in (called if kinds[at] == "pipeline" else reached)
 
     while added := [at for at in range(len(body)) if at not in retained and counts(at)]:

@@ -93,7 +93,7 @@ class Trace:
             for group in (os.supports_fd, os.supports_dir_fd, os.supports_follow_symlinks, os.supports_effective_ids):
                 if original in group:
                     group.add(wrapper)
-            # Before Python 3.11, pathlib keeps its own references to the `os` functions.
+            # Patch pathlib too: before Python 3.11, it keeps its own references to the `os` functions.
             accessor = getattr(sys.modules.get("pathlib"), "_NormalAccessor", None)
             if hasattr(accessor, name):
                 setattr(accessor, name, wrapper)
@@ -194,7 +194,7 @@ class Trace:
         self._read(caller, STATUS, given)
 
     def _list(self, caller: Any, given: Any) -> None:
-        # Imports and searches for installed packages list every folder on sys.path.
+        # Ignore folder listings by imports and package searches, which list every folder on sys.path.
         if _module(caller).startswith((*_IMPORTERS, "importlib.metadata", "importlib_metadata", "pkg_resources")):
             return
         folder = os.path.realpath(f"/proc/self/fd/{given}") if isinstance(given, int) else given or "."
@@ -218,7 +218,7 @@ class Trace:
 
     def _compile(self, caller: Any, source: Any, filename: Any) -> None:
         if isinstance(source, (str, bytes)) and not str(filename).endswith(".py") and not _is_library_setup(caller):
-            # pandas rewrites `@name` in a query with this prefix.
+            # Strip the prefix that pandas gives to `@name` in a query, to recover the variable's name.
             text = os.fsdecode(source).replace("__pd_eval_local_", " ")
             self.names.update(re.findall(r"\w+", text), [ANY_NAME] if "globals()" in text else [])
 

@@ -156,7 +156,7 @@ def application(service: Service) -> ASGIApp:
         def read(model: Model, content: Any) -> InferenceRequest:
             if model.example is None:
                 raise NotServed(f"{service.title()} cannot be validated: {model.warm_up_error}")
-            # These are the platform's own probes, so exclude them from drift monitoring.
+            # Exclude example requests from drift monitoring: the platform sends them to test the model.
             return predicted(model, inputs.rows_of(inputs.example_body(model.example)), False)
 
         return JSONResponse(await service.predict(request, read))
@@ -192,7 +192,7 @@ def application(service: Service) -> ASGIApp:
     others = Starlette(
         routes=[
             Route("/predict", predict_endpoint, methods=["POST"]),
-            # The path of MLflow's scoring server.
+            # Alias of /predict for clients of MLflow's scoring server.
             route("/invocations", predict, "POST"),
             route("/example", example, "POST"),
             route("/labels", labelled, "POST"),
@@ -229,7 +229,7 @@ def _instrumented(service: Service, path: str, handler: Handler) -> Handler:
     """Wraps a handler with metrics, a request id and uniform error responses."""
 
     def failed(message: str, status: int, headers: Optional[dict[str, str]] = None) -> Response:
-        # OpenAI clients expect the error as an object.
+        # On the OpenAI routes (/v1/), return the error as an object, which OpenAI clients expect.
         kind = "invalid_request_error" if status < 500 else "server_error"
         error = {"message": message, "type": kind, "param": None, "code": None} if path.startswith("/v1/") else message
         return JSONResponse({"error": error}, status, headers)
@@ -250,10 +250,10 @@ def _instrumented(service: Service, path: str, handler: Handler) -> Handler:
             except UnknownEncoding as error:
                 response = failed(str(error), 415, {"accept-encoding": "gzip, deflate"})
             except (ClientDisconnect, Disconnected):
-                # The client disconnected, which must not count as a model failure.
+                # Use 499 (client closed request), so that a disconnect does not count as a model failure.
                 response = Response(status_code=499)
             except Unavailable as error:
-                # Only this response has Retry-After. The model was not called, so another replica can safely be tried.
+                # Send Retry-After only here: the model was not called, so the gateway can safely try another replica.
                 response = failed(str(error), 503, {"retry-after": "1"})
             except Exception as error:  # the model's own code may raise anything
                 message = f"the model failed on this input: {type(error).__name__}: {error}"
@@ -271,7 +271,7 @@ def _address(model: Model, request: Request) -> str:
     host = request.headers.get("x-forwarded-host", "")
     if not re.fullmatch(r"[A-Za-z0-9.:\[\]_-]+", host):
         return str(request.base_url).rstrip("/") if request.headers.get("host") else "/"
-    # The gateway serves each model under its name.
+    # Build the model's URL on the gateway, whose path includes the model's name and version.
     scheme = "https" if request.headers.get("x-forwarded-proto") == "https" else "http"
     return f"{scheme}://{host}/{model.name}/v{model.version}"
 

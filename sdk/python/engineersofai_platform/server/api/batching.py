@@ -65,7 +65,7 @@ def _resolve_futures(completed: list[_PendingRequest]) -> None:
     """Completes the futures of these requests. Must run in the event loop."""
     for request in completed:
         if request.future.done():
-            # The request was cancelled.
+            # Skip cancelled requests.
             continue
         if request.error is not None:
             request.future.set_exception(request.error)
@@ -168,7 +168,7 @@ class Batcher:
     def _complete(self, completed: list[_PendingRequest]) -> None:
         self.last_progress = time.monotonic()
         with contextlib.suppress(RuntimeError):
-            # The loop is closed when the server has ended.
+            # Ignore the RuntimeError that is raised if the server has stopped and closed its event loop.
             completed[0].loop.call_soon_threadsafe(_resolve_futures, completed)
 
     def _generate(self, batch: list[_PendingRequest], is_open: bool) -> None:

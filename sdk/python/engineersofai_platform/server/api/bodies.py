@@ -37,7 +37,7 @@ def unpacked(content: bytearray, encoding: str, max_bytes: int) -> Union[bytes, 
 def _inflated(content: bytearray, name: str, max_bytes: int) -> bytearray:
     found, left = bytearray(), bytes(content)
     try:
-        # A gzip stream may have several members.
+        # Loop, because the body may consist of several concatenated gzip streams.
         while left:
             # wbits=47 detects the gzip or zlib header automatically.
             reader = zlib.decompressobj(wbits=47)

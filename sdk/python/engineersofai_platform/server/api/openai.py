@@ -228,7 +228,7 @@ def _messages(given: Any) -> list[dict[str, str]]:
             content = "".join(str(part.get("text")) for part in content)
         if not isinstance(content, str) or not isinstance(message.get("role"), str):
             raise InvalidRequest("each message needs a role, and text as its content")
-        # "developer" is OpenAI's newer name for "system", which chat templates do not know.
+        # Map "developer", OpenAI's newer name for the role, to "system", which chat templates expect.
         role = "system" if message["role"] == "developer" else message["role"]
         messages.append({"role": role, "content": content})
     return messages
@@ -283,7 +283,7 @@ async def _complete(service: Service, request: Request, is_chat: bool) -> Respon
                 try:
                     piece = await asyncio.wait_for(pieces.get(), KEEP_ALIVE_SECONDS)
                 except asyncio.TimeoutError:
-                    # An SSE comment, which clients ignore.
+                    # Keep the connection alive with a server-sent events comment, which clients ignore.
                     yield ": still writing\n\n"
                     continue
                 if piece is None:

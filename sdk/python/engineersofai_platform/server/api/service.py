@@ -110,7 +110,7 @@ class Service:
         with self._track() as held:
             part, body = (await self._parse_body(request, validate, held))[0]
             assert self.batcher is not None
-            # The body has been read, so the next ASGI message can only be a disconnect.
+            # Pass `receive` to detect a disconnect, the only ASGI message that can follow the body.
             return await self.batcher.predict(part, len(body.rows), body.finish, body.outputs, request.receive)
 
     async def parse_body(self, request: Request, make: Callable[[Model, Any], Any]) -> tuple[Any, Model]:
@@ -137,7 +137,7 @@ class Service:
     async def _parse_body(
         self, request: Request, make: Callable[[Model, Any], Any], held: list[int]
     ) -> tuple[Any, Model]:
-        # This request is already counted as in flight.
+        # Pass 1 to exclude this request from the limit check, because it is already counted as in flight.
         model = self.admit(1)
         content = await self._read(request)
         held.append(len(content))
@@ -147,7 +147,7 @@ class Service:
         def parse_body() -> Any:
             return make(model, unpacked(content, encoding, self.max_body_bytes))
 
-        # Parsing a large or compressed body would block the event loop.
+        # Parse large or compressed bodies in a worker thread, so that they do not block the event loop.
         is_small = len(content) <= SMALL_BYTES and not encoding
         return (parse_body() if is_small else await anyio.to_thread.run_sync(parse_body)), model
 

@@ -127,10 +127,10 @@ def _rows_of(given: list[Any], side: Optional[dict[str, Any]]) -> list[Any]:
     names = {str(item["name"]) for item in side.get("columns", [])} or set(side.get("fields", []))
     if len(tensors) == 1 and set(tensors) != names:
         rows = next(iter(tensors.values()))
-        # Some clients send a flat list with the shape (n, 1).
+        # If the model takes one value per row, flatten the shape (n, 1), which some clients send.
         takes_values = (side.get("items") or {}).get("kind") == "scalar" or side.get("shape") == [-1]
         return _without_second_axis(rows) if takes_values else rows
-    # Table columns may also have the shape (n, 1).
+    # Likewise, flatten table columns that were sent with the shape (n, 1).
     tensors = {name: _without_second_axis(rows) if _is_flat(side, name) else rows for name, rows in tensors.items()}
     return [dict(zip(tensors, row)) for row in zip(*tensors.values())]
 
@@ -221,14 +221,14 @@ def _output(result_for: Any, name: str) -> dict[str, Any]:
     if hasattr(result_for, "detach"):
         result_for = result_for.detach().cpu()
         if str(result_for.dtype) == "torch.bfloat16":
-            # NumPy has no bfloat16 type.
+            # Convert to float32, because NumPy has no bfloat16 type.
             result_for = result_for.float()
     if hasattr(result_for, "toarray"):
         result_for = result_for.toarray()
     try:
         array = numpy.asarray(result_for)
     except ValueError:
-        # Rows of different lengths.
+        # The rows differ in length, so store each row as one object.
         array = numpy.empty(len(result_for), dtype=object)
         array[:] = result_for
     kind = datatype(str(array.dtype))

@@ -88,7 +88,7 @@ class Detokenizer:
             self.end()
         elif not self._generation.tokens_left():
             self.end("length")
-        # An incomplete UTF-8 sequence decodes to U+FFFD.
+        # Hold back text that ends in U+FFFD: it may be a partial UTF-8 character that the next token completes.
         elif not self._text.endswith("\ufffd"):
             self._emit_until(len(self._text) - max((len(stop) - 1 for stop in stops), default=0))
 

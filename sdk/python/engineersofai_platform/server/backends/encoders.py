@@ -96,7 +96,7 @@ class _TokenSkipper:
 
     def _network(self, original: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
         mask = named.get("attention_mask")
-        # The classifier reads the first token even if the caller's mask hides it, so nothing is skipped then.
+        # Run the unoptimized model if the mask hides a first token, because the classifier still reads that token.
         if mask is None or mask.ndim != 2 or not mask[:, 0].all():
             return original(*arguments, **named)
         import torch  # type: ignore[import-not-found, import-untyped, unused-ignore]

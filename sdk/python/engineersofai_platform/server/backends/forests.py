@@ -71,7 +71,7 @@ def _agree(forest: Any, original: Callable[[Any], Any], direct: Callable[[Any], 
     choices = thresholds[numpy.isfinite(thresholds)]
     rows = numpy.random.default_rng(0).choice(choices, (PROBE_ROWS, forest.n_features_in_))
     with warnings.catch_warnings():
-        # scikit-learn warns that the rows have no feature names.
+        # Silence scikit-learn's warning that the test rows have no feature names.
         warnings.simplefilter("ignore", UserWarning)
         expected, found = original(rows), direct(rows)
     # Allow for rounding: a multi-threaded forest sums in arbitrary order.

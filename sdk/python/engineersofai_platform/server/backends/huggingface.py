@@ -71,7 +71,7 @@ def load(manifest: dict[str, Any], path: str) -> Predictor:
     tokenizer = _load_preprocessor(transformers.AutoTokenizer, path, "tokenizer_config.json")
     task = task or manifest.get("task")
     is_audio = task in AUDIO_TASKS
-    # Composite processors use processor_config.json.
+    # Also look for processor_config.json, where composite processors store their settings.
     files = "preprocessor_config.json", "processor_config.json"
     kind = transformers.AutoFeatureExtractor if is_audio else transformers.AutoImageProcessor
     preprocessor = _load_preprocessor(kind, path, *files)
@@ -206,7 +206,7 @@ def _pipeline(task: str, pipeline: Any, network: Optional[Predictor] = None) -> 
     def decode_row(row: Any) -> Any:
         if takes_chats and not isinstance(row, str) and not _is_chat(row):
             raise InvalidRequest(f"a row is {kind_of(row)}; it must be text or {CHAT}")
-        # Decode media here. A pipeline would treat a string as a URL or path, and fetch it.
+        # Decode media here, because Transformers would treat a string as a URL or path and fetch it.
         if isinstance(row, dict):
             return {name: media.image(value) if name in ("image", "images") else value for name, value in row.items()}
         return media.image(row) if is_image else media.audio(row) if is_audio else row
@@ -224,7 +224,7 @@ def _pipeline(task: str, pipeline: Any, network: Optional[Predictor] = None) -> 
             predictions = by_length(rows, size, lambda texts: pipeline(texts, batch_size=len(texts)), skips_padding)
             return media.encode_images(predictions)
         predictions = pipeline(rows, batch_size=size) if size > 1 else pipeline(rows)
-        # Some pipelines unwrap the result for a single input.
+        # Restore the outer list, which some Transformers pipelines omit for a single input.
         return media.encode_images(
             predictions if isinstance(predictions, list) and len(predictions) == len(rows) else [predictions]
         )
@@ -317,7 +317,7 @@ def _network(model: Any, tokenizer: Any, images: Any, device: str) -> Predictor:
         if tokenizer is None:
             raise InvalidRequest("the model was registered without a tokenizer: send token ids instead of text")
         texts = list(inputs)
-        # Without a padding token, texts of different lengths cannot be batched.
+        # Process one text at a time if there is no padding token to make their lengths equal.
         size = _batch_size(texts, MAX_BATCH_SIZE) if tokenizer.pad_token is not None else 1
 
         def result_for(part: list[str]) -> Any:
@@ -377,5 +377,5 @@ def restore(pipeline: Any, options: dict[str, Any]) -> None:
     elif getattr(pipeline, "generation_config", None) is not None:
         pipeline.generation_config.update(**generation)
     if "stop_strings" in pipeline._forward_params:
-        # Matching stop strings needs the tokenizer.
+        # Pass the tokenizer to `generate`, which needs it to match stop strings.
         pipeline._forward_params["tokenizer"] = pipeline.tokenizer

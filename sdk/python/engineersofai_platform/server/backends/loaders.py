@@ -48,14 +48,14 @@ def _xgboost(manifest: dict[str, Any], path: str) -> Predictor:
 
     name = manifest.get("loads_as") or str(manifest.get("class")).rpartition(".")[2]
     kind: Any = getattr(xgboost, name, None) or _saved_by(path, xgboost)
-    # The model file does not store the marker for missing values.
+    # Restore XGBoost's `missing` parameter from the manifest, because the model file does not store it.
     model = kind() if manifest.get("missing") is None else kind(missing=manifest["missing"])
     model.load_model(path)
 
     def predict(inputs: Any) -> Any:
         if kind is not xgboost.Booster:
             return model.predict(_numbers(inputs))
-        # Categorical features need a DataFrame.
+        # Enable categorical features only for a DataFrame, which they require.
         is_table = hasattr(inputs, "columns")
         return model.predict(xgboost.DMatrix(_numbers(inputs), enable_categorical=is_table), validate_features=is_table)
 
@@ -87,7 +87,7 @@ def _lightgbm(manifest: dict[str, Any], path: str) -> Predictor:
     import numpy  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
     booster = lightgbm.Booster(model_file=path)
-    # A custom objective returns raw scores, which cannot be mapped to classes.
+    # Ignore the classes if the model has a custom objective, whose raw scores cannot be mapped to classes.
     has_objective = any(line.startswith("objective=") for line in booster.model_to_string(num_iteration=1).splitlines())
     classes = manifest.get("classes") if has_objective else None
 
@@ -96,7 +96,7 @@ def _lightgbm(manifest: dict[str, Any], path: str) -> Predictor:
 
     def predict(inputs: Any) -> Any:
         found = scores(inputs)
-        # A binary classifier returns only the score of the second class.
+        # Pick the most likely class. A binary classifier returns only the second class's score, so compare to 0.5.
         chosen = (found > 0.5).astype(int) if found.ndim == 1 else found.argmax(axis=1)
         return [classes[item] for item in chosen]  # type: ignore[index]
 
@@ -117,7 +117,7 @@ def _torch(manifest: dict[str, Any], path: str) -> Predictor:
     if manifest.get("format") == "pt2" or path.endswith(".pt2"):
         program = torch.export.load(path)
         model = program.module()
-        # An exported program includes its example inputs.
+        # Derive candidate inputs from the example inputs that an exported program includes.
         candidates = _tensor_candidates(*(program.example_inputs or ((), {})))
     elif manifest.get("format") == "torchscript":
         model = torch.jit.load(path, map_location=device)
@@ -169,7 +169,7 @@ def _keras(manifest: dict[str, Any], path: str) -> Predictor:
     os.environ.setdefault("KERAS_BACKEND", str(manifest.get("backend") or "tensorflow"))
     import keras  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
-    # Custom losses and metrics are needed only for training. Custom layers come from the bundled sources.
+    # Skip compiling: only training needs custom losses and metrics. Custom layers come from the bundled sources.
     options: dict[str, Any] = {"compile": False}
     if not path.endswith(".h5") and int(str(keras.__version__).partition(".")[0]) >= 3:
         # Allow Lambda layers. This process is the sandbox in which a model may run code.
@@ -201,7 +201,7 @@ def _saved_model(manifest: dict[str, Any], path: str) -> Predictor:
     model = tensorflow.saved_model.load(path)
     if callable(model):
         return Predictor(lambda inputs: model(tensorflow.convert_to_tensor(_numbers(inputs))), is_batch_invariant=None)
-    # A model exported for serving is not callable. Its signatures take named tensors.
+    # Call the default signature with named tensors, because a model exported for serving is not callable.
     signature = model.signatures["serving_default"]
     wanted = signature.structured_input_signature[1]
 
@@ -250,7 +250,7 @@ def _onnx(manifest: dict[str, Any], path: str) -> Predictor:
 
     def probabilities(inputs: Any) -> Any:
         scores = run(inputs)[1]
-        # Converted scikit-learn models return a {class: probability} dictionary per row.
+        # Models converted from scikit-learn return {class: probability} per row. Keep only the probabilities.
         return [list(row.values()) for row in scores] if isinstance(scores, list) else scores
 
     outputs = [item.name for item in session.get_outputs()]

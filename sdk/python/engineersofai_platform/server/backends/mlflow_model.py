@@ -34,7 +34,7 @@ def _candidates(metadata: Any, path: str) -> Optional[list[InputCandidate]]:
     """Returns the logged input example, or else a synthetic row for the signature."""
     example = metadata.load_input_example(path)
     if isinstance(example, tuple):
-        # The tuple is (inputs, params), and requests do not support params.
+        # Keep only the inputs of the (inputs, params) tuple, because requests do not support params.
         example = example[0]
     if example is None:
         example = _row_of(metadata.get_input_schema())
@@ -57,5 +57,5 @@ def _row_of(schema: Any) -> Any:
         kinds = {column.name: column.type.to_pandas() for column in schema.inputs}
         return pandas.DataFrame({name: pandas.Series([0]).astype(kind) for name, kind in kinds.items()})
     except (AttributeError, TypeError, ValueError):
-        # A column of lists or of objects.
+        # No example row can be generated for a column of lists or objects.
         return None

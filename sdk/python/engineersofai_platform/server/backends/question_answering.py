@@ -34,7 +34,7 @@ def make_answerer(model: Any, tokenizer: Any) -> Callable[..., dict[str, Any]]:
             }
             with torch.inference_mode():
                 output = model(**requested)
-            # Answers must be in the context. Some models point to the CLS token if there is no answer.
+            # Allow only tokens of the context, and the CLS token, which some models use to mean "no answer".
             is_first = requested["input_ids"][0].cpu() == tokenizer.cls_token_id
             is_open = torch.tensor([item == side for item in parts.sequence_ids(at)]) | is_first
             begins, ends = (

@@ -34,7 +34,7 @@ class TokenLimit:
             texts = row if isinstance(row, (list, tuple)) and len(row) == 2 else [row]
             if not all(isinstance(text, str) for text in texts):
                 continue
-            # Most texts are too short to need counting: an ASCII character is at most one token.
+            # Skip tokenizing short ASCII texts: at one token per character or fewer, they cannot exceed the limit.
             joined = self._prompt + "".join(texts)
             if joined.isascii() and len(joined) + MAX_SPECIAL_TOKENS <= self.max_tokens:
                 continue

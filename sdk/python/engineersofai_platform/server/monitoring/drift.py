@@ -49,7 +49,7 @@ def kolmogorov_smirnov(first: Sequence[float], second: Sequence[float]) -> tuple
     size = math.sqrt(len(first) * len(second) / (len(first) + len(second)))
     scaled = (size + 0.12 + 0.11 / size) * distance
     if scaled < 0.2:
-        # The series converges slowly here, and is 1 to ten digits.
+        # Return a p-value of 1, which is exact to ten digits in this range, where the series converges slowly.
         return distance, 1.0
     p_value = 2 * sum((-1) ** (term - 1) * math.exp(-2 * (term * scaled) ** 2) for term in range(1, 101))
     return distance, min(max(p_value, 0.0), 1.0)

@@ -49,7 +49,7 @@ class MonitoredColumn:
         key = self.keys[0] if isinstance(row, dict) and self.keys[0] in row else self.keys[-1]
         value = value_of(row, key, self._index)
         if self._column is not None and self._column.format is not None:
-            # The format says how text is read as a number, a date or a missing value.
+            # Parse the cell as a number, date or missing value, using the column's format. Keep it as is on failure.
             with contextlib.suppress(InvalidRequest):
                 value = self._column.read(value, 0)
         return to_jsonable(value)
@@ -136,7 +136,7 @@ def _without_rounding(numbers: list[Optional[float]], reference: dict[str, Any])
         nearest = min(known[max(index - 1, 0) : index + 1], key=lambda item: abs(item - number))
         if nearest == number or width and _rounded(number, width) == nearest:
             return nearest
-        # Large integers such as 20250101 and 20250102 are close, but their difference is not a rounding error.
+        # Never treat two integers as equal up to rounding: 20250101 and 20250102 are close but distinct values.
         are_integers = number.is_integer() and float(nearest).is_integer()
         is_close = math.isclose(number, nearest, rel_tol=RELATIVE_ROUNDING, abs_tol=error)
         return nearest if is_close and not are_integers else number

@@ -93,7 +93,7 @@ def _resolved(labels: list[Any], known: set[str]) -> list[str]:
 def _class_of(value: Any) -> Optional[str]:
     """Normalizes `1`, `1.0`, `true` and `"1"` to one string. Returns None if the value cannot be a class."""
     if isinstance(value, dict):
-        # The output format of Transformers classifiers.
+        # Transformers classifiers return a dictionary with the class under "label".
         return _class_of(value.get("label"))
     if isinstance(value, int) or isinstance(value, float) and value.is_integer():
         return str(int(value))

@@ -187,12 +187,12 @@ class Column:
 
     def __init__(self, described: dict[str, Any], accepts_floats: bool = False) -> None:
         self.name: str = described["name"]
-        # A DataFrame built from an array has integer column labels.
+        # The column's pandas label. Unlike the name, it is an integer if the DataFrame was built from an array.
         self.label = described.get("label", self.name)
         self.dtype: str = described["dtype"]
-        # The column was in the training data, but the model ignores it.
+        # Whether requests may omit the column, because the model ignores it although it was in the training data.
         self.is_optional: bool = described.get("optional", False)
-        # LightGBM replaces spaces in names with underscores, but clients send the original names.
+        # Whether to accept spaces for underscores in the name. LightGBM replaces spaces, but clients do not.
         self.may_have_spaces: bool = described.get("may_have_spaces", False)
         self.categories: Optional[list[Any]] = described.get("categories")
         self._is_ordered: bool = described.get("ordered", False)
@@ -204,7 +204,7 @@ class Column:
         # The model converts inputs to floats, so accept floats even if the example had only integers.
         self._accepts_floats = accepts_floats and self.family == "whole"
         self._takes_missing = self.categories is not None or self._accepts_floats or _takes_missing(self.dtype)
-        # Signatures of earlier releases do not record how missing objects are represented, so pass None unchanged.
+        # Signatures from older SDK versions do not record how missing objects are represented, so keep None.
         if self.family == "object" and "holds" not in described:
             self.missing = None
         self._has_zone = "," in self.dtype or "tz=" in self.dtype
@@ -225,7 +225,7 @@ class Column:
 
     def read(self, value: Any, row: int) -> Any:
         """Validates and converts one value."""
-        # pandas marks a missing value of any type as NaN, and Python's json module sends it as such.
+        # Treat NaN as missing in a column of any type: pandas uses it so, and Python's json module sends it as is.
         if value != value and self._takes_missing:
             value = None
         if self.format is not None:
@@ -258,7 +258,7 @@ class Column:
                 found[index] = self.missing if value is None else value
             return found
         if self._accepts_floats and any(value is None or type(value) is float for value in values):
-            # pandas also uses float64 for such a column.
+            # Use float64, as pandas does for an integer column with missing or fractional values.
             return numpy.array(values, dtype="float64")
         if self.family in ("whole", "number", "boolean") and re.fullmatch(r"[a-z]+\d*", self.dtype):
             if self.dtype != "boolean":

@@ -123,7 +123,7 @@ class Inputs:
                 self.fields = {name: Inputs(field) for name, field in fields.items()}
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # The columns hold closures, which cannot be pickled.
+        # Pickle only the constructor arguments, because the columns hold closures, which cannot be pickled.
         return Inputs, (self.described, self._accepts_floats)
 
     def rows_of_fields(self, fields: dict[str, Any]) -> list[Any]:

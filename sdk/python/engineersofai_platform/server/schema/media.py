@@ -19,7 +19,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-# Guards against decompression bombs.
+# Image size limit, so that a small compressed file cannot exhaust memory when it is decoded.
 MAX_PIXELS = 100_000_000
 
 

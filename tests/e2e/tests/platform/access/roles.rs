@@ -5,7 +5,7 @@ use platform_e2e::{HttpClient, Platform, eventually};
 use serde_json::{Value, json};
 
 #[test]
-fn run_journal_is_writable_only_by_its_node_its_owner_and_tenant_admin() {
+fn only_the_node_owner_and_tenant_admin_of_a_run_can_write_its_tracking_records() {
     let platform = Platform::start();
     let http = platform.http();
     let caller = |user: &str, role: &str| {
@@ -86,7 +86,7 @@ fn invalid_token_prints_login_hint_and_exits_with_3() {
 }
 
 #[test]
-fn run_acts_as_submitter_and_cannot_read_platform_tokens() {
+fn run_has_the_identity_of_its_submitter_and_cannot_read_platform_tokens() {
     let platform = Platform::start();
     let user = ["--user", "ana", "--role", "member"];
     let created = platform.cli(&[&["--json", "tokens", "create"][..], &user].concat());
@@ -148,7 +148,7 @@ fn invitation_link_gives_new_users_their_own_tokens() {
         "{taken:?}"
     );
 
-    // The audit log is written asynchronously.
+    // Poll, because the audit log is written asynchronously.
     eventually("the audit log records the invitation and login", || {
         let audit = platform.http().get("/v1/audit?limit=20");
         let entries = audit["entries"].as_array()?;

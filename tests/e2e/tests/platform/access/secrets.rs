@@ -68,7 +68,7 @@ fn secret_reaches_requesting_script_and_does_not_leak() {
 }
 
 #[test]
-fn writable_root_exception_requires_reason_and_can_be_revoked() {
+fn permission_for_writable_container_filesystem_needs_a_reason_and_can_be_revoked() {
     let Some(platform) = start_with_docker() else {
         return;
     };

@@ -46,7 +46,7 @@ fn batch(random: &mut Random, marks: &Path, script: &Path) -> Vec<RunCase> {
             } else {
                 format!("sleep {seconds}")
             };
-            // The workload appends one line per start, independently of the platform.
+            // Append a line to a file on every start, so that the test can count starts without asking the platform.
             let command = format!(
                 "echo $PLATFORM_RUN_ID $PLATFORM_ATTEMPT >> {}/$PLATFORM_RUN_ID; {work} && exit {exit_code}",
                 marks.display()
@@ -75,7 +75,7 @@ fn submit_until_acknowledged(http: &HttpClient, expected: &RunCase) -> String {
             .ok()?;
         match reply.status {
             200 => Some(reply.json()["run"]["id"].as_str()?.to_owned()),
-            // No leader is elected yet, or the store is not open yet.
+            // Retry: no leader is elected yet, or the store is not open yet.
             503 => None,
             other => panic!("{other}: {}", reply.text()),
         }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 #[test]
-fn rejects_second_instance_on_same_data_folder() {
+fn second_platform_up_on_the_same_data_folder_is_rejected() {
     let platform = Platform::start();
     let second = platform.cli(&["up", "--listen", "127.0.0.1:0", "--devices", "1xA100-80G"]);
     assert_eq!(second.code, 1, "{second:?}");
@@ -26,7 +26,7 @@ fn rejects_second_instance_on_same_data_folder() {
 }
 
 #[test]
-fn rejects_busy_port_public_address_and_invalid_devices() {
+fn platform_up_rejects_busy_port_public_address_and_invalid_devices() {
     let platform = Platform::prepare(Options::default());
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
@@ -96,7 +96,7 @@ fn restart_preserves_tokens_runs_policy_and_costs() {
 }
 
 #[test]
-fn run_survives_crash_with_exit_code_and_complete_log() {
+fn run_keeps_its_exit_code_and_complete_log_when_the_platform_crashes() {
     let mut platform = Platform::start();
     let go = platform.folder().join("go");
     let script = format!(
@@ -195,14 +195,14 @@ fn ctrl_c_detaches_without_stopping_run() {
         stderr.contains("platform logs -f run-1"),
         "should show how to reattach: {stderr}"
     );
-    // Log output may arrive before the run is reported as running.
+    // Wait for the `running` state, which may be reported later than the first log output.
     platform.wait_for("run-1", &["running"]);
     std::fs::write(&go, "").unwrap();
     platform.cli(&["runs", "wait", "run-1"]).expect(5);
 }
 
 #[test]
-fn runs_survive_shutdown_and_are_adopted_on_restart() {
+fn runs_continue_during_platform_shutdown_and_are_tracked_again_after_restart() {
     let mut platform = Platform::start();
     let go = platform.folder().join("go");
     let script = format!(

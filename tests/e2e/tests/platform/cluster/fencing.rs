@@ -115,7 +115,7 @@ fn kill_launcher(node: &SecondNode) {
 }
 
 #[test]
-fn respawned_launcher_stops_run_when_node_lease_expires() {
+fn run_on_unreachable_node_is_stopped_even_if_the_launcher_process_was_replaced() {
     let platform = platform();
     let (_proxy, node) = join(&platform, "anew");
     // Kill the agent's initial launcher process, so that starting the run spawns a new launcher.
@@ -135,7 +135,7 @@ fn respawned_launcher_stops_run_when_node_lease_expires() {
 }
 
 #[test]
-fn keep_mode_survives_partition_and_wait_mode_restarts_in_place() {
+fn run_on_unreachable_node_continues_in_keep_mode_and_restarts_there_in_wait_mode() {
     let platform = platform();
     let (keep_proxy, keep_node) = join(&platform, "kept");
     let (wait_proxy, wait_node) = join(&platform, "waiting");

@@ -82,7 +82,7 @@ impl Fault {
 }
 
 #[test]
-fn history_is_linearizable_under_leader_faults() {
+fn reads_and_writes_stay_linearizable_when_the_leader_fails() {
     let Some(mut cluster) = Cluster::start_isolated() else {
         return;
     };

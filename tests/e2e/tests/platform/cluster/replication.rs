@@ -178,13 +178,13 @@ fn last_coordinator_reports_quorum_loss_and_recovers_with_force() {
     cluster.cli(&["tenants", "create", "nlp"]).expect(0);
     let leader = cluster.leader();
     let survivor = (1..=3).find(|id| *id != leader).unwrap();
-    // The new tenant is committed on a majority, which may not yet include the coordinator that will survive.
+    // Wait until the coordinator that will survive has the new tenant: a commit only guarantees a majority.
     eventually("the survivor has caught up", || {
         (cluster.status_of(survivor)?["behind_entries"] == 0).then_some(())
     });
     cluster.kill(leader);
     assert_ne!(cluster.leader(), leader);
-    // Without a shared database, the new leader lacks the old leader's records.
+    // Reports must suggest `--database`: without a shared database, the new leader lacks the old one's records.
     for report in [&["cost"][..], &["audit", "list"], &["models", "list"]] {
         let expected = cluster.cli(report);
         assert!(expected.stderr.contains("--database"), "{expected:?}");

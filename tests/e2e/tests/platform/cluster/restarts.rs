@@ -133,7 +133,7 @@ impl Drop for ProcessPair {
 }
 
 #[test]
-fn restarted_agent_adopts_active_run() {
+fn run_continues_across_agent_restart_and_reports_its_exit_code() {
     let mut pair = ProcessPair::start();
     let (id, go) = pair.submit_waiting("a", 11);
     kill(&mut pair.agent);
@@ -200,7 +200,7 @@ fn node_can_be_cordoned_drained_and_uncordoned() {
 }
 
 #[test]
-fn runs_continue_during_database_outage_and_ledger_catches_up() {
+fn runs_continue_during_database_outage_and_their_costs_are_recorded_afterwards() {
     let Some(server) = Postgres::start() else {
         return;
     };

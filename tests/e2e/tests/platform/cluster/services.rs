@@ -228,7 +228,7 @@ const MAX_EXPOSURE: [(&str, u32); 4] = [
 ];
 
 #[test]
-fn systemd_units_are_valid_and_within_exposure_limits() {
+fn systemd_units_pass_the_verify_and_security_checks_of_systemd_analyze() {
     let analyze = |arguments: &[&str], unit: &Path| {
         let mut command = Command::new("systemd-analyze");
         command.args(arguments).arg(unit).output()
@@ -262,7 +262,7 @@ fn systemd_units_are_valid_and_within_exposure_limits() {
 }
 
 #[test]
-fn doctor_detects_driver_and_suggests_fixes() {
+fn agent_doctor_command_detects_the_gpu_driver_and_suggests_fixes() {
     let boards = [1, 2].map(
         |number| json!({"uuid": format!("GPU-{number}"), "name": "Tesla T4", "memory_mib": 15_360}),
     );
@@ -295,7 +295,7 @@ fn doctor_detects_driver_and_suggests_fixes() {
 }
 
 #[test]
-fn doctor_diagnoses_unusual_gpus() {
+fn agent_doctor_command_explains_problems_with_unusual_gpus() {
     let platform = Platform::prepare(Options::default());
     for (name, driver, devices, what, remedy) in unusual_machines() {
         let mut command = platform.command(&["agent", "doctor", "--json"]);
@@ -334,7 +334,7 @@ rmdir "/sys/fs/cgroup/$0/launcher" "/sys/fs/cgroup/$0"
 "#;
 
 #[test]
-fn launcher_moves_to_leaf_of_delegated_cgroup() {
+fn launcher_moves_itself_into_a_child_of_its_delegated_cgroup() {
     let folder = tempfile::tempdir().expect("failed to create a folder");
     let group = format!("platform-test-{}", std::process::id());
     let in_mount_namespace = |script: &str| {

@@ -52,7 +52,7 @@ fn copies_are_repaired_and_last_copy_is_protected() {
 
     cluster.kill(3);
     eventually("only coordinator 3 has the file", || {
-        // The background repair may restore the first copy of the file before the second is deleted.
+        // Delete on every poll, because background repair may restore one copy before the other is deleted.
         let deleted = copies[..2]
             .iter()
             .filter(|copy| fs::remove_file(copy).is_ok())
@@ -103,7 +103,7 @@ fn backup_can_be_verified_repaired_and_restored() {
             .expect(0)
             .contains("result.txt")
     );
-    // A backup into a new folder reads every file from the restored cluster.
+    // Back up into a new folder, to prove that every file of the restored cluster is readable.
     let restored = cluster
         .cli(&["cluster", "backup", "create", "second", "--json"])
         .json();

@@ -79,7 +79,7 @@ fn rolling_upgrade_preserves_active_runs_and_audit_log() {
         cluster.upgrade_to(binary());
         cluster.kill(id);
         cluster.restart(id);
-        // Users upgrade their CLI last.
+        // Switch back to the old binary for CLI commands, because users upgrade their CLI last.
         cluster.upgrade_to(earlier.clone());
         cluster.wait_until_caught_up(id);
         let price = 1 + u32::try_from(id).expect("id should fit in u32");

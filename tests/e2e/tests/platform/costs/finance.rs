@@ -167,7 +167,7 @@ fn check_month(platform: &Platform, month: &str, hours: i64) -> i64 {
 }
 
 #[test]
-fn focus_export_matches_report_and_ledger_across_time_zones() {
+fn finops_focus_export_matches_cost_report_and_recorded_charges_across_time_zones() {
     let platform = platform_in_october();
     for line in [
         "tenants create research",
@@ -340,7 +340,7 @@ fn budgets_and_prices_follow_the_time_zone() {
         "{shown:?}"
     );
 
-    // It is still October in UTC.
+    // Move to one minute into November in the policy's time zone, when it is still October in UTC.
     set_clock(&platform, november_s + 60);
     eventually("the budget's next month has begun", || {
         let budget = cli(&platform, "budgets show all --json").json();

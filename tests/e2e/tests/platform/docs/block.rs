@@ -149,7 +149,7 @@ pub fn check(text: &str) -> Result<(), String> {
         };
         let ends = |word: &&String| !["--", "|", "&&", "&", ">", ";"].contains(&word.as_str());
         let arguments = words[at + 1..].iter().take_while(ends);
-        // `--help` validates the preceding flags without running the command.
+        // Append `--help`, so that the flags are validated but the command does not run.
         let mut command = Command::new(binary());
         let output = finish(command.args(arguments).arg("--help"));
         let is_unknown = |what: &&str| output.stderr.contains(*what);
@@ -164,7 +164,7 @@ pub fn check(text: &str) -> Result<(), String> {
 }
 
 #[test]
-fn fence_info_string_selects_block_action() {
+fn text_after_opening_backticks_decides_how_a_code_block_is_tested() {
     let page = "```bash\na\n```\n1. x\n   ```console\n   $ b \\\n     c\n   d\n   ```\n```bash needs=gpu\ne\n```\n```python file=t.py\nf\n```\n";
     let actions: Vec<Action> = blocks(page, &["gpu"])
         .unwrap()

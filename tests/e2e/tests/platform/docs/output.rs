@@ -42,7 +42,7 @@ pub fn first_missing_line<'a>(expected: &'a [String], printed: &str) -> Option<&
 }
 
 #[test]
-fn matches_lines_in_order_ignoring_numbers() {
+fn documented_output_is_matched_line_by_line_in_order_ignoring_numbers() {
     let printed = "run-7  running  1.5s   0.02 USD\nstarts in 57 s at the latest\nend\n";
     let lines =
         |lines: &[&str]| -> Vec<String> { lines.iter().map(|line| (*line).to_owned()).collect() };

@@ -107,7 +107,7 @@ impl FakeGpu {
     fn new() -> Self {
         let programs = tempfile::tempdir().expect("failed to create a folder");
         write_executable(programs.path(), "nvidia-cuda-mps-control", MPS_CONTROL);
-        // Without the driver's cgroup memory limits, the agent falls back to MPS.
+        // Omit the driver's function for cgroup memory limits, so that the agent falls back to MPS.
         let driver = driver(&["nvmlDeviceSetMemoryLimits_v1"], &[board(1)]);
         Self { driver, programs }
     }
@@ -138,7 +138,7 @@ impl Drop for Node<'_> {
         for container in self.containers().lines() {
             finish(self.docker().args(["rm", "--force", container]));
         }
-        // The MPS daemon's pipe folder outlives the agent.
+        // Remove the MPS daemon's pipe folder, which outlives the agent.
         if let Ok(pipes) = fs::read_to_string(self.pipes()) {
             let parent = Path::new(pipes.trim()).parent();
             let _ = parent.map(fs::remove_dir_all);
@@ -154,7 +154,7 @@ impl<'a> Node<'a> {
         registry: Option<&'a Registry>,
         daemon: Option<&'a DockerDaemon>,
     ) -> Self {
-        // The node name identifies its containers, so it must differ from those of earlier test runs.
+        // Include the process id: containers are identified by node name, and earlier tests may have left some.
         let name = format!("rig-{}-{number}", std::process::id());
         let create = [
             "tokens", "create", "--user", &name, "--role", "agent", "--json",
@@ -608,7 +608,7 @@ fn runs_complete_exactly_once_at_every_agent_crash_point() {
         });
         points.extend(new.map(|point| (point.to_owned(), scenario)));
     }
-    // The cgroup crash points are reachable only as root.
+    // Require full coverage of crash points only as root, because the cgroup ones are unreachable otherwise.
     if registry.is_some() && preconditions::is_root() {
         let reached = |operation: &String| {
             let ending = format!(" {operation}#1");
@@ -651,7 +651,7 @@ fn runs_complete_exactly_once_at_every_agent_crash_point() {
                     });
                     match ended {
                         Some(status) => assert_eq!(status.signal(), Some(9), "{point}"),
-                        // The number of times that an operation occurs can vary, so retry.
+                        // Retry a crash point that was not reached: how often an operation occurs can vary.
                         None if tries < MAX_TRIES => {
                             let again = (one, tries + 1);
                             waiting.lock().expect("mutex poisoned").push(again);

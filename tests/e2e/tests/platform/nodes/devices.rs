@@ -171,7 +171,7 @@ fn run_ends_only_after_all_its_processes_exit() {
     }
     let rig = GpuFixture::with(&[board(1)]);
     let ended = rig.platform.folder().join("ended");
-    // A frozen process survives SIGKILL, like one that is stuck in the driver.
+    // Simulate a process that is stuck in the GPU driver by freezing it, so that it survives SIGKILL.
     let script = format!(
         "sleep 1000 & echo $! > {name}/cgroup.procs; echo FROZEN > {name}/freezer.state; touch {}",
         ended.display()
@@ -309,7 +309,7 @@ fn gpu_usage_is_attributed_to_runs_and_external_processes() {
 }
 
 #[test]
-fn lost_gpu_is_quarantined_and_its_run_rescheduled() {
+fn lost_gpu_is_taken_out_of_service_and_its_run_rescheduled() {
     let rig = GpuFixture::with(&[board(1), board(2)]);
     let (run, _) = rig.run("train", json!({"gpus": 1}));
     let device = |run: &Value, attempt: usize| {
@@ -364,7 +364,7 @@ fn lost_gpu_is_quarantined_and_its_run_rescheduled() {
 fn crash_caused_by_gpu_fault_does_not_consume_a_retry() {
     let rig = GpuFixture::with(&[board(1), board(2)]);
     let mark = rig.platform.folder().join("crashes");
-    // The second attempt finds the first attempt's marker and succeeds.
+    // The second attempt succeeds immediately, because the first attempt has already created the folder.
     let script = format!(
         "mkdir {0} || exit 0; until [ -e {0}/now ]; do sleep 0.01; done; exit 1",
         mark.display()
@@ -424,7 +424,7 @@ fn gpu_used_by_external_process_is_not_allocated() {
 }
 
 #[test]
-fn operator_can_quarantine_and_release_a_gpu() {
+fn operator_can_take_a_gpu_out_of_service_and_put_it_back() {
     let platform = Platform::with_devices(&["2xA100-80G"]);
     let nodes = platform.http().get("/v1/nodes");
     let node = nodes["nodes"][0]["name"].as_str().unwrap_or_default();
@@ -478,7 +478,7 @@ fn operator_can_quarantine_and_release_a_gpu() {
 }
 
 #[test]
-fn fault_is_reported_despite_crash_while_persisting_it() {
+fn gpu_fault_is_reported_even_if_the_agent_crashes_while_saving_it() {
     let mut rig = GpuFixture::with(&[board(1)]);
     let library = rig.driver.folder().display().to_string();
     let library = ("LD_LIBRARY_PATH", library.as_str());
@@ -541,7 +541,7 @@ fn hung_driver_does_not_block_runs() {
 }
 
 #[test]
-fn agent_restart_with_hung_driver_renews_lease_in_time() {
+fn agent_restarted_with_hung_gpu_driver_contacts_the_coordinator_in_time() {
     let platform = Platform::start_with(Options {
         devices: vec!["none".to_owned()],
         ..Options::default()
@@ -711,7 +711,7 @@ fn driver_version_mismatch_blocks_new_runs_but_keeps_active_ones() {
     let mut rig = GpuFixture::with(&[board(1), board(2)]);
     let (running, _) = rig.run("lives", json!({"gpus": 1}));
     rig.platform.kill();
-    // NVML_ERROR_LIB_RM_VERSION_MISMATCH of nvml.h.
+    // Simulate a driver upgrade: 18 is NVML_ERROR_LIB_RM_VERSION_MISMATCH.
     let upgraded = json!({"devices": [board(1), board(2)], "fails": {"nvmlInit_v2": 18}});
     rig.driver
         .set_script(&upgraded)
@@ -777,8 +777,8 @@ esac
 "#;
 
 #[test]
-fn mps_enforces_gpu_shares_when_enabled() {
-    // Without the driver's cgroup memory limits, the agent falls back to MPS.
+fn nvidia_mps_limits_runs_to_their_gpu_fraction_when_enabled() {
+    // Omit the driver's function for cgroup memory limits, so that the agent falls back to MPS.
     let driver = driver(&["nvmlDeviceSetMemoryLimits_v1"], &[board(1)]);
     let program = "nvidia-cuda-mps-control";
     let (rig, _programs) = GpuFixture::with_program(driver, program, MPS_CONTROL, &["--mps"]);

@@ -216,12 +216,12 @@ raise SystemExit(9)
 }
 
 #[test]
-fn pull_errors_distinguish_missing_denied_and_unreachable() {
+fn pull_errors_distinguish_missing_image_denied_access_and_unreachable_registry() {
     let Some(platform) = start_with_docker() else {
         return;
     };
     let (open, private) = (Registry::start(None), Registry::start(Some("nlp:s3cret")));
-    // Nothing listens on port 1.
+    // Port 1, where nothing listens, stands in for an unreachable registry.
     for (registry, reason) in [
         (open.address.as_str(), "the registry has no such image"),
         (private.address.as_str(), "the registry denied access"),
@@ -297,7 +297,7 @@ fn run_interrupted_by_docker_restart_is_retried() {
 }
 
 #[test]
-fn cordoned_node_recovers_when_docker_returns() {
+fn node_accepts_runs_again_when_docker_is_back() {
     let Some(mut daemon) = DockerDaemon::start() else {
         return;
     };
@@ -329,7 +329,7 @@ fn cordoned_node_recovers_when_docker_returns() {
 }
 
 #[test]
-fn agent_detects_docker_started_later() {
+fn agent_detects_a_docker_daemon_that_starts_after_the_agent() {
     let Some(mut daemon) = DockerDaemon::start() else {
         return;
     };

@@ -177,12 +177,12 @@ fn check_bytecode_and_rerun(platform: &Platform) {
 
 /// Uses uv, which `scripts/test` puts on `PATH`.
 #[test]
-fn caches_bytecode_and_reruns_with_same_package_versions() {
+fn python_bytecode_is_cached_and_rerun_uses_the_same_package_versions() {
     check_bytecode_and_rerun(&Platform::start());
 }
 
 #[test]
-fn pip_also_caches_bytecode_and_reruns_with_same_package_versions() {
+fn without_uv_bytecode_is_still_cached_and_rerun_uses_the_same_package_versions() {
     let programs = tempfile::tempdir().unwrap();
     write_executable(programs.path(), "uv", "#!/bin/sh\nexit 1\n");
     check_bytecode_and_rerun(&start_with(&[("PATH", &path_with(programs.path()))]));

@@ -110,7 +110,7 @@ fn check_exec_and_port_forward(platform: &Platform, run: &str, port: &str) {
     let ended = unread.wait_with_output().expect("failed to wait for exec");
     let lines = String::from_utf8_lossy(&ended.stdout).lines().count();
     assert_eq!((lines, ended.status.code()), (20_000, Some(3)));
-    // The write may fail with a broken pipe.
+    // Ignore the result, because writing the unread input may fail with a broken pipe.
     let _ = writing.join();
     let forward = PortForward::start(platform, run, port);
     assert_eq!(forward.request("one"), "heard one\n");
@@ -182,7 +182,7 @@ fn exec_is_audited_and_denied_to_other_members() {
 }
 
 #[test]
-fn exec_runs_inside_container() {
+fn exec_command_is_executed_inside_the_container_of_the_run() {
     let Some(platform) = start_with_docker() else {
         return;
     };

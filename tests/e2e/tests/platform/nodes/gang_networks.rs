@@ -104,7 +104,7 @@ fn assert_success_and_cleanup(cluster: &Cluster, run: &str) {
 }
 
 #[test]
-fn gang_network_is_isolated_and_survives_agent_crashes() {
+fn network_of_multi_node_run_is_isolated_and_survives_agent_crashes() {
     if !DockerDaemon::require() {
         return;
     }
@@ -210,7 +210,7 @@ fn check_isolation(cluster: &Cluster) {
     let shown = cluster.cli(&["runs", "show", &run]).stdout;
     assert!(shown.contains("the gang has its own network"), "{shown}");
 
-    // Another run's container can neither reach the gang nor send VXLAN packets to the nodes.
+    // Another run's container can neither reach the multi-node run nor send VXLAN packets to the nodes.
     let endpoint = output
         .lines()
         .find_map(|line| line.split_once("at "))
@@ -227,7 +227,7 @@ fn check_isolation(cluster: &Cluster) {
     assert_eq!(refused.count(), 2, "{outsider:?}");
     assert_eq!(dropped_packets(cluster, "dpt:4789"), 2);
     assert_ne!(dropped_packets(cluster, "169.254.0.0/16"), 0);
-    // A machine on the nodes' network cannot reach the gang either.
+    // A machine on the nodes' network cannot reach the multi-node run either.
     for node in nodes {
         let connect = format!("exec 3<>/dev/tcp/{node}/{port}");
         let intruder = cluster.on_machine("a3", "bash", &["-c", &connect]);

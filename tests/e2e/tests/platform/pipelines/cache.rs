@@ -60,7 +60,7 @@ fn write(root: &Path, numbers: &BTreeMap<&str, usize>) {
 }
 
 #[test]
-fn cached_fresh_and_dev_runs_agree_after_random_edits() {
+fn results_are_equal_with_cache_without_cache_and_locally_after_random_edits() {
     let seed = std::env::var("PROPTEST_RNG_SEED").unwrap_or_else(|_| "1".to_owned());
     let platform = Platform::start();
     let root = platform.code("differential", &[("README", "")]);

@@ -96,7 +96,7 @@ fn next_pipeline(cluster: &Cluster, after: &Value, mut send_traffic: impl FnMut(
 }
 
 #[test]
-fn drift_retrains_and_deploys_across_leader_failover() {
+fn drift_triggers_retraining_and_deployment_despite_leader_failover() {
     let Some(server) = Postgres::start() else {
         return;
     };

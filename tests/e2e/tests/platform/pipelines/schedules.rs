@@ -3,7 +3,7 @@
 use platform_e2e::Platform;
 
 #[test]
-fn schedule_name_collision_requires_explicit_name() {
+fn schedule_whose_default_name_is_taken_requires_an_explicit_name() {
     let platform = Platform::start();
     let code =
         "import engineersofai_platform as platform\n\n@platform.pipeline\ndef main():\n    pass\n";

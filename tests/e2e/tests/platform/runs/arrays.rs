@@ -69,7 +69,7 @@ fn run_starts_only_after_its_dependency() {
 }
 
 #[test]
-fn failed_dependency_cancels_or_rejects_dependents() {
+fn runs_that_depend_on_a_failed_run_are_cancelled_or_rejected() {
     let platform = Platform::start();
     let folder = platform.code("work", &[("train.py", "print('never')\n")]);
     let (first, gate) = submit_gated(&platform, "first", 3);
@@ -220,7 +220,7 @@ fn array_limits_concurrency_and_is_managed_as_unit() {
 }
 
 #[test]
-fn attached_array_reports_progress_and_element_failures() {
+fn array_submitted_without_detach_prints_progress_and_failed_runs() {
     let platform = Platform::start();
     let (folder, gate) = element_folder(&platform);
     std::fs::write(&gate, "").expect("failed to write the gate file");
@@ -242,7 +242,7 @@ fn attached_array_reports_progress_and_element_failures() {
 }
 
 #[test]
-fn array_dependency_waits_for_all_elements() {
+fn run_that_depends_on_an_array_waits_for_all_runs_of_the_array() {
     let platform = Platform::start();
     let (folder, gate) = element_folder(&platform);
     let array = detach(&platform, &folder, &["--array", "0-1", "train.py", &gate]);
@@ -260,7 +260,7 @@ fn array_dependency_waits_for_all_elements() {
 }
 
 #[test]
-fn sweep_passes_and_tracks_parameters_per_run() {
+fn each_run_of_a_sweep_receives_and_logs_its_own_parameters() {
     let platform = Platform::start();
     let (folder, gate) = element_folder(&platform);
     std::fs::write(&gate, "").expect("failed to write the gate file");
@@ -335,7 +335,7 @@ fn sweep_passes_and_tracks_parameters_per_run() {
 }
 
 #[test]
-fn sdk_starts_sweep() {
+fn sweep_can_be_submitted_from_a_python_script() {
     let platform = Platform::start();
     let (folder, gate) = element_folder(&platform);
     std::fs::write(&gate, "").expect("failed to write the gate file");

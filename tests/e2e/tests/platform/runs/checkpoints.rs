@@ -146,7 +146,7 @@ fn container_restores_checkpoints_in_workdir_and_home() {
 }
 
 #[test]
-fn checkpoint_requires_shards_from_all_ranks() {
+fn checkpoint_is_complete_only_when_every_rank_has_saved_its_part() {
     let platform = without_delays(Platform::start());
     let _second = SecondNode::join(&platform, "default", "1xA100-80G");
     let script = r#"
@@ -391,7 +391,7 @@ with open(folder / "progress.csv", "w") as progress:
 "#;
 
 #[test]
-fn restores_folder_with_symlink_and_open_log() {
+fn restores_checkpoint_folder_that_contains_a_symlink_and_an_open_log_file() {
     let platform = without_delays(Platform::start());
     for folder in ["logged", "../logged"] {
         wait_for_success(
@@ -420,7 +420,7 @@ fn restores_folder_with_symlink_and_open_log() {
 }
 
 #[test]
-fn resume_from_does_not_overwrite_new_code() {
+fn resuming_from_the_checkpoint_of_another_run_does_not_overwrite_new_code() {
     let platform = Platform::start();
     let saves = r#"
 import pathlib, engineersofai_platform as platform

@@ -12,7 +12,7 @@ import engineersofai_platform
 
 /// Uses `--gpus 0`, because the test machine has no GPUs for the dev run.
 #[test]
-fn dev_run_has_same_variables_as_remote_run() {
+fn local_dev_run_has_the_same_environment_variables_as_a_submitted_run() {
     let platform = Platform::start();
     let folder = platform.code("work", &[("show.py", SHOW)]);
     let variables = |extra_args: &[&str]| -> BTreeMap<String, String> {
@@ -61,7 +61,7 @@ fn dev_run_has_same_variables_as_remote_run() {
 }
 
 #[test]
-fn dev_run_receives_memory_cap_without_gpu() {
+fn local_dev_run_gets_its_gpu_memory_cap_even_without_a_gpu() {
     let platform = Platform::prepare(Options::default());
     let folder = platform.code("work", &[("show.py", SHOW)]);
     let cap = |flags: &[&str]| {

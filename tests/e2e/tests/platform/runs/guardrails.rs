@@ -107,7 +107,7 @@ fn missing_cost_tags_are_rejected_with_hint() {
 }
 
 #[test]
-fn quotas_and_caps_are_checked_at_admission_and_at_placement() {
+fn quotas_and_caps_are_checked_on_submit_and_again_before_a_run_starts() {
     let platform = Platform::with_devices(&["4xA100-80G"]);
     let run = |arguments: &[&str]| {
         platform.cli(&[&["run", "--tag", "team=nlp"], arguments, &["--", "true"]].concat())
@@ -381,7 +381,7 @@ fn empty_index() -> String {
 fn package_pinned_to_an_index_is_not_fetched_from_other_indexes() {
     let platform = Platform::start();
     let index = empty_index();
-    // `six` is on the default index, so a fallback would succeed.
+    // Use `six`, which is on the default index, so that a wrong fallback to that index would be noticed.
     let bound = format!("Six*={index}");
     let set = platform.cli(&["policy", "set", "--package-index", &bound, "--json"]);
     assert_eq!(set.json()["package_indexes"], json!({ "six*": index }));

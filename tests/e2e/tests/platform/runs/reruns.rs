@@ -89,7 +89,7 @@ fn rerun_reuses_original_code_and_flags() {
 }
 
 #[test]
-fn rerun_of_sweep_element_keeps_parameters() {
+fn rerun_of_one_run_of_a_sweep_keeps_its_parameters() {
     let platform = Platform::start();
     let script = "import os; print(*(os.environ['PLATFORM_' + name] for name in ('SWEEP', 'ARRAY_INDEX', 'ARRAY_SIZE')))";
     submit(&platform, script, "--sweep lr=0.1,0.2");

@@ -18,7 +18,7 @@ while True:
 ";
 
 #[test]
-fn failed_run_is_held_then_retried_after_backoff() {
+fn failed_run_waits_for_the_retry_delay_before_its_next_attempt() {
     let platform = Platform::start();
     platform
         .cli(&["policy", "set", "--retry-wait", "4s"])
@@ -64,7 +64,7 @@ fn failed_run_is_held_then_retried_after_backoff() {
 }
 
 #[test]
-fn start_deadline_cancels_only_the_queued_run() {
+fn run_still_queued_at_its_start_deadline_is_cancelled() {
     let platform = Platform::with_devices(&["1xA100-80G"]);
     let holder = platform.submit(
         "holder",

@@ -30,7 +30,7 @@ fn flags(estimate: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn explain_shows_blockers_position_and_working_suggestions() {
+fn explain_shows_blocking_runs_queue_position_and_suggestions_that_work() {
     let platform = Platform::with_devices(&["4xA100-80G", "2xT4-16G"]);
     let holder = platform.submit(
         "holder",
@@ -210,7 +210,7 @@ fn explain_shows_planned_preemption() {
 }
 
 #[test]
-fn explains_runs_submitted_before_first_node() {
+fn explain_says_why_runs_wait_when_no_node_has_joined_yet() {
     let mut cluster = Cluster::start(1);
     let submit = |flags: &[&str]| {
         let command = [&["run", "--tag", "team=nlp", "--detach"], flags].concat();

@@ -4,7 +4,7 @@ use platform_e2e::{Platform, eventually};
 use serde_json::json;
 
 #[test]
-fn tenant_with_recent_usage_is_scheduled_second() {
+fn tenant_that_used_gpus_recently_is_scheduled_after_one_that_did_not() {
     let platform = Platform::with_devices(&["1xA100-80G"]);
     for tenant in ["ads", "nlp"] {
         platform.cli(&["tenants", "create", tenant]).expect(0);

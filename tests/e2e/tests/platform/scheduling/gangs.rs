@@ -100,7 +100,7 @@ fn explain(platform: &Platform, run: &str) -> Value {
 }
 
 #[test]
-fn starved_gang_reserves_nodes_and_short_runs_backfill() {
+fn long_waiting_multi_node_run_reserves_nodes_and_short_runs_use_them_meanwhile() {
     let platform = Platform::with_devices(&["2xA100-80G"]);
     let _second = SecondNode::join(&platform, "default", "2xA100-80G");
     let holder = submit(&platform, "holder", 1, 1, Some(3_600_000));

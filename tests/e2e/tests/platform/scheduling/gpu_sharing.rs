@@ -27,7 +27,7 @@ fn memory_mib(run: &Value) -> Option<u64> {
 }
 
 #[test]
-fn fractional_runs_respect_driver_memory_reserve() {
+fn runs_that_share_a_gpu_cannot_use_the_memory_reserved_for_the_driver() {
     let platform = Platform::with_devices(&["1xA100-80G"]);
     let set = |arguments: &[&str]| platform.cli(&[&["policy", "set"], arguments].concat());
     set(&["--gpu-memory-reserve", "2G"]).expect(0);

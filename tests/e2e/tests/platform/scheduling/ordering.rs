@@ -40,7 +40,7 @@ fn placed_us(run: &Value) -> u64 {
 }
 
 #[test]
-fn pool_order_change_applies_to_queued_runs() {
+fn changing_the_queue_order_of_a_pool_affects_runs_already_queued() {
     let (platform, holder) = start_with_history();
     let long = platform.submit("long", &sleep_spec("long", "0"));
     let short = platform.submit("short", &sleep_spec("short", "0"));
@@ -86,7 +86,7 @@ fn pool_order_change_applies_to_queued_runs() {
 }
 
 #[test]
-fn rejects_invalid_queue_order_and_age_bound() {
+fn rejects_unknown_queue_order_and_invalid_waiting_time_bound() {
     let platform = Platform::with_devices(&["1xA100-80G"]);
     assert_rejected(
         &platform.cli(&["pools", "set", "default", "--order", "random"]),

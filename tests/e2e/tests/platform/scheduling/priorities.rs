@@ -60,7 +60,7 @@ fn submit(platform: &Platform, priority: &[&str], seconds: &str) -> String {
 }
 
 #[test]
-fn higher_priority_preempts_lower_run_which_later_resumes() {
+fn high_priority_run_preempts_low_priority_run_which_later_resumes() {
     let platform = start_with_one_gpu();
     let low = submit(&platform, &["--priority", "low"], "1000");
     platform.wait_for(&low, &["running"]);
@@ -200,7 +200,7 @@ fn restricted_priority_class_is_rejected_until_policy_allows_it() {
 }
 
 #[test]
-fn removing_priority_class_does_not_affect_admitted_runs() {
+fn removing_a_priority_class_does_not_affect_runs_already_submitted() {
     let platform = start_with_one_gpu();
     let low = submit(&platform, &["--priority", "low"], "1000");
     platform.wait_for(&low, &["running"]);

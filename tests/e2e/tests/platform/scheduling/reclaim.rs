@@ -4,7 +4,7 @@ use platform_e2e::Platform;
 use serde_json::json;
 
 #[test]
-fn freed_gpus_stay_reserved_for_owner_during_reclaim() {
+fn gpus_freed_by_preemption_stay_reserved_for_the_quota_owner() {
     let platform = Platform::with_devices(&["4xA100-80G"]);
     for tenant in ["nlp", "guests"] {
         platform.cli(&["tenants", "create", tenant]).expect(0);
@@ -60,7 +60,7 @@ fn borrowed_gpus_are_rebalanced_between_tenants() {
     for tenant in ["nlp", "ads", "vision"] {
         platform.cli(&["tenants", "create", tenant]).expect(0);
     }
-    // Preemption across tenants only happens if at least one tenant has a quota.
+    // Set a quota, because preemption across tenants happens only if at least one tenant has one.
     platform
         .cli(&["quotas", "set", "nlp", "--gpus", "1"])
         .expect(0);

@@ -30,7 +30,7 @@ fn device_indexes(platform: &Platform, run: &Value) -> Vec<u64> {
 }
 
 #[test]
-fn four_gpu_run_is_placed_on_one_nvlink_island() {
+fn four_gpu_run_gets_gpus_that_are_all_connected_by_nvlink() {
     let platform = Platform::start_with(Options {
         devices: vec!["8xA100-80G/4".to_owned()],
         arguments: vec!["--rack".to_owned(), "r12".to_owned()],

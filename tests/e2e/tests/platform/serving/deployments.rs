@@ -149,7 +149,7 @@ fn registered_model_is_validated_staged_and_served() {
     );
     assert_eq!(predict(&gateway, "/roses").status, 404);
 
-    // These inputs are outside the training distribution.
+    // Cause drift by sending inputs from outside the training distribution.
     let unusual = json!(vec![[5.3, 4.7]; 250]).to_string();
     gateway
         .send("POST", "/flowers", None, unusual.as_bytes())
@@ -383,7 +383,7 @@ fn model_with_high_accuracy_but_zero_recall_does_not_reach_production() {
 }
 
 #[test]
-fn guardrails_cannot_be_bypassed_by_cli_api_sdk_or_self_approval() {
+fn release_checks_cannot_be_bypassed_by_cli_api_sdk_or_self_approval() {
     let platform = Platform::start();
     train(&platform, "0.5", 0);
     let deploy_by_http = |body: &Value| {

@@ -105,7 +105,7 @@ fn nodes(cluster: &Cluster) -> Option<Vec<String>> {
 }
 
 #[test]
-fn no_request_fails_during_drain_restarts_and_leader_failover() {
+fn no_request_fails_while_a_node_drains_processes_restart_or_the_leader_changes() {
     let Some(server) = Postgres::start() else {
         return;
     };

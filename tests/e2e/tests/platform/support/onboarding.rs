@@ -191,7 +191,7 @@ fn help_request_is_visible_only_to_author_and_platform_team() {
 }
 
 #[test]
-fn buddy_is_notified_when_first_deployment_fails() {
+fn mentor_of_a_new_user_is_notified_when_their_first_deployment_fails() {
     let platform = Platform::start();
     let [ana, _ben] = ["ana", "ben"].map(|name| User::new(&platform, name, "default"));
     admin(&platform, "people buddy bne --volunteer").expect(4);

@@ -284,7 +284,7 @@ with platform.training_run() as run:
 "#;
 
 #[test]
-fn stopped_run_checkpoints_before_sigterm() {
+fn stopped_run_saves_a_checkpoint_before_it_exits() {
     let platform = Platform::start();
     let spec = json!({
         "name": "train", "command": ["python3", "-c", SAVES_BEFORE_STOP], "tags": {"team": "nlp"},
@@ -297,6 +297,6 @@ fn stopped_run_checkpoints_before_sigterm() {
     platform.cli(&["stop", &run, "--yes"]).expect(0);
     platform.wait_for_end(&run);
     let log = platform.cli(&["logs", &run]).stdout;
-    // SIGTERM is sent right after the checkpoint. An expired grace period would have caused SIGKILL instead.
+    // "terminated" proves that SIGTERM followed the checkpoint, rather than SIGKILL after the grace period.
     assert_eq!(log, "trains\nsaves\nterminated\n");
 }

@@ -168,7 +168,7 @@ async fn installer_cannot_gain_privileges() {
     let Some(node) = Node::open().await else {
         return;
     };
-    // Python imports `sitecustomize` at start-up.
+    // Make the installer print its privileges from `sitecustomize`, which Python imports at start-up.
     let setup =
         "mkdir /own && echo \"print(open('/proc/self/status').read())\" > /own/sitecustomize.py";
     let image = build_image("telling", &format!("ENV PYTHONPATH=/own\nRUN {setup}\n"));
@@ -245,7 +245,7 @@ fn registry(login: Option<&str>) -> (Child, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pulls_shared_environment_or_builds_if_registry_is_down() {
+async fn pulls_image_built_by_another_node_or_builds_it_if_registry_is_down() {
     let (mut serving, address) = registry(None);
     let shared = images(Some(format!("{address}/team")));
     let Some(one) = Node::open_with(shared.clone()).await else {

@@ -19,7 +19,7 @@ fn may_lock_memory() -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_exception_lifts_one_restriction_and_is_reported() {
+async fn each_sandbox_exception_lifts_one_restriction_and_is_reported() {
     if !require_docker() {
         return;
     }

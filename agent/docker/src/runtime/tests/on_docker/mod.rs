@@ -242,7 +242,7 @@ async fn container_gets_expected_environment_and_complete_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn repeated_start_only_reports_current_state() {
+async fn second_start_reports_container_state_without_running_it_again() {
     let Some(mut node) = Node::open().await else {
         return;
     };
@@ -278,7 +278,7 @@ async fn sigterm_lets_workload_save_and_sigkill_does_not() {
     wait_for_text(graceful.log(), "ready").await;
     node.runtime.signal(graceful.key(), Signal::Terminate);
     assert_eq!(node.ended().await, Exit::Exited { code: 9 });
-    // The shell may also report its terminated child.
+    // Ignore the "Terminated" line that the shell may print for its child.
     let output = log_of(&graceful).replace("Terminated\n", "");
     assert_eq!(output, "ready\nsaved\n");
     let ignoring = "trap 'echo asked' TERM; echo ready; while :; do sleep 0.1; done";
@@ -360,7 +360,7 @@ async fn child_of_shell_script_can_save_before_container_exits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn adoption_neither_loses_nor_duplicates_log_lines() {
+async fn agent_restart_neither_loses_nor_duplicates_log_lines() {
     let Some(mut node) = Node::open().await else {
         return;
     };
@@ -415,7 +415,7 @@ async fn adoption_neither_loses_nor_duplicates_log_lines() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn platform_notice_does_not_drop_workload_output() {
+async fn platform_message_added_to_log_does_not_drop_container_output() {
     let Some(mut node) = Node::open().await else {
         return;
     };
@@ -479,7 +479,7 @@ async fn externally_removed_container_is_lost_and_not_restarted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn adoption_skips_unstarted_attempt() {
+async fn restarted_agent_does_not_take_over_attempt_that_never_started() {
     let Some(mut node) = Node::open().await else {
         return;
     };
@@ -545,7 +545,7 @@ async fn unavailable_image_fails_launch_as_user_fault() {
     let Some(node) = Node::open().await else {
         return;
     };
-    // A closed loopback port fails immediately on any machine.
+    // Use a closed loopback port as the unreachable registry, so that the pull fails immediately.
     for (image, expected) in [
         ("127.0.0.1:1/team/nothing:1", "cannot be reached"),
         ("Not A Name", "invalid image name"),
@@ -562,7 +562,7 @@ async fn unavailable_image_fails_launch_as_user_fault() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn working_folder_must_be_inside_package() {
+async fn working_folder_must_exist_inside_uploaded_folder() {
     let Some(node) = Node::open().await else {
         return;
     };

@@ -148,7 +148,7 @@ impl EventGenerator {
             0 | 1 => self.add(at_us, Event::Track(person)),
             2 => self.add(at_us, Event::Login(person)),
             5 => self.add(at_us, Event::HelpRequest(person)),
-            // Versions repeat: some are deployed a second time.
+            // Pick from only four versions, so that some are deployed more than once.
             3 | 4 => {
                 let (version, day) = (1 + self.random_below(4), 3 + self.random_below(3));
                 self.deploy(monday(week) + day * DAY, person, version);

@@ -211,7 +211,7 @@ fn transformers_trainer_checkpoints_on_preemption_and_resumes() {
 }
 
 #[test]
-fn stacks_show_every_rank_and_the_summary_shows_the_first_failure() {
+fn stack_dump_covers_every_rank_and_run_summary_shows_the_first_failure() {
     let Some(cluster) = start(1, None) else {
         return;
     };
@@ -240,7 +240,7 @@ fn stacks_show_every_rank_and_the_summary_shows_the_first_failure() {
 }
 
 #[test]
-fn stacks_work_in_a_container() {
+fn stack_dump_works_for_a_run_in_a_container() {
     let Some(platform) = start_with_docker() else {
         return;
     };
