@@ -178,6 +178,6 @@ pub enum AgentError {
     #[error("coordinator {url:?}: {reason}")]
     Coordinator { url: String, reason: String },
     /// The previous agent's runs cannot be adopted.
-    #[error("failed to adopt the runs on this node: {0}")]
+    #[error("failed to take over this node's runs from the previous agent: {0}")]
     Adoption(LaunchFailure),
 }

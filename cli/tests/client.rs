@@ -120,7 +120,7 @@ fn error_hints_that_flag_after_script_is_misplaced_unless_double_dash_is_used() 
     for (before, hint) in [
         (
             &["run"][..],
-            "write: platform run --tag team=growth train.py\n",
+            "use: platform run --tag team=growth train.py\n",
         ),
         (&["run", "--"][..], "hint: add --tag team=VALUE\n"),
     ] {

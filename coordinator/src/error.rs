@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 pub enum CoordinatorError {
     /// A standalone coordinator would be reachable from other machines without TLS.
     #[error(
-        "cannot listen on {address}: it is not a loopback address, and only cluster members use TLS"
+        "cannot listen on {address}: it is not a loopback address, and a standalone coordinator has no TLS"
     )]
     NotLoopback { address: SocketAddr },
     #[error("cannot listen on {address}: {source}")]

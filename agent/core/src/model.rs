@@ -374,10 +374,10 @@ impl StopCause {
                 format!("stopped after its time limit of {} s", limit_ms / 1000)
             }
             StopCause::Lease => {
-                "stopped because the node lost its lease: it could not reach the coordinator".into()
+                "stopped because the node could not reach the coordinator for too long".into()
             }
             StopCause::Orphan => {
-                "stopped because the coordinator does not know this attempt".into()
+                "stopped because the coordinator has no record of this attempt".into()
             }
             StopCause::DeviceMemory {
                 device,

@@ -87,7 +87,7 @@ pub fn build_batch(lines: &[u8], after: u64, lookahead: Lookahead) -> RecordBatc
             batch.skip(
                 number,
                 None,
-                format!("it has no sequence: {}", preview(line)),
+                format!("the line has no sequence number: {}", preview(line)),
             );
             continue;
         };
@@ -113,7 +113,10 @@ pub fn build_batch(lines: &[u8], after: u64, lookahead: Lookahead) -> RecordBatc
                 batch.skip(
                     number,
                     None,
-                    format!("sequence {sequence} comes after {}", expected - 1),
+                    format!(
+                        "sequence number {sequence} is out of order after {}",
+                        expected - 1
+                    ),
                 );
                 continue;
             }

@@ -120,7 +120,7 @@ async fn send<D: Destination>(
     let text = watermark.to_string();
     ignore_race(beneath::replace(folder, WATERMARK, text.as_bytes()))?;
     if watermark < batch.last_sequence {
-        let reason = format!("the store accepted no record after sequence {watermark}");
+        let reason = format!("the platform accepted no record after sequence number {watermark}");
         return Err(SendError::Conflict { reason, watermark });
     }
     Ok(())

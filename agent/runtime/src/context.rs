@@ -101,16 +101,16 @@ impl NodeContext {
                 .map_err(|error| storage_failure(&attempt.folder, &error))?;
         }
         if !workload.secrets.is_empty() {
-            let no_source = || LaunchFailure::node("no secret source is available on this node");
+            let no_source = || LaunchFailure::node("this node cannot fetch secrets");
             let source = self.secrets.as_deref().ok_or_else(no_source)?;
             secrets::materialize(attempt, source).await?;
         }
         if workload.source_sha256.is_empty() {
             package::clear(&work)?;
         } else {
-            progress.report("unpacking the package");
+            progress.report("unpacking the uploaded folder");
             let blob = self.blobs.fetch(&workload.source_sha256).await;
-            let blob = blob.map_err(|failure| failure.with_prefix("the package"))?;
+            let blob = blob.map_err(|failure| failure.with_prefix("the code archive"))?;
             let work = work.clone();
             tokio::task::spawn_blocking(move || package::unpack(blob.path(), &work))
                 .await

@@ -227,7 +227,7 @@ impl Snapshots {
             None if !self.has_exited() => return self.take(&work, scan, written),
             Some(reason) if unsaved_us > WARN_AFTER_US && self.last_warning.is_empty() => self
                 .warn(&format!(
-                    "no snapshot could be taken for a minute: {reason}"
+                    "no snapshot could be taken in the last minute: {reason}"
                 )),
             _ => {}
         }
@@ -289,7 +289,7 @@ impl Snapshots {
         }
         if is_killed && (written.len() > 1 || self.saved.written.is_empty() && verified.is_empty())
         {
-            return Err("the script was killed right after writing".to_owned());
+            return Err("the script was killed right after writing checkpoint files".to_owned());
         }
         completeness::incomplete_reason(&self.saved.written, written, &verified).map_or(Ok(()), Err)
     }

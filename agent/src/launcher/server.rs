@@ -436,7 +436,7 @@ impl Launcher {
         for child in fenced {
             let _ = writeln!(
                 io::stderr(),
-                "launcher: fencing {}: the node's lease is expiring and the agent has not stopped this workload",
+                "launcher: stopping {}: the node's lease is expiring and the agent has not stopped this workload",
                 child.running.name
             );
             watchdog::mark_fenced(&child.folder);
@@ -473,7 +473,9 @@ impl Launcher {
         {
             watchdog::mark_fenced(&request.folder);
             let exit = ExitRecord {
-                lost: Some("the node lost its lease before the workload started".to_owned()),
+                lost: Some(
+                    "the node lost contact with the coordinator before the run started".to_owned(),
+                ),
                 ..empty_exit_record()
             };
             let _ = write_exit(&request.folder, &exit);

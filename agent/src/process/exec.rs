@@ -43,7 +43,8 @@ pub(crate) fn start(
     let mut run_variables = environment.split(|byte| *byte == 0);
     if !run_variables.any(|variable| variable.starts_with(RUN_VARIABLE_PREFIX)) {
         return Err(
-            "cannot exec into the run: its process has overwritten its environment".to_owned(),
+            "cannot exec into the run: its process has overwritten its environment variables"
+                .to_owned(),
         );
     }
     let mut command = Command::new("/bin/sh");

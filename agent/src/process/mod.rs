@@ -239,7 +239,7 @@ fn working_folder(attempt: &Attempt) -> Result<PathBuf, LaunchFailure> {
     let folder = attempt.work().join(requested);
     if !inside || !folder.is_dir() {
         return Err(LaunchFailure::user(format!(
-            "the working folder {requested:?} is not a folder in the package"
+            "the working folder {requested:?} is not a folder in the uploaded code"
         )));
     }
     Ok(folder)
@@ -325,7 +325,8 @@ impl Runtime for ProcessRuntime {
             None => "no devices: CUDA_VISIBLE_DEVICES is empty",
             Some(device) if device.simulated => "devices: simulated, nothing to enforce",
             Some(_) => {
-                "devices: CUDA_VISIBLE_DEVICES only, a workload that overrides it can use other devices"
+                "devices: limited only by CUDA_VISIBLE_DEVICES, so a run that overrides the variable can use \
+                 other devices"
             }
         };
         let confined_by = self

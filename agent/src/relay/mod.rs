@@ -371,7 +371,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
             Err(TransferError::UnknownAttempt(reason)) => {
                 if entry.failures == 0 {
                     let folder = entry.attempt.folder.display();
-                    tracing::warn!(run = %key, %reason, "keeping the journal and log in {folder}: the coordinator does not know the run");
+                    tracing::warn!(run = %key, %reason, "keeping the journal and log in {folder}: the coordinator has no record of the run");
                     metrics::counter!("agent_relay_refused_total").increment(1);
                 }
                 // The upload is also retried in the next session, whose coordinator may know the run.

@@ -540,7 +540,7 @@ fn describe_cap(cap_mib: u64, mechanism: Option<MemoryCap>, enforcer: CapEnforce
         }
         // Polling is also the fallback while the driver has not accepted the limit.
         (Some(_), CapEnforcer::AgentOnly) => {
-            "enforced by polling: a run that exceeds it is killed within 0.2 s"
+            "enforced by polling: a run that exceeds the cap is killed within 0.2 s"
         }
     };
     #[expect(
@@ -621,7 +621,7 @@ mod tests {
     #[test]
     fn gpu_memory_cap_description_says_how_it_is_enforced() {
         use MemoryCap::{ControlGroup, Slice, Watch};
-        let watching = "device memory cap 1 GiB, enforced by polling: a run that exceeds it is killed within 0.2 s";
+        let watching = "device memory cap 1 GiB, enforced by polling: a run that exceeds the cap is killed within 0.2 s";
         let table = [
             (
                 20_480,

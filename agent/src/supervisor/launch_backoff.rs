@@ -60,7 +60,8 @@ impl LaunchBackoff {
             until_boottime_us: now.boottime_us.saturating_add(wait_us),
             in_container,
             words: format!(
-                "the node accepts no new runs for {} s because a node fault made a launch fail: {reason}",
+                "the node accepts no new runs for {} s because a node fault prevented a run from starting: \
+                 {reason}",
                 wait_us / 1_000_000
             ),
             ..Self::default()
@@ -137,7 +138,7 @@ mod tests {
         assert!(!is_cordoned(100, 105));
         assert!(!is_cordoned(105, 125));
         assert!(!is_cordoned(125, 205));
-        let message = "the node accepts no new runs for 320 s because a node fault made a launch fail: no room";
+        let message = "the node accepts no new runs for 320 s because a node fault prevented a run from starting: no room";
         backoff.record_failure("no room", true, at(205));
         assert_eq!(backoff.cordon_reason(at(206)), Some(message));
     }

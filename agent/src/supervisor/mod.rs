@@ -596,7 +596,9 @@ impl Supervisor {
         };
         let runtime = self.runtime_of(&attempt.assignment);
         Ok(ExecTarget {
-            runtime: Arc::clone(runtime.ok_or("the run's runtime is unavailable on this node")?),
+            runtime: Arc::clone(
+                runtime.ok_or("the runtime that started the run is unavailable on this node")?,
+            ),
             attempt,
             processes,
             ended: self.exit_tokens.entry(key).or_default().clone(),

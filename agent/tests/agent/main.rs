@@ -281,7 +281,7 @@ async fn launch_failures_are_attributed_to_user_or_node() {
     for (run, node_fault, expected) in [
         (1, false, "command not found: \"no-such-command\""),
         (2, true, "Docker daemon on this node is not responding"),
-        (3, false, "not in the store"),
+        (3, false, "not in the file store"),
         (4, false, "the file is binary"),
     ] {
         coordinator
@@ -637,7 +637,7 @@ echo '{{"s":1,"k":"tags","tags":{{}}}}' > $d/w-fedcba9876543210/00000001.ndjson"
         assert_eq!(
             log,
             "no newline\n[platform: line 2 of run-1/w-0123456789abcdef/00000001.ndjson was not \
-             recorded: it has no sequence: \"no record\" (and 3 more)]\n"
+             recorded: the line has no sequence number: \"no record\" (and 3 more)]\n"
         );
     });
 }

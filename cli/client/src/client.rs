@@ -565,7 +565,7 @@ fn check_url(url: &str, has_ca: bool) -> Result<http::Uri, Failure> {
             .is_ok_and(|address| address.is_loopback());
     if !loopback && !is_encrypted {
         return Err(
-            invalid("without TLS the token would cross the network in the clear")
+            invalid("without TLS the token would be sent over the network unencrypted")
                 .hint("tunnel: ssh -L 7477:127.0.0.1:7477 HOST"),
         );
     }

@@ -132,7 +132,7 @@ pub async fn run(global: &Global, printer: &Printer, install: Install) -> Outcom
         }
         if has_old_watchdog {
             text.push_str(&format!(
-                "the watchdog still runs the previous binary; {RESTART_WATCHDOG_HINT}\n"
+                "the watchdog service still runs the binary from before the upgrade; {RESTART_WATCHDOG_HINT}\n"
             ));
         }
         if !settings::is_enabled(&configured, "containers_only") {

@@ -123,7 +123,7 @@ impl ProjectDependencies {
                 return true;
             }
             Some(Err(message)) => self.warnings.push(format!(
-                "ignoring the versions in {UV_LOCK} because uv failed to export it: {message}"
+                "ignoring the versions in {UV_LOCK} because uv failed to export that file: {message}"
             )),
             None => {}
         }
@@ -246,7 +246,7 @@ fn other_requirements_warning(folder: &Path) -> Option<String> {
     found.sort();
     let first = found.first()?;
     Some(format!(
-        "packages in {} are not installed: select a file, for example with --requirements {first}",
+        "packages in {} are not installed: select a requirements file, for example with --requirements {first}",
         found.join(", ")
     ))
 }

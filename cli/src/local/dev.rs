@@ -39,7 +39,10 @@ pub async fn run(printer: &Printer, mut args: RunArgs) -> Outcome {
         printer.note("--dev reads each secret from the environment variable of the same name");
     }
     if spec.nodes > 1 {
-        printer.note(&format!("--dev runs only one of the {} ranks", spec.nodes));
+        printer.note(&format!(
+            "--dev runs on this machine only, not on {} nodes",
+            spec.nodes
+        ));
     }
     let dev = home.join("dev");
     let id = format!("dev-{}", random_hex(4)?);

@@ -213,14 +213,16 @@ impl HttpDestination<'_> {
         }
         let Ok(file) = std::fs::File::open(self.writer.files().join(address)) else {
             self.note(&format!(
-                "the contents of `{path}` are no longer in the spool"
+                "the locally saved copy of `{path}` no longer exists"
             ));
             return Ok(());
         };
         let size_bytes = file
             .metadata()
             .map_err(|error| {
-                Failure::error(format!("failed to read {path} in the spool: {error}"))
+                Failure::error(format!(
+                    "failed to read the locally saved copy of {path}: {error}"
+                ))
             })?
             .len();
         let payload = Payload::File {

@@ -66,9 +66,9 @@ pub async fn run(global: &Global, printer: &Printer, args: Simulate) -> Outcome 
         (None, Some(since)) => {
             history::run(&global.client()?, printer, &since, args.quotas.as_deref()).await
         }
-        (None, None) => Err(
-            Failure::usage("nothing to simulate: specify --history or a trace")
-                .hint("platform simulate --history 30d"),
-        ),
+        (None, None) => Err(Failure::usage(
+            "nothing to simulate: specify --history, or a subcommand such as `queue`",
+        )
+        .hint("platform simulate --history 30d")),
     }
 }

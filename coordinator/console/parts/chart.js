@@ -221,7 +221,7 @@ export function Chart({ title, lines, view, height = 180, idleText = "", aimed =
   }, [idleText]);
   // MLflow's clients log every value at step 0 by default.
   const isOneStep = view.by === "step" && lines.some(({ curve }) => curve.xs.length === 1 && curve.hasRepeats);
-  const note = isOneStep ? "Values share one step. Choose Time to see all." : nonFiniteNote(lines, view.by);
+  const note = isOneStep ? "All values are at one step. Choose Time to see them." : nonFiniteNote(lines, view.by);
   return html`<figure class="chart">
     <figcaption><span class="cut" title=${title}>${title}</span><span class="readout" ref=${readoutElement} aria-hidden="true"></span></figcaption>
     <div ref=${root} role="img" aria-label=${ariaLabel(title, lines)} style=${{ minHeight: `${height}px` }}></div>

@@ -67,11 +67,12 @@ pub fn parse_network(text: &str) -> Result<String, DeliveryError> {
     })?;
     if network != network.trunc() {
         let (address, whole) = (network.addr(), network.trunc());
-        return Err(
-            DeliveryError::new(format!("{text} has host bits set")).hint(format!(
-                "write {address} for that address, or {whole} for the whole network"
-            )),
-        );
+        return Err(DeliveryError::new(format!(
+            "{text} is ambiguous: the address is not the start of that network"
+        ))
+        .hint(format!(
+            "write {address} for that address, or {whole} for the whole network"
+        )));
     }
     Ok(network.to_string())
 }

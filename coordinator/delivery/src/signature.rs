@@ -18,10 +18,10 @@ impl SigningKey {
             Ok(bytes) if (24..=64).contains(&bytes.len()) => {
                 Ok(Self(hmac::Key::new(hmac::HMAC_SHA256, &bytes)))
             }
-            _ => Err(
-                DeliveryError::new("the signing secret is not 24 to 64 bytes in base64")
-                    .hint("generate one with: openssl rand -base64 32"),
-            ),
+            _ => Err(DeliveryError::new(
+                "the signing secret must be 24 to 64 bytes, encoded as base64",
+            )
+            .hint("generate one with: openssl rand -base64 32")),
         }
     }
 

@@ -37,7 +37,7 @@ fn parse(text: &str, base: Option<&Url>) -> Result<Url, DeliveryError> {
     if !matches!(url.scheme(), "https" | "http") {
         Err(invalid(&"it must start with https:// or http://"))
     } else if !url.username().is_empty() || url.password().is_some() {
-        Err(invalid(&"it contains a user or password"))
+        Err(invalid(&"it contains a user name or password"))
     } else if url.as_str().len() > MAX_URL_BYTES {
         Err(invalid(&format!("it is longer than {MAX_URL_BYTES} bytes")))
     } else {

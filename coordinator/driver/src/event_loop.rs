@@ -485,7 +485,7 @@ impl Driver {
                         tracing::error!(
                             reason,
                             free_bytes,
-                            "the disk is full: rejecting proposals until space is freed"
+                            "the disk is full: rejecting writes until space is freed"
                         );
                     }
                     self.low_disk_bytes = Some(free_bytes);
@@ -594,15 +594,12 @@ impl Driver {
                 tracing::error!(
                     free_bytes,
                     floor,
-                    "the disk is nearly full: rejecting proposals until space is freed"
+                    "the disk is nearly full: rejecting writes until space is freed"
                 );
                 self.low_disk_bytes = Some(free_bytes);
             }
             Some(_) if free_bytes >= floor.saturating_add(floor / 4) => {
-                tracing::info!(
-                    free_bytes,
-                    "disk space recovered: accepting proposals again"
-                );
+                tracing::info!(free_bytes, "disk space recovered: accepting writes again");
                 self.low_disk_bytes = None;
             }
             Some(_) => self.low_disk_bytes = Some(free_bytes),

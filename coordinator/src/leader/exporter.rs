@@ -40,7 +40,7 @@ pub async fn run(leader: &Leader) {
                 tokio::time::sleep(BATCH_DELAY).await;
             }
             Err(error) => {
-                tracing::warn!(%error, waiting, "failed to export the outbox to the tracking store; will retry");
+                tracing::warn!(%error, waiting, "failed to export pending records to the tracking store; will retry");
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         }

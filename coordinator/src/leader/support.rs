@@ -111,7 +111,7 @@ fn notifications(state: &State, now_us: u64) -> Vec<Notify> {
                 format!("Say hello to {user}. You will be told if their first deployment fails.");
             due.push(notify(
                 format!("buddy/{user}/{buddy}"),
-                format!("You are the buddy of {user}"),
+                format!("You are the onboarding buddy of {user}"),
                 text,
             ));
         }
@@ -126,7 +126,9 @@ fn notifications(state: &State, now_us: u64) -> Vec<Notify> {
                     release.failure.as_deref().unwrap_or("it failed"),
                     request.model
                 ),
-                false => format!("You are the buddy of {user}. Ask them whether they need help."),
+                false => format!(
+                    "You are the onboarding buddy of {user}. Ask them whether they need help."
+                ),
             };
             due.push(notify(
                 format!("first-deployment/{user}/{buddy}"),

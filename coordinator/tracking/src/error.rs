@@ -40,7 +40,7 @@ pub enum TrackingError {
     Damaged(String),
     /// The database is older than the cluster state, and lacks records that the outbox has already dropped.
     #[error(
-        "outbox record {first} does not follow {stored}: the database was restored from a backup that is \
+        "accounting record {first} does not follow {stored}: the database was restored from a backup that is \
          older than the cluster, or belongs to another cluster; export is paused: see \"Restore\" in \
          docs/maintain.md"
     )]

@@ -20,7 +20,7 @@ def main(arguments: Optional[list[str]] = None) -> int:
     commands = parser.add_subparsers(dest="command", required=True)
     sync_parser = commands.add_parser("sync", help="upload the runs that were recorded offline")
     sync_parser.add_argument(
-        "--spool", help="spool folder to upload (default: $PLATFORM_SPOOL, or $PLATFORM_HOME/spool)"
+        "--spool", help="folder of offline runs to upload (default: $PLATFORM_SPOOL, or $PLATFORM_HOME/spool)"
     )
     import_parser = commands.add_parser(
         "import-mlflow",
@@ -31,7 +31,7 @@ def main(arguments: Optional[list[str]] = None) -> int:
     )
     import_parser.add_argument("source", metavar="SOURCE", help="http://HOST:5000, ./mlruns or sqlite:///mlflow.db")
     import_parser.add_argument(
-        "--dry-run", action="store_true", help="compare the counts on both sides without importing"
+        "--dry-run", action="store_true", help="compare MLflow's and the platform's counts without importing"
     )
     import_parser.add_argument(
         "--experiment", metavar="NAME", action="append", default=[], help="import only this experiment; can be repeated"

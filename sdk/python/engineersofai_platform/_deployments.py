@@ -110,7 +110,7 @@ def deploy(
     if not isinstance(model, str):
         version = model.wait(VERSION_SECONDS) if version is None else version
         if version is None and _process.pipeline is None:
-            raise PlatformError(f"model {model.name!r} has no version yet: its run has not reached the platform")
+            raise PlatformError(f"model {model.name!r} has no version yet: its run has not been synced")
         model = model.name
     body: dict[str, Any] = {
         "model": model,

@@ -205,7 +205,7 @@ def _require_owner(api_client: ApiClient, name: str, view: dict[str, Any]) -> No
     owner = api_client.request("GET", f"/v1/tracking/{quoted(view['run'])}").get("user")
     if not owner or owner != api_client.request("GET", "/v1/whoami")["user"]:
         raise PlatformError(
-            f"{name} v{view['version']} of {owner or 'an unknown user'} can run code when it is loaded; if you trust "
+            f"{name} v{view['version']} by {owner or 'an unknown user'} can run code when it is loaded; if you trust "
             "that user, call platform.load_model(..., trusted=True)"
         )
 

@@ -101,7 +101,7 @@ class Run:
                 self._save_before_stop()
         except Exception as error:
             notify(
-                f"log_metrics skipped {type(metrics).__name__}: {error}; pass a mapping of names to numbers",
+                f"log_metrics ignored the given {type(metrics).__name__}: {error}; pass a mapping of names to numbers",
                 once="log_metrics",
             )
 
@@ -216,7 +216,7 @@ class Run:
         try:
             cleaned = {clean_key(key): clean_param(value) for key, value in params.items()}
         except Exception as error:
-            notify(f"log_params skipped {type(params).__name__}: {error}; pass a mapping", once="log_params")
+            notify(f"log_params ignored the given {type(params).__name__}: {error}; pass a mapping", once="log_params")
             return
         self._params.update(cleaned)
         for part in batches(cleaned):
@@ -233,7 +233,7 @@ class Run:
         try:
             cleaned = _clean_tags(tags)
         except Exception as error:
-            notify(f"set_tags skipped {type(tags).__name__}: {error}; pass a mapping", once="set_tags")
+            notify(f"set_tags ignored the given {type(tags).__name__}: {error}; pass a mapping", once="set_tags")
             return
         for part in batches(cleaned):
             self._record_now("tags", tags=part)
@@ -380,7 +380,7 @@ class Run:
 
         registered = ModelVersion(name, self.id, get_result)
         if registered.wait(wait_seconds) is None:
-            notify(f"model {name!r} is saved; it gets its version when run {self.id} is synced")
+            notify(f"model {name!r} is saved; it gets a version number when run {self.id} is synced")
         return registered
 
     def _record_now(self, kind: str, **fields: object) -> Optional[int]:

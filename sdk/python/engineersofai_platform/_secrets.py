@@ -30,7 +30,7 @@ def secret(name: str) -> str:
     except FileNotFoundError:
         known = ", ".join(sorted(os.listdir(folder))) if os.path.isdir(folder) else ""
         raise PlatformError(
-            f"this run did not request the secret {name!r}; it has {known or 'none'}: add `--secret {name}`"
+            f"this run did not request the secret {name!r}; it requested {known or 'none'}: add `--secret {name}`"
         ) from None
     except OSError as error:
         raise PlatformError(f"secret {name!r} cannot be read: {reason(error)}") from error

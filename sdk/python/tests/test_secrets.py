@@ -21,8 +21,8 @@ def test_run_can_read_only_requested_secrets(script, tmp_path):
     message = script(code, PLATFORM_SECRETS=str(folder), S3_KEY="from outside")[0].splitlines()
     assert message == [
         "'hf_1\\r\\n'",
-        "this run did not request the secret 'S3_KEY'; it has HF_TOKEN: add `--secret S3_KEY`",
-        "this run did not request the secret '../OTHER'; it has HF_TOKEN: add `--secret ../OTHER`",
+        "this run did not request the secret 'S3_KEY'; it requested HF_TOKEN: add `--secret S3_KEY`",
+        "this run did not request the secret '../OTHER'; it requested HF_TOKEN: add `--secret ../OTHER`",
     ]
 
 

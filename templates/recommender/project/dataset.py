@@ -33,7 +33,7 @@ def read_interactions(
     users, items, times = (np.array(table.columns[name]) for name in (user, item, time))
     if len(users) < MIN_INTERACTIONS:
         raise TableError(
-            f"{path} has {len(users)} complete interactions; give at least {MIN_INTERACTIONS}"
+            f"{path} has {len(users)} complete interactions; the minimum is {MIN_INTERACTIONS}"
         )
     for name in (user, item):
         count = len(set(table.columns[name]))

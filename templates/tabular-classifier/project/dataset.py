@@ -51,7 +51,7 @@ def check_labels(labels: pd.Series) -> None:
     rare = counts[counts < MIN_ROWS_PER_CLASS]
     if len(rare):
         raise TableError(
-            f"the target column {labels.name!r} has fewer than {MIN_ROWS_PER_CLASS} rows with "
+            f"the target column {labels.name!r} has fewer than {MIN_ROWS_PER_CLASS} rows labelled "
             f"{', '.join(map(repr, rare.index.tolist()))}; add rows, or merge these classes"
         )
     names = counts.index.astype(str)

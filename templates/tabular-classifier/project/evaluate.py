@@ -54,7 +54,7 @@ def write_report(model: Pipeline, rows: pd.DataFrame, labels: pd.Series, seed: i
         [
             classification_report(labels, predicted, zero_division=0).rstrip(),
             confusion.to_string(),
-            "Increase of the log loss when the values of a column are shuffled:",
+            "Increase in log loss when the values of a column are shuffled:",
             columns.head(20).round(4).to_string(),
         ]
     )

@@ -38,7 +38,7 @@ const FIRST_TIMESTAMP_FILE: &str = "log.first";
 /// Stores the position of the last copied chunk.
 const POSITION_FILE: &str = "log.last";
 const ROTATION_NOTICE: &str =
-    "log lines may be missing here: Docker rotated them while the agent was down";
+    "log lines may be missing here: Docker rotated its log files while the agent was down";
 /// Length of the timestamp before each chunk, such as `2026-12-21T21:22:31.000000000Z`.
 const TIMESTAMP_BYTES: usize = 30;
 /// Maximum chunks per write. A chunk is at most 16 KiB.

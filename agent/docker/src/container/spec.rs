@@ -81,12 +81,12 @@ pub(crate) fn working_folder(attempt: &Attempt) -> Result<PathBuf, LaunchFailure
         .all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
     if !is_inside {
         return Err(LaunchFailure::user(format!(
-            "working folder {requested:?} is outside the package; specify a folder inside it"
+            "working folder {requested:?} is outside the uploaded folder; specify a folder inside it"
         )));
     }
     if !attempt.work().join(requested).is_dir() {
         return Err(LaunchFailure::user(format!(
-            "working folder {requested:?} is not in the package"
+            "working folder {requested:?} is not in the uploaded folder"
         )));
     }
     Ok(Path::new(WORK).join(requested))
@@ -598,10 +598,10 @@ pub(crate) fn enforcement(
         parts.push(format!("no process limit{UNSUPPORTED_SUFFIX}"));
     }
     if GangNetwork::of(assignment).is_some() {
-        parts.push("the gang has its own network".to_owned());
+        parts.push("the run's nodes share a private network".to_owned());
     } else {
         match network(assignment, capabilities) {
-            "host" => parts.push("the node's network is shared".to_owned()),
+            "host" => parts.push("the container uses the node's network".to_owned()),
             "none" => parts.push(
                 "no network, because Docker has no bridge on this node (for host networking: platform \
                  tenants allow TENANT host-network --reason TEXT)"

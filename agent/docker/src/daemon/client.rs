@@ -344,7 +344,7 @@ impl Daemon {
         match self.client.create_network(network).await {
             Ok(_) => Ok(()),
             Err(error) if status(&error).is_some() => Err(LaunchFailure::node(format!(
-                "failed to create the gang network: {}",
+                "failed to create the private network between the run's nodes: {}",
                 error_message(error)
             ))),
             Err(error) => Err(unavailable(error)),

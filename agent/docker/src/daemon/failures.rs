@@ -264,8 +264,8 @@ pub(crate) fn start(message: &str) -> LaunchFailure {
         ))
     } else if contains_any(message, &["bind source path does not exist"]) {
         LaunchFailure::node(format!(
-            "the source folder of a bind mount is missing ({message}); mount it, or remove it from the \
-             agent's settings"
+            "the source folder of a bind mount is missing ({message}); mount the folder on the node, or \
+             remove it from the agent's settings"
         ))
     } else if contains_any(message, &["docker-init"]) {
         LaunchFailure::node(format!(

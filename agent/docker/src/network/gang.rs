@@ -210,7 +210,7 @@ async fn run_batch(program: &str, lines: &str) -> Result<(), LaunchFailure> {
 }
 
 fn setup_error(failure: LaunchFailure) -> LaunchFailure {
-    failure.with_prefix("failed to create the gang network")
+    failure.with_prefix("failed to create the private network between the run's nodes")
 }
 
 #[cfg(test)]

@@ -111,7 +111,7 @@ impl DockerRuntime {
                 failed => failed,
             };
             if let Err(error) = support {
-                tracing::warn!(%error, "gang networks are unavailable, using host networking");
+                tracing::warn!(%error, "private networks for multi-node runs are unavailable, using host networking");
                 gang_address = None;
             }
         }

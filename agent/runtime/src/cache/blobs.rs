@@ -19,7 +19,7 @@ use std::time::SystemTime;
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
     /// The blob does not exist in the store.
-    #[error("blob {0} not found in the store")]
+    #[error("file {0} not found in the file store")]
     Missing(String),
     /// The store is unreachable or the transfer was interrupted.
     #[error("{0}")]
@@ -126,7 +126,9 @@ impl BlobCache {
         }
         outcome?;
         let blob = self.cached(sha256).ok_or_else(|| {
-            LaunchFailure::node(format!("blob {sha256} was evicted while being fetched"))
+            LaunchFailure::node(format!(
+                "file {sha256} was evicted from the node's cache while being fetched"
+            ))
         })?;
         self.evict();
         Ok(blob)
@@ -201,7 +203,7 @@ impl BlobCache {
             }
             Ok(Err(error)) => storage(error),
             Err(FetchError::Missing(hash)) => LaunchFailure::user(format!(
-                "{hash} is not in the store; resubmit the run to upload the file"
+                "{hash} is not in the file store; resubmit the run to upload the file"
             )),
             Err(error) => LaunchFailure::node(format!("failed to fetch {sha256}: {error}")),
         };

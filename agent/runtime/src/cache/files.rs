@@ -196,7 +196,7 @@ fn copy_blob(
         .and_then(|()| folder.open_with(path, OpenOptions::new().write(true).create_new(true)))
         .map_err(|error| match is_path_conflict(&error) {
             true => LaunchFailure::user(format!(
-                "path conflicts with an entry of the package ({error})"
+                "path conflicts with an entry in the uploaded folder ({error})"
             )),
             false => storage(error),
         })?

@@ -21,25 +21,25 @@ pub const MAX_ENTRIES: u64 = 500_000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum PackageError {
-    #[error("package entry {0:?} is an absolute path; entries must be relative")]
+    #[error("code archive entry {0:?} is an absolute path; entries must be relative")]
     Absolute(PathBuf),
     /// An entry's path contains `..`.
-    #[error("package entry {0:?} contains \"..\"; entries must stay in the folder")]
+    #[error("code archive entry {0:?} contains \"..\"; entries must stay in the folder")]
     Escapes(PathBuf),
     /// A symlink points outside the root.
-    #[error("package entry {path:?} links to {target:?}, which is outside the folder")]
+    #[error("code archive entry {path:?} links to {target:?}, which is outside the folder")]
     LinkEscapes { path: PathBuf, target: PathBuf },
     /// An entry has an unsupported type, such as a device or FIFO.
     #[error(
-        "package entry {path:?} is of kind {kind:?}; only files, folders and links are unpacked"
+        "code archive entry {path:?} is of kind {kind:?}; only files, folders and links are unpacked"
     )]
     UnsupportedType { path: PathBuf, kind: EntryType },
     /// The unpacked size exceeds the limit.
-    #[error("the package unpacks to more than {limit} bytes")]
+    #[error("the code archive unpacks to more than {limit} bytes")]
     TooManyBytes { limit: u64 },
-    #[error("the package holds more than {limit} entries")]
+    #[error("the code archive has more than {limit} entries")]
     TooManyEntries { limit: u64 },
-    #[error("the package cannot be read as tar.zst: {0}")]
+    #[error("the code archive cannot be read as tar.zst: {0}")]
     Corrupt(io::Error),
     /// A local I/O error.
     #[error("{path}: {error}")]

@@ -102,7 +102,7 @@ fn read(folder: &Dir, path: &str) -> Result<String, LaunchFailure> {
         |reason: &str| LaunchFailure::user(format!("requirements file {path:?} {reason}"));
     let file = folder
         .open(path)
-        .map_err(|error| invalid(&format!("cannot be read in the package: {error}")))?;
+        .map_err(|error| invalid(&format!("cannot be read from the uploaded folder: {error}")))?;
     let mut bytes = Vec::new();
     file.take(MAX_REQUIREMENTS_BYTES + 1)
         .read_to_end(&mut bytes)

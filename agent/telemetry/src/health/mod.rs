@@ -186,7 +186,7 @@ fn device_faults(sample: &DeviceSample) -> Vec<Fault> {
         faults.push(Fault::new(device, "remap-failed", message));
     }
     if sample.lacks_process_memory {
-        let message = "the driver does not report per-process memory, so polling cannot enforce memory caps on this GPU: \
+        let message = "the driver does not report per-process memory, so the agent cannot enforce memory caps on this GPU: \
          allocate whole GPUs, or update the driver";
         faults.push(Fault::new(device, "memory-hidden", message.to_owned()));
     }

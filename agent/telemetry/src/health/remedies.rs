@@ -49,17 +49,29 @@ pub(super) const FATAL_XIDS: [(u64, &str, Remedy); 17] = {
         (62, "the GPU's microcontroller halted", Reset),
         (64, "the GPU failed to remap a memory row", Reset),
         (79, "the GPU fell off the bus", Restart),
-        (94, "a contained memory error killed the program", Wait),
+        (
+            94,
+            "a GPU memory error killed the program but did not affect others",
+            Wait,
+        ),
         (95, "the GPU had an uncontained memory error", Reset),
         (109, "the GPU timed out on a context switch", Reset),
         (110, "the GPU had a security fault", Reset),
         (119, "the GPU System Processor (GSP) timed out", Reset),
         (120, "the GPU System Processor (GSP) failed", Reset),
-        (136, "the GPU failed NVLink training", Reset),
+        (
+            136,
+            "the GPU failed to initialize an NVLink connection",
+            Reset,
+        ),
         (140, "the GPU had an unrecovered ECC error", Reset),
         (143, "the GPU failed to initialize", Reset),
         (155, "the GPU had an NVLink error", Reset),
-        (156, "the GPU has a faulty unit pending retirement", Reset),
+        (
+            156,
+            "the GPU has a faulty unit that has not been disabled yet",
+            Reset,
+        ),
         (158, "the GPU had a fatal timeout", Reset),
     ]
 };

@@ -33,7 +33,7 @@ const DEFAULT_MEMORY_GIB: [(&str, u64); 18] = [
 ];
 
 const SYNTAX_HINT: &str = "use COUNTxMODEL-MEMORYG, such as 8xA100-80G, 1xH100-80G or 4xT4 (memory is optional for known models), and \
- append /N for NVLink islands of N";
+ append /N for NVLink groups of N GPUs";
 
 /// An invalid specification of simulated devices.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -52,7 +52,7 @@ pub enum SimulatedDevicesError {
     Memory { value: String, memory: String },
     /// The device count is not a multiple of the NVLink island size.
     #[error(
-        "devices {value:?}: island size {island:?} must divide the device count {count}; {SYNTAX_HINT}"
+        "devices {value:?}: NVLink group size {island:?} must divide the device count {count}; {SYNTAX_HINT}"
     )]
     Island {
         value: String,

@@ -294,9 +294,11 @@ pub fn environment_name(key: &str) -> Result<(), Failure> {
         );
     }
     if key.starts_with("PLATFORM_") {
-        return Err(Failure::usage(format!("`{key}` is set by the platform"))
-            .allowed("names that do not start with PLATFORM_")
-            .hint("choose another name"));
+        return Err(
+            Failure::usage(format!("`{key}` is reserved for the platform"))
+                .allowed("names that do not start with PLATFORM_")
+                .hint("choose another name"),
+        );
     }
     Ok(())
 }

@@ -184,7 +184,7 @@ pub async fn logout(printer: &Printer) -> Outcome {
     }
     let path = config::client_file(&config::home()?);
     match std::fs::remove_file(&path) {
-        Ok(()) => printer.note(&format!("removed the token in {}", path.display())),
+        Ok(()) => printer.note(&format!("removed the token saved in {}", path.display())),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => printer.note("not logged in"),
         Err(error) => return Err(on_path("remove", &path)(error)),
     }

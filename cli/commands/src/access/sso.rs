@@ -163,7 +163,7 @@ impl Set {
         for group in &self.no_groups {
             let index = policy.groups.iter().position(|entry| entry.group == *group);
             policy.groups.remove(index.ok_or_else(|| {
-                Failure::not_found(format!("group {group:?} is not mapped"))
+                Failure::not_found(format!("group {group:?} is not mapped to a tenant"))
                     .hint("see the mapping with: platform sso show")
             })?);
         }
@@ -229,7 +229,10 @@ pub async fn run(client: &Client, printer: &Printer, command: Sso) -> Outcome {
             };
             let link: AccountLink = client.post("/v1/accounts/link", &link).await?;
             printer.result(&link, |_| {
-                format!("subject {:?} logs in as {}", link.subject, link.user)
+                format!(
+                    "single sign-on subject {:?} logs in as {}",
+                    link.subject, link.user
+                )
             })?;
         }
         Sso::Revoke { user, dry_run } => {

@@ -139,7 +139,7 @@ pub async fn run(client: &Client, printer: &Printer, command: Nodes) -> Outcome 
             let request = change.device_request(gpu);
             let quarantine = (
                 "quarantine",
-                "these runs use the GPU and will be rescheduled",
+                "these runs use this GPU and will be rescheduled",
             );
             confirm_and_change(client, printer, &change.node, quarantine, request, yes).await
         }

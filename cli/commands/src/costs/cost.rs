@@ -65,7 +65,7 @@ pub async fn report(client: &Client, printer: &Printer, args: Cost) -> Outcome {
         // be using the newer options below, so with those options group by date.
         if args.month.is_some() || args.waste || args.format == CostFormat::Spreadsheet {
             printer.note(&format!(
-                "grouped by date; for the cost tag `{by}` use --by tag:{by}"
+                "grouped by date; to group by the cost tag `{by}`, use --by tag:{by}"
             ));
             by = format!("calendar:{by}");
         } else {

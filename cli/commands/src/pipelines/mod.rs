@@ -190,8 +190,10 @@ impl PipelineSelector {
             Err(_) => match list(client, Some(name.clone()), 1).await?.pipelines.pop() {
                 Some(newest) => newest.run.id,
                 None => {
-                    return Err(Failure::not_found(format!("no pipeline `{name}` has run"))
-                        .hint("list pipelines with: platform pipelines list"));
+                    return Err(
+                        Failure::not_found(format!("no runs found for pipeline `{name}`"))
+                            .hint("list pipelines with: platform pipelines list"),
+                    );
                 }
             },
         };

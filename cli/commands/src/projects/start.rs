@@ -46,7 +46,7 @@ pub async fn run(global: &Global, printer: &Printer, args: Start) -> Outcome {
     if latest_version(&client, &model).await.is_none() {
         tutorial.step(
             2,
-            "train a model, record it and register it",
+            "train a model, record the run and register the model",
             folder,
             &["run"],
         )?;

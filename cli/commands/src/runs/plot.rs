@@ -127,9 +127,9 @@ pub async fn run(client: &Client, printer: &Printer, args: Plot) -> Outcome {
         });
         let x_label = match (args.time, args.log) {
             (true, false) => "minutes",
-            (true, true) => "minutes; values are powers of 10",
+            (true, true) => "minutes; y-axis shows log10 of the values",
             (false, false) => "step",
-            (false, true) => "step; values are powers of 10",
+            (false, true) => "step; y-axis shows log10 of the values",
         };
         plot(&curves.collect::<Vec<_>>(), x_label, paint)
     })

@@ -120,7 +120,7 @@ async fn pin_packages(
             "{id} recorded no package versions, so its requirements are resolved again"
         )),
         (_, Some(image)) if !image.contains("@sha256:") => Some(format!(
-            "the tag {image} may point to a different image than it did for {id}"
+            "the image tag {image} may now point to a different image than it did for {id}"
         )),
         (None, None) => Some(format!(
             "{id} has no requirements, so the rerun uses the packages currently installed on its node"
@@ -148,7 +148,7 @@ fn rerun_spec(original: RunView, flags: RunArgs) -> Result<RunSpec, Failure> {
         .find(|name| !is_given(name))
     {
         return Err(Failure::usage(format!(
-            "you may not read the value of environment variable {name} in {id}"
+            "you do not have permission to read the value of environment variable {name} in {id}"
         ))
         .hint(format!("add --env {name}=VALUE")));
     }

@@ -38,8 +38,9 @@ pub async fn run(client: &Client, printer: &Printer, run: &str) -> Outcome {
         .map(|(member, placement)| async move {
             let output = exec::capture_output(client, run, member, &COLLECTOR).await;
             let parse = |output: Vec<u8>| {
-                serde_json::from_slice(&output)
-                    .map_err(|error| Failure::error(format!("failed to parse the stacks: {error}")))
+                serde_json::from_slice(&output).map_err(|error| {
+                    Failure::error(format!("failed to parse the stack traces: {error}"))
+                })
             };
             (member, placement.node, output.and_then(parse))
         });

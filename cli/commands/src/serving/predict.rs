@@ -199,7 +199,7 @@ fn not_served(name: &str, requested: Option<u64>, served: Option<u64>) -> Failur
         Some(version) => {
             format!("v{version} is available: platform predict {name} --version {version} ROWS")
         }
-        None => format!("check its status with: platform deployments show {name}"),
+        None => format!("check the deployment with: platform deployments show {name}"),
     })
 }
 

@@ -226,7 +226,7 @@ async fn test(client: &Client, printer: &Printer, channel: &ChannelArgs) -> Outc
         return Err(failure);
     }
     printer.finish(&result, |_| {
-        format!("{} has accepted the test message\n", channel.name)
+        format!("{} accepted the test message\n", channel.name)
     })
 }
 

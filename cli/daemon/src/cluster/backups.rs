@@ -165,7 +165,7 @@ fn check_complete(contents: &BackupSummary) -> Result<(), Failure> {
             "the backup is incomplete: {count} of the files could not be found on any reachable coordinator"
         ))
         .hint(
-            "start all coordinators and rerun the backup, or accept the loss with --allow-missing",
+            "start all coordinators and rerun the backup, or skip those files with --allow-missing",
         )),
     }
 }
@@ -284,7 +284,8 @@ async fn save_part(
     create_parent(&partial)?;
     let saved = download(client, &format!("/v1/cluster/{part}"), &partial, bar).await;
     let sha256 = saved.map_err(|failure| match failure.body.code.as_str() {
-        "not-found" => failure.hint("the coordinator is older than this command: see \"Back up with other tools\" in docs/maintain.md"),
+        "the coordinator runs an older version than this CLI: see \"Back up with other tools\" in \
+         docs/maintain.md" => failure.hint("the coordinator is older than this command: see \"Back up with other tools\" in docs/maintain.md"),
         _ => failure,
     })?;
     fs::rename(&partial, part_path(folder, &sha256)).map_err(on_path("write", folder))?;
@@ -349,10 +350,11 @@ pub async fn restore(printer: &Printer, args: Restore) -> Outcome {
             data.display()
         ),
     };
-    printer.note(&format!("restored; start the coordinator with: {start}\nusers' tokens stay valid; set secrets and notification channels again"));
+    printer.note(&format!("restored; start the coordinator with: {start}\nusers' tokens stay valid; secrets and notification \
+     channels must be set up again"));
     if args.standalone {
-        printer.note("a node that lost its agent folder stays `lost`; to readmit it, wait a minute after start-up and \
-         run: platform nodes give-up NODE");
+        printer.note("a node whose agent data folder is gone stays `lost`; to let it rejoin, wait a minute after the \
+         coordinator starts and run: platform nodes give-up NODE");
     } else {
         printer.note("coordinators and agents must join again: platform cluster token");
     }
@@ -377,7 +379,8 @@ async fn restore_folder(
     if !args.allow_missing {
         let checked = check_undamaged(&contents).and_then(|()| check_complete(&contents));
         checked.map_err(|failure| {
-            failure.hint("use another backup, or restore the rest with --allow-missing")
+            failure
+                .hint("use another backup, or restore only the intact files with --allow-missing")
         })?;
     }
     let damaged = BTreeSet::from_iter(&contents.damaged);

@@ -347,7 +347,7 @@ async fn remove(client: &Client, printer: &Printer, id: u64, force: bool, yes: b
 async fn revoke(client: &Client, printer: &Printer, node: &str, yes: bool) -> Outcome {
     if !yes {
         printer.confirm(&format!(
-            "revoke the certificates of {node}? its runs stop when its lease expires"
+            "revoke the certificates of {node}? runs on the node stop when its lease expires"
         ))?;
     }
     let view: ClusterView = client
@@ -388,10 +388,10 @@ fn recover(printer: &Printer, data: &Path, reason: &str, force: bool) -> Outcome
     .map_err(failed)?;
     printer.result(&survivor, |_| recover_text(&survivor))?;
     if !force {
-        return Err(
-            Failure::usage("nothing was changed: recovery cannot be undone")
-                .hint("restore the other coordinators if possible; otherwise rerun with --force"),
-        );
+        return Err(Failure::usage(
+            "nothing was changed: recovery requires --force because it cannot be undone",
+        )
+        .hint("restore the other coordinators if possible; otherwise rerun with --force"));
     }
     printer.note(&format!(
         "start the coordinator: platform coordinator --data {}\nthen let others join: platform cluster token --role coordinator",
@@ -405,7 +405,7 @@ fn recover_text(survivor: &backup::Survivor) -> String {
     format!(
         "coordinator {} continues as the only member, with a log that ends at {} (index {}).\nPermanently \
          removed coordinators: {}. Anything they acknowledged after that time is lost: runs, results, \
-         quotas, charges. They must never be started again.",
+         quotas, charges. Never restart the removed coordinators.",
         survivor.id,
         amounts::utc(survivor.time_us),
         survivor.last_index,
@@ -459,7 +459,7 @@ mod tests {
         };
         let text = status_text(&view, Paint::default());
         for expected in [
-            "none: some files have a single copy",
+            "none: some files are stored on only one coordinator",
             "258: 40 under-replicated, 16 with a single copy",
             "the disk of coordinator 2 is full",
         ] {

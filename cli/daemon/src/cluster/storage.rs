@@ -56,7 +56,7 @@ pub fn files(storage: &StorageView) -> String {
 /// Describes how many coordinators can fail without losing files. Assumes that Raft survives at least one failure.
 pub fn fault_tolerance(storage: &StorageView, voters: usize) -> String {
     let cause = match storage.may_fail {
-        0 if storage.single_copy > 0 => "some files have a single copy",
+        0 if storage.single_copy > 0 => "some files are stored on only one coordinator",
         0 if disks(storage).any(|(_, disk)| disk.state == "full") => "a disk is full",
         0 => "some coordinators did not report their stored files",
         count => return format!("{count} of {voters}"),

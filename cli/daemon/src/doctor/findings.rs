@@ -204,7 +204,7 @@ fn devices(facts: &NodeFacts) -> Vec<Finding> {
     if facts.lacks_fabric {
         findings.push(bad(
             "NVSwitches",
-            "GPUs are not connected to the fabric, so CUDA fails on them",
+            "GPUs are not connected to the NVSwitch fabric, so CUDA fails on them",
             "systemctl enable --now nvidia-fabricmanager (its version must match the driver's)",
         ));
     }
@@ -232,7 +232,7 @@ fn docker(facts: &NodeFacts) -> Finding {
                 true => bad(
                     what,
                     error,
-                    format!("this node is containers-only, so it can run nothing: {fix}"),
+                    format!("this node allows only containers, so it can run nothing: {fix}"),
                 ),
                 false => degraded(
                     what,
@@ -257,7 +257,7 @@ fn isolation(facts: &NodeFacts) -> Vec<Finding> {
     findings.push(match facts.unconfined {
         None => good(
             "files",
-            "runs without an image cannot access platform files",
+            "runs without an image cannot access the platform's own files",
         ),
         Some(what) => degraded(
             "files",
@@ -319,7 +319,10 @@ fn mps(facts: &NodeFacts) -> Finding {
             "MPS",
             "installed; enforce GPU shares with `platform agent --mps`",
         ),
-        (false, false) => good("MPS", "not installed; GPU shares are enforced without it"),
+        (false, false) => good(
+            "not installed; GPU shares are enforced without MPS",
+            "not installed; GPU shares are enforced without it",
+        ),
         (false, true) => degraded(
             "MPS",
             "enabled in the agent's settings, but not installed",

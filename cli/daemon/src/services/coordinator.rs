@@ -176,7 +176,7 @@ fn membership_error(error: MemberError) -> Failure {
              restore",
         ),
         MemberError::LogMissing { id, .. } => Failure::error(error.to_string()).hint(format!(
-            "platform cluster remove {id}, then join as a new member with an empty folder"
+            "platform cluster remove {id}, then join as a new member with an empty data folder"
         )),
         error => Failure::error(error.to_string()),
     }

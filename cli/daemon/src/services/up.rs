@@ -286,7 +286,7 @@ fn devices_text(node: &NodeView) -> String {
         *models.entry((&device.model, device.simulated)).or_default() += 1;
     }
     if models.is_empty() {
-        return "none; `platform up --devices 8xA100-80G` simulates some".to_owned();
+        return "none; simulate GPUs with `platform up --devices 8xA100-80G`".to_owned();
     }
     let groups: Vec<String> = models
         .iter()

@@ -203,7 +203,7 @@ fn xgboost_plan(
 
 /// Returns two tied candidates for a compressed file of unknown content, so the user must choose with `--framework`.
 fn compressed_candidates(file: &FileInfo, codec: &str) -> Vec<Candidate> {
-    let description = format!("compressed with {codec} and was not inspected");
+    let description = format!("compressed with {codec}, so its contents were not inspected");
     let frameworks = [
         (Framework::Sklearn, &["joblib", "scikit-learn"][..]),
         (Framework::Pickle, &["joblib"]),
@@ -381,7 +381,7 @@ fn pickle_candidates(
     let description = match (pickled.container, class) {
         (Some(plain), _) => format!("a pickle of {plain}"),
         (None, Some(class)) => format!("a pickle of {}", class.qualified_name()),
-        (None, None) if is_by_value => "a pickle with an embedded class".to_owned(),
+        (None, None) if is_by_value => "a pickle that includes its class definition".to_owned(),
         (None, None) => "a pickle of plain values".to_owned(),
     };
     let predicts = class.is_none_or(|class| {
@@ -457,7 +457,8 @@ fn with_imports(
                          folder",
                         name.name
                     ),
-                    hint: "copy that script into the model folder; its classes are loaded without running the training"
+                    hint: "copy that script into the model folder; its classes are loaded without running its \
+                     training code"
                         .to_owned(),
                 });
             };

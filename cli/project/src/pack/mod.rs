@@ -181,7 +181,7 @@ pub fn list(folder: &Path, limit_bytes: u64) -> Result<Listing, Failure> {
                 root.display()
             ))
             .allowed(format!("{MAX_ENTRIES} entries"))
-            .hint("run in the code folder (-C DIR), or add data folders to .platformignore"));
+            .hint("run the command from your project folder (-C DIR), or add data folders to .platformignore"));
         }
     }
     if !external_links.is_empty() {

@@ -84,7 +84,10 @@ fn note(node: &NodeView) -> String {
 fn gang_network(node: &NodeView) -> String {
     match &node.gang_address {
         Some(address) => {
-            format!("in containers, on per-gang networks via {}", plain(address))
+            format!(
+                "in containers, on a private network for each run, via {}",
+                plain(address)
+            )
         }
         None if node.runtimes.iter().any(|runtime| runtime == "docker") => {
             "in containers, on this node's network".to_owned()

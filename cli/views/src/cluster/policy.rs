@@ -116,7 +116,7 @@ pub fn policy(policy: &PolicyView, zone: &Zone) -> String {
         (
             "reservation",
             format!(
-                "devices are reserved for a run that is next in line and blocked for {}",
+                "devices are reserved for the next run in the queue once it has been blocked for {}",
                 duration_ms(policy.reservation_after_ms)
             ),
         ),
@@ -274,7 +274,7 @@ fn package_indexes(policy: &PolicyView) -> String {
         .map(|(packages, url)| format!("{} only from {}", plain(packages), plain(url)))
         .collect();
     match lines.is_empty() {
-        true => "from the indexes configured by nodes and runs".to_owned(),
+        true => "from the package indexes that each node or run configures".to_owned(),
         false => lines.join("\n"),
     }
 }

@@ -82,7 +82,7 @@ pub fn budget(budget: &BudgetView, zone: &Zone) -> String {
         (
             "scope",
             match budget.tenant {
-                Some(_) => format!("tenant {} and its descendants", scope(budget)),
+                Some(_) => format!("tenant {} and the tenants below it", scope(budget)),
                 None => format!("every run with the tag {}", scope(budget)),
             },
         ),

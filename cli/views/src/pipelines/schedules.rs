@@ -99,7 +99,7 @@ pub fn schedule(schedule: &ScheduleView, paint: Paint) -> String {
     let missed = when.cron.as_ref().map_or("", |cron| match cron.missed {
         Missed::Skip => "are skipped",
         Missed::Once => "run once, for the latest missed time",
-        Missed::All => "all run, one after the other",
+        Missed::All => "run once for each missed time, in order",
     });
     let overlap = match when.overlap {
         Overlap::Refuse => "skip the new run while one is active",

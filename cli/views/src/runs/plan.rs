@@ -139,7 +139,7 @@ fn scheduling_rows(spec: &RunSpec) -> Rows {
         _ => "",
     };
     let racks = match spec.spread && spec.nodes > 1 {
-        true => "spread over as many as possible",
+        true => "spread over as many racks as possible",
         false => "",
     };
     vec![

@@ -90,7 +90,7 @@ fn describe_holder(holder: &BlockingRun, now_us: u64) -> String {
             from_now(us, now_us)
         )
     } else if let Some(us) = holder.limit_us {
-        format!(" for at most {} from its start", duration(us))
+        format!(" for at most {} once started", duration(us))
     } else {
         ", no time limit".to_owned()
     };

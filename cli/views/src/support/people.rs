@@ -154,7 +154,7 @@ pub fn people_imported(imported: &PeopleImported, rows: usize) -> String {
         .iter()
         .all(|users| users.is_empty());
     let effect = match imported {
-        _ if is_unchanged => "the directory is already up to date",
+        _ if is_unchanged => "the people directory is already up to date",
         PeopleImported { dry_run: true, .. } => "dry run: nothing was changed",
         PeopleImported { first: true, .. } => "this first import also applies to past weeks",
         _ => "changes apply from now on; past weeks are unchanged",

@@ -585,7 +585,7 @@ pub fn start_estimate() -> StartEstimate {
             },
             Change {
                 flags: "--priority 1".to_owned(),
-                words: "ahead of other runs of its tenant".to_owned(),
+                words: "goes ahead of other runs of the same tenant".to_owned(),
                 gives_way: vec!["run-14".to_owned()],
             },
         ],

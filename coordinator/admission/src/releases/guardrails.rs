@@ -297,7 +297,7 @@ pub fn check_reason<'a>(
     };
     let given = normalize(reason.unwrap_or_default());
     if given.is_empty() {
-        return Err(Rejection::refused(format!("{subject}: this wants a reason")).hint(example));
+        return Err(Rejection::refused(format!("{subject}: a reason is required")).hint(example));
     }
     let letters = given
         .chars()
@@ -305,7 +305,7 @@ pub fn check_reason<'a>(
         .count();
     if letters < MIN_REASON_LETTERS || given.len() > MAX_REASON_BYTES {
         return Err(
-            Rejection::refused(format!("{subject}: {given:?} is no reason"))
+            Rejection::refused(format!("{subject}: {given:?} is not a valid reason"))
                 .allowed(format!(
                     "at least {MIN_REASON_LETTERS} letters and at most {MAX_REASON_BYTES} bytes"
                 ))

@@ -163,7 +163,8 @@ pub fn flaw<'a>(metrics: impl Iterator<Item = (&'a str, f64)> + Clone) -> Option
         has(&RECALLS) && !has(&NOT_RECALLS)
     });
     let missed = recalls.into_iter().find(|(_, value)| *value == 0.0);
-    let missed = missed.map(|(name, _)| format!("misses every row of a class ({name} 0)"));
+    let missed =
+        missed.map(|(name, _)| format!("never predicts one of the classes correctly ({name} 0)"));
     let flaws: Vec<String> = unbeaten.into_iter().chain(missed).collect();
     (!flaws.is_empty()).then(|| flaws.join(" and "))
 }

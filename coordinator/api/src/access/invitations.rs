@@ -25,10 +25,11 @@ pub async fn create(
         None => identity.tenant.clone(),
     };
     if !identity.may_see(&tenant) {
-        return Err(
-            ApiError::forbidden(format!("{} does not administer {tenant}", identity.user))
-                .allowed("your own tenant and its descendants"),
-        );
+        return Err(ApiError::forbidden(format!(
+            "{} is not an administrator of tenant {tenant}",
+            identity.user
+        ))
+        .allowed("your own tenant and the tenants below it"));
     }
     let ttl_ms = request.ttl_ms.unwrap_or(DEFAULT_TTL_MS);
     if !(1..=MAX_TTL_MS).contains(&ttl_ms) {

@@ -144,7 +144,7 @@ pub async fn create_token(
             "{} cannot create tokens in tenant {tenant}",
             identity.user
         ))
-        .allowed("your own tenant; a tenant-admin can also use its descendants")
+        .allowed("your own tenant; for a tenant-admin, also the tenants below it")
         .hint(format!("use --tenant {}", identity.tenant)));
     }
     let user = UserName::new(&request.user)?;

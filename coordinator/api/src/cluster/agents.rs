@@ -448,8 +448,8 @@ impl AgentServer {
         }
         Err(Status::failed_precondition(format!(
             "{node} is connected from another machine. If this machine just rebooted, the agent will \
-             reconnect shortly. If its data folder was copied, start it with an empty one and another --node \
-             NAME"
+             reconnect shortly. If the data folder was copied, start the agent with an empty folder and \
+             another --node NAME"
         )))
     }
 

@@ -272,7 +272,7 @@ fn authenticate_certificate(
             "unauthenticated",
             "the client certificate is missing, unknown or revoked",
         )
-        .hint("join again: platform cluster token")
+        .hint("join again with a new token from: platform cluster token")
     };
     let subject = subject(caller, headers).ok_or_else(unknown)?;
     has_valid_credential(app, &subject)
@@ -367,7 +367,7 @@ pub async fn set_leader(
             "conflict",
             format!("cannot transfer leadership to coordinator {to}"),
         )
-        .allowed("a reachable voter")
+        .allowed("a voting coordinator that is reachable")
         .hint("list the coordinators with: platform cluster status"));
     }
     app.driver.transfer_leader(to)?;
@@ -410,7 +410,7 @@ pub async fn remove(
             "conflict",
             format!("removing coordinator {id} would lose quorum: only {reachable} of {voters} remaining voters are reachable"),
         )
-        .allowed("a removal that leaves a majority of voters reachable")
+        .allowed("a removal that leaves a majority of the voting coordinators reachable")
         .hint("first restart another coordinator, or add one"));
     }
     if !query.force {

@@ -102,7 +102,7 @@ pub(crate) fn window(since_us: Option<u64>, until_us: Option<u64>) -> Result<(u6
     if since_us < until_us {
         return Ok((since_us, until_us));
     }
-    let empty = format!("the window from {since_us} to {until_us} is empty");
+    let empty = format!("the time range from {since_us} to {until_us} is empty");
     Err(ApiError::invalid(empty).allowed("a 'since' before 'until'"))
 }
 

@@ -87,7 +87,8 @@ pub async fn replay(
             first_index: kept_from,
         } => {
             return Err(ApiError::not_found(format!(
-                "decision {id} was made at log index {}, but the log is compacted up to {kept_from}",
+                "decision {id} is too old to replay: it is entry {} of the cluster's log, which is compacted \
+                 up to {kept_from}",
                 stored.decision.index
             ))
             .hint("only decisions since the latest snapshot can be replayed: platform decisions list"));

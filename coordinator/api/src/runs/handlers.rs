@@ -81,7 +81,7 @@ impl App {
     ) -> Result<(), ApiError> {
         match &spec.source_sha256 {
             Some(sha256) if !self.may_submit(identity, sha256).await? => {
-                let message = format!("the package {sha256} has not been uploaded");
+                let message = format!("the source package {sha256} has not been uploaded");
                 Err(
                     ApiError::new(axum::http::StatusCode::CONFLICT, "conflict", message)
                         .hint(format!("upload it first: PUT /v1/blobs/{sha256}")),
@@ -316,7 +316,7 @@ pub async fn list(
     };
     // List the runs even if the tracking store is unavailable.
     let notice = tracked.as_ref().err().map(|error| {
-        format!("only submission tags were searched; tags set by scripts are unavailable: {error}")
+        format!("only tags set at submission were searched; tags set by scripts are unavailable: {error}")
     });
     let tracked = tracked.unwrap_or_default();
     let tracked = tracked

@@ -156,7 +156,7 @@ impl LogStreamer<'_> {
             applied.borrow_and_update();
             sessions.borrow_and_update();
             let found = self.locate()?;
-            let mut missing = "the run has not been placed yet".to_owned();
+            let mut missing = "the run has not been assigned to a node yet".to_owned();
             if let Some((key, node, ended)) = found {
                 if ended && let Some(sha256) = self.stored_log_sha256(key).await? {
                     return self.send_stored(&sha256).await;

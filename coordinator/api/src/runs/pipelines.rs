@@ -202,7 +202,7 @@ pub async fn cache_candidates(
         if !state.cluster().supports(INTEGRITY_LEVEL) {
             // Return 404, like an older coordinator without this route.
             return Err(ApiError::not_found(
-                "cache lookups are unavailable until all coordinators are upgraded",
+                "step cache lookups are unavailable until all coordinators are upgraded",
             ));
         }
         let runs = state.cache_candidates(run, &query.key, query.image.as_deref());
@@ -238,7 +238,7 @@ pub async fn submit_step(
         .collect();
     if let Some(sha256) = app.inaccessible_blobs(&identity, hashes).await?.first() {
         return Err(ApiError::not_found(format!(
-            "tenant {} has no blob {sha256}",
+            "tenant {} has no stored file with SHA-256 {sha256}",
             identity.tenant
         )));
     }

@@ -187,7 +187,7 @@ impl From<TrackingError> for ApiError {
                     _ => "try again later",
                 };
                 Self::unavailable(other.to_string()).hint(format!(
-                    "runs continue, and their records are buffered on their nodes; {next}"
+                    "runs continue, and their tracking data is buffered on their nodes; {next}"
                 ))
             }
         }

@@ -23,9 +23,9 @@ impl<S: Sync> FromRequestParts<S> for IdempotencyKey {
 impl IdempotencyKey {
     /// Returns the error for a key that was already used for a different operation.
     pub fn reused() -> ApiError {
-        let message = "this idempotency key was used for another call";
+        let message = "this idempotency key was already used for a different request";
         ApiError::new(axum::http::StatusCode::CONFLICT, "conflict", message)
-            .hint("use a fresh key for each call")
+            .hint("use a new key for each request")
     }
 
     /// Validates and returns the key, if the client sent one.

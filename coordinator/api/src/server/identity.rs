@@ -122,7 +122,7 @@ impl Identity {
             some => format!("an administrator of tenant {tenant}: {}", some.join(", ")),
         };
         Err(ApiError::forbidden(format!(
-            "{name} belongs to {user}, and {} has the role {}",
+            "{name} belongs to {user}, and {} only has the role {}",
             self.user,
             self.role.as_str()
         ))

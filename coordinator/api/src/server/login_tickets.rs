@@ -39,7 +39,7 @@ pub(crate) struct Ticket {
 
 /// Returns the error for a login that must be restarted.
 pub fn login_failed(message: impl Into<String>) -> ApiError {
-    ApiError::invalid(message).hint("begin the login again")
+    ApiError::invalid(message).hint("try logging in again")
 }
 
 impl Ticket {
@@ -70,7 +70,9 @@ impl Ticket {
             .and_then(|encrypted| client.decrypt(settings, SsoSecretKind::Ticket, &encrypted));
         let ticket: Option<Self> = decrypted.and_then(|text| serde_json::from_str(&text).ok());
         let ticket = ticket.filter(|ticket| ticket.until_us > now_us);
-        ticket.ok_or_else(|| login_failed("this login was not started here, or has expired"))
+        ticket.ok_or_else(|| {
+            login_failed("this login was not started on this cluster, or has expired")
+        })
     }
 }
 

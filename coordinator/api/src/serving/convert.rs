@@ -184,7 +184,7 @@ fn detail(state: &State, release: &Release) -> Option<String> {
         return release.failure.clone();
     }
     if is_asleep(release) {
-        return Some("scaled to zero while idle; the next request wakes it".to_owned());
+        return Some("scaled to zero while idle; the next request starts a replica".to_owned());
     }
     let runs = match release.phase {
         ReleasePhase::Validating => release.validation.into_iter().collect(),
@@ -194,7 +194,7 @@ fn detail(state: &State, release: &Release) -> Option<String> {
     let Some(waiting) = runs.iter().find(|run| !state.is_replica_ready(**run)) else {
         return (release.phase == ReleasePhase::Promoting && !release.is_paused).then(|| {
             format!(
-                "until {MIN_REQUESTS} requests can be compared with production's; continues after \
+                "waiting for {MIN_REQUESTS} requests to compare with production; the rollout continues after \
                  {NO_TRAFFIC_TIMEOUT_S} s without traffic, or after {} min at the latest",
                 MAX_DURATION_S / 60
             )

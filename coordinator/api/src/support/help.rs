@@ -108,7 +108,7 @@ impl Call {
         request
             .filter(|request| may_see(&self.identity, request))
             .ok_or_else(|| {
-                ApiError::not_found(format!("request {id} does not exist"))
+                ApiError::not_found(format!("help request {id} does not exist"))
                     .hint("see the requests with: platform help list --all")
             })
     }
@@ -180,7 +180,7 @@ pub async fn ask(
     let request = help_requests::store(&app.tracking, request, None).await?;
     if !is_own(identity, &request) {
         return Err(ApiError::internal(format!(
-            "help request {} already exists: the database is newer than the replicated state",
+            "help request {} already exists: the database is newer than the coordinators' state",
             request.id
         ))
         .hint("try again"));

@@ -88,8 +88,8 @@ fn person_view(user: &UserName, entry: DirectoryEntry<'_>, state: &State) -> Per
 }
 
 fn unknown_person(user: &UserName) -> ApiError {
-    ApiError::not_found(format!("{user} is not in the directory"))
-        .hint("list the directory with: platform people list")
+    ApiError::not_found(format!("{user} is not in the people directory"))
+        .hint("see who is listed with: platform people list")
 }
 
 /// GET /v1/people.
@@ -164,7 +164,7 @@ pub async fn remove(
             .ok_or_else(|| unknown_person(&user))?;
         if forget && entry.listed.is_none() {
             let message = format!(
-                "{user} was never imported into the directory, and only has an SSO account"
+                "{user} was never imported into the people directory, and only has an SSO account"
             );
             return Err(ApiError::not_found(message).hint(format!(
                 "to exclude this user from adoption reports: platform people remove {user}"

@@ -71,8 +71,11 @@ pub async fn get(
         return Err(damaged.into());
     }
     let size_bytes = size_bytes.ok_or_else(|| {
-        ApiError::not_found(format!("tenant {} has no blob {sha256}", identity.tenant))
-            .allowed("blobs that the tenant uploaded, or that its runs and models refer to")
+        ApiError::not_found(format!(
+            "tenant {} has no stored file with SHA-256 {sha256}",
+            identity.tenant
+        ))
+        .allowed("files that the tenant uploaded, or that its runs and models refer to")
     })?;
     let headers = [(header::CONTENT_LENGTH, size_bytes.to_string())];
     if method == Method::HEAD {

@@ -21,7 +21,7 @@ impl App {
             Ok(Some(missing)) if missing.other_coordinators => error.hint(
                 "the record may be in the database of another coordinator: set a shared database with --database",
             ),
-            Ok(Some(_)) => error.hint("the data may have been lost: the database lacks older records"),
+            Ok(Some(_)) => error.hint("the data may have been lost: older records are missing from the database"),
             _ => error,
         }
     }

@@ -40,14 +40,14 @@ pub async fn append(
             "writer {:?} is reserved for agents",
             query.writer
         ))
-        .allowed("w- and 16 hexadecimal digits"));
+        .allowed("'w-' followed by 16 hexadecimal digits"));
     }
     if !is_workload_writer(&query.writer) {
         return Err(ApiError::invalid(format!(
             "invalid writer {:?}",
             query.writer.chars().take(80).collect::<String>()
         ))
-        .allowed("w- and 16 hexadecimal digits"));
+        .allowed("'w-' followed by 16 hexadecimal digits"));
     }
     let existing = check_access(app, identity, &tracked).await?;
     let resource = match &existing {
@@ -232,7 +232,7 @@ pub async fn show(
 ) -> Result<Json<TrackedRun>, ApiError> {
     let Some(run) = check_access(&app, &identity, &tracked).await? else {
         let unknown = ApiError::not_found(format!("no tracking data for {tracked:?}"))
-            .hint("log from the script with: import engineersofai_platform as platform");
+            .hint("to log metrics, use the Python package in your script: import engineersofai_platform as platform");
         return Err(app.with_gap_hint(unknown).await);
     };
     let details = app.tracking.details(&tracked).await?;

@@ -195,7 +195,7 @@ impl State {
             {
                 return Err(
                     taken(format!("{owner} uses the name {name} for a service")).hint(format!(
-                        "choose another name with --user, or have {} revoked",
+                        "choose another name with --user, or ask the owner to revoke {}",
                         known.id
                     )),
                 );

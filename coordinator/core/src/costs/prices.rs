@@ -126,7 +126,7 @@ impl State {
             (pair[0].from_us, &pair[0].gpu_model) == (pair[1].from_us, &pair[1].gpu_model)
         }) {
             return Err(Rejection::invalid(format!(
-                "{} has two prices from {}",
+                "{} has two prices that take effect at {}",
                 pair[0].gpu_model,
                 policy.time_zone.text(pair[0].from_us)
             ))

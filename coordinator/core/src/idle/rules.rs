@@ -236,7 +236,7 @@ pub(crate) fn check_idle_policy(idle: &IdlePolicy) -> Result<(), Rejection> {
         && idle.warn_after_ms.is_none_or(|warn_ms| warn_ms >= stop_ms)
     {
         return Err(Rejection::invalid(format!(
-            "stopping idle runs after {} requires an earlier idle warning",
+            "stopping idle runs after {} requires a shorter idle warning timeout",
             idle_duration(stop_ms.saturating_mul(1000))
         ))
         .allowed("a warning timeout shorter than the stop timeout")

@@ -57,7 +57,9 @@ impl Run {
         let attempt = self.last_attempt()?;
         let since = utc_text(attempt.stalled_since_us?);
         let next = match attempt.stopping {
-            Some(StopReason::Stalled) => "it is stopped by its --stall-timeout".to_owned(),
+            Some(StopReason::Stalled) => {
+                "the run is being stopped by its --stall-timeout".to_owned()
+            }
             _ => format!("see where it hangs with: platform runs stacks {}", self.id),
         };
         Some(format!(

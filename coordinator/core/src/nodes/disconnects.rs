@@ -126,7 +126,7 @@ impl State {
         if !node.is_lost() {
             return Err(Rejection::new(
                 RejectionKind::Conflict,
-                format!("node {name} is not lost: its agent still holds a lease"),
+                format!("node {name} is not lost: its agent has not timed out"),
             )
             .hint(format!(
                 "if the agent has stopped, retry in a minute, after its lease expires; to move runs off a \

@@ -39,7 +39,7 @@ fn check_text(what: &str, text: &str) -> Result<(), Rejection> {
 fn check_size(people: usize) -> Result<(), Rejection> {
     ensure(people <= MAX_PEOPLE, || {
         Rejection::refused(format!(
-            "too many people: the directory would have {people} entries"
+            "too many people: the people directory would have {people} entries"
         ))
         .allowed(format!("at most {MAX_PEOPLE}, including former engineers"))
         .hint(
@@ -160,7 +160,9 @@ impl ImportPeople {
                     return Err(Rejection::invalid(format!(
                         "{other} and {user} both have the operating-system user {os_user:?}"
                     ))
-                    .hint("leave shared accounts out: the report lists their use separately"));
+                    .hint(
+                        "omit shared accounts: the adoption report lists their usage separately",
+                    ));
                 }
             }
         }

@@ -45,7 +45,7 @@ impl State {
                 (None, None) => Ok(()),
                 _ => Err(
                     Rejection::invalid("cannot set a limit or a lending cap without a quota")
-                        .hint("also set the guarantee, for example: --gpus 0 --limit 8"),
+                        .hint("also set the quota, for example: --gpus 0 --limit 8"),
                 ),
             };
         };

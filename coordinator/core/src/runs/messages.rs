@@ -35,7 +35,7 @@ impl Run {
         let awaited: Vec<&str> = self.awaited_nodes().iter().map(|n| n.as_str()).collect();
         if !awaited.is_empty() {
             return Some(format!(
-                "waits for node {} to reconnect, or starts elsewhere in {left_s} s",
+                "waiting for node {} to reconnect; otherwise restarts on another node in {left_s} s",
                 awaited.join(", ")
             ));
         }
@@ -46,7 +46,7 @@ impl Run {
             .as_ref()
             .map_or_else(|| "failed".to_owned(), RankEnd::describe);
         Some(format!(
-            "tries again in {} s, attempt {number} of {max_attempts}, because attempt {} {cause}",
+            "retrying in {} s, attempt {number} of {max_attempts}, because attempt {} {cause}",
             left_s, last.number
         ))
     }

@@ -473,7 +473,7 @@ fn rejects_invalid_scheduled_prices() {
         ),
         (
             vec![scheduled(later, "T4-16G"), scheduled(later, "T4-16G")],
-            "T4-16G has two prices from 2027-01-01 01:00 UTC",
+            "T4-16G has two prices that take effect at 2027-01-01 01:00 UTC",
         ),
         (vec![scheduled(later, "")], "GPU model \"\" is not valid"),
         (

@@ -105,7 +105,7 @@ impl AdoptionFigure {
         let help = pluralize(counts.all_help_requests(), "request");
         if self.value(counts).is_none() {
             return match self {
-                Self::Users => "(the directory has no engineers for this period)".to_owned(),
+                Self::Users => "(the people directory has no engineers for this period)".to_owned(),
                 Self::Deployments => "(no deployments recorded)".to_owned(),
                 Self::Experiments => "(no experiments recorded)".to_owned(),
                 Self::FirstDeployment => "(no first deployments)".to_owned(),
@@ -131,7 +131,7 @@ impl AdoptionFigure {
                 pluralize(counts.first_deployments, "first deployment"),
             ),
             Self::Help => format!(
-                "per active person and week ({help}, {})",
+                "per active person per week ({help}, {})",
                 pluralize(counts.active_person_weeks, "person-week"),
             ),
         }
@@ -139,36 +139,36 @@ impl AdoptionFigure {
 
     fn method(self, counts: &AdoptionCounts) -> String {
         match self {
-            Self::Users => "Engineers who submitted a run, logged an experiment or requested a deployment in the \
-                last four weeks, out of all those in the directory (imported or from SSO) in the last week. A login \
-                alone does not count."
+            Self::Users => "Engineers who submitted a run, logged an experiment or requested a deployment in the last four \
+             weeks, out of all engineers in the people directory (imported or from SSO) in the last week. A \
+             login alone does not count."
                 .to_owned(),
             Self::Deployments => format!(
-                "Model versions that started serving on the platform ({}), divided by those plus processes that \
-                 reached {SERVICE_HOURS} consecutive hours on a GPU outside it ({}) plus manual entries ({}). \
-                 Long-lived processes outside the platform, older ones included: {}.",
+                "Model versions that started serving on the platform ({}), divided by the sum of those, \
+                 processes that ran for {SERVICE_HOURS} consecutive hours on a GPU outside the platform ({}) \
+                 and manual entries ({}). Long-lived processes outside the platform, older ones included: {}.",
                 counts.platform_deployments,
                 counts.outside_deployments,
                 counts.noted_deployments,
                 counts.outside_services,
             ),
             Self::Experiments => format!(
-                "Tracked runs and pipelines ({}), divided by those plus GPU runs on the platform that logged nothing ({}) \
-                 plus unlogged GPU use outside it ({}) plus manual entries ({}). Outside, consecutive hours of one \
-                 user, command and node are one experiment if they are fewer than {SERVICE_HOURS} and have \
-                 {EXPERIMENT_MINUTES} GPU minutes or more.",
+                "Tracked runs and pipelines ({}), divided by the sum of those, GPU runs on the platform that \
+                 logged nothing ({}), unlogged GPU use outside it ({}) and manual entries ({}). Outside the \
+                 platform, continuous use with the same user, command and node counts as one experiment if \
+                 it lasts under {SERVICE_HOURS} hours and totals {EXPERIMENT_MINUTES} GPU minutes or more.",
                 counts.logged_experiments,
                 counts.unlogged_runs,
                 counts.outside_experiments,
                 counts.noted_experiments,
             ),
-            Self::FirstDeployment => "From a person's first login until their first model served requests, for \
-                everyone who first deployed in the period or its last four weeks. People who have not deployed yet are \
-                excluded."
+            Self::FirstDeployment => "Time from a person's first login until their first model served requests, for everyone who \
+             first deployed in the period or its last four weeks. People who have not deployed yet are \
+             excluded."
                 .to_owned(),
             Self::Help => format!(
-                "Requests through the platform ({}) plus manual entries ({}), divided by the people who used the \
-                 platform in each week.",
+                "Help requests made through the platform ({}) plus manual entries ({}), divided by the \
+                 number of people who used the platform in each week.",
                 counts.help_requests, counts.noted_help_requests,
             ),
         }

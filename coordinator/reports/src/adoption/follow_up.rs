@@ -133,7 +133,9 @@ impl FollowUp {
     /// Returns the sentence that introduces the list of names.
     pub(super) fn intro(&self, engineers: u64) -> String {
         match self.count {
-            0 if engineers == 0 => "The directory has no engineers for this period.".to_owned(),
+            0 if engineers == 0 => {
+                "The people directory has no engineers for this period.".to_owned()
+            }
             0 => "Every engineer has used the platform in the last four weeks.".to_owned(),
             count => format!(
                 "{} did not use the platform in the last four weeks{}",
@@ -153,7 +155,7 @@ impl FollowUp {
         let users: Vec<String> = self.unlinked.iter().map(text).collect();
         (!users.is_empty()).then(|| {
             let users = users.join(", ");
-            format!("GPU use outside the platform by users not in the directory: {users}.")
+            format!("GPU use outside the platform by users not in the people directory: {users}.")
         })
     }
 }

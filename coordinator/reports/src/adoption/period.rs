@@ -78,7 +78,7 @@ impl Period {
     /// Parses `2026-W51`, a date within the week, `this` or `last`.
     pub fn week(text: &str, now_us: u64, zone: &TimeZone) -> Result<Self, PeriodError> {
         const ALLOWED: &str =
-            "a current or past week: 2026-W51, a date such as 2026-12-16, this or last";
+            "a current or past week: 2026-W51, a date such as 2026-12-16, 'this' or 'last'";
         let numbered = |text: &str| {
             let (year, week) = text.split_once('w')?;
             let year = year.trim_end_matches('-').parse().ok()?;
@@ -97,7 +97,7 @@ impl Period {
     /// Parses `2026-Q4`, a date within the quarter, `this` or `last`.
     pub fn quarter(text: &str, now_us: u64, zone: &TimeZone) -> Result<Self, PeriodError> {
         const ALLOWED: &str =
-            "a current or past quarter: 2026-Q4, a date such as 2026-12-16, this or last";
+            "a current or past quarter: 2026-Q4, a date such as 2026-12-16, 'this' or 'last'";
         let numbered = |text: &str| {
             let (year, quarter) = text.split_once('q')?;
             let year = year.trim_end_matches('-').parse().ok()?;

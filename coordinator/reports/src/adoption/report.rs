@@ -84,7 +84,7 @@ impl PeriodReport {
             self.first_day, self.last_day, self.time_zone
         );
         if self.in_progress {
-            text.push_str(" The period is in progress.");
+            text.push_str(" The period has not ended yet.");
         }
         if self.incomplete {
             text.push_str(

@@ -67,7 +67,7 @@ fn markdown_has_summary_changes_and_follow_up() {
 - Deployment Adoption: 25% (1/4 deployments); target: rising
 - Experiment Adoption: 33% (1/3 experiments); target: rising, not met
 - Time to First Deployment: 1h 05m median, 1h 05m worst (1 first deployment); target: median under 2h, met
-- Help Requests: 1.00 per active person and week (1 request, 1 person-week); target: falling, not met
+- Help Requests: 1.00 per active person per week (1 request, 1 person-week); target: falling, not met
 
 ### Week-over-Week
 
@@ -83,7 +83,7 @@ fn markdown_has_summary_changes_and_follow_up() {
 
 - eng-03 (\<b\>\[x\](y) # z): last tried on 2026-12-13: logged in; 1.0 GPU hours outside the platform
 
-GPU use outside the platform by users not in the directory: ubuntu (1.0 GPU hours).
+GPU use outside the platform by users not in the people directory: ubuntu (1.0 GPU hours).
 ";
     assert_eq!(text.split_once("\n### Trend").unwrap().0, expected);
     let week = "| 2026-W51 |      67% |         25% |         33% |           1h 05m |     1.00 |";

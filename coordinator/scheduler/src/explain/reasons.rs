@@ -188,7 +188,8 @@ fn quota_wait(
                 gpus(requested)
             ),
             format!(
-                "wait for its runs to end, or raise the limit: platform quotas set {ancestor} {} --gpus N --limit M",
+                "wait for that tenant's runs to end, or raise the limit: platform quotas set {ancestor} {} \
+                 --gpus N --limit M",
                 dimension.flags()
             ),
         ),
@@ -313,7 +314,7 @@ fn explain_in_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> W
             summary,
             reasons: Vec::new(),
             hint: Some(
-                "wait for runs of the same model to end, or request less with --gpu-memory"
+                "wait for runs of the same model to end, or request less memory with --gpu-memory"
                     .to_owned(),
             ),
         };

@@ -61,7 +61,7 @@ pub fn explain(state: &State, run: &Run, mut waiting: WaitReason) -> WaitReason 
         waiting.summary = format!("the free capacity is reserved for {}", reserved.run);
         waiting.hint = Some(match reserved.max_backfill_ms(now_us) {
             Some(limit_ms) => format!(
-                "to backfill before {} starts, use --time-limit {}s or less",
+                "to use the idle capacity before {} starts, use --time-limit {}s or less",
                 reserved.run,
                 limit_ms / 1000
             ),

@@ -77,7 +77,7 @@ fn explain_order(
     if status < own_status {
         return match status {
             QuotaTier::Guaranteed => format!("{first} goes first: its request is within its quota"),
-            _ => format!("{first} goes first: {own} is at its limit"),
+            _ => format!("{first} goes first: {own} is at its GPU limit"),
         };
     }
     let path = |tenant| -> Vec<&Tenant> {

@@ -204,7 +204,7 @@ impl Suggester<'_> {
             Kind::Borrow,
             0,
             "leave out --no-preempt".to_owned(),
-            "allows borrowing, but the run may be preempted".to_owned(),
+            "allows borrowing idle quota, but the run may be preempted".to_owned(),
             WorkloadSpec {
                 preemptible: true,
                 ..self.spec()
@@ -428,7 +428,7 @@ impl Suggester<'_> {
                     lost_milli: 1000,
                     kind: Kind::Priority,
                     flags: format!("--priority {priority}"),
-                    description: "ahead of other runs of its tenant".to_owned(),
+                    description: "goes ahead of other runs of the same tenant".to_owned(),
                     spec,
                 });
             }

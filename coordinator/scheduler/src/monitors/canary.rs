@@ -91,7 +91,7 @@ pub fn evaluate(canary: &RequestStats, baseline: &RequestStats) -> Option<Canary
         return Some(CanaryVerdict {
             passed: false,
             evidence: format!(
-                "{} of {} failed, compared with {} of {} in production",
+                "{} of {} requests failed, compared with {} of {} in production",
                 canary.errors, canary.requests, baseline.errors, baseline.requests
             ),
         });
@@ -105,7 +105,7 @@ pub fn evaluate(canary: &RequestStats, baseline: &RequestStats) -> Option<Canary
         return (canary.requests >= MIN_LATENCY_SAMPLES).then(|| CanaryVerdict {
             passed: false,
             evidence: format!(
-                "{slow} of {} took much longer than the production p99 of {baseline_ms:.0} ms",
+                "{slow} of {} requests took much longer than the production p99 latency of {baseline_ms:.0} ms",
                 canary.requests
             ),
         });
@@ -113,7 +113,7 @@ pub fn evaluate(canary: &RequestStats, baseline: &RequestStats) -> Option<Canary
     Some(CanaryVerdict {
         passed: true,
         evidence: format!(
-            "{} of {} failed, p99 {canary_ms:.0} ms vs. {baseline_ms:.0} ms in production",
+            "{} of {} requests failed, p99 {canary_ms:.0} ms vs. {baseline_ms:.0} ms in production",
             canary.errors, canary.requests
         ),
     })
@@ -139,7 +139,7 @@ pub fn evaluate_timeout(
     (elapsed_s >= timeout_s).then(|| CanaryVerdict {
         passed: canary.errors * 2 <= canary.requests,
         evidence: format!(
-            "{} of {} failed in {timeout_s} s, with too little traffic to compare",
+            "{} of {} requests failed in {timeout_s} s, with too little traffic to compare",
             canary.errors, canary.requests
         ),
     })

@@ -268,7 +268,7 @@ fn explain_reports_reservation_and_backfill_time_limit() {
         );
         assert_eq!(
             waiting.hint.as_deref(),
-            Some("to backfill before run-3 starts, use --time-limit 3300s or less")
+            Some("to use the idle capacity before run-3 starts, use --time-limit 3300s or less")
         );
     }
 }

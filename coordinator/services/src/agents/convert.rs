@@ -193,7 +193,9 @@ pub fn assignment(state: &State, key: RankKey) -> Option<proto::Assignment> {
                     format!("cancelled by {}", cancelled.by)
                 }
                 (StopReason::Cancelled, None) => "cancelled".to_owned(),
-                (StopReason::MemberFailed, _) => "another rank of the gang ended".to_owned(),
+                (StopReason::MemberFailed, _) => {
+                    "the run's process on another node ended".to_owned()
+                }
                 (StopReason::Idle, _) => match run
                     .cancelled
                     .as_ref()

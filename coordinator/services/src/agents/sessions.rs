@@ -552,7 +552,8 @@ fn fail_unsupported_workloads(desired: &mut Desired, level: u32) {
         let uses_indexes = !workload.package_indexes.is_empty() && !path.is_empty();
         let launch = LaunchOptions::from_wire(&workload.launch).unwrap_or_default();
         if uses_indexes && level < PACKAGE_INDEXES_LEVEL {
-            path.push_str(": the policy binds packages to indexes, and this node's agent is too old to enforce that");
+            path.push_str(": the policy restricts packages to specific package indexes, and this node's agent is too old \
+             to enforce that");
         } else if level < launch.feature_level() {
             path.push_str(": this node's agent is too old for the run's options");
         }

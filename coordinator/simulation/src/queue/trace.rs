@@ -117,7 +117,7 @@ fn read(mut reader: impl BufRead, name: &str, earliest_us: i64) -> Result<Trace,
                 "{name}, line {line}: job_id {:?} is also on line {first}",
                 run.name
             ))
-            .allowed("unique job ids"));
+            .allowed("a different job_id on each line"));
         }
         runs.push(run);
     }

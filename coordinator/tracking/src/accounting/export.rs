@@ -39,7 +39,7 @@ pub(crate) async fn store(
     for record in records {
         if record.sequence > stored + 1 {
             return Ok(Err(TrackingError::Invalid(format!(
-                "outbox record {} does not follow {stored}; sequence numbers must be contiguous",
+                "accounting record {} does not follow {stored}; sequence numbers must be contiguous",
                 record.sequence
             ))));
         }

@@ -84,7 +84,7 @@ impl WritableRun {
                 "run {run:?} does not exist"
             ))),
             Some((_, found)) if found.is_deleted && !allow_deleted => Err(TrackingError::Invalid(
-                format!("run {run} is deleted; restore it to change it"),
+                format!("run {run} is deleted; restore it before making changes"),
             )),
             Some((id, _)) => Ok(Self { id }),
         }

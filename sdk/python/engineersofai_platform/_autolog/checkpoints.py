@@ -50,7 +50,7 @@ def _is_in(path: str, folder: str) -> bool:
 def _warn_if_restored(option: str) -> None:
     with _platform_run() as run:
         if run.latest_checkpoint() is not None:
-            notify(f"a checkpoint was restored, but this training starts over; pass {option} to resume", once="resume")
+            notify(f"a checkpoint was restored, but training is not using it; pass {option} to resume", once="resume")
 
 
 class _Training:

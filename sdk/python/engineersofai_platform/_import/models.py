@@ -130,5 +130,5 @@ class Models:
         missing = len(at_source) - len(existing.get("data", {}).get("metrics", []))
         if missing > 0:
             self._progress.add_difference(
-                f"{label} lacks {missing} of its metrics: the runs that logged them were deleted or not imported"
+                f"{label} is missing {missing} of its metrics: the runs that logged them were deleted or not imported"
             )

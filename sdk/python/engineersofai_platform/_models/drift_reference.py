@@ -138,7 +138,7 @@ def _input_names(reference: Any, example: Any) -> list[str]:
         missing = [name for name in wanted if name not in given]
         if missing:
             raise PlatformError(
-                f"reference lacks {', '.join(missing)}; expected a table with the columns of the example: "
+                f"reference= is missing {', '.join(missing)}; expected a table with the columns of the example: "
                 + ", ".join(wanted)
             )
         return wanted

@@ -150,7 +150,7 @@ def _save_sklearn(model: Any, folder: str) -> dict[str, Any]:
                 "register a classifier trained on its labels instead: KNeighborsClassifier().fit(X, "
                 f"{name.lower()}.labels_); {advice}"
             )
-        raise PlatformError(f"{name} cannot predict for new rows, so it cannot be served; {advice}")
+        raise PlatformError(f"{name} cannot make predictions on new data, so it cannot be served; {advice}")
     try:
         import skops.io  # type: ignore[import-not-found, import-untyped, unused-ignore]
 

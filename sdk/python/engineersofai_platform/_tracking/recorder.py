@@ -150,7 +150,7 @@ class Recorder:
             try:
                 self.journal.close()
             except OSError as error:
-                notify(f"run {self.run}: cannot sync the journal to disk ({reason(error)})")
+                notify(f"run {self.run}: cannot write its records to disk ({reason(error)})")
         if lost:
             notify(
                 f"run {self.run}: {lost} records were lost because {self.spool} could not be written; "
@@ -235,7 +235,7 @@ class Recorder:
         self._waiting_points = 0
         if self._full:
             self._full = False
-            notify(f"{self.spool} can be written again; all buffered records were saved")
+            notify(f"{self.spool} is writable again; all buffered records were saved")
 
 
 def clean_key(key: object) -> str:

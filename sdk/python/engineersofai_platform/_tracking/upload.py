@@ -237,7 +237,7 @@ class Uploader:
                 # The caller substitutes a `lost` record, so that later records are not blocked.
                 return f"the upload of {entry.get('path')!r} was rejected: {rejection.message}"
             except FileNotFoundError:
-                notify(f"run {self.run}: the file {entry.get('path')!r} is no longer in the spool")
+                notify(f"run {self.run}: cannot upload {entry.get('path')!r}: its local copy is missing")
         return None
 
     def _handle_response(self, client: Client, lines: list[tuple[int, str, bytes]], result_for: dict[str, Any]) -> None:

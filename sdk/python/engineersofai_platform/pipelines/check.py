@@ -35,7 +35,7 @@ class _AsText(Encoder):
         if hasattr(value, "tolist"):
             return repr(value.tolist())
         if " at 0x" in repr(value):
-            raise PlatformError(f"cannot fingerprint {value!r}; return numbers, strings, dates or rows of them")
+            raise PlatformError(f"cannot detect changes in {value!r}; return numbers, strings, dates or rows of them")
         return repr(value)
 
 

@@ -62,7 +62,7 @@ class Pipeline(PipelineDefinition):
                 from .drivers.submission import submit
 
                 return submit(self, arguments)
-            notify(f"pipeline {self.name} runs in this process: to run it on the platform, define it in a file")
+            notify(f"pipeline {self.name} is running locally: to run it on the platform, define it in a file")
         from .drivers.local import Local
 
         return Local(self).drive(arguments)

@@ -101,7 +101,7 @@ class PipelineDefinition(abc.ABC):
 
     def __init__(self, function: Callable[..., Any], tags: dict[str, str]) -> None:
         if not hasattr(function, "__code__"):
-            raise PlatformError(f"@pipeline takes a function, not {function!r}; it uses the function's name")
+            raise PlatformError(f"@pipeline takes a function, not {function!r}; pipelines are named after functions")
         functools.update_wrapper(self, function, updated=())
         self.function = function
         self.name: str = function.__name__

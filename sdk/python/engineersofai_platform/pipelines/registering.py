@@ -30,7 +30,7 @@ def register(
         if not _settings.agent_sends():
             return version.version
         if version.wait(VERSION_SECONDS) is None:
-            raise PlatformError(f"model {name!r} got no version within {VERSION_SECONDS:g} s")
+            raise PlatformError(f"model {name!r} was not assigned a version within {VERSION_SECONDS:g} s")
         return version.version
 
 

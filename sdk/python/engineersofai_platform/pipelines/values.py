@@ -210,7 +210,7 @@ class Decoder:
         if formats.FORMATS[metadata["format"]].runs_code and not self._runs_code:
             raise PlatformError(
                 f"this result is stored as {metadata['format']}, which runs code when it is loaded, and a colleague's "
-                "run may have made it; if you trust it, call result.load(trusted=True)"
+                "run may have created it; if you trust that run, call result.load(trusted=True)"
             )
         return formats.read(self.fetch(metadata["$stored"]), metadata)
 

@@ -125,7 +125,7 @@ def load_predictor(manifest: dict[str, Any], folder: str) -> Predictor:
     except Exception as error:
         here = f"{sys.version_info.major}.{sys.version_info.minor}."
         saved = str(manifest.get("python") or here)
-        hint = "" if saved.startswith(here) else f"; it was saved by Python {saved}, but this is Python {here[:-1]}"
+        hint = "" if saved.startswith(here) else f"; it was saved with Python {saved}, but this is Python {here[:-1]}"
         message = f"{type(error).__name__}: {error}".rstrip(": ")
         raise PlatformError(f"the model cannot be loaded: {message}{hint}") from error
 

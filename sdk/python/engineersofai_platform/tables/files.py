@@ -121,7 +121,7 @@ def split(text: str, source: str, expected: Sequence[str] = (), has_header: bool
     notes = [f"skipped the lines above the header (line {header_line})"] if titles else []
     indices = [at for at, name in enumerate(names) if name and not re.fullmatch(r"Unnamed: \d+", name)]
     if len(indices) < len(names):
-        notes.append(f"skipped columns without a name: {len(names) - len(indices)}")
+        notes.append(f"number of unnamed columns skipped: {len(names) - len(indices)}")
     for name, count in Counter(names[at] for at in indices).items():
         if count > 1:
             raise TableError(f"the header of {source} has {name!r} {count} times; give each column its own name")
@@ -145,6 +145,6 @@ def split(text: str, source: str, expected: Sequence[str] = (), has_header: bool
     if not lines:
         raise TableError(f"{source} has no rows; give a CSV file with a header and data")
     if repeated:
-        notes.append(f"skipped repeated header lines: {repeated}")
+        notes.append(f"number of repeated header lines skipped: {repeated}")
     by_name = {names[at]: column for at, column in zip(indices, columns)}
     return Sheet(source, separator if len(names) > 1 else ",", by_name, lines, notes)

@@ -94,7 +94,7 @@ def infer(column: list[str], missing: Collection[str]) -> tuple[Format, str]:
             if share < 0.5:
                 reason = f"{share:.0%} of the cells are not {kind}s, such as {odd[0][:40]!r}"
         elif kind == "number" and (code := next(filter(_CODE.fullmatch, counts), None)):
-            return as_text, f"{code!r} would lose digits as a number"
+            return as_text, f"{code!r} would lose digits if read as a number"
         else:
             return Format(kind, missing=frozenset([*missing, *odd])), ""
     return as_text, reason

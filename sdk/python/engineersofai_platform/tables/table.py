@@ -91,7 +91,7 @@ def read_csv(
     formats = inference.settle(sheet, formats)
     columns = {name: inference.convert(sheet, name, known, ADVICE) for name, known in formats.items()}
 
-    _print(f"{path}: {len(sheet.lines)} rows, separated by {sheet.separator!r}")
+    _print(f"{path}: {len(sheet.lines)} rows, columns separated by {sheet.separator!r}")
     width = max(map(len, sheet.columns))
     for name, column in sheet.columns.items():
         decision = _decision(column, columns[name], formats[name]) if name in columns else "ignored"

@@ -72,7 +72,7 @@ def test_pickle_from_another_user_loads_only_if_marked_trusted(script, store, on
         **online,
     )
     assert out.splitlines() == [
-        "adds v2 of ada can run code when it is loaded; if you trust that user, call "
+        "adds v2 by ada can run code when it is loaded; if you trust that user, call "
         "platform.load_model(..., trusted=True)",
         "[13]",
     ]

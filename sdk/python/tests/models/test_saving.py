@@ -195,6 +195,6 @@ def test_invalid_model_name_is_rejected(script, name):
 
 def test_model_registered_offline_gets_its_version_after_sync(script, store):
     out, err = script(REGISTER.format(build="model = 1", options='framework="pickle"'))
-    assert out.split() == ["a-model", "None"] and "gets its version when" in err
+    assert out.split() == ["a-model", "None"] and "gets a version number when" in err
     script.sync(store)
     assert store.models["a-model"][0]["version"] == 1 and script.leftovers() == []

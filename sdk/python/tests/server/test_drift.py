@@ -79,7 +79,7 @@ def test_invalid_drift_reference_is_rejected():
         (
             table,
             pandas.DataFrame({"b": [1]}),
-            "reference lacks b; expected a table with the columns of the example: b",
+            "reference= is missing b; expected a table with the columns of the example: b",
         ),
         (numpy.zeros((200, 3)), [[1.0, 2.0]], "has 3 values, but the example has 2"),
         (pandas.concat([table, table], axis=1), None, "several columns named 'a'"),
@@ -117,7 +117,7 @@ def test_drift_statistic_is_chosen_by_sample_size_and_drift_is_described():
     assert many.index > drift.PSI_DRIFT and many.score == pytest.approx(2.0, abs=0.1)
     few, many = drift.compare(colours, ["red", "blue"] * 250), drift.compare(colours, ["blue"] * 1500)
     assert (few.test, many.test) == ("chi_squared", "jensen_shannon")
-    assert many.description == "100 % are 'blue' instead of 30 %"
+    assert many.description == "100 % are 'blue', compared with 30 % in training"
 
 
 def test_sampling_noise_is_not_reported_as_drift():

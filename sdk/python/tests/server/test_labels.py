@@ -14,7 +14,7 @@ def test_live_accuracy_uses_a_sliding_window_and_normalizes_labels():
     assert accuracy.add([1, 1, 0, {"label": "yes"}], ["1", True, 1.0, "yes"])["accuracy"] == 0.75
     measured = accuracy.add([0] * labels.MAX_ROWS, [1] * labels.MAX_ROWS)
     assert (measured["live_rows"], measured["live_accuracy"]) == (labels.MAX_ROWS, 0.0)
-    with pytest.raises(InvalidRequest, match="no accuracy"):
+    with pytest.raises(InvalidRequest, match="accuracy cannot be measured"):
         accuracy.add([0.37], [0])
 
 

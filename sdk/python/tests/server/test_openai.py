@@ -265,7 +265,7 @@ def test_batch_must_fit_in_one_context_length(lengths, limits, fits):
         ("/v1/embeddings", {"input": 7}, 400, "input must be text or a list of texts"),
         ("/v1/embeddings", {"input": "a", "dimensions": 5}, 400, "dimensions is not supported here"),
         ("/v1/completions", {"prompt": "a", "logprobs": 5}, 400, "logprobs is not supported here"),
-        ("/v1/completions", {"prompt": "a" * 64}, 400, "the prompt has 64 tokens; the model takes fewer than 64"),
+        ("/v1/completions", {"prompt": "a" * 64}, 400, "the prompt has 64 tokens; it must have fewer than 64"),
         ("/v1/completions", {"prompt": "a", "temperature": -1}, 400, "it must be a number from 0 to 2"),
         ("/v1/completions", {"prompt": "a", "model": "gpt"}, 404, "'gpt' is not served here; available: churn"),
         ("/v1/chat/completions", {"messages": [{"role": "user"}]}, 400, "each message needs a role, and text"),

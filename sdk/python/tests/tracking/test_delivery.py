@@ -239,7 +239,7 @@ def test_records_are_kept_in_memory_while_the_disk_is_full(script, store):
         run.close()
         """
     )
-    assert err.count("no space left on device") == 1 and "can be written again" in err
+    assert err.count("no space left on device") == 1 and "is writable again" in err
     script.sync(store)
     assert numbers(store) == list(range(5001))
 

@@ -37,7 +37,7 @@ class DatasetTest(unittest.TestCase):
         cases = {
             "": "has no rows",
             good.replace("time", "day"): "its columns are user, item, day",
-            "\n".join(good.splitlines()[:5]): "complete interactions; give at least 200",
+            "\n".join(good.splitlines()[:5]): "complete interactions; the minimum is 200",
             good.replace("2025-01-01", "soon", 1): "has 'soon', which must be a date",
         }
         for text, message in cases.items():

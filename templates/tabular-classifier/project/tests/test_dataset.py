@@ -46,7 +46,7 @@ class DatasetTest(unittest.TestCase):
             "size,sold\n": "has no rows",
             good.replace("sold", "bought"): "its columns are size, bought",
             good.replace("no", "yes"): "needs at least 2",
-            good + "3,maybe\n": "fewer than 10 rows with 'maybe'",
+            good + "3,maybe\n": "fewer than 10 rows labelled 'maybe'",
             "sold\n" + "yes\nno\n" * 10: "only the target 'sold'",
         }
         for text, message in cases.items():

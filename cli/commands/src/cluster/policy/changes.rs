@@ -260,7 +260,7 @@ fn schedule_prices(
                 .map(|price| format!("{} from {}", price.gpu_model, zone.text(price.from_us)))
                 .collect();
             return Err(Failure::not_found(format!(
-                "the policy has no price for `{model}` from {}",
+                "the policy has no price for `{model}` that takes effect on {}",
                 zone.text(from_us)
             ))
             .allowed(if known.is_empty() {

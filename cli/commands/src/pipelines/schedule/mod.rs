@@ -65,7 +65,7 @@ pub struct ScheduleArgs {
 fn adapt_run_arg(arg: clap::Arg) -> clap::Arg {
     match arg.get_id().as_str() {
         "command" => arg.trailing_var_arg(false).help("FILE.py, FILE.py:PIPELINE, or -- PROGRAM [ARGS]"),
-        "name" => arg.help("Name of the schedule and its runs [default: that of the pipeline, or the script and its folder]"),
+        "name" => arg.help("Name of the schedule and its runs [default: the pipeline's name, or the script and folder names]"),
         "dry_run" => arg.help("Validate the schedule and print its next start times without saving it"),
         id if HIDDEN_RUN_FLAGS.contains(&id) => arg.hide(true),
         _ => arg,
@@ -222,7 +222,9 @@ async fn set(global: &Global, printer: &Printer, when: TriggerArgs, args: RunArg
         return Err(Failure::usage(
             "a schedule starts one run and does not support --array, --sweep, --dev or --detach",
         )
-        .hint("to start many runs, schedule a pipeline that maps a step over a list"));
+        .hint(
+            "to start many runs, schedule a pipeline that calls a step for each item of a list",
+        ));
     }
     // Catch a mistyped subcommand now. It would otherwise be scheduled as a program and fail at the first run.
     if let Some(word) = args

@@ -360,7 +360,9 @@ impl LineReader {
                 return Ok(Some(line));
             }
             if self.buffer.len() > MAX_LINE_BYTES {
-                return Err(Failure::error("a line in the watch stream exceeds 16 MiB"));
+                return Err(Failure::error(
+                    "a line in the stream of run updates exceeds 16 MiB",
+                ));
             }
             match self.body.frame().await {
                 Some(Ok(frame)) => {

@@ -170,8 +170,8 @@ pub fn unsaved_work(spec: &RunSpec, code: &ScriptSource) -> Option<String> {
             && code.imports("engineersofai_platform")
             && code.mentions(&["Trainer"]);
     (spec.preemptible != Some(false) && !saves && !launch.allow_restart).then(|| {
-        "this run can be preempted, and does not appear to save checkpoints, so it would start over; \
-         call run.log_checkpoint(PATH), or add --checkpoint-dir DIR or --no-preempt".to_owned()
+        "this run can be preempted, and does not appear to save checkpoints, so it would start over if \
+         preempted; call run.log_checkpoint(PATH), or add --checkpoint-dir DIR or --no-preempt".to_owned()
     })
 }
 

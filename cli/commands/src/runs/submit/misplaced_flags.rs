@@ -66,7 +66,7 @@ impl MisplacedFlags {
         let script = &self.script;
         Some((
             format!("{flag} comes after {script}, so it is passed to the script"),
-            format!("write: platform run {typed} {script}"),
+            format!("use: platform run {typed} {script}"),
         ))
     }
 
@@ -75,7 +75,7 @@ impl MisplacedFlags {
         match self.diagnose("--dry-run") {
             None => Ok(()),
             Some((problem, fix)) => Err(Failure::usage(problem).hint(format!(
-                "{fix}; to pass it to the script, put -- before the script"
+                "{fix}; to pass the flag to the script, put -- before the script"
             ))),
         }
     }
@@ -102,7 +102,7 @@ impl MisplacedFlags {
             .collect();
         (!flags.is_empty()).then(|| {
             format!(
-                "{} after {} will be passed to the script: put platform flags before it",
+                "{} after {} will be passed to the script: put platform flags before the script name",
                 flags.join(", "),
                 self.script
             )
@@ -133,7 +133,7 @@ mod tests {
         assert_eq!(
             explained("train.py --lr 0.1 --tag team=growth"),
             "--tag comes after train.py, so it is passed to the script; \
-             write: platform run --tag team=growth train.py"
+             use: platform run --tag team=growth train.py"
         );
         let both = explained("python train.py --tag=team=growth --tag project=x --gpus 2");
         let fix = "platform run --tag=team=growth --tag project=x train.py";
@@ -145,7 +145,7 @@ mod tests {
     fn rejects_dry_run_flag_after_script() {
         insta::assert_snapshot!(detect("train.py --dry-run").check().unwrap_err(), @r"
         --dry-run comes after train.py, so it is passed to the script
-          hint: write: platform run --dry-run train.py; to pass it to the script, put -- before the script
+          hint: use: platform run --dry-run train.py; to pass the flag to the script, put -- before the script
         ");
         assert_eq!(detect("train.py --dry").check(), Ok(()));
     }
@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn warns_only_about_flags_that_scripts_rarely_define() {
         let warning = detect("train.py --pool a100 --seed 1 --gpus 2").warning();
-        let expected = "--gpus, --pool after train.py will be passed to the script: put platform flags before it";
+        let expected = "--gpus, --pool after train.py will be passed to the script: put platform flags before the script name";
         assert_eq!(warning.as_deref(), Some(expected));
         let own = "train.py --lr 3 --seed 1 --model bert gpus -- -C x";
         assert_eq!(detect(own).warning(), None);

@@ -70,8 +70,8 @@ pub fn prepare(mut args: RunArgs, is_separated: bool) -> Result<PreparedRun, Fai
                 spec.requirements_path = Some(packed_path);
             }
             Some((file, _)) => listing.warnings.push(format!(
-                "packages listed in {file} are not installed in a custom image; pass --no-requirements if \
-                 the image has them"
+                "packages listed in {file} will not be installed because the run uses a custom image; pass \
+                 --no-requirements if the image has them"
             )),
             None => {}
         }

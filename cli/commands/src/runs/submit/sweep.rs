@@ -104,11 +104,12 @@ fn parse_range(first: &str, last: &str) -> Option<SearchSpace> {
 pub fn request(sweep: &Sweep, default_seed: u64) -> Result<(SweepRequest, Option<u64>), Failure> {
     let mut seen = std::collections::BTreeSet::new();
     if let Some((duplicate, _)) = sweep.parameters.iter().find(|(name, _)| !seen.insert(name)) {
-        return Err(
-            Failure::usage(format!("parameter {duplicate} is swept twice")).hint(format!(
-                "give all of its values at once: --sweep {duplicate}=A,B"
-            )),
-        );
+        return Err(Failure::usage(format!(
+            "parameter {duplicate} appears in more than one --sweep"
+        ))
+        .hint(format!(
+            "give all of its values at once: --sweep {duplicate}=A,B"
+        )));
     }
     let (parameters, seed) = match sweep.mode.unwrap_or_default() {
         SweepMode::Grid => {
@@ -363,7 +364,7 @@ mod tests {
         for (actual, message) in [
             (
                 error_for(&["a=1,2", "a=3"], SweepMode::Grid, None, None),
-                "parameter a is swept twice",
+                "parameter a appears in more than one --sweep",
             ),
             (
                 error_for(

@@ -159,7 +159,7 @@ fn parse_person(
 ) -> Result<PersonRow, Failure> {
     if row.iter().skip(width).any(|cell| !cell.is_empty()) {
         return Err(Failure::usage(format!(
-            "the row has more cells than the header, which has {width}"
+            "the row has more cells than the header ({width} columns)"
         ))
         .hint("put quotes around a cell that contains the separator"));
     }

@@ -148,7 +148,7 @@ async fn revoke_access(client: &Client, printer: &Printer, args: Remove) -> Outc
         Err(failure) if failure.exit == exit::NOT_FOUND => {}
         Err(failure) if failure.body.code == "forbidden" && !args.forget => {
             printer.note(
-                "the directory of engineers is unchanged: only platform administrators can edit it",
+                "the people directory is unchanged: only platform administrators can edit it",
             );
         }
         Err(failure) => return Err(failure),
@@ -184,8 +184,8 @@ async fn remove_entry(client: &Client, args: &Remove) -> Result<(PersonView, Str
     let path = with_query(&format!("/v1/people/{}", escape(&args.user)), &query);
     let person: PersonView = client.delete(&path).await?;
     let message = match (args.forget, args.dry_run) {
-        (true, true) => "would be erased from the directory; nothing was changed",
-        (true, false) => "is erased from the directory",
+        (true, true) => "would be erased from the people directory; nothing was changed",
+        (true, false) => "was erased from the people directory",
         (false, true) => "would stop counting as an engineer; nothing was changed",
         (false, false) => "no longer counts as an engineer; figures for past weeks are unchanged",
     };

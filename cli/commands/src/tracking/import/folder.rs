@@ -101,7 +101,7 @@ fn inspect_file(disk_path: &Path, path: &Path) -> Result<ModelFile, Failure> {
                     "files of up to {}",
                     bytes(platform_spec::MAX_BLOB_BYTES)
                 ))
-                .hint("save the model in several shards"),
+                .hint("save the model as several smaller files"),
         );
     }
     let content: Content =

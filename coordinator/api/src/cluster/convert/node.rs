@@ -28,10 +28,7 @@ pub fn node_view(node: &Node, seen: Option<&NodeTelemetry>) -> NodeView {
     let description = &node.description;
     // A node can be both lost and cordoned (or draining). In that case, show the reason for each state.
     let lost_reason = if node.is_lost() {
-        Some(format!(
-            "no heartbeat within its lease{}",
-            unsent_data_suffix(node)
-        ))
+        Some(format!("heartbeat timed out{}", unsent_data_suffix(node)))
     } else if node.is_unheard {
         Some("no heartbeat since the cluster was restored".to_owned())
     } else {
@@ -148,7 +145,7 @@ mod tests {
             node.condition = condition;
             for (lost_us, expected) in [
                 (None, "new driver"),
-                (Some(1), "new driver; no heartbeat within its lease"),
+                (Some(1), "new driver; heartbeat timed out"),
             ] {
                 node.lost_us = lost_us;
                 assert_eq!(node_view(&node, None).reason.as_deref(), Some(expected));

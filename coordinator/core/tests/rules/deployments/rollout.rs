@@ -370,7 +370,7 @@ fn scaling_respects_policy_limits() {
         world
             .reject(scale(4, None))
             .message
-            .contains("wants a reason")
+            .contains("a reason is required")
     );
     assert!(
         world
@@ -493,12 +493,12 @@ fn deployment_that_violates_policy_is_rejected_with_explanation() {
         (
             "beyond a default without a reason",
             overrides(more),
-            "wants a reason",
+            "a reason is required",
         ),
         (
             "one-word reason",
             with_reason(overrides(more), "needed"),
-            "is no reason",
+            "is not a valid reason",
         ),
         (
             "reason copied from the example",
@@ -519,7 +519,7 @@ fn deployment_that_violates_policy_is_rejected_with_explanation() {
                     bound: 0.1,
                 });
             }),
-            "wants a reason",
+            "a reason is required",
         ),
         (
             "accuracy below the threshold",

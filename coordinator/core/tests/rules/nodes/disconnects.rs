@@ -105,7 +105,7 @@ fn abandoning_node_requeues_runs_and_ignores_late_reports() {
     assert_eq!(rejection.kind, RejectionKind::Conflict);
     assert_eq!(
         rejection.message,
-        "node node-1 is not lost: its agent still holds a lease"
+        "node node-1 is not lost: its agent has not timed out"
     );
     lose(&mut world);
     let (node, late) = world.build_report(run, 0, RankPhase::Running);
@@ -130,7 +130,7 @@ fn run_set_to_wait_for_its_node_restarts_there_when_node_reconnects() {
     let (summary, hint) = explanation(&world, run);
     assert_eq!(
         summary,
-        "held: waits for node node-1 to reconnect, or starts elsewhere in 3600 s"
+        "held: waiting for node node-1 to reconnect; otherwise restarts on another node in 3600 s"
     );
     assert!(hint.ends_with("platform nodes give-up node-1"));
     // The run that waited for this node restarts before a queued run that needs the entire node.

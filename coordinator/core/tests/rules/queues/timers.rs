@@ -105,7 +105,7 @@ fn explain_reports_retry_time_attempt_and_cause() {
     assert_eq!(waiting.tier, WaitKind::Held);
     assert_eq!(
         waiting.summary,
-        "held: tries again in 5 s, attempt 3 of 5, because attempt 2 exited with 1: as the node says"
+        "held: retrying in 5 s, attempt 3 of 5, because attempt 2 exited with 1: as the node says"
     );
     let later = world.now_us + 3 * SECOND_US + 1;
     let waiting = held(&world.state, world.run(run), later).expect("held");

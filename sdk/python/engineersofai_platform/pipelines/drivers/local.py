@@ -119,7 +119,7 @@ class Local:
     def deploy(self, body: dict[str, Any]) -> Deployment:
         """Skips the deployment: a local run must not change what is served."""
         notify(f"{body['model']} is not deployed: the pipeline is running locally, not on the platform")
-        return not_released(body, "skipped", "the pipeline ran in one process")
+        return not_released(body, "skipped", "the pipeline ran locally")
 
 
 def _loaded(value: Any) -> Any:

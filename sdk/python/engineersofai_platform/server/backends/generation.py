@@ -72,7 +72,7 @@ class TextGenerator:
         context = self._context()
         left = context - len(prompt) if context is not None else MAX_TOKENS if wanted is None else wanted
         if not prompt or left <= 0:
-            what = "is empty" if not prompt else f"has {len(prompt)} tokens; the model takes fewer than {context}"
+            what = "is empty" if not prompt else f"has {len(prompt)} tokens; it must have fewer than {context}"
             raise InvalidRequest(f"the prompt {what}")
         return int(min(left, MAX_TOKENS if wanted is None else wanted))
 

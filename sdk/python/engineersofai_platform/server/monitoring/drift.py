@@ -174,4 +174,4 @@ def _describe_change(described: dict[str, Any], counts: list[int]) -> str:
         for name, share, count in zip(drift_reference.bins(described), described["shares"], counts)
     ]
     _, name, before, now = max(changes)
-    return f"{100 * now:.0f} % are {name} instead of {100 * before:.0f} %"
+    return f"{100 * now:.0f} % are {name}, compared with {100 * before:.0f} % in training"

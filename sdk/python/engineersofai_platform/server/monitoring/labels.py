@@ -120,7 +120,7 @@ class Accuracy:
         """
         classes = [_class_of(result_for) for result_for in predictions] if isinstance(predictions, list) else []
         if len(classes) != len(labels) or None in classes:
-            raise InvalidRequest("the model does not predict one class per row, so it has no accuracy")
+            raise InvalidRequest("the model does not predict one class per row, so accuracy cannot be measured")
         with self._lock:
             known = self._predicted | _names([*classes, *(declared or [])])
             if len(known) <= MAX_CLASSES:

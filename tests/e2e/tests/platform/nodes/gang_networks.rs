@@ -208,7 +208,7 @@ fn check_isolation(cluster: &Cluster) {
         log.contains("heard ready").then_some(log)
     });
     let shown = cluster.cli(&["runs", "show", &run]).stdout;
-    assert!(shown.contains("the gang has its own network"), "{shown}");
+    assert!(shown.contains("nodes share a private network"), "{shown}");
 
     // Another run's container can neither reach the multi-node run nor send VXLAN packets to the nodes.
     let endpoint = output

@@ -40,7 +40,7 @@ fn failed_run_waits_for_the_retry_delay_before_its_next_attempt() {
     });
     let summary = explained["summary"].as_str().unwrap_or_default();
     assert!(
-        summary.starts_with("held: tries again in ")
+        summary.starts_with("held: retrying in ")
             && summary.ends_with(" s, attempt 2 of 4, because attempt 1 exited with 7"),
         "{summary}"
     );

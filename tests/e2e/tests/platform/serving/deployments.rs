@@ -410,7 +410,7 @@ fn release_checks_cannot_be_bypassed_by_cli_api_sdk_or_self_approval() {
             &["--override", "replicas=3"],
             json!({"overrides": {"replicas": 3}}),
             5,
-            "wants a reason",
+            "a reason is required",
         ),
         (
             &["--override", "replicas=3", "--reason", "please"],

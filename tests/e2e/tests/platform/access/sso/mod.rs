@@ -264,7 +264,10 @@ fn rejects_stolen_state_nonce_code_or_redirect() {
     let (mut eve, eves_url) = sso.start_login();
 
     // State: only the browser that began a login can complete it.
-    assert_rejected(&Browser::default().get(&callback), "was not started here");
+    assert_rejected(
+        &Browser::default().get(&callback),
+        "was not started on this cluster",
+    );
     assert_rejected(&eve.get(&callback), "belongs to another login");
 
     // Code: a code injected into another console or CLI login fails PKCE verification.
