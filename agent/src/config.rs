@@ -52,9 +52,9 @@ pub struct AgentConfig {
     pub registry: Option<String>,
     /// Maximum log size. Longer logs are truncated in the middle.
     pub log_limit_bytes: u64,
-    /// Allocatable CPU in millicores. Defaults to all CPUs.
+    /// CPU that the node offers to runs, in millicores. Defaults to all CPUs.
     pub cpu_milli: Option<u64>,
-    /// Allocatable memory. Defaults to all memory.
+    /// Host memory that the node offers to runs. Defaults to all memory.
     pub memory_mib: Option<u64>,
     /// Whether to use NVIDIA MPS to limit runs that share a device.
     pub mps: bool,
@@ -67,11 +67,11 @@ pub struct AgentConfig {
     /// Whether to reject runs without a container.
     pub containers_only: bool,
     pub binds: Binds,
-    /// Listen address for remote gateways in a cluster. Defaults to the IP used to reach the coordinators.
+    /// Address on which the node listens for remote gateways. Defaults to the IP used to reach the coordinators.
     pub serve_address: Option<SocketAddr>,
     /// Prometheus endpoint; `None` disables it.
     pub metrics: Option<MetricsEndpoint>,
-    /// Service manager watchdog ping. Called after runs are adopted, then every second while the loop is responsive.
+    /// Pings the service manager's watchdog: once existing runs are recovered, then every second while responsive.
     pub notify_alive: fn(),
     /// Restarts the agent if GPUs or the network only become available after start-up. `None` if unsupported.
     pub restart: Option<fn()>,
@@ -177,7 +177,7 @@ pub enum AgentError {
     /// The coordinator's address or the token is malformed.
     #[error("coordinator {url:?}: {reason}")]
     Coordinator { url: String, reason: String },
-    /// The previous agent's runs cannot be adopted.
+    /// The agent cannot take over the runs from before its restart.
     #[error("failed to take over this node's runs from the previous agent: {0}")]
     Adoption(LaunchFailure),
 }

@@ -218,7 +218,7 @@ fn real_device_count(telemetry: &dyn Telemetry) -> u32 {
 }
 
 struct NodeAddresses {
-    /// Source address towards the coordinators, or `None` if they are local or there is no route.
+    /// This node's IP address on the route to the coordinators. `None` if they are local or there is no route.
     local: Option<IpAddr>,
     /// Address at which other nodes can reach this one, if known.
     advertised: Option<IpAddr>,
@@ -245,14 +245,14 @@ impl NodeAddresses {
         }
     }
 
-    /// Returns the address that a gang's ranks on other machines connect to.
+    /// Returns the address at which the other nodes of a multi-node run connect to this one.
     fn gang_address(&self) -> Option<IpAddr> {
         self.local.filter(|address| !address.is_loopback())
     }
 }
 
-/// Restarts the agent once the node has an address. An agent that started before the network was up has no gang address
-/// and no gateway listener.
+/// Restarts the agent once the node has an IP address. An agent that started before the network was up cannot be
+/// reached by gateways or by the other nodes of a multi-node run.
 fn restart_when_reachable(config: &AgentConfig) -> Option<AbortOnDropHandle<()>> {
     let AgentAuth::Certificate(member) = &config.auth else {
         return None;

@@ -1,4 +1,4 @@
-//! Tests of the launcher process: exactly-once starts, exit statuses, fencing and cleanup.
+//! Tests of the launcher process: exactly-once starts, exit statuses, killing runs on lease expiry, and cleanup.
 
 use agent::launcher::{
     Event, Request, Response, RunningProcess, StartRequest, WatchdogUpdate, decode, encode,

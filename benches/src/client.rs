@@ -93,7 +93,7 @@ impl Connection {
         Ok(id)
     }
 
-    /// Cordons or uncordons every node, so that a queue can be filled before scheduling starts.
+    /// Stops (cordon) or resumes (uncordon) scheduling on every node, so that the run queue can be filled first.
     pub async fn update_all_nodes(&self, change: &str) -> Result<()> {
         let nodes = self
             .request_json(Method::GET, "/v1/nodes", None, Bytes::new())

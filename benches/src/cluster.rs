@@ -41,7 +41,7 @@ pub struct Coordinators {
 }
 
 impl Coordinators {
-    /// Starts the cluster with its only node cordoned, so that no run starts.
+    /// Starts the cluster with scheduling disabled on its only node, so that no run starts.
     pub async fn start() -> Result<Self> {
         let cluster = tokio::task::spawn_blocking(|| {
             let mut cluster = Cluster::start(3);

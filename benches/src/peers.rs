@@ -1,4 +1,4 @@
-//! Machine baselines (process spawn and fdatasync rates) and per-process CPU time.
+//! Measures how fast this machine spawns processes and syncs files, as baselines, and reads a process's CPU time.
 
 use anyhow::{Context as _, Result};
 use std::fs::File;

@@ -17,7 +17,7 @@ pub struct GatewayConfig {
     pub ca_pem: Option<String>,
     /// Token with the `gateway` role.
     pub token: String,
-    /// External URL, if it differs from the listen address.
+    /// URL at which clients reach the gateway, if it differs from the listen address.
     pub public_url: Option<String>,
     pub certificate: Option<Certificate>,
     /// Rate limit per tenant, or `None` for no limit.

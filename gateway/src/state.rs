@@ -24,14 +24,14 @@ pub struct Shared {
     pub config: GatewayConfig,
     /// Random gateway id, generated at each start.
     pub name: String,
-    /// Public URL.
+    /// URL at which clients reach this gateway.
     pub url: String,
     pub coordinator: CoordinatorClient,
     /// TLS identity presented to nodes, once a certificate is issued.
     pub identity: OnceLock<Arc<Identity>>,
     /// Per-tenant rate limiter, if a limit is configured.
     rate_limiter: Option<Mutex<RateLimiter>>,
-    /// Whether any version receives shadow traffic. Cached to avoid a routing lookup per request.
+    /// Whether any model version gets copies of production requests. Cached to avoid a routing lookup per request.
     has_shadows: AtomicBool,
     /// Counter incremented for each new routing table.
     pub tables: watch::Sender<u64>,
@@ -143,7 +143,7 @@ impl Shared {
         permit.map_err(|_| Rejection::overloaded(self.config.max_requests))
     }
 
-    /// Waits until every admitted request has ended.
+    /// Waits until every request that holds a permit from [`Self::admit`] has ended.
     pub async fn wait_for_requests(&self) {
         let _ = self.admitted.acquire_many(self.config.max_requests).await;
     }

@@ -76,7 +76,7 @@ where
     S: Stream<Item = Result<Bytes, E>> + Unpin,
     E: std::fmt::Display,
 {
-    /// Wraps `body`.
+    /// Creates a reader of the length-prefixed messages in `body`.
     pub fn new(body: S) -> Self {
         Self {
             body,

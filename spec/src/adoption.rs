@@ -17,7 +17,7 @@ pub struct OffPlatformTotal {
     pub gpu_us: u64,
 }
 
-/// Kind of activity that a note records.
+/// Kind of activity outside the platform that a manual entry in the adoption report records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "NoteSubject")]
@@ -30,7 +30,7 @@ pub enum NoteKind {
     Help,
 }
 
-/// A user and their buddy.
+/// A user and their buddy: the colleague assigned to help them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "BuddyView")]
 pub struct Buddy {

@@ -1,11 +1,11 @@
-//! GPU time and cost arithmetic. Uses only integers, so that replicas and audits get identical results.
+//! GPU time and cost arithmetic. Uses only integers, so that all coordinators and audits get identical results.
 
 /// A whole device, in thousandths.
 pub const WHOLE_DEVICE_MILLI: u32 = 1000;
 
 pub const HOUR_US: u64 = 3_600_000_000;
 
-/// Returns exact usage in milli-GPU microseconds, the unit of the ledger.
+/// Returns GPU time in the ledger's unit: the device share in thousandths, multiplied by the microseconds held.
 pub fn gpu_milli_us(share_milli: u32, start_us: u64, end_us: u64) -> u128 {
     u128::from(end_us.saturating_sub(start_us)) * u128::from(share_milli)
 }

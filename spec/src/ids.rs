@@ -254,7 +254,7 @@ impl FromStr for ArrayId {
     }
 }
 
-/// Fencing token that increases with every placed attempt and is never reused.
+/// A number that grows with every placed attempt and is never reused, so that stale reports can be rejected.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]

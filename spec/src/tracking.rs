@@ -1,4 +1,4 @@
-//! Values that the tracking database stores and the API returns unchanged.
+//! Experiment tracking types, such as metric points and artifacts, shared by the tracking database and the API.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

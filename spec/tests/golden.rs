@@ -53,7 +53,7 @@ fn wire<T: Serialize + DeserializeOwned + JsonSchema>(name: &str) {
     });
 }
 
-/// The log, snapshots and state hashes use MessagePack. Audit entries use JSON.
+/// Checks a type's MessagePack (log, snapshots, state hashes) and JSON (audit entries) against its golden file.
 fn stored<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str) {
     check(&format!("stored/{name}"), "", |value: T| {
         let bytes = rmp_serde::to_vec_named(&value).unwrap();

@@ -60,7 +60,7 @@ impl Connector {
         }
     }
 
-    /// Makes the next connection start with the next address.
+    /// Advances to the next coordinator address, so that new connections try it first.
     pub fn rotate(&self) {
         self.current.fetch_add(1, Ordering::Relaxed);
     }

@@ -28,7 +28,7 @@ pub struct PreAuthLimiter {
 #[derive(Debug, Default)]
 struct PendingConnections {
     next: u64,
-    /// Eviction signal of each connection, in arrival order.
+    /// For each unauthenticated connection, oldest first, the signal that tells it to close.
     connections: BTreeMap<u64, Arc<Notify>>,
 }
 
@@ -52,7 +52,7 @@ impl PreAuthLimiter {
         })
     }
 
-    /// Derives the limit from the process's file descriptor limit.
+    /// Creates a limiter whose cap on unauthenticated connections follows from the process's file descriptor limit.
     pub fn from_fd_limit() -> Arc<Self> {
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let limit = (files / FD_LIMIT_DIVISOR).clamp(1, MAX_CONNECTIONS);
@@ -63,7 +63,7 @@ impl PreAuthLimiter {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Registers a new connection, and evicts the oldest one if the limit is exceeded.
+    /// Registers a new connection. If too many are now unauthenticated, tells the oldest of those to close.
     pub fn admit(self: &Arc<Self>) -> Arc<PreAuthGuard> {
         let evict = Arc::new(Notify::new());
         let mut waiting = self.waiting();
@@ -87,7 +87,7 @@ impl PreAuthLimiter {
 }
 
 impl PreAuthGuard {
-    /// Marks the connection as authenticated, which exempts it from eviction.
+    /// Marks the connection as authenticated, so that the limiter no longer counts or closes it.
     pub fn mark_authenticated(&self) {
         if !self.is_authenticated.swap(true, Ordering::Relaxed) {
             self.limiter.waiting().connections.remove(&self.id);

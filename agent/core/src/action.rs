@@ -1,4 +1,4 @@
-//! Side effects that the core requests from the agent's I/O shell.
+//! Side effects that the agent's state machine (the core) asks the agent's I/O layer to perform.
 
 use crate::model::{Key, Signal, StopCause};
 use platform_spec::WarningSignal;
@@ -6,19 +6,19 @@ use platform_spec::WarningSignal;
 /// A side effect that the agent's I/O layer must perform for the core.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Record the assignment and prepare the rank, then report `Prepared` or `LaunchFailed`.
+    /// Write the assignment to disk and prepare the rank, then report `Prepared` or `LaunchFailed`.
     Prepare(Key),
     /// Cancel a preparation. No response is expected.
     CancelPreparation(Key),
     /// Start a prepared rank, then report `Running` or `LaunchFailed`.
     Start(Key),
-    /// Record the stop cause, then send the signal.
+    /// Write the reason for stopping the rank to disk, then send the signal to the rank.
     Signal {
         key: Key,
         signal: Signal,
         cause: StopCause,
     },
-    /// Record the time limit warning, then send it. Happens once per attempt, even across agent restarts.
+    /// Record, then send, the signal that warns of the time limit. Once per attempt, even across agent restarts.
     Warn { key: Key, signal: WarningSignal },
     /// Write the assignment's notice to the rank's log, unless it was written before an agent restart.
     WriteNotice(Key),

@@ -1,13 +1,12 @@
-//! Deadlines by which the agent or the watchdog must stop fenced ranks, which may only run under a valid lease.
+//! Deadlines for stopping ranks before the node's lease, its time-limited permission to run them, expires.
 
 use serde::{Deserialize, Serialize};
 
-/// Fenced ranks are stopped early by a margin of a quarter of the lease's length. This caps that margin.
+/// Ranks that need the node's lease get SIGTERM a quarter of its length before it expires, but at most this early.
 const MAX_MARGIN_US: u64 = 5_000_000;
 
-/// Permission to run fenced ranks. Uses CLOCK_BOOTTIME, which keeps counting during suspend.
-///
-/// Serialized as a pair for compatibility with older agents.
+/// The coordinator's time-limited permission for this node to run ranks whose assignment sets `fence`. Uses
+/// CLOCK_BOOTTIME, which keeps counting during suspend. Serialized as a pair for compatibility with older agents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "(u64, u64)", into = "(u64, u64)")]
 pub struct Lease {
@@ -16,12 +15,12 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Returns the time at which fenced ranks get SIGTERM.
+    /// Returns when the ranks that need this lease get SIGTERM, unless it is renewed first.
     pub fn stop_at_us(self) -> u64 {
         self.end_us.saturating_sub(self.margin_us())
     }
 
-    /// Returns the time at which fenced ranks get SIGKILL: halfway between SIGTERM and lease expiry.
+    /// Returns when the ranks that need this lease get SIGKILL: halfway between SIGTERM and lease expiry.
     pub fn kill_at_us(self) -> u64 {
         self.stop_at_us().saturating_add(self.grace_us())
     }

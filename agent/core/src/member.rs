@@ -7,7 +7,7 @@ use crate::model::{
 use core::time::Duration;
 use platform_spec::RankPhase;
 
-/// SIGKILL is repeated because uninterruptible sleep delays it and a broken launcher connection can lose it.
+/// Time between SIGKILLs to a rank. Uninterruptible sleep can delay one, and a broken launcher connection lose it.
 const KILL_RETRY_INTERVAL_US: u64 = 5_000_000;
 /// A process still alive this long after SIGKILL may be stuck in the kernel. Even freeing 1 TB takes less time.
 pub const HANG_TIMEOUT: Duration = Duration::from_secs(120);
@@ -75,9 +75,9 @@ pub(crate) struct Rank {
     checkpoint_reported_us: Option<u64>,
     /// Serving endpoint from the latest readiness probe. Empty if not ready.
     endpoint: String,
-    /// Whether the coordinator has released the rank, so that it is removed once it ends.
+    /// Whether the coordinator no longer needs the rank, so that the agent removes it once it ends.
     pub(crate) retire: bool,
-    /// Set if the rank had not started when the agent restarted. It waits until the coordinator reassigns it.
+    /// Set if the rank had not started when the agent restarted. It waits until its assignment is sent again.
     pub(crate) dormant: bool,
     /// Whether [`Action::Ended`] was emitted.
     pub(crate) end_emitted: bool,
@@ -170,7 +170,7 @@ impl Rank {
         is_due && !self.ended()
     }
 
-    /// Returns the endpoint to route to. Empty once a stop has begun, even if probes succeed while draining.
+    /// Returns the rank's serving endpoint. Empty once a stop has begun, even if readiness probes still succeed.
     fn open_endpoint(&self) -> &str {
         match (&self.phase, &self.stopping) {
             (Phase::Running { .. }, None) => &self.endpoint,
@@ -206,7 +206,7 @@ impl Rank {
         }
     }
 
-    /// Applies a runtime observation. Returns whether the report changed.
+    /// Applies a state change seen by the runtime. Returns whether the rank's report to the coordinator changed.
     pub(crate) fn observe(
         &mut self,
         observation: Observation,
@@ -365,7 +365,7 @@ impl Rank {
         });
     }
 
-    /// Handles expired deadlines. Returns whether the report changed.
+    /// Enforces the time limit and sends due signals. Returns whether the rank's report to the coordinator changed.
     pub(crate) fn tick(&mut self, now: Now, actions: &mut Vec<Action>) -> bool {
         if self.stopping.is_none()
             && let Some(limit_ms) = self.time_limit_ms()

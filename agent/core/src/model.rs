@@ -15,7 +15,7 @@ pub struct Key {
     pub run: u64,
     /// Attempt number, starting at 1.
     pub attempt: u32,
-    /// Rank within the gang, from 0.
+    /// This rank's index among the ranks of the attempt, from 0.
     pub member: u32,
 }
 
@@ -76,7 +76,7 @@ pub struct Assignment {
     /// Node names in rank order.
     #[serde(default)]
     pub member_nodes: Vec<String>,
-    /// Whether to stop the rank when the lease is lost.
+    /// Whether to stop the rank if the node fails to renew its lease with the coordinator.
     pub fence: bool,
     /// CPU limit in millicores, or 0 if none was requested.
     #[serde(default)]
@@ -108,10 +108,10 @@ pub struct Workload {
     /// SHA-256 of the source package. Empty if there is none.
     #[serde(default)]
     pub source_sha256: String,
-    /// Path of the requirements file in the package. Empty if there is none.
+    /// Path of the requirements file within the run's uploaded code. Empty if there is none.
     #[serde(default)]
     pub requirements_path: String,
-    /// Container image. Empty selects the process runtime.
+    /// Container image. If empty, the workload runs as a plain process.
     #[serde(default)]
     pub image: String,
     /// Time limit, or 0 for unlimited.
@@ -130,7 +130,7 @@ pub struct Workload {
     /// Run id as shown to users, such as `run-17`.
     #[serde(default)]
     pub display_id: String,
-    /// Folder within the package where the command starts.
+    /// Folder in which the command starts, relative to the root of the run's uploaded code.
     #[serde(default)]
     pub working_folder: String,
     /// Signal to send before the time limit.
@@ -227,7 +227,7 @@ pub enum Exit {
     OutOfMemory {
         message: String,
     },
-    /// Stopped by the watchdog at lease expiry, because the agent did not stop it.
+    /// Stopped by the launcher's watchdog, because the node's lease was expiring and the agent had not stopped it.
     Fenced,
     /// The status is unknown because the node rebooted or the supervising process died.
     Lost {
@@ -280,7 +280,7 @@ pub enum End {
         /// Whether the node, rather than the user, is at fault.
         node_fault: bool,
     },
-    /// Stopped because the node lost its lease.
+    /// Stopped because the node did not renew its lease with the coordinator in time.
     Fenced,
     /// Disappeared without an exit status.
     Lost,
@@ -332,7 +332,7 @@ pub enum StopCause {
     TimeLimit {
         limit_ms: u64,
     },
-    /// The lease was about to expire.
+    /// The node's lease, its permission from the coordinator to run the rank, was about to expire.
     Lease,
     /// The coordinator does not know this rank.
     Orphan,

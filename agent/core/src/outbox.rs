@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Limit on unacknowledged batches: enough to keep sending during a commit, but few to resend after a disconnect.
 const MAX_BATCHES_IN_FLIGHT: usize = 4;
-/// Limits a batch to about 100 KiB, well below the 4 MiB message limit.
+/// Maximum rank reports per batch: about 100 KiB, well below the 4 MiB message limit.
 const MAX_BATCH_RANKS: usize = 1024;
 const RESEND_TIMEOUT_US: u64 = 3_000_000;
 

@@ -14,7 +14,7 @@ use crate::model::{Assignment, Intent, Key, Now, Observation, RankReport, StopCa
 use crate::outbox::Outbox;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Number of retired ranks remembered so that a late assignment cannot restart them: one minute at 1,000 runs/s.
+/// Number of removed ranks remembered so that a late assignment cannot restart them: one minute at 1,000 runs/s.
 const MAX_TOMBSTONES: usize = 65_536;
 
 /// The coordinator's desired state for this node.
@@ -49,7 +49,7 @@ pub struct Core {
 }
 
 impl Core {
-    /// Creates an empty core from the persisted epoch and lease. If the lease has expired, fenced ranks stop at once.
+    /// Creates a core with no ranks from the saved epoch and lease. If that expired, ranks that need it stop at once.
     pub fn new(session_epoch: u64, lease: Option<Lease>) -> Self {
         Self {
             session_epoch,
@@ -101,12 +101,12 @@ impl Core {
         }
     }
 
-    /// Returns the lease, which the shell persists and passes to the watchdog.
+    /// Returns the node's lease, which the agent's I/O layer saves to disk and passes to the launcher's watchdog.
     pub fn lease(&self) -> Option<Lease> {
         self.lease
     }
 
-    /// Returns the newest session epoch seen, which the shell persists.
+    /// Returns the highest session epoch received from a coordinator. The agent's I/O layer saves it to disk.
     pub fn session_epoch(&self) -> u64 {
         self.session_epoch
     }
@@ -283,7 +283,7 @@ impl Core {
         }
     }
 
-    /// Handles expired deadlines. The shell calls this at [`Core::next_wake_us`].
+    /// Handles expired rank and lease deadlines. The agent's I/O layer calls this at [`Core::next_wake_us`].
     pub fn tick(&mut self, now: Now) -> Vec<Action> {
         let mut actions = Vec::new();
         while let Some((due_us, key)) = self.wakes.first().copied()
@@ -334,7 +334,7 @@ impl Core {
             .min()
     }
 
-    /// Updates a changed rank's deadline and fencing, and retires it if possible.
+    /// Updates a rank's next deadline and whether lease expiry stops it. Removes it if ended and no longer needed.
     fn after_change(&mut self, key: Key, actions: &mut Vec<Action>) {
         let Some(rank) = self.ranks.get_mut(&key) else {
             return;

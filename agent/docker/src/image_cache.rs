@@ -76,7 +76,7 @@ impl PulledImages {
         record.is_some_and(|record| record.lines().nth(1) == Some(id))
     }
 
-    /// Removes idle images beyond the limit, least recently used first.
+    /// Removes idle images that this agent pulled if there are more than `limit`, least recently used first.
     pub(crate) async fn evict(&self, daemon: &Daemon) {
         for image in self.evictable(SystemTime::now()).unwrap_or_default() {
             match daemon.remove_image(&image).await {

@@ -5,11 +5,11 @@ use agent_runtime::cache::blobs::agent_id;
 use std::collections::HashMap;
 use std::path::Path;
 
-/// Identifies the agent that owns a resource.
+/// Docker label that identifies the agent that owns a container, network or image.
 pub(crate) const LABEL_AGENT: &str = "platform.agent";
-/// Log offset at which the container's output begins.
+/// Container label with the offset in the attempt's log at which the container's output begins.
 pub(crate) const LABEL_LOG_BASE: &str = "platform.log_base";
-/// Path of the software bill of materials in an environment image.
+/// Image label with the path of the software bill of materials inside the image.
 pub(crate) const LABEL_SBOM: &str = "platform.bill_of_materials";
 
 /// The agent and node that own a container.

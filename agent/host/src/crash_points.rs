@@ -12,7 +12,7 @@ pub struct CrashPointGuard<'a> {
     target: &'a str,
 }
 
-/// Hits the "before" crash point now, and the "after" one when the guard is dropped.
+/// Lets a test crash the agent now (before an operation) or when the returned guard is dropped (after it).
 pub fn around<'a>(kind: &'static str, target: &'a str) -> CrashPointGuard<'a> {
     #[cfg(debug_assertions)]
     watched::hit("before", kind, target);

@@ -28,7 +28,7 @@ impl FileLock {
         Self::try_take(file, FlockOperation::NonBlockingLockExclusive)
     }
 
-    /// Takes an exclusive lock, waiting up to a second for a killed holder to release it. `None` on timeout.
+    /// Takes an exclusive lock, waiting up to a second for a killed process to release it. `None` on timeout.
     pub fn take_over(file: &File) -> io::Result<Option<Self>> {
         Self::retry(file, || std::thread::sleep(RETRY_INTERVAL))
     }

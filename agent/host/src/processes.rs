@@ -15,7 +15,7 @@ use std::time::Duration;
 /// Buffer size, large enough to read the environment of most processes in one call.
 const READ_BYTES: usize = 128 << 10;
 const EXEC_WINDOW_US: u64 = 1_000_000;
-/// How often to read an empty process environment. Limited, so that processes without variables cannot stall a scan.
+/// Maximum rereads of an empty process environment, so that processes without variables cannot stall a scan.
 const MAX_EMPTY_READS: u32 = 4;
 const RETRY_INTERVAL: Duration = Duration::from_micros(200);
 /// Task flags from the kernel's sched.h.
@@ -181,7 +181,7 @@ pub fn field(stat: &str, number: usize) -> Option<u64> {
     rest.split_whitespace().nth(number - 3)?.parse().ok()
 }
 
-/// Converts the start time from clock ticks, which are 10 ms on Linux.
+/// Parses a process's start time since boot from `/proc/PID/stat`, which gives it in ticks of 10 ms.
 fn started_us(stat: &str) -> Option<u64> {
     Some(field(stat, 22)? * 10_000)
 }

@@ -1,7 +1,6 @@
 //! Decodes text files: UTF-8 with or without a byte order mark, and UTF-16 as written by Windows PowerShell. Other
 //! encodings are rejected, because a wrong guess would change the content.
 
-/// An error decoding a text file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// Unknown encoding. Latin-1 and similar encodings cannot be distinguished.

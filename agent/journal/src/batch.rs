@@ -22,7 +22,7 @@ pub struct RecordBatch {
     pub lines: Vec<u8>,
     /// Number of records in `lines`.
     pub records: u64,
-    /// Sequence number of the last record, or the starting watermark if there is none.
+    /// Sequence number of the batch's last record or, if the batch is empty, the number that it starts after.
     pub last_sequence: u64,
     /// Byte offset of the first line held back, if any. Its sequence number jumps, which a later line must confirm.
     pub deferred_from: Option<usize>,
@@ -150,7 +150,7 @@ struct ParsedLine<'a> {
 }
 
 impl RecordBatch {
-    /// Replaces each record that references a rejected file with a `lost` record.
+    /// Replaces each record that refers to this file, whose upload was rejected, with a record of kind `lost`.
     pub fn mark_file_rejected(&mut self, sha256: &str, reason: &str) {
         let reason = format!("the upload of {sha256} was rejected: {reason}");
         self.mark_lost(&reason, |line| {

@@ -12,7 +12,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 /// Bytes read per chunk, unless one line is longer. The store accepts 4 MiB, but smaller requests are faster.
 pub(crate) const READ_BYTES: u64 = 1 << 20;
 const MAX_SCAN_BYTES: u64 = 256 << 20;
-/// Marker file in the folder of a finished writer.
+/// Marker file in a journal's folder, which means that no more records will be appended.
 pub(crate) const CLOSED: &str = "closed";
 
 /// A read position in a writer's journal.
@@ -40,7 +40,7 @@ pub fn is_writer(name: &str) -> bool {
         .is_some_and(|rest| rest.len() == 16 && rest.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-/// Lists the number and name of each segment in a writer's folder, in order.
+/// Lists the number and name of each journal file (segment) in a writer's folder, in order.
 pub fn segments(folder: &Dir) -> io::Result<Vec<(u64, String)>> {
     let mut found: Vec<(u64, String)> = folder
         .entries()?
@@ -57,7 +57,7 @@ pub fn segments(folder: &Dir) -> io::Result<Vec<(u64, String)>> {
 }
 
 impl Cursor {
-    /// Creates a cursor at the start of the journal that skips lines up to `watermark`.
+    /// Creates a cursor at the start of the journal that skips lines with sequence numbers up to `watermark`.
     pub fn after(watermark: u64) -> Self {
         Self {
             watermark,
@@ -100,7 +100,7 @@ impl Cursor {
         self.offset = chunk.end;
     }
 
-    /// Removes the segments before the cursor. The newest one stays, because the writer may still append to it.
+    /// Deletes the journal files before the cursor. The newest file stays, because it may still be appended to.
     pub fn remove_consumed(&self, folder: &Dir) -> io::Result<()> {
         for (number, name) in segments(folder)? {
             if number < self.segment {

@@ -11,7 +11,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 const WATERMARK: &str = "watermark";
 const RESULTS: &str = "results.ndjson";
 
-/// One writer's interface to the tracking store.
+/// The connection through which one journal's records and files are sent to the tracking store.
 pub trait Destination {
     /// The error of a failed request.
     type Error;
@@ -35,7 +35,7 @@ pub trait Destination {
 /// The store's response to an append.
 #[derive(Debug, Default)]
 pub struct Appended {
-    /// The writer's highest stored sequence number.
+    /// The highest sequence number that the tracking store has from this journal.
     pub watermark: u64,
     /// A JSON object for each record that has a result, such as an error or a model version.
     pub results: Vec<String>,
@@ -47,7 +47,7 @@ pub enum SendError<E> {
     /// The store has fewer records than expected. The next call of [`Sender::drain`] resends the missing ones.
     Conflict {
         reason: String,
-        /// The writer's highest stored sequence number.
+        /// The highest sequence number that the tracking store has from this journal.
         watermark: u64,
     },
     /// The writer's folder cannot be read or written.
@@ -61,7 +61,7 @@ impl<E> From<io::Error> for SendError<E> {
     }
 }
 
-/// Sends the journal of one writer.
+/// Sends the journal records of one writing process to the tracking store, in order.
 #[derive(Debug, Default)]
 pub struct Sender {
     /// The read position. On first use it is restored from the last acknowledged sequence number.

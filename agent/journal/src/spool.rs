@@ -87,7 +87,7 @@ impl Record {
     }
 }
 
-/// Lists the writers in a spool, oldest first.
+/// Lists the journals in a spool folder, one per process that wrote records, oldest first.
 pub fn writers(spool: &Path) -> io::Result<Vec<Writer>> {
     let mut found = Vec::new();
     for run in folders(spool)? {

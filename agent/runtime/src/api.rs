@@ -74,7 +74,7 @@ pub struct ApiSocket {
 }
 
 impl ApiSocket {
-    /// Listens in the agent's folder.
+    /// Opens the API proxy socket under `agent_folder` and starts forwarding its connections to the coordinators.
     ///
     /// # Errors
     ///

@@ -36,7 +36,7 @@ const NCCL_IB_HCA: &str = "NCCL_IB_HCA";
 #[derive(Debug)]
 pub struct NodeContext {
     pub events: RuntimeEvents,
-    /// Content-addressed cache of packages and files.
+    /// Cache of runs' code archives and files, keyed by SHA-256.
     pub blobs: Arc<BlobCache>,
     /// Folder to put in front of PYTHONPATH: it holds `engineersofai_platform`.
     pub sdk: PathBuf,
@@ -61,9 +61,9 @@ pub struct NodeContext {
 /// Paths and addresses as seen from inside a workload.
 #[derive(Debug, Clone, Copy)]
 pub struct WorkloadLayout<'a> {
-    /// Root of the unpacked package.
+    /// Folder into which the run's uploaded code is unpacked.
     pub work: &'a Path,
-    /// Folder for the journal.
+    /// Folder in which the SDK writes its journal of tracking records.
     pub spool: &'a Path,
     /// SDK folder, prepended to PYTHONPATH.
     pub sdk: &'a Path,
@@ -71,7 +71,7 @@ pub struct WorkloadLayout<'a> {
     pub socket: Option<&'a Path>,
     /// Secrets folder, if the workload requested any.
     pub secrets: Option<&'a Path>,
-    /// Network interface for gang traffic.
+    /// Network interface for traffic between the ranks of a multi-node run.
     pub interface: Option<&'a str>,
     /// Host of rank 0. Defaults to the address or name of its node.
     pub master: Option<&'a str>,
@@ -88,7 +88,7 @@ fn is_fractional(device: &GrantedDevice) -> bool {
 }
 
 impl NodeContext {
-    /// Sets up the attempt's package, files, secrets and socket folder. Idempotent, even after a crash.
+    /// Sets up the attempt's code, additional files, secrets and socket folder. Idempotent, even after a crash.
     pub async fn materialize(
         &self,
         attempt: &Attempt,

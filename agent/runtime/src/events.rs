@@ -2,7 +2,7 @@
 
 use agent_core::{Exit, Key, Observation};
 
-/// A state change of a rank. Events are ordered per key.
+/// A state change of a rank. The events of one rank arrive in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuntimeEvent {
     pub key: Key,

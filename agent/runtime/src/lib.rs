@@ -31,7 +31,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 pub trait Runtime: Send + Sync + 'static {
-    /// Returns the name sent in `Hello`: "process" or "docker".
+    /// Returns the runtime's name, "process" or "docker", which the agent sends to the coordinator in `Hello`.
     fn name(&self) -> &'static str;
 
     /// Recovers the attempts that a previous agent recorded during this boot. Adopts live ones (their exit arrives as
@@ -95,7 +95,7 @@ pub trait Runtime: Send + Sync + 'static {
         None
     }
 
-    /// Returns this node's address for gang overlay networks, or `None` if gangs use the host network.
+    /// Returns this node's address for the overlay networks of multi-node runs; `None` if they use the host network.
     fn gang_address(&self) -> Option<IpAddr> {
         None
     }

@@ -27,7 +27,7 @@ const SAME_SAVE_WINDOW: Duration = Duration::from_secs(60);
 const FREE_FACTOR: u64 = 4;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A folder of files named `run-17.SHA256`.
+/// The node's cache of recently uploaded checkpoint files: a folder of files named `run-17.SHA256`.
 #[derive(Debug, Clone)]
 pub(crate) struct SnapshotCache {
     folder: PathBuf,
@@ -63,7 +63,7 @@ impl SnapshotCache {
         }
     }
 
-    /// Moves the run's entry to `name` in `target`, and returns it if it is unchanged.
+    /// Moves a cached checkpoint file to `name` in `target` and opens it. `None` if not cached, or modified since.
     pub(super) fn take(
         &self,
         run: &str,

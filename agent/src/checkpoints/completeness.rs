@@ -37,7 +37,7 @@ pub(super) fn is_table(path: &str) -> bool {
         .any(|suffix| path.ends_with(suffix))
 }
 
-/// Returns the files that shrank by at most 1 %, which is normal for compressed and text files.
+/// Returns the files at least 99 % as large as in the previous save. Compressed and text files may shrink a little.
 pub(super) fn files_of_similar_size(previous: &Listing, save: &Listing) -> BTreeSet<String> {
     let sizes: BTreeMap<String, u64> = previous
         .iter()
@@ -53,7 +53,7 @@ pub(super) fn files_of_similar_size(previous: &Listing, save: &Listing) -> BTree
     similar.map(|(path, _)| path.clone()).collect()
 }
 
-/// Estimates the interval between writes to a folder.
+/// Estimates how long a script pauses between writes to its checkpoint folder.
 #[derive(Debug)]
 pub(super) struct SaveCadence {
     changed_us: u64,
@@ -117,7 +117,7 @@ impl SaveCadence {
         }
     }
 
-    /// Half the usual pause between saves.
+    /// Returns half of the longest recent pause between writes to the checkpoint folder, or 0 if there was none.
     pub(super) fn tolerance_us(&self) -> u64 {
         self.pauses
             .iter()

@@ -31,8 +31,8 @@ pub(crate) fn is_resumed(attempt: &Attempt) -> bool {
         && (attempt.key().attempt > 1 || attempt.assignment.workload.launch.resume_from.is_some())
 }
 
-/// Restores the attempt's checkpoint, and returns the files that a script wrote.
-/// It waits while the coordinator is unavailable: starting over would lose the run's work.
+/// Restores the attempt's checkpoint and returns its files, except those that came unchanged with the uploaded code.
+/// Waits while the coordinator is unavailable, because starting over would lose the run's work.
 pub(crate) async fn restore(
     attempt: &Attempt,
     transfer: &TransferClient,

@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(97);
 const IDLE_FACTOR: u32 = 4;
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Saves one attempt's `--checkpoint-dir`.
+/// Takes snapshots of one attempt's `--checkpoint-dir` and uploads them.
 #[derive(Debug)]
 pub(crate) struct FolderSaver {
     shared: SaverState,

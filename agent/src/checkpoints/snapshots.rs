@@ -26,7 +26,7 @@ pub(crate) const STATE: &str = "snapshot.json";
 const EXIT: &str = "workload-exit.json";
 /// A save that looks partial is accepted if the script keeps running this long.
 const ACCEPT_PARTIAL_AFTER_US: u64 = 30_000_000;
-/// How long after closing a file counts as fully written. A dying process also closes files before its exit is seen.
+/// Time after closing until a file counts as fully written. A dying process also closes files before its exit shows.
 const CLOSED_AFTER_US: u64 = 2_000_000;
 /// Warn in the run's log once snapshots have been blocked this long.
 const WARN_AFTER_US: u64 = 60_000_000;
@@ -40,7 +40,7 @@ struct SaveState {
     written: Listing,
     /// Files uploaded with the code.
     uploaded: Listing,
-    /// Tables that the script keeps open, such as `progress.csv`.
+    /// Tabular files that count as logs because the script keeps them open, such as `progress.csv`.
     logs: BTreeSet<String>,
     /// Snapshot of this save; `None` for the attempt's initial state.
     shard: Option<Shard>,
@@ -294,7 +294,7 @@ impl Snapshots {
         completeness::incomplete_reason(&self.saved.written, written, &verified).map_or(Ok(()), Err)
     }
 
-    /// Copies the files that the previous snapshot lacks. The copy is dropped if the folder changes meanwhile.
+    /// Takes a snapshot, copying only files that the previous one lacks. Discards it if the folder changes meanwhile.
     fn take(&mut self, work: &Dir, scan: Scan, written: Listing) -> io::Result<()> {
         let count = scan.files.len() + scan.logs.len() + scan.links.len();
         if count > MAX_FILES {

@@ -14,7 +14,7 @@ const CGROUP_PATH_FILE: &str = "launcher.group";
 /// Child cgroup for the launcher itself and for workloads without limits.
 const LAUNCHER_CGROUP: &str = "launcher";
 
-/// Moves the launcher into a child of the delegated cgroup, and saves the delegated path.
+/// If systemd delegated a cgroup to the launcher, moves into a child of it and saves its path next to `socket`.
 pub(super) fn init(socket: &Path, is_service: bool) -> io::Result<()> {
     let group = delegated().filter(|_| is_service);
     let group = group.filter(|group| match move_to_child(group, LAUNCHER_CGROUP) {

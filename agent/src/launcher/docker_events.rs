@@ -65,7 +65,7 @@ pub(super) struct DockerEventStream {
 }
 
 impl DockerEventStream {
-    /// Subscribes without blocking.
+    /// Subscribes to container events on the Docker socket `daemon`, without blocking.
     pub(super) fn subscribe(daemon: &Path) -> io::Result<Self> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;

@@ -15,7 +15,7 @@ pub(super) fn agent_lock_path(socket: &Path) -> PathBuf {
     agent.unwrap_or(Path::new("/")).join(AGENT_LOCK_FILE)
 }
 
-/// Whether the peer holds `lock`. If the file is missing, as with older agents, every peer is accepted.
+/// Whether the connecting process holds the agent's `lock`. Always true if the file is missing (older agents).
 pub(super) fn is_agent(stream: &UnixStream, lock: &Path) -> bool {
     let (Ok(lock), Ok(locks)) = (fs::metadata(lock), fs::read_to_string("/proc/locks")) else {
         return true;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// File next to the socket that lists features which older launchers lack.
+/// File next to the launcher's socket that lists features which this launcher supports and older ones lack.
 pub(crate) const CAPABILITIES_FILE: &str = "launcher.knows";
 pub(crate) const FILE_RULES: &str = "file-rules";
 /// Maximum frame size. A frame holds at most a few hundred start requests of a few kilobytes each.
@@ -69,7 +69,7 @@ pub struct RunningProcess {
 pub enum Event {
     /// The workload has started, or was already running.
     Started(RunningProcess),
-    /// The workload failed to start and will not be retried.
+    /// The workload failed to start. The launcher will not try it again.
     Failed {
         name: String,
         message: String,

@@ -36,7 +36,7 @@ use std::time::{Duration, Instant};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often the launcher pings the service manager, whose watchdog times out after one minute.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(10);
-/// How often a launcher service retries the lock while an agent-started launcher holds it.
+/// How often a launcher run as a service checks whether one that an agent started has released the launcher lock.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Limits the forks per loop iteration, about a millisecond each, so that child exits are handled promptly.
 const MAX_STARTS_PER_ITERATION: usize = 4;
@@ -82,7 +82,7 @@ struct Child {
 }
 
 impl Child {
-    /// Stops the process group or warns its program. The leader is not reaped yet, so its PID cannot be reused.
+    /// Sends the workload a kill, stop or warning signal. Its main process is unreaped, so the PID cannot be reused.
     fn signal(&self, signal: Signal) {
         let Some(leader) = Pid::from_raw(self.running.process.cast_signed()) else {
             return;
@@ -113,7 +113,7 @@ struct Connection {
     input: Vec<u8>,
     output: Vec<u8>,
     wants_to_write: bool,
-    /// Whether the process table has been sent. No events are sent before it.
+    /// Whether this connection has been sent the list of running workloads, which must precede all events.
     table_sent: bool,
 }
 
@@ -136,7 +136,7 @@ struct Launcher {
     /// Deadline for children to exit; set during shutdown.
     shutdown_deadline: Option<Instant>,
     sandbox_support: SandboxSupport,
-    /// Only the holder of this lock may connect.
+    /// The agent's lock file. Only the process that has locked it may connect to the launcher.
     agent_lock_path: PathBuf,
 }
 
@@ -407,7 +407,7 @@ impl Launcher {
         }
     }
 
-    /// Begins a graceful shutdown: sends SIGTERM to all children and allows the longest grace period.
+    /// Begins shutdown: sends SIGTERM to all workloads and gives them the longest of their grace periods to exit.
     fn stop(&mut self) {
         if let Some(signal) = &self.stop_signal {
             let _ = signal.read_signal();
@@ -420,7 +420,7 @@ impl Launcher {
         }
     }
 
-    /// Stops or kills workloads when the lease expires, unless the agent has already done so.
+    /// As the node's lease runs out, sends workloads that need it SIGTERM (if no agent is connected), then SIGKILL.
     fn fence(&mut self) -> io::Result<()> {
         let signal = match self.watchdog.due(clock::now().boottime_us)? {
             // Leave sending SIGTERM to the agent if one is connected.

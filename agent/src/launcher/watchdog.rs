@@ -151,7 +151,7 @@ impl Watchdog {
         self.arm()
     }
 
-    /// Returns the action that is due now, at most once per lease.
+    /// Returns whether workloads must now be stopped or killed. Each action is returned at most once per lease.
     pub(super) fn due(&mut self, now_us: u64) -> io::Result<Option<FenceAction>> {
         let due = match (self.lease(), self.last_action) {
             (Some(lease), None) if now_us >= lease.stop_at_us() => Some(FenceAction::Stop),
@@ -228,7 +228,7 @@ impl Watchdog {
     }
 }
 
-/// Marks the attempt as fenced, so that its exit does not count as a failure of the run.
+/// Records that the attempt is stopped because the node's lease ran out, so its exit is not a failure of the run.
 pub(super) fn mark_fenced(attempt: &Path) {
     // Skip an attempt that has already exited, so that killing its leftover processes does not change its outcome.
     if read_exit(attempt).is_none() {

@@ -52,7 +52,7 @@ pub(crate) fn from_token(token: &str) -> String {
     hex::encode(Sha256::digest(format!("the agent of {token}")))
 }
 
-/// Stores the key unless one exists.
+/// Writes the agent's identity key to `folder`, unless a key is already stored there.
 pub(crate) fn persist(folder: &Path, key: &str) -> io::Result<()> {
     if folder.join(FILE).exists() {
         return Ok(());

@@ -17,7 +17,7 @@ pub(super) struct Output {
     pub(super) status: OutputStatus,
     /// Whether the output size limit ignores this file: it is listed in `--keep`, or was uploaded during the run.
     pub(super) is_exempt: bool,
-    /// Set once the coordinator has the content.
+    /// Hash of the file's content. Set once the coordinator has that content.
     pub(super) sha256: Option<String>,
 }
 

@@ -30,7 +30,7 @@ pub(crate) struct Outputs {
     report: Option<OutputReport>,
 }
 
-/// Scans for outputs, or loads a previous agent's scan result.
+/// Finds the files that an attempt wrote, or loads the list that was saved before the agent restarted.
 pub(crate) async fn collect(
     attempt: &Arc<Attempt>,
     secrets: Option<secrets::SecretValues>,

@@ -1,4 +1,4 @@
-//! Outputs retained on the node for three days, in `outputs/run-17-1-0/work/` with a manifest next to it.
+//! Keeps outputs that were not uploaded for three days, in `outputs/run-17-1-0/work/` with a manifest next to it.
 
 use super::file::{self, Output};
 use super::upload::Uploader;
@@ -33,7 +33,7 @@ pub(super) fn expiry_us() -> u64 {
     clock::now().wall_us + RETENTION.as_micros() as u64
 }
 
-/// Moves the working directory out of the attempt folder, keeping only the retained files. Idempotent.
+/// Moves the working directory out of the attempt folder, keeping only outputs that stay on the node. Idempotent.
 pub(super) fn retain(
     attempt: &Attempt,
     files: Vec<Output>,
@@ -69,7 +69,7 @@ pub(super) fn retain(
     fs::rename(attempt.work(), folder.join(FILES))
 }
 
-/// Uploads retained outputs on request, and deletes expired ones.
+/// Manages the output files left on the node: uploads them on request, and deletes them after three days.
 #[derive(Debug)]
 pub(crate) struct RetainedOutputs {
     folder: PathBuf,

@@ -64,7 +64,7 @@ pub(crate) fn record_baseline(attempt: &Attempt, restored: &[CheckpointFile]) ->
     state::save(attempt, BASELINE, &baseline)
 }
 
-/// Returns all outputs, ignoring the size limit. Without `secrets` to scan for leaks, no file may be uploaded.
+/// Lists outputs, ignoring the size limit. If `secrets` is `None`, leaks cannot be ruled out, so none is uploaded.
 pub(super) fn outputs(
     attempt: &Attempt,
     secrets: Option<&secrets::SecretValues>,

@@ -121,7 +121,7 @@ impl Account {
         self.write_credentials(attempt).map_err(failed)
     }
 
-    /// Symlinks the entries of `own` into `home`, except for the platform's private folders.
+    /// Symlinks the entries of the agent's home `own` into the run's `home`, except the platform's private folders.
     fn link_home(&self, own: &Path, home: &Path) -> io::Result<()> {
         for entry in fs::read_dir(home)? {
             let path = entry?.path();

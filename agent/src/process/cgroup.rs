@@ -1,4 +1,4 @@
-//! Memory and CPU limits through cgroups, where writable.
+//! Limits the memory and CPU of runs without a container through cgroups, if the agent may write to them.
 //!
 //! Creating a cgroup costs several system calls, so only workloads with a CPU, memory or GPU memory limit get one.
 
@@ -33,7 +33,7 @@ enum Hierarchy {
 #[derive(Debug, Clone)]
 pub(super) struct Cgroups {
     hierarchy: Hierarchy,
-    /// Name prefix that separates agents on one machine.
+    /// Prefix of this agent's cgroup names, so that several agents on one machine do not collide.
     agent: String,
 }
 
@@ -216,7 +216,7 @@ impl Cgroups {
     }
 }
 
-/// Creates the machine-wide parent cgroup, used when none is delegated.
+/// Creates the machine-wide parent of workload cgroups, used if systemd has delegated no cgroup to the launcher.
 fn create_unified_root(root: &Path) -> Option<PathBuf> {
     let folder = root.join(NAME);
     fs::create_dir_all(&folder).ok()?;

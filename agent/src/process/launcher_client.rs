@@ -52,7 +52,7 @@ pub(super) struct Connection {
     cgroups: Cgroups,
     ranks: HashMap<Key, TrackedRank>,
     live: Arc<Mutex<BTreeMap<Key, RunningProcess>>>,
-    /// Spools of ended attempts, for [`orphans::sweep`].
+    /// Sends the spool folder of each ended attempt to [`orphans::sweep`], which kills its leftover processes.
     ended: std::sync::mpsc::Sender<PathBuf>,
     /// Whether an outdated launcher was already replaced. Done only once, to avoid a loop.
     has_replaced: bool,
@@ -267,7 +267,7 @@ impl Connection {
         }
     }
 
-    /// Fails unsent starts as node faults, so that they are rescheduled elsewhere. Other commands stay queued.
+    /// Fails unsent start requests as node faults, so their runs go to other nodes. Other commands stay in `pending`.
     fn fail_pending_starts(&mut self, pending: &mut Vec<Command>, error: &io::Error) {
         let message = format!("launcher unavailable: {error}");
         let mut remaining = Vec::new();
@@ -436,7 +436,7 @@ impl Connection {
     }
 }
 
-/// Encodes starts in batches that fit a frame even at the maximum workload size of 256 KiB.
+/// Encodes start requests in batches that fit one launcher message even if each has the maximum size of 256 KiB.
 fn encode_starts(starts: &[StartRequest], output: &mut Vec<u8>) -> io::Result<()> {
     for batch in starts.chunks(64) {
         encode(&Request::Start(batch.to_vec()), output)?;
@@ -444,7 +444,7 @@ fn encode_starts(starts: &[StartRequest], output: &mut Vec<u8>) -> io::Result<()
     Ok(())
 }
 
-/// Derives an attempt's state from the process table and its folder. Returns `None` if it never started.
+/// Derives an attempt's state from its folder and the launcher's entry for it. `None` if it never started.
 fn recover_event(attempt: &Attempt, running: Option<&RunningProcess>) -> Option<Event> {
     let name = attempt.key().to_string();
     if let Some(running) = running {

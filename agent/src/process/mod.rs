@@ -224,7 +224,7 @@ fn has_password(name: &str, value: &str) -> bool {
     (name.starts_with("PIP_") || name.starts_with("UV_")) && value.contains('@')
 }
 
-/// Resolves the command's working directory, which must be inside the package.
+/// Resolves the command's working directory, which must be inside the run's uploaded code.
 fn working_folder(attempt: &Attempt) -> Result<PathBuf, LaunchFailure> {
     let requested = &attempt.assignment.workload.working_folder;
     if requested.is_empty() || requested == "." {

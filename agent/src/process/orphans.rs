@@ -20,7 +20,7 @@ const SPOOL_VARIABLE: &str = "PLATFORM_SPOOL";
 /// How long to wait for a killed process to exit. That can take a while if it is blocked on a slow disk.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Kills processes that escaped the process group of an ended attempt. One scan handles all queued attempts.
+/// Kills processes that left an ended attempt's process group. One scan covers all attempts waiting in `ended`.
 pub(super) fn sweep(ended: &mpsc::Receiver<PathBuf>) {
     while let Ok(first) = ended.recv() {
         let spools: BTreeSet<PathBuf> = std::iter::once(first).chain(ended.try_iter()).collect();

@@ -28,7 +28,7 @@ pub(super) struct JournalProgress {
     writers: BTreeMap<(String, String), Sender>,
     /// Hashes of uploaded files, loaded on first use.
     uploaded: Option<BTreeSet<String>>,
-    /// (run, writer) pairs that were permanently rejected.
+    /// The (run id, writer id) of each journal whose upload was permanently rejected.
     rejected: BTreeSet<(String, String)>,
     /// Time of the latest checkpoint read since the last `take_checkpoint`.
     checkpointed_us: Option<u64>,
@@ -345,7 +345,7 @@ fn is_nested(run: &str, own_run: &str) -> bool {
         .is_some_and(|rest| rest.len() == 8 && rest.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-/// Returns the name of the agent's own journal writer for a rank.
+/// Returns the writer name under which the agent adds its own records to a rank's journal.
 pub(super) fn agent_writer(key: Key) -> String {
     format!("agent-{}-{}", key.attempt, key.member)
 }

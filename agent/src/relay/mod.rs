@@ -36,15 +36,15 @@ const UNKNOWN_RUN_RETRY_INTERVAL: Duration = Duration::from_secs(3600);
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Limit on an attempt's inotify watches, so that one workload cannot use up all those of the node.
 const MAX_WATCHES_PER_ATTEMPT: usize = 1024;
-/// Folder levels watched below the spool, enough for `SPOOL/RUN/WRITER`.
+/// Folder levels watched below the spool (an attempt's folder of journals), enough for `SPOOL/RUN/WRITER`.
 const MAX_WATCH_DEPTH: usize = 2;
 /// Marker file created once the log is uploaded.
 const LOG_STORED: &str = "log.stored";
 
-/// A command from the supervisor to the relay.
+/// A command from the supervisor (the agent's event loop) to the relay (its background uploader).
 #[derive(Debug)]
 pub(crate) enum RelayCommand {
-    /// The attempt may start writing.
+    /// The attempt may start writing, so watch its folders for data to upload.
     Watch(Arc<Attempt>),
     /// The attempt has stopped writing.
     Ended {
@@ -54,13 +54,13 @@ pub(crate) enum RelayCommand {
         /// Secret values to scan the outputs for; `None` if no longer available.
         secrets: Option<secrets::SecretValues>,
     },
-    /// The coordinator has retired the attempt.
+    /// The coordinator is done with the attempt, so its folder can be deleted once everything is uploaded.
     Retired(Key),
-    /// A session has opened, so failed uploads can be retried immediately.
+    /// The agent has connected to the coordinator, so failed uploads can be retried immediately.
     Reachable,
 }
 
-/// An event from the relay to the supervisor.
+/// An event from the relay (the agent's background uploader) to the supervisor (its event loop).
 #[derive(Debug)]
 pub(crate) enum RelayEvent {
     /// All data of an ended rank is uploaded.
@@ -78,7 +78,7 @@ struct Entry {
     drained: bool,
     /// Whether an upload pass is in flight.
     busy: bool,
-    /// Whether new data arrived during the current pass.
+    /// Whether the attempt wrote new data while the current upload was running.
     dirty: bool,
     due: Option<Instant>,
     failures: u32,
@@ -115,7 +115,7 @@ struct Relay<E> {
 
 type Changes = Option<EventStream<Vec<u8>>>;
 
-/// Runs the relay until the command channel closes.
+/// Uploads the attempts' data in the background until the command channel closes.
 pub(crate) async fn run<E: From<RelayEvent> + Send + 'static>(
     transfer: TransferClient,
     commands: mpsc::UnboundedReceiver<RelayCommand>,
@@ -408,7 +408,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
         }
     }
 
-    /// Once an attempt is fully uploaded and retired by the coordinator, drops it and queues its folder for removal.
+    /// Forgets an attempt and adds its folder to `to_remove`, if it is uploaded and the coordinator is done with it.
     fn finish(&mut self, key: Key, to_remove: &mut Vec<PathBuf>) {
         let done = self
             .entries
@@ -422,7 +422,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
         }
     }
 
-    /// Adds inotify watches for a spool and its run and writer folders.
+    /// Adds inotify watches for an attempt's journal folder and its run and writer subfolders.
     fn watch(&mut self, key: Key, folder: &Path) {
         let (Some(watches), Some(entry)) = (&mut self.watches, self.entries.get_mut(&key)) else {
             return;
@@ -497,7 +497,7 @@ impl Entry {
     }
 }
 
-/// Removes the workload's two folders if they are empty, and returns whether both are gone.
+/// Removes the attempt's working and temporary folders if they are empty, and returns whether both are gone.
 fn remove_work_if_empty(attempt: &Attempt) -> bool {
     let is_gone = |folder: PathBuf| match fs::remove_dir(folder) {
         Ok(()) => true,
@@ -508,7 +508,7 @@ fn remove_work_if_empty(attempt: &Attempt) -> bool {
         .all(is_gone)
 }
 
-/// Deletes the workload's folders. This is the final pass, after everything is uploaded.
+/// Deletes the attempt's working and temporary folders. This is the last step, after everything is uploaded.
 async fn remove_work(attempt: Arc<Attempt>) -> PassResult {
     let folders = [attempt.work(), attempt.temporary()];
     let remove = move || folders.map(|folder| agent_host::beneath::remove_folder(&folder));

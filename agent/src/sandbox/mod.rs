@@ -105,7 +105,7 @@ fn empty_ruleset(access: BitFlags<AccessFs>, signals: SignalScope) -> io::Result
     rules.create().map_err(io::Error::other)
 }
 
-/// Builds the Landlock ruleset. With a mount namespace, it only protects the mounts and other processes.
+/// Builds the Landlock ruleset. If a mount namespace hides the files, Landlock guards only mounts and other processes.
 fn landlock(
     rules: &FileRules,
     support: SandboxSupport,

@@ -137,7 +137,7 @@ impl ReplicaListener {
         }
     }
 
-    /// Accepts connections until `end`, and returns those that are still open.
+    /// Accepts connections until the future `end` completes. Returns the tasks of the connections still open.
     async fn accept_until(
         &self,
         end: impl Future,

@@ -31,7 +31,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum gRPC message size, enough for the full desired state of a busy node.
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
-/// Maximum queued log chunks (up to 64 KiB each). Bounds memory use and the delay of heartbeats.
+/// Maximum log chunks (up to 64 KiB each) waiting to be sent. Bounds memory use and the delay of heartbeats.
 const LOG_QUEUE_CAPACITY: usize = 16;
 
 /// Adds the agent's token and agent key to every request.
@@ -153,7 +153,7 @@ pub(crate) fn connect(config: &AgentConfig) -> Result<CoordinatorChannel, AgentE
     })
 }
 
-/// An event sent from the session to the supervisor.
+/// An event from the agent's connection with the coordinator to the supervisor (the agent's event loop).
 #[derive(Debug)]
 pub(crate) enum SessionEvent {
     /// A stream is about to open and needs its `Hello` message.
@@ -219,7 +219,7 @@ enum SessionEnd {
     Failed(tonic::Status),
 }
 
-/// Keeps a session open until the event receiver is dropped.
+/// Keeps the agent connected to the coordinator, reconnecting as needed, until the event receiver is dropped.
 pub(crate) async fn run<E: From<SessionEvent>>(
     channel: CoordinatorChannel,
     events: mpsc::UnboundedSender<E>,
@@ -381,7 +381,7 @@ async fn run_session<E: From<SessionEvent>>(
     }
 }
 
-/// Returns the message's name for crash points.
+/// Returns the message's name as used in crash points, the places where tests can make the agent crash.
 fn message_name(message: &wire::AgentMessage) -> &'static str {
     match message.message {
         Some(Up::Hello(_)) => "hello",

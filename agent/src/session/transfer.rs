@@ -38,7 +38,7 @@ pub(crate) enum TransferError {
     /// The file does not match its hash. This is permanent for an immutable file; a growing file can be rehashed.
     #[error("{0}")]
     HashMismatch(String),
-    /// The store has the writer's records up to `watermark`, and the upload must resume after it.
+    /// The tracking store has this journal up to sequence number `watermark`, so the upload must resume after it.
     #[error("{reason}")]
     Conflict {
         reason: String,
@@ -134,7 +134,7 @@ impl TransferClient {
             .map_or(Ok(()), |error| Err(TransferError::Rejected(error)))
     }
 
-    /// Returns the hash of a rank's restore plan. An `Unavailable` error describes what the rank is waiting for.
+    /// Returns the hash of the plan for restoring a rank's checkpoint. `Unavailable` says what the rank waits for.
     pub(crate) async fn restore_plan(&self, key: Key, epoch: u64) -> Result<String, TransferError> {
         let request = wire::GetRestorePlanRequest {
             key: Some(key_to_wire(key)),

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
-/// A summary of a workload's output that changes whenever the workload makes progress.
+/// A workload's log size and the times of its last journal and checkpoint writes. Any change counts as progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Fingerprint {
     log_bytes: u64,
@@ -51,7 +51,7 @@ impl Fingerprint {
 #[derive(Debug)]
 struct ActivityHistory {
     fingerprint: Fingerprint,
-    /// Time of the last change. `Instant` does not advance while the machine is suspended.
+    /// When the workload's output last changed. `Instant` does not advance while the machine is suspended.
     changed: Instant,
     longest_pause: Duration,
     active_polls: u32,
@@ -64,7 +64,7 @@ pub(super) struct ActivityTracker {
 }
 
 impl ActivityTracker {
-    /// Records a poll, and returns the report for the coordinator.
+    /// Records the current state of each rank's output, and returns the activity report for the coordinator.
     pub(super) fn record(&mut self, polled: BTreeMap<Key, Fingerprint>) -> Activity {
         let now = Instant::now();
         self.is_polling = false;

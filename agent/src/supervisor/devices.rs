@@ -83,7 +83,7 @@ impl Supervisor {
         });
     }
 
-    /// Keeps an MPS daemon running for each device whose runs use MPS.
+    /// Keeps a daemon of MPS (NVIDIA's service for sharing a GPU) running for each device whose runs use MPS.
     fn ensure_mps_daemons(&mut self) {
         let Some(mps) = self.components.mps.clone() else {
             return;
@@ -198,7 +198,7 @@ impl Supervisor {
         self.devices.report_next_sample();
     }
 
-    /// Updates the faults from a sample. Returns whether they changed.
+    /// Updates the node's list of faults from a telemetry sample. Returns whether the list changed.
     fn update_faults(&mut self, sample: &Sample) -> bool {
         let now = clock::now();
         let docker = self.runtime(true);
@@ -246,7 +246,7 @@ impl Supervisor {
         }
     }
 
-    /// Sends a sample to the coordinator and to the journals of the runs on the devices, except `excluded`.
+    /// Sends a sample to the coordinator, and logs it as GPU metrics of each running rank that is not in `excluded`.
     fn publish_sample(&mut self, sample: Sample, excluded: &BTreeSet<Key>) {
         let at_us = clock::now().wall_us;
         // Skip attempts that are still preparing: they hold a device but did not cause its load.

@@ -12,7 +12,7 @@ use agent_runtime::attempt::{Attempt, records};
 use std::sync::Arc;
 
 impl Supervisor {
-    /// Adopts container attempts from their start records. Some may have exited successfully since.
+    /// Takes over the previous agent's containers from their start records on disk. Some may have exited since.
     pub(super) fn adopt_without_docker(
         &mut self,
         attempts: &[Arc<Attempt>],

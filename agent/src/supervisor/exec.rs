@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use wire::inward::Part as In;
 use wire::outward::Part as Out;
 
-/// Maximum output chunks queued for a slow reader before the program blocks.
+/// Maximum output chunks buffered for a slow client. Beyond that, the executed program blocks on writing.
 const OUTPUT_QUEUE_CAPACITY: usize = 16;
 /// Interval between the empty messages that detect a disconnected client.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);

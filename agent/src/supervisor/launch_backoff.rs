@@ -8,7 +8,7 @@ use std::path::Path;
 
 /// State file in the agent's data folder.
 pub(crate) const BACKOFF_FILE: &str = "launches.json";
-/// Backoff after the first failure. Each further failure multiplies it by `BACKOFF_FACTOR`.
+/// How long the node refuses new runs after one failed launch. Each further failure multiplies it by `BACKOFF_FACTOR`.
 const INITIAL_BACKOFF_US: u64 = 5_000_000;
 const BACKOFF_FACTOR: u64 = 4;
 const MAX_BACKOFF_EXPONENT: u32 = 4;
@@ -31,7 +31,7 @@ pub(crate) struct LaunchBackoff {
 /// State of the probe, a test launch that involves no user's run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 enum ProbeState {
-    /// The probe starts when the backoff period ends.
+    /// The test launch has yet to start, and does so when the backoff period ends.
     #[default]
     Due,
     UnderWay,

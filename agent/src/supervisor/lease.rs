@@ -1,4 +1,4 @@
-//! Persists the node's lease across agent restarts.
+//! Persists the node's lease (its time-limited permission from the coordinator to run work) across agent restarts.
 
 use agent_core::Lease;
 use agent_host::clock;

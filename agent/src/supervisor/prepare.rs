@@ -1,4 +1,4 @@
-//! Records and prepares attempts in background tasks, which finish by sending `Event::Prepared`.
+//! Saves new attempts to disk and prepares them to start, in background tasks that then send `Event::Prepared`.
 
 use super::event::Event;
 use crate::session::transfer::TransferClient;

@@ -102,7 +102,7 @@ impl Supervisor {
         }
     }
 
-    /// Reports the ended ranks whose uploads are complete. Without a session, the reports stay queued.
+    /// Reports the ended ranks whose uploads are complete. While disconnected, keeps the reports for later.
     pub(super) fn report_drained(&mut self) {
         if let Some(outbound) = &self.outbound {
             for key in std::mem::take(&mut self.drained) {

@@ -65,7 +65,7 @@ pub(crate) struct Supervisor {
     pub(super) preparing: HashMap<Key, AbortHandle>,
     pub(super) readiness_probes: HashMap<Key, AbortOnDropHandle<()>>,
     pub(super) outbound: Option<Outbound>,
-    /// False if the node's capabilities changed after the last `Hello` was built.
+    /// False if the node's capabilities changed since it built the `Hello` that announces them to the coordinator.
     pub(super) hello_is_current: bool,
     pub(super) devices: DeviceState,
     pub(super) heartbeat: Duration,
@@ -85,7 +85,7 @@ pub(crate) struct Supervisor {
     pub(super) detached_containers: Vec<(Key, u32)>,
 }
 
-/// Replaces the exit with `Exit::Fenced` if the watchdog killed the attempt, whose exit status is then meaningless.
+/// Replaces the exit status with `Exit::Fenced` if the watchdog killed the attempt as the node's lease ran out.
 pub(crate) fn with_fencing(attempt: &Attempt, observation: Observation) -> Observation {
     match observation {
         Observation::Ended { at, .. } if has_fenced(&attempt.folder) => Observation::Ended {
@@ -131,7 +131,7 @@ pub(super) struct DeviceState {
     pub(super) capped: BTreeSet<String>,
     /// Ranks whose GPU memory caps the driver enforces.
     pub(super) driver_limited: BTreeSet<Key>,
-    /// Ranks whose caps MPS enforces.
+    /// Ranks whose GPU memory caps are enforced by MPS, NVIDIA's service for sharing a GPU.
     pub(super) mps_limited: BTreeSet<Key>,
     /// Highest observed memory use on one device, for each capped rank.
     pub(super) peak_memory_mib: BTreeMap<Key, u64>,
@@ -143,7 +143,7 @@ pub(super) struct DeviceState {
     pub(super) reported_images: Option<Arc<BTreeSet<String>>>,
 }
 
-/// A failed exit that is deferred until the next sample shows whether a GPU fault caused it.
+/// A failed exit that is not reported until the next GPU sample shows whether a GPU fault caused it.
 #[derive(Debug)]
 pub(crate) struct SuspectExit {
     pub(super) key: Key,
@@ -173,7 +173,7 @@ impl DeviceState {
         self.reported_at = None;
     }
 
-    /// Returns the full list of local images if it is known and differs from the last one reported.
+    /// Returns all container images on this node, if that list is known and differs from the last one reported.
     pub(super) fn image_update(
         &mut self,
         images: Option<Arc<BTreeSet<String>>>,
@@ -185,7 +185,7 @@ impl DeviceState {
     }
 }
 
-/// An exit that is deferred until no process remains that could hold the run's GPUs.
+/// An exit that is not reported until no process remains that could hold the run's GPUs.
 #[derive(Debug)]
 pub(super) struct LingeringExit {
     pub(super) key: Key,

@@ -41,7 +41,7 @@ impl Supervisor {
         has_processes
     }
 
-    /// Reports deferred exits whose processes are gone or have timed out.
+    /// Reports the exits that were held back for leftover processes, once those are gone or the wait has timed out.
     pub(super) fn resolve_lingering_exits(&mut self, actions: &mut Vec<Action>) {
         for entry in std::mem::take(&mut self.devices.lingering) {
             let is_own = |folder: &Path| is_in_process_group(folder, entry.group);

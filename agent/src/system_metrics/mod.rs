@@ -121,7 +121,7 @@ fn is_due(attempt: &Attempt, previous: Option<&PreviousSample>, now_us: u64) -> 
     })
 }
 
-/// Parses seconds or `off` as the SDK does.
+/// Parses a sampling interval in seconds, as the SDK does, into microseconds. Returns `None` for `off`.
 fn interval_us(setting: &str) -> Option<u64> {
     match setting.trim().to_lowercase().as_str() {
         "off" | "false" | "no" | "0" => None,

@@ -27,7 +27,7 @@ pub(crate) fn append(attempt: &Attempt, devices: &[DeviceSample], at_us: u64) ->
     write(attempt, &points(attempt, devices), at_us)
 }
 
-/// Appends one record with these values by metric name.
+/// Appends one record to the attempt's system metrics journal. `points` maps metric names to values.
 pub(crate) fn write(
     attempt: &Attempt,
     points: &BTreeMap<String, f64>,

@@ -27,7 +27,7 @@ pub struct OffPlatformUsage {
 }
 
 impl OffPlatformUsage {
-    /// Adds the time since the last sample. Processes that share a device split its time equally.
+    /// Adds `seconds` of GPU time for the sample's non-platform processes. Those sharing a device split it equally.
     pub fn add(&mut self, sample: &Sample, seconds: f64, now_us: u64) {
         if self.since_us == 0 {
             self.since_us = now_us;

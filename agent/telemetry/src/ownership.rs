@@ -120,8 +120,8 @@ impl ProcessSource for ProcFs {
     }
 }
 
-/// Reads run markers on a separate thread. Reading a process's environment needs its memory lock, which a process stuck
-/// in a driver may hold indefinitely.
+/// Reads the environment variables that identify a process's run. Uses a separate thread, because the read needs the
+/// process's memory lock, which a process stuck in a driver may hold indefinitely.
 #[derive(Debug)]
 struct MarkerReader {
     requests: mpsc::Sender<u32>,

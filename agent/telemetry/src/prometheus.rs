@@ -26,7 +26,7 @@ const MAX_PENDING_CONNECTIONS: usize = 16;
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(5);
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The labels of a run that holds a device.
+/// The Prometheus labels that identify a run to which a GPU is assigned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunLabels {
     run: String,
@@ -59,7 +59,7 @@ pub struct NodeSnapshot {
     pub off_platform: OffPlatformUsage,
 }
 
-/// Holds the latest snapshot for scrapes.
+/// Holds the node's latest readings, which are served when Prometheus scrapes the agent.
 #[derive(Debug, Clone, Default)]
 pub struct MetricsExporter(Arc<Mutex<Option<Arc<NodeSnapshot>>>>);
 

@@ -6,7 +6,7 @@ use nvml_wrapper::sys_exports::field_id as field;
 /// A GPU metric. Units are listed in [`Quantity::ALL`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Quantity {
-    /// Share of time during which a kernel was running.
+    /// Share of time during which the GPU was executing a kernel.
     Utilization,
     /// Share of time during which memory was read or written.
     MemoryUtilization,
@@ -31,17 +31,17 @@ pub enum Quantity {
     LifetimeCorrectedErrors,
     /// Uncorrectable ECC errors over the device's lifetime.
     LifetimeUncorrectedErrors,
-    /// Pages retired because of corrected ECC errors.
+    /// GPU memory pages taken out of use because of corrected ECC errors.
     PagesRetiredCorrected,
-    /// Pages retired because of uncorrectable ECC errors.
+    /// GPU memory pages taken out of use because of uncorrectable ECC errors.
     PagesRetiredUncorrected,
-    /// Pages pending retirement at the next driver reload.
+    /// GPU memory pages that will be taken out of use at the next driver reload.
     PagesPending,
-    /// Rows remapped because of corrected ECC errors.
+    /// GPU memory rows replaced by spare rows because of corrected ECC errors.
     RowsRemappedCorrected,
-    /// Rows remapped because of uncorrectable ECC errors.
+    /// GPU memory rows replaced by spare rows because of uncorrectable ECC errors.
     RowsRemappedUncorrected,
-    /// Whether row remapping is pending until the next reset.
+    /// Whether faulty GPU memory rows are waiting to be replaced at the next GPU reset.
     RowsPending,
     RemapFailed,
     /// Recovery action requested by the driver, as `nvmlDeviceGpuRecoveryAction_t`.

@@ -15,7 +15,7 @@ pub enum DeviceCondition {
     Unknown,
     /// The driver works, but this device does not respond.
     Unresponsive,
-    /// The device has fallen off the bus.
+    /// The device has "fallen off the bus": the driver can no longer reach it over PCIe.
     Lost,
 }
 
@@ -29,7 +29,7 @@ pub struct DeviceSample {
     pub board_number: Option<u32>,
     /// Readings. Unsupported quantities are omitted rather than zero.
     pub values: BTreeMap<Quantity, f64>,
-    /// Occurrences of each XID error since the agent started.
+    /// How often each XID (NVIDIA driver error code) has occurred since the agent started.
     pub errors: BTreeMap<u64, u64>,
     /// Whether the driver fails to report per-process memory use.
     pub lacks_process_memory: bool,
@@ -48,7 +48,6 @@ impl DeviceSample {
         }
     }
 
-    /// Returns the reading of `quantity`, if available.
     pub fn value(&self, quantity: Quantity) -> Option<f64> {
         self.values.get(&quantity).copied()
     }

@@ -11,7 +11,7 @@ const AVERAGED: [Quantity; 3] = [
     Quantity::Power,
 ];
 
-/// The samples since the last report.
+/// Accumulates the telemetry samples taken since the last report to the coordinator.
 #[derive(Debug, Default)]
 pub struct SampleWindow {
     last: Option<Sample>,

@@ -1,4 +1,4 @@
-//! Agent restarts with truncated or corrupt files in the data folder.
+//! Tests restarting the agent with truncated or corrupt files in its data folder.
 
 use super::support::{FakeCoordinator, assignment};
 use super::{Node, last_report, stop_launcher};

@@ -1,4 +1,4 @@
-//! Runs that end while the agent's disk is full and the agent is killed.
+//! Tests what happens to runs that end while the agent's disk is full and the agent is killed.
 
 use super::crashes::start;
 use super::last_report;

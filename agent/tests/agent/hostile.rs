@@ -1,4 +1,4 @@
-//! Malicious workloads that tamper with the files that the agent reads and writes.
+//! Tests the agent against malicious workloads that tamper with the files that it reads and writes.
 
 use super::support::{FakeCoordinator, assignment};
 use super::{Node, last_report};

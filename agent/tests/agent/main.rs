@@ -75,7 +75,7 @@ impl Drop for Node {
     }
 }
 
-/// Finds the pid of the folder's launcher by the socket path in its arguments.
+/// Finds the pid of the launcher process that uses this data folder, by the socket path in its arguments.
 fn launcher_of(folder: &Path) -> Option<u32> {
     let socket = folder.canonicalize().ok()?.join("launcher/launcher.sock");
     let socket = socket.display().to_string();

@@ -64,7 +64,7 @@ impl CoordinatorState {
 pub struct FakeCoordinator {
     seen: Arc<Mutex<CoordinatorState>>,
     changed: Arc<watch::Sender<u64>>,
-    /// The desired state, which is sent in full to every new session.
+    /// The runs assigned to the agent, which are all sent again each time it connects.
     assignments: Arc<Mutex<HashMap<u64, wire::Assignment>>>,
     session: Arc<Mutex<Option<DownSender>>>,
     epoch: Arc<Mutex<u64>>,

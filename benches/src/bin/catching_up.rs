@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 const ENTRIES: u64 = 1_000_000;
 const WRITERS: u64 = 128;
-/// Number of clients that keep submitting during the catch-up.
+/// Number of clients that keep submitting runs while the restarted coordinator catches up.
 const BACKGROUND_CLIENTS: usize = 8;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 

@@ -28,7 +28,7 @@ const STEADY_DURATION: Duration = Duration::from_secs(30);
 /// Time for a new leader to find all expired leases: the 30 s lease, a safety margin and one scan for expiry.
 const AFTER_FAILOVER: Duration = Duration::from_secs(45);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of concurrent joins. Each join writes two log entries.
+/// Number of nodes that join the cluster at once. Each join writes two Raft log entries.
 const JOIN_CONCURRENCY: usize = 64;
 
 #[derive(Default)]

@@ -42,7 +42,7 @@ const SEARCHES: [(&str, &str, &[&str]); 5] = [
     ("parameter order", "", &["params.lr ASC"]),
 ];
 
-/// Builds a run for the search data set. 25 % of the runs have the common tag and 1 % the rare tag.
+/// Builds a run for the search benchmark. 25 % of runs match the "common tag" query and 1 % the "rare tag" query.
 fn searched_run(number: u64) -> Value {
     let team = ["nlp", "vision", "speech", "ads"][number as usize % 4];
     let mut tags = vec![json!({ "key": "team", "value": team })];

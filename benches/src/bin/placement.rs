@@ -66,7 +66,7 @@ fn main() -> anyhow::Result<()> {
 /// GPUs per rank, share of each GPU in thousandths, and number of ranks.
 type GpuRequest = (u32, u32, usize);
 
-/// Request mix, repeated cyclically.
+/// The GPU requests that the benchmark cycles through to fill a cluster.
 const MIX: [GpuRequest; 16] = [
     (1, 500, 1),
     (1, 1_000, 1),

@@ -36,7 +36,7 @@ const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 static LAST_ENDPOINT: Mutex<Option<Endpoint>> = Mutex::new(None);
 
-/// Returns the last endpoint that responded to this process and accepted its token.
+/// Returns the URL and credentials of the last server that responded to this process and accepted its token.
 pub fn last_endpoint() -> Option<Endpoint> {
     LAST_ENDPOINT.lock().ok()?.clone()
 }
@@ -105,7 +105,7 @@ impl Client {
         }
     }
 
-    /// Returns a separate client for each address of the endpoint.
+    /// Returns a separate client for each of the comma-separated server URLs.
     pub fn per_address(&self) -> Result<Vec<Client>, Failure> {
         let urls = self.endpoint.url.split(',');
         let clients = urls.map(|url| {
@@ -117,7 +117,7 @@ impl Client {
         clients.collect()
     }
 
-    /// Returns the endpoint's URL, or several separated by commas.
+    /// Returns the server's URL, or several separated by commas.
     pub fn url(&self) -> &str {
         &self.endpoint.url
     }

@@ -46,7 +46,6 @@ pub fn data_folder(explicit: Option<PathBuf>, service: &str) -> Result<PathBuf, 
     }
 }
 
-/// Returns the path of `client.json`.
 pub fn client_file(home: &Path) -> PathBuf {
     home.join("client.json")
 }

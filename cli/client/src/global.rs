@@ -1,4 +1,4 @@
-//! Global flags, and the endpoint and client that they select.
+//! Defines the flags that every command accepts, and builds the API client from them.
 
 use crate::client::Client;
 use crate::config::{self, Endpoint};

@@ -359,7 +359,7 @@ pub struct Gateway {
     pub logging: LoggingArgs,
 }
 
-/// Parses an agent lease duration and checks its range.
+/// Parses and range-checks `--lease`, the time without a heartbeat after which a node's runs are rescheduled.
 pub fn lease(text: &str) -> Result<Duration, Failure> {
     let lease = duration(text)?;
     if coordinator::LEASE_RANGE.contains(&lease) {

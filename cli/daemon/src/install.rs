@@ -25,7 +25,7 @@ const SETTINGS: &str = "etc/engineersofai-platform/agent.toml";
 pub const SETTINGS_FILE: &str = "/etc/engineersofai-platform/agent.toml";
 const AGENT_UNIT: &str = "platform-agent.service";
 const WATCHDOG_UNIT: &str = "platform-watchdog.service";
-/// Units that `install` enables and always overwrites.
+/// The systemd units that `install` enables and always overwrites.
 const MANAGED_UNITS: [&str; 2] = [WATCHDOG_UNIT, AGENT_UNIT];
 /// All systemd units to install. The coordinator and gateway units are not enabled.
 const UNITS: [(&str, &str); 4] = [
@@ -370,7 +370,7 @@ fn is_service_current() -> bool {
         && !needs_daemon_reload()
 }
 
-/// Returns whether the launcher still runs the binary of an earlier version.
+/// Returns whether `platform-watchdog`, the service that supervises runs, still uses an earlier version's binary.
 pub fn has_old_watchdog() -> bool {
     runs_installed_binary(WATCHDOG_UNIT) == Some(false)
 }

@@ -23,7 +23,7 @@ struct LockHolder {
     url: String,
 }
 
-/// Locks the data folder. If it is already locked, the error identifies the holder.
+/// Locks the data folder. If another process has the lock, the error identifies that process.
 pub fn acquire(folder: &Path) -> Result<DataFolderLock, Failure> {
     std::fs::DirBuilder::new()
         .recursive(true)

@@ -45,7 +45,7 @@ pub struct CheckSettings {
     pub file: PathBuf,
 }
 
-/// Runs `platform check-settings`.
+/// Runs `platform check-settings`, which validates a service's settings file without starting the service.
 pub fn run(args: &CheckSettings) -> Outcome {
     check_text(&args.service, &args.file, &read_text(&args.file)?)?;
     Ok(exit::DONE)
@@ -74,7 +74,7 @@ fn with_path(path: &Path, mut failure: Failure) -> Failure {
     failure
 }
 
-/// Returns the position and name of the subcommand, if it is a service.
+/// Returns the position and name of the subcommand, if it is `coordinator`, `agent` or `gateway`.
 fn service(arguments: &[OsString]) -> Option<(usize, &'static str)> {
     let mut at = 1;
     while arguments.get(at)?.as_encoded_bytes().starts_with(b"-") {

@@ -129,7 +129,7 @@ fn render_metrics() -> String {
         .unwrap_or_default()
 }
 
-/// Installs the recorder behind `GET /metrics`. Call at most once per process.
+/// Installs the Prometheus recorder that supplies `GET /metrics`. Call at most once per process.
 pub(crate) fn init_metrics() -> Result<PrometheusHandle, Failure> {
     let handle = PrometheusBuilder::new()
         .install_recorder()
@@ -149,7 +149,7 @@ pub(crate) fn init_metrics() -> Result<PrometheusHandle, Failure> {
     Ok(handle)
 }
 
-/// Returns a token that SIGINT or SIGTERM cancels. A second signal exits the process immediately.
+/// Returns a cancellation token that fires on SIGINT or SIGTERM. A second signal exits the process immediately.
 pub(crate) fn stop_on_signal() -> Result<CancellationToken, Failure> {
     let signal_error = |error: std::io::Error| {
         Failure::error(format!("failed to install signal handler: {error}"))

@@ -17,7 +17,7 @@ use cli_output::failure::Failure;
 /// Interval between keep-alive notifications to systemd's watchdog, which times out after a minute.
 pub const WATCHDOG_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Sends `READY=1` on the first call and `WATCHDOG=1` on later calls.
+/// Tells systemd that this process is alive: `READY=1` on the first call and `WATCHDOG=1` on later calls.
 pub fn notify_alive() {
     static IS_READY: AtomicBool = AtomicBool::new(false);
     let state = match IS_READY.swap(true, Ordering::Relaxed) {
@@ -28,7 +28,7 @@ pub fn notify_alive() {
     let _ = sd_notify::notify(&[state]);
 }
 
-/// Notifies the watchdog after each `health_check`. If the check hangs, the service manager restarts the process.
+/// Runs `health_check` periodically, then notifies systemd. If the check hangs, systemd restarts the process.
 pub async fn run_watchdog(health_check: impl Fn()) {
     let mut interval = tokio::time::interval(WATCHDOG_INTERVAL);
     loop {

@@ -1,6 +1,6 @@
 //! Human-readable formatting of money, time, memory and GPU amounts.
 
-/// Formats millionths of a currency unit with two decimals, or up to six for amounts below 1.
+/// Formats money given in millionths of a currency unit. Shows two decimals, or up to six for amounts below 1.
 pub fn money(micro: u64, currency: &str) -> String {
     format!("{} {currency}", money_figure(micro))
 }
@@ -87,7 +87,7 @@ pub fn count(number: u64, singular: &str, plural: &str) -> String {
     format!("{number} {}", if number == 1 { singular } else { plural })
 }
 
-/// Formats thousandths without trailing zeros: `1.5`, `8`.
+/// Formats a value given in thousandths, without trailing zeros: 1500 becomes `1.5`, and 8000 becomes `8`.
 pub fn milli(milli: u64) -> String {
     let text = format!("{}.{:03}", milli / 1000, milli % 1000);
     text.trim_end_matches('0').trim_end_matches('.').to_owned()

@@ -12,11 +12,11 @@ pub mod exit {
     /// Missing or invalid token, or insufficient permissions.
     pub const FORBIDDEN: u8 = 3;
     pub const NOT_FOUND: u8 = 4;
-    /// Rejected by admission control.
+    /// The server rejected the request because of a policy rule, a quota or the cluster's capacity.
     pub const REFUSED: u8 = 5;
     /// No response; the request may or may not have taken effect.
     pub const UNAVAILABLE: u8 = 6;
-    /// Detached with Ctrl-C; the run continues.
+    /// The user stopped following a run with Ctrl-C; the run continues.
     pub const DETACHED: u8 = 130;
 }
 

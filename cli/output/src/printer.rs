@@ -93,7 +93,7 @@ impl Printer {
         self.result(value, text).map(|()| exit::DONE)
     }
 
-    /// Prints an accounting report, with a warning if records are missing.
+    /// Prints an accounting report, with a warning if the server lacks some of the records that it should cover.
     pub fn report<T: Serialize>(
         &self,
         response: &ReportWithGaps<T>,

@@ -9,7 +9,7 @@ pub enum Cell {
     /// Text that must not be interpreted as a number, date or formula.
     Text(String),
     Integer(u64),
-    /// A number in millionths.
+    /// A decimal number stored in millionths: 1,500,000 means 1.5.
     Micro(u64),
 }
 

@@ -24,7 +24,7 @@ fn program(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
-/// Wraps a Python script or module command in a launcher.
+/// Rewrites a Python script or module command to start through a distributed training launcher, such as torchrun.
 pub fn wrap(launcher: &str, command: &[String]) -> Result<Vec<String>, Failure> {
     let words = words(command);
     let (python, rest) = match &words[..] {
@@ -56,7 +56,7 @@ pub fn wrap(launcher: &str, command: &[String]) -> Result<Vec<String>, Failure> 
         .collect())
 }
 
-/// Detects the launcher in a run's command and, if known, the number of processes per node.
+/// Detects a training launcher such as torchrun in a run's command and, if known, its processes per node.
 pub fn detect(spec: &RunSpec) -> Option<(&str, Option<u32>)> {
     let words = words(&spec.command);
     let per_gpu = match spec.environment.get("PET_NPROC_PER_NODE") {
@@ -88,7 +88,7 @@ pub fn detect(spec: &RunSpec) -> Option<(&str, Option<u32>)> {
     ))
 }
 
-/// Describes the process count for the run plan. Empty for a single-GPU run without a launcher.
+/// Describes how many processes the run will start. Empty for a single-GPU run without a launcher like torchrun.
 pub fn processes(spec: &RunSpec) -> String {
     let (per_node, suffix) = match detect(spec) {
         Some((launcher, Some(count))) => (count, format!(", started by {launcher}")),

@@ -63,7 +63,7 @@ pub fn command_name(root: &clap::Command, arguments: &[OsString]) -> String {
     name
 }
 
-/// Maps a clap error to a friction cause. Returns `None` for `--version`.
+/// Classifies a clap error for the report on where users get stuck. Returns `None` for `--version`.
 pub fn cause_of_usage(kind: ErrorKind) -> Option<FrictionCause> {
     Some(match kind {
         ErrorKind::DisplayVersion => return None,
@@ -82,7 +82,7 @@ pub fn cause_of(failure: &Failure) -> FrictionCause {
     FrictionCause::from_error(&failure.body.code, &failure.body.message)
 }
 
-/// Appends an event to the pending file.
+/// Records an error or help lookup in the local file of events that have yet to be sent to the server.
 pub fn record(command: String, cause: FrictionCause) {
     if let Some(folder) = folder() {
         append(
@@ -116,7 +116,7 @@ fn append(folder: &Path, event: &FrictionEvent) -> Option<()> {
     file.write_all(line.as_bytes()).ok()
 }
 
-/// Claims the unsent events by renaming their file, so that concurrent commands cannot send them twice.
+/// Returns the unsent events, renaming their file so that concurrent commands cannot send them too.
 fn take(folder: &Path, now: SystemTime) -> Option<Vec<FrictionEvent>> {
     let sending = folder.join(SENDING_FILE);
     match fs::metadata(&sending).and_then(|file| file.modified()) {
@@ -143,7 +143,7 @@ fn take(folder: &Path, now: SystemTime) -> Option<Vec<FrictionEvent>> {
     )
 }
 
-/// Sends the pending events if this command reached a server.
+/// Uploads the locally recorded errors and help lookups, if this command reached a server.
 pub fn send() -> Option<()> {
     let (endpoint, folder) = (client::last_endpoint()?, folder()?);
     let batch = FrictionBatch {

@@ -81,7 +81,7 @@ impl Drop for RemoveOnDrop {
     }
 }
 
-/// An empty blob source, because a dev run never downloads a package.
+/// A file source with no files: `run --dev` uses the local folder, so it never downloads the run's code.
 #[derive(Debug)]
 struct EmptyBlobSource;
 

@@ -46,7 +46,7 @@ struct SyncStats {
     refused: u64,
 }
 
-/// Returns the spool folder: the flag, else `PLATFORM_SPOOL`, else `spool` in the platform home.
+/// Returns the folder of offline tracking data: `--spool`, else `PLATFORM_SPOOL`, else `$PLATFORM_HOME/spool`.
 fn spool_folder(flag: Option<PathBuf>) -> Result<PathBuf, Failure> {
     match flag.or_else(|| {
         std::env::var_os("PLATFORM_SPOOL")
@@ -58,7 +58,7 @@ fn spool_folder(flag: Option<PathBuf>) -> Result<PathBuf, Failure> {
     }
 }
 
-/// Runs `platform sync`.
+/// Runs `platform sync`, which uploads the tracking data that the SDK recorded offline.
 pub async fn run(global: &Global, printer: &Printer, args: Sync) -> Outcome {
     if let Some(folder) = args.spool.as_ref().filter(|folder| !folder.is_dir()) {
         printer.note(&format!(
@@ -74,7 +74,7 @@ pub async fn run(global: &Global, printer: &Printer, args: Sync) -> Outcome {
     send(client.as_ref(), printer, &spool, args.run.as_deref()).await
 }
 
-/// Uploads the spooled data of all runs, or of one. Without a client, only reports the pending records.
+/// Uploads the offline tracking data of all runs, or of one. Without a client, only reports the unsent records.
 async fn send(
     client: Option<&Client>,
     printer: &Printer,
@@ -206,7 +206,7 @@ impl HttpDestination<'_> {
         }
     }
 
-    /// Uploads a file, unless it is already stored or missing from the spool.
+    /// Uploads a file, unless the server already has it or the local copy no longer exists.
     async fn upload_file(&mut self, address: &str, path: &str) -> Result<(), Failure> {
         if self.client.has_blob(address).await? {
             return Ok(());

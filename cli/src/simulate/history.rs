@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Instant;
 
-/// Fetches the history, replays it and prints the comparison.
+/// Fetches past runs, replays them through the scheduler, and prints actual and simulated results side by side.
 pub async fn run(
     client: &Client,
     printer: &Printer,

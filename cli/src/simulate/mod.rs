@@ -58,7 +58,7 @@ pub enum Trace {
     Queue(Queue),
 }
 
-/// Runs `platform simulate`.
+/// Runs `platform simulate`, which replays past runs or a workload trace through the scheduler.
 pub async fn run(global: &Global, printer: &Printer, args: Simulate) -> Outcome {
     match (args.trace, args.history) {
         (Some(Trace::Placement(args)), _) => placement::run(printer, &args),

@@ -42,7 +42,7 @@ pub struct Placement {
     pub out: Option<PathBuf>,
 }
 
-/// Places the pods that arrive from a file or on standard input.
+/// Simulates assigning a trace's pods to nodes, in the order given by a file or by standard input.
 pub fn run(printer: &Printer, args: &Placement) -> Outcome {
     match (&args.order, &args.out) {
         (Some(order), Some(out)) => replay(printer, &args.nodes, &args.pods, order, out),

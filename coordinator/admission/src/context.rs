@@ -1,4 +1,4 @@
-//! The settings and hardware that admission reads.
+//! Gathers the settings and hardware that admission control reads when it accepts or rejects a run or release.
 
 use crate::hardware::NodeShapes;
 use crate::quotas::{Tenant, TenantTree};

@@ -1,4 +1,4 @@
-//! The error with which a command is rejected.
+//! The error type for rejected changes to the cluster state, such as a run submission that breaks a rule.
 
 use platform_spec::InvalidValue;
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ pub fn ensure(condition: bool, rejection: impl FnOnce() -> Rejection) -> Result<
     }
 }
 
-/// The reason that a command was rejected.
+/// Why a requested change to the cluster state was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rejection {
     pub kind: RejectionKind,

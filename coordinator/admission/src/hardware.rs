@@ -1,4 +1,4 @@
-//! A node's hardware, as its agent describes it.
+//! Types that describe a node's GPUs, CPU and memory, as reported by its agent.
 
 use core::net::IpAddr;
 use platform_spec::{DeviceId, NodeName, PoolName};
@@ -71,7 +71,7 @@ impl DeviceTopology {
 pub type NodeShapes = BTreeMap<Arc<NodeDescription>, u32>;
 
 impl NodeDescription {
-    /// Returns the node's shape: its description without identifying fields. Nodes of one shape have equal capacity.
+    /// Returns this description without the fields that identify the node, so nodes can be grouped by hardware.
     pub fn shape(&self) -> Self {
         let empty_id = DeviceId("".into());
         Self {

@@ -11,7 +11,7 @@ pub struct Message {
     /// Idempotency key of letters, digits and `_`, constant across retries.
     pub key: String,
     pub at_us: u64,
-    /// Number of earlier notices dropped because the queue was full.
+    /// Number of earlier notices dropped because the notification channel's delivery queue was full.
     pub dropped: u64,
     /// The notices, oldest first.
     pub notices: Vec<Notice>,

@@ -6,17 +6,17 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Batch size at which a batch is proposed even though another is in flight.
+/// Number of commands at which a batch is proposed even though the previous batch is still uncommitted.
 const FULL_BATCH_SIZE: usize = 256;
 /// Maximum time to wait for the previous batch to commit, since a stalled follower could delay it.
 const MAX_BATCH_WAIT: Duration = Duration::from_millis(5);
-/// Maximum time that a deferrable command waits for other commands.
+/// Maximum time that a background command waits for other commands to share a batch with.
 const MAX_DEFERRAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 struct PendingBatch<T> {
     commands: Vec<T>,
-    /// Earliest due time among the commands.
+    /// Earliest time at which any command in the batch should be proposed.
     due_at: Option<Instant>,
 }
 
@@ -45,7 +45,7 @@ impl<T> PendingBatch<T> {
         is_sooner || self.commands.len() == FULL_BATCH_SIZE
     }
 
-    /// Returns when the batch is due, or `None` if it is empty.
+    /// Returns when the batch should be proposed to Raft, or `None` if it is empty.
     fn flush_at(&self, is_in_flight: bool) -> Option<Instant> {
         let waits = is_in_flight && self.commands.len() < FULL_BATCH_SIZE;
         let due_at = self.due_at?;
@@ -86,7 +86,7 @@ impl<T> BatchQueue<T> {
         Some(next.as_mut()?.add(command, is_deferrable, Instant::now()))
     }
 
-    /// Returns when the next batch is due, or `None` if it is empty.
+    /// Returns when the next batch should be proposed to Raft, or `None` if it is empty.
     pub(crate) fn flush_at(&self, is_in_flight: bool) -> Option<Instant> {
         self.lock().as_ref()?.flush_at(is_in_flight)
     }

@@ -1,4 +1,4 @@
-//! The remote end of a connection. The listener attaches it to each request.
+//! Identifies who is at the remote end of a connection. The listener attaches this identity to each request.
 
 use platform_transport::{PreAuthGuard, Subject};
 use std::sync::Arc;

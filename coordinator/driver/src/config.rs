@@ -12,7 +12,7 @@ pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
 pub struct DriverConfig {
     pub directory: PathBuf,
     pub replica: ReplicaConfig,
-    /// Bootstrap mode, used when the data folder is empty.
+    /// Whether to start a new Raft group or join an existing one. Used only when the data folder is empty.
     pub bootstrap: StartMode,
     pub tick: Duration,
     /// Maximum proposals in flight; further callers wait. Bounds memory use and batch size.

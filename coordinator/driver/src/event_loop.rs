@@ -342,7 +342,7 @@ impl Driver {
         result.is_ok()
     }
 
-    /// Submits an input to the replica and registers its waiter. Returns whether it was accepted.
+    /// Passes an input to Raft and registers the caller that awaits its result. Returns whether Raft accepted it.
     fn submit(&mut self, token: u64, waiting: Waiter, input: Input) -> bool {
         match self
             .check_writable()

@@ -306,7 +306,7 @@ impl DriverHandle {
         *self.applied.borrow()
     }
 
-    /// Watches the applied index.
+    /// Watches the index of the last log entry that was applied to the state.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.applied.clone()
     }

@@ -45,7 +45,7 @@ fn file_not_found(path: &str) -> MlflowError {
     MlflowError::not_found(format!("file {excerpt:?} not found"))
 }
 
-/// PUT mlflow-artifacts/artifacts/PATH.
+/// PUT mlflow-artifacts/artifacts/PATH. Uploads a file of a run, logged model or trace.
 pub async fn write(
     call: Call,
     Path(params): Path<Vec<(String, String)>>,
@@ -84,7 +84,7 @@ fn last_param(params: Vec<(String, String)>) -> String {
         .unwrap_or_default()
 }
 
-/// GET mlflow-artifacts/artifacts/PATH.
+/// GET mlflow-artifacts/artifacts/PATH. Downloads a file of a run, logged model or trace.
 pub async fn read(
     call: Call,
     Path(params): Path<Vec<(String, String)>>,
@@ -150,7 +150,7 @@ pub struct ListArtifacts {
     path: String,
 }
 
-/// GET mlflow-artifacts/artifacts?path=. Returned paths are relative to the folder.
+/// GET mlflow-artifacts/artifacts?path=. Lists an artifact folder, with paths relative to that folder.
 pub async fn list(Args(call, folder): Args<ListArtifacts>) -> Result<Json<Value>, MlflowError> {
     let Some(target) = ArtifactPath::parse(&folder.path)? else {
         return Ok(respond(json!({})));
@@ -171,7 +171,7 @@ pub struct RunPath {
     path: String,
 }
 
-/// GET artifacts/list. Returned paths are relative to the run's artifact root.
+/// GET artifacts/list. Lists a folder of a run's artifacts, with paths relative to the run's artifact root.
 pub async fn list_for_run(Args(call, args): Args<RunPath>) -> Result<Json<Value>, MlflowError> {
     let folder = args.path.trim_end_matches('/');
     check_relative(folder)?;

@@ -203,7 +203,7 @@ pub struct NewExperiment {
     tags: Vec<Pair>,
 }
 
-/// POST experiments/create.
+/// POST experiments/create. Creates an experiment in the caller's tenant.
 pub async fn create(Args(call, args): Args<NewExperiment>) -> Result<Json<Value>, MlflowError> {
     let Call { app, identity } = &call;
     identity.require(Role::Member)?;
@@ -274,7 +274,7 @@ pub struct ExperimentId {
     experiment_id: String,
 }
 
-/// GET experiments/get.
+/// GET experiments/get. Returns the experiment with the given id.
 pub async fn show(Args(call, args): Args<ExperimentId>) -> Result<Json<Value>, MlflowError> {
     let found = find(&call.app, &call.identity, &args.experiment_id).await?;
     Ok(respond(json!({ "experiment": found.json() })))
@@ -285,7 +285,7 @@ pub struct ByName {
     experiment_name: String,
 }
 
-/// GET experiments/get-by-name.
+/// GET experiments/get-by-name. Returns the experiment with the given name.
 pub async fn by_name(Args(call, args): Args<ByName>) -> Result<Json<Value>, MlflowError> {
     let name = args.experiment_name;
     let mut all = list_all(&call.app, &call.identity).await?.into_iter();
@@ -329,7 +329,7 @@ impl From<ViewType> for Stage {
     }
 }
 
-/// GET and POST experiments/search.
+/// GET and POST experiments/search. Returns a page of the experiments that match a filter.
 pub async fn search(Args(call, search): Args<Search>) -> Result<Json<Value>, MlflowError> {
     if search.page.max_results.is_none() {
         return Err(MlflowError::invalid(format!(
@@ -432,7 +432,7 @@ pub struct Rename {
     new_name: String,
 }
 
-/// POST experiments/update.
+/// POST experiments/update. Renames an experiment.
 pub async fn rename(Args(call, args): Args<Rename>) -> Result<Json<Value>, MlflowError> {
     reject_default(&args.experiment_id, "renamed")?;
     check_name(&args.new_name)?;
@@ -454,7 +454,7 @@ pub async fn rename(Args(call, args): Args<Rename>) -> Result<Json<Value>, Mlflo
     Ok(respond(json!({})))
 }
 
-/// POST experiments/delete. Also deletes the experiment's runs, which are restored with it.
+/// POST experiments/delete. Marks an experiment and its runs as deleted. They can be restored together.
 pub async fn delete(Args(call, args): Args<ExperimentId>) -> Result<Json<Value>, MlflowError> {
     let id = args.experiment_id;
     reject_default(&id, "deleted")?;
@@ -486,7 +486,7 @@ pub async fn delete(Args(call, args): Args<ExperimentId>) -> Result<Json<Value>,
     Ok(respond(json!({})))
 }
 
-/// POST experiments/restore.
+/// POST experiments/restore. Restores a deleted experiment and the runs that were deleted with it.
 pub async fn restore(Args(call, args): Args<ExperimentId>) -> Result<Json<Value>, MlflowError> {
     let id = args.experiment_id;
     let current = find_owned(&call, &id).await?;
@@ -517,7 +517,7 @@ pub struct SetTag {
     tag: Pair,
 }
 
-/// POST experiments/set-experiment-tag. Open to all members, because shared scripts set these tags on every run.
+/// POST experiments/set-experiment-tag. Sets a tag. Any member may, because shared scripts do so on every run.
 pub async fn set_tag(Args(call, args): Args<SetTag>) -> Result<Json<Value>, MlflowError> {
     let current = find(&call.app, &call.identity, &args.experiment_id).await?;
     let Pair { key, value } = args.tag.clone();
@@ -534,7 +534,7 @@ pub async fn set_tag(Args(call, args): Args<SetTag>) -> Result<Json<Value>, Mlfl
     Ok(respond(json!({})))
 }
 
-/// POST experiments/delete-experiment-tag.
+/// POST experiments/delete-experiment-tag. Removes a tag from an experiment.
 pub async fn delete_tag(Args(call, args): Args<SetTag>) -> Result<Json<Value>, MlflowError> {
     let current = find(&call.app, &call.identity, &args.experiment_id).await?;
     let key = args.tag.key.clone();

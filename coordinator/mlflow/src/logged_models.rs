@@ -242,7 +242,7 @@ pub struct NewLoggedModel {
     tags: Vec<Pair>,
 }
 
-/// POST logged-models.
+/// POST logged-models. Creates the record of a logged model (a saved model that need not be registered).
 pub async fn create(Args(call, new): Args<NewLoggedModel>) -> Result<Json<Value>, MlflowError> {
     let Call { app, identity } = &call;
     identity.require(Role::Member)?;
@@ -277,7 +277,7 @@ pub struct ModelId {
     model_id: String,
 }
 
-/// GET logged-models/ID.
+/// GET logged-models/ID. Returns a logged model's metadata.
 pub async fn show(Args(call, args): Args<ModelId>) -> Result<Json<Value>, MlflowError> {
     Ok(model_response(&find(&call, &args.model_id).await?))
 }
@@ -289,7 +289,7 @@ pub struct Finalize {
     status: String,
 }
 
-/// PATCH logged-models/ID.
+/// PATCH logged-models/ID. Sets a logged model's upload status.
 pub async fn finalize(Args(call, new): Args<Finalize>) -> Result<Json<Value>, MlflowError> {
     let allowed = [
         "LOGGED_MODEL_PENDING",
@@ -312,7 +312,7 @@ pub async fn finalize(Args(call, new): Args<Finalize>) -> Result<Json<Value>, Ml
     Ok(model_response(&change.await?))
 }
 
-/// DELETE logged-models/ID.
+/// DELETE logged-models/ID. Deletes a logged model.
 pub async fn delete(Args(call, args): Args<ModelId>) -> Result<Json<Value>, MlflowError> {
     let id = args.model_id;
     call.require_owner(&resource(&call, &id).await?)?;
@@ -343,7 +343,7 @@ pub struct ModelPairs {
     params: Vec<Pair>,
 }
 
-/// PATCH logged-models/ID/tags.
+/// PATCH logged-models/ID/tags. Sets tags on a logged model.
 pub async fn set_tags(Args(call, new): Args<ModelPairs>) -> Result<Json<Value>, MlflowError> {
     let model = resource(&call, &new.model_id).await?;
     match new.tags.as_slice() {
@@ -360,7 +360,7 @@ pub async fn set_tags(Args(call, new): Args<ModelPairs>) -> Result<Json<Value>, 
     Ok(model_response(&change.await?))
 }
 
-/// POST logged-models/ID/params.
+/// POST logged-models/ID/params. Records parameters of a logged model.
 pub async fn log_params(Args(call, new): Args<ModelPairs>) -> Result<Json<Value>, MlflowError> {
     call.authorize_logging(&resource(&call, &new.model_id).await?)
         .await?;
@@ -378,7 +378,7 @@ pub struct DeleteTag {
     tag_key: String,
 }
 
-/// DELETE logged-models/ID/tags/KEY.
+/// DELETE logged-models/ID/tags/KEY. Removes a tag from a logged model.
 pub async fn delete_tag(Args(call, args): Args<DeleteTag>) -> Result<Json<Value>, MlflowError> {
     call.require_owner(&resource(&call, &args.model_id).await?)?;
     let key = args.tag_key.clone();
@@ -404,7 +404,7 @@ pub struct ListFiles {
     artifact_directory_path: String,
 }
 
-/// GET logged-models/ID/artifacts/directories.
+/// GET logged-models/ID/artifacts/directories. Lists one folder of a logged model's files.
 pub async fn list_files(Args(call, args): Args<ListFiles>) -> Result<Json<Value>, MlflowError> {
     let folder = args.artifact_directory_path.trim_end_matches('/');
     check_relative(folder)?;
@@ -494,7 +494,7 @@ pub struct Search {
     page: Page,
 }
 
-/// POST logged-models/search.
+/// POST logged-models/search. Returns a page of the logged models that match a filter.
 pub async fn search(Args(call, search): Args<Search>) -> Result<Json<Value>, MlflowError> {
     let (filter, _) = parse_search(search.filter.as_deref(), &[], &GRAMMAR)?;
     let mut orders = Vec::new();

@@ -31,7 +31,7 @@ pub struct LogBatch {
     tags: Vec<Pair>,
 }
 
-/// POST runs/log-batch.
+/// POST runs/log-batch. Records several metrics, parameters and tags of a run atomically.
 pub async fn batch(Args(call, args): Args<LogBatch>) -> Result<Json<Value>, MlflowError> {
     let (metrics, params, tags) = (args.metrics.len(), args.params.len(), args.tags.len());
     if metrics > MAX_METRICS
@@ -87,7 +87,7 @@ pub struct LogMetric {
     metric: Metric,
 }
 
-/// POST runs/log-metric.
+/// POST runs/log-metric. Records one value of a run's metric.
 pub async fn metric(Args(call, args): Args<LogMetric>) -> Result<Json<Value>, MlflowError> {
     log(&call, &args.run, vec![args.metric], Vec::new(), Vec::new()).await
 }
@@ -101,17 +101,17 @@ pub struct LogPair {
     pair: Pair,
 }
 
-/// POST runs/log-parameter.
+/// POST runs/log-parameter. Records one parameter of a run.
 pub async fn param(Args(call, args): Args<LogPair>) -> Result<Json<Value>, MlflowError> {
     log(&call, &args.run, Vec::new(), vec![args.pair], Vec::new()).await
 }
 
-/// POST runs/set-tag.
+/// POST runs/set-tag. Sets a tag on a run.
 pub async fn set_tag(Args(call, args): Args<LogPair>) -> Result<Json<Value>, MlflowError> {
     log(&call, &args.run, Vec::new(), Vec::new(), vec![args.pair]).await
 }
 
-/// POST runs/delete-tag.
+/// POST runs/delete-tag. Removes a tag from a run.
 pub async fn delete_tag(Args(call, args): Args<LogPair>) -> Result<Json<Value>, MlflowError> {
     let run = find_owned(&call, args.run.id()?).await?.run;
     let key = &args.pair.key;
@@ -136,7 +136,7 @@ pub struct LogModel {
 /// Tag that lists the models of a run.
 const HISTORY_TAG: &str = "mlflow.log-model.history";
 
-/// POST runs/log-model.
+/// POST runs/log-model. Appends a saved model's metadata to the tag that lists the run's models.
 pub async fn model(Args(call, args): Args<LogModel>) -> Result<Json<Value>, MlflowError> {
     let run = find_for_logging(&call, args.run.id()?).await?.run;
     let model: Value = serde_json::from_str(&args.model_json)
@@ -167,7 +167,7 @@ pub struct LogInputs {
     models: Vec<Value>,
 }
 
-/// POST runs/log-inputs.
+/// POST runs/log-inputs. Records the data sets and models that a run used.
 pub async fn log_inputs(Args(call, args): Args<LogInputs>) -> Result<Json<Value>, MlflowError> {
     let text = |value: &Value| value.as_str().is_some_and(|text| !text.is_empty());
     let is_valid = |one: &Value| text(&one["dataset"]["name"]) && text(&one["dataset"]["digest"]);
@@ -183,7 +183,7 @@ pub async fn log_inputs(Args(call, args): Args<LogInputs>) -> Result<Json<Value>
     .await
 }
 
-/// POST runs/outputs.
+/// POST runs/outputs. Records the models that a run produced.
 pub async fn log_outputs(Args(call, args): Args<LogInputs>) -> Result<Json<Value>, MlflowError> {
     let run = find_for_logging(&call, args.run.id()?).await?.run;
     record_lineage(&call, run, vec![(OUTPUTS, args.models)]).await

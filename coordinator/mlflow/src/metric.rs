@@ -1,4 +1,4 @@
-//! A metric value as MLflow clients send it.
+//! Parses the metric values that MLflow clients send, and converts them for the tracking store.
 
 use crate::request::{Float64, Int64, Time};
 use platform_spec::tracking::Point;

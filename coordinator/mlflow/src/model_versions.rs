@@ -165,7 +165,7 @@ async fn resolve_source(
     Ok((files.collect(), run))
 }
 
-/// POST model-versions/create. As with the SDK, every member of the model's tenant may add versions.
+/// POST model-versions/create. Adds a version to a model. As with the SDK, any member of its tenant may do so.
 pub async fn create(Args(call, args): Args<CreateVersion>) -> Result<Json<Value>, MlflowError> {
     let Call { app, identity } = &call;
     let name = args.name;
@@ -219,12 +219,12 @@ pub async fn create(Args(call, args): Args<CreateVersion>) -> Result<Json<Value>
     version_response(&call, &name, number).await
 }
 
-/// GET model-versions/get.
+/// GET model-versions/get. Returns one version of a registered model.
 pub async fn show(Args(call, args): Args<VersionRef>) -> Result<Json<Value>, MlflowError> {
     version_response(&call, &args.name, args.number()).await
 }
 
-/// GET model-versions/search. The default order is by name, then newest first.
+/// GET model-versions/search. Returns the versions that match a filter, by default by name, then newest first.
 pub async fn search(Args(call, search): Args<Search>) -> Result<Json<Value>, MlflowError> {
     let (filter, order) = parse_search(search.filter.as_deref(), &search.order_by.0, &GRAMMAR)?;
     let models = registry::list_models(&call).await?;
@@ -255,7 +255,7 @@ pub struct Update {
     description: String,
 }
 
-/// PATCH model-versions/update.
+/// PATCH model-versions/update. Sets a version's description.
 pub async fn update(Args(call, args): Args<Update>) -> Result<Json<Value>, MlflowError> {
     let (name, number) = (args.wanted.name.clone(), args.wanted.number());
     edit(&call, &args.wanted, ("model.describe", &[]), |content| {
@@ -295,7 +295,7 @@ async fn set_stage(call: &Call, version: &Version, stage: &'static str) -> Resul
         .await
 }
 
-/// POST model-versions/transition-stage.
+/// POST model-versions/transition-stage. Sets a version's MLflow stage, optionally archiving others in that stage.
 pub async fn transition(Args(call, args): Args<Transition>) -> Result<Json<Value>, MlflowError> {
     let (name, number) = (args.wanted.name.clone(), args.wanted.number());
     let stage = parse_stage(&args.stage)?;
@@ -315,7 +315,7 @@ pub async fn transition(Args(call, args): Args<Transition>) -> Result<Json<Value
     version_response(&call, &name, number).await
 }
 
-/// DELETE model-versions/delete. Also deletes the version's aliases. Its number is never reused.
+/// DELETE model-versions/delete. Deletes a version and its aliases. The version number is never reused.
 pub async fn delete(Args(call, args): Args<VersionRef>) -> Result<Json<Value>, MlflowError> {
     let number = args.number();
     let (model, version) = find_version(&call, &args.name, number).await?;
@@ -345,7 +345,7 @@ pub async fn delete(Args(call, args): Args<VersionRef>) -> Result<Json<Value>, M
     Ok(respond(json!({})))
 }
 
-/// GET model-versions/get-download-uri.
+/// GET model-versions/get-download-uri. Returns the location of a version's files.
 pub async fn download_uri(Args(call, args): Args<VersionRef>) -> Result<Json<Value>, MlflowError> {
     let (_, version) = find_version(&call, &args.name, args.number()).await?;
     let source = version.source();
@@ -368,7 +368,7 @@ pub struct Tag {
     tag: Pair,
 }
 
-/// POST model-versions/set-tag.
+/// POST model-versions/set-tag. Sets a tag on a model version.
 pub async fn set_tag(Args(call, args): Args<Tag>) -> Result<Json<Value>, MlflowError> {
     let key = args.tag.key.clone();
     let set =
@@ -377,7 +377,7 @@ pub async fn set_tag(Args(call, args): Args<Tag>) -> Result<Json<Value>, MlflowE
     Ok(respond(json!({})))
 }
 
-/// DELETE model-versions/delete-tag.
+/// DELETE model-versions/delete-tag. Removes a tag from a model version.
 pub async fn delete_tag(Args(call, args): Args<Tag>) -> Result<Json<Value>, MlflowError> {
     let key = args.tag.key.clone();
     let remove = move |content: &mut VersionMetadata| drop(content.tags.remove(&key));
@@ -399,7 +399,7 @@ pub struct LatestQuery {
     stages: StringList,
 }
 
-/// GET and POST registered-models/get-latest-versions.
+/// GET and POST registered-models/get-latest-versions. Returns a model's newest version in each requested stage.
 pub async fn latest(Args(call, args): Args<LatestQuery>) -> Result<Json<Value>, MlflowError> {
     let stages = args.stages.0.iter().map(|stage| parse_stage(stage));
     let stages: Vec<&str> = stages.collect::<Result<_, _>>()?;
@@ -417,7 +417,7 @@ pub struct ByAlias {
     alias: String,
 }
 
-/// GET registered-models/alias.
+/// GET registered-models/alias. Returns the version that an alias points to. `latest` means the newest version.
 pub async fn by_alias(Args(call, args): Args<ByAlias>) -> Result<Json<Value>, MlflowError> {
     let model = registry::find(&call, &args.name).await?;
     let newest = model.versions.last().map(|one| one.record.version);

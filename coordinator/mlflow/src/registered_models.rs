@@ -125,7 +125,7 @@ async fn model_response(call: &Call, name: &str) -> Result<Json<Value>, MlflowEr
     ))
 }
 
-/// POST registered-models/create.
+/// POST registered-models/create. Registers a model that has no versions yet.
 pub async fn create(Args(call, args): Args<NewModel>) -> Result<Json<Value>, MlflowError> {
     call.identity.require(Role::Member)?;
     check_name(&args.name)?;
@@ -152,7 +152,7 @@ pub struct ByName {
     name: String,
 }
 
-/// GET registered-models/get.
+/// GET registered-models/get. Returns the registered model with the given name.
 pub async fn show(Args(call, args): Args<ByName>) -> Result<Json<Value>, MlflowError> {
     model_response(&call, &args.name).await
 }
@@ -167,7 +167,7 @@ pub struct Search {
     pub page: Page,
 }
 
-/// GET registered-models/search. The default order is by name.
+/// GET registered-models/search. Returns the models that match a filter, sorted by name by default.
 pub async fn search(Args(call, search): Args<Search>) -> Result<Json<Value>, MlflowError> {
     let (filter, order) = parse_search(search.filter.as_deref(), &search.order_by.0, &GRAMMAR)?;
     let mut found = list_models(&call).await?;
@@ -188,7 +188,7 @@ pub struct Update {
     description: String,
 }
 
-/// PATCH registered-models/update.
+/// PATCH registered-models/update. Sets a model's description.
 pub async fn update(Args(call, args): Args<Update>) -> Result<Json<Value>, MlflowError> {
     edit(&call, &args.name, ("model.describe", &[]), |content| {
         content.description = args.description;
@@ -204,7 +204,7 @@ pub struct Rename {
     new_name: String,
 }
 
-/// POST registered-models/rename.
+/// POST registered-models/rename. Renames a model. Fails if any version is deployed.
 pub async fn rename(Args(call, args): Args<Rename>) -> Result<Json<Value>, MlflowError> {
     check_name(&args.new_name)?;
     find_removable(&call, &args.name).await?;
@@ -223,7 +223,7 @@ pub async fn rename(Args(call, args): Args<Rename>) -> Result<Json<Value>, Mlflo
     model_response(&call, &args.new_name).await
 }
 
-/// DELETE registered-models/delete.
+/// DELETE registered-models/delete. Deletes a model and all its versions. Fails if any version is deployed.
 pub async fn delete(Args(call, args): Args<ByName>) -> Result<Json<Value>, MlflowError> {
     let count = find_removable(&call, &args.name)
         .await?
@@ -248,7 +248,7 @@ pub struct Tag {
     tag: Pair,
 }
 
-/// POST registered-models/set-tag.
+/// POST registered-models/set-tag. Sets a tag on a registered model.
 pub async fn set_tag(Args(call, args): Args<Tag>) -> Result<Json<Value>, MlflowError> {
     let key = args.tag.key.clone();
     edit(
@@ -263,7 +263,7 @@ pub async fn set_tag(Args(call, args): Args<Tag>) -> Result<Json<Value>, MlflowE
     Ok(respond(json!({})))
 }
 
-/// DELETE registered-models/delete-tag.
+/// DELETE registered-models/delete-tag. Removes a tag from a registered model.
 pub async fn delete_tag(Args(call, args): Args<Tag>) -> Result<Json<Value>, MlflowError> {
     let key = args.tag.key.clone();
     edit(
@@ -286,7 +286,7 @@ pub struct Alias {
     version: Option<Int64>,
 }
 
-/// POST registered-models/alias. Reassigns the alias if another version has it.
+/// POST registered-models/alias. Points an alias at a version, reassigning the alias if another version has it.
 pub async fn set_alias(Args(call, args): Args<Alias>) -> Result<Json<Value>, MlflowError> {
     let alias = args.alias.clone();
     let is_plain = |letter: char| letter.is_alphanumeric() || "_-".contains(letter);
@@ -323,7 +323,7 @@ pub async fn set_alias(Args(call, args): Args<Alias>) -> Result<Json<Value>, Mlf
     Ok(respond(json!({})))
 }
 
-/// DELETE registered-models/alias.
+/// DELETE registered-models/alias. Removes an alias. The version that it pointed to remains.
 pub async fn delete_alias(Args(call, args): Args<Alias>) -> Result<Json<Value>, MlflowError> {
     let alias = args.alias.clone();
     edit(

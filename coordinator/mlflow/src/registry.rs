@@ -229,7 +229,7 @@ impl Version {
         self.content.changed_us.max(self.record.created_us)
     }
 
-    /// `None`, `Staging`, `Production` or `Archived`.
+    /// Returns the version's MLflow stage: `"None"`, `"Staging"`, `"Production"` or `"Archived"`.
     pub fn stage(&self) -> &str {
         self.content.stage.as_deref().unwrap_or(STAGES[0])
     }

@@ -278,7 +278,7 @@ pub struct CreateRun {
     tags: Vec<Pair>,
 }
 
-/// POST runs/create.
+/// POST runs/create. Creates a run record for the client to log to. Submits nothing to the scheduler.
 pub async fn create(Args(call, args): Args<CreateRun>) -> Result<Response, MlflowError> {
     let Call { app, identity } = &call;
     identity.require(Role::Member)?;
@@ -375,7 +375,7 @@ fn random_name() -> Result<String, MlflowError> {
     Ok(format!("{first}-{second}-{}", random / 256 % 1000))
 }
 
-/// GET runs/get.
+/// GET runs/get. Returns a run with its metrics, parameters and tags.
 pub async fn show(Args(call, args): Args<RunRef>) -> Result<Response, MlflowError> {
     let run = find(&call, args.id()?).await?;
     run_response(&call.app, &run.run).await
@@ -403,7 +403,7 @@ struct RunPage<'a> {
     runs: Vec<RunJson<'a>>,
 }
 
-/// POST runs/search.
+/// POST runs/search. Returns a page of the runs in the given experiments that match a filter.
 pub async fn search(Args(call, search): Args<Search>) -> Result<Response, MlflowError> {
     let filter = search.filter.as_deref();
     let (filter, order) = parse_search(filter, &search.order_by.0, &MLFLOW_RUN_GRAMMAR)?;
@@ -444,7 +444,7 @@ pub struct Update {
     run_name: Option<String>,
 }
 
-/// POST runs/update.
+/// POST runs/update. Sets a run's recorded status, end time or name.
 pub async fn update(Args(call, args): Args<Update>) -> Result<Json<Value>, MlflowError> {
     let run = find_for_logging(&call, args.run.id()?).await?.run;
     let status = match args.status.as_deref() {
@@ -496,12 +496,12 @@ async fn set_deleted(
     Ok(respond(json!({})))
 }
 
-/// POST runs/delete.
+/// POST runs/delete. Marks a run as deleted. It can be restored.
 pub async fn delete(Args(call, run): Args<RunRef>) -> Result<Json<Value>, MlflowError> {
     set_deleted(&call, &run, true).await
 }
 
-/// POST runs/restore.
+/// POST runs/restore. Restores a run that was marked as deleted.
 pub async fn restore(Args(call, run): Args<RunRef>) -> Result<Json<Value>, MlflowError> {
     set_deleted(&call, &run, false).await
 }
@@ -516,7 +516,7 @@ pub struct HistoryQuery {
     page: Page,
 }
 
-/// GET metrics/get-history.
+/// GET metrics/get-history. Returns a page of the values that a run has logged for one metric.
 pub async fn history(Args(call, args): Args<HistoryQuery>) -> Result<Json<Value>, MlflowError> {
     let run = find(&call, args.run.id()?).await?.run;
     let key = &args.metric_key;

@@ -95,7 +95,7 @@ impl Trace {
         Resource::new(&self.info.trace_id, &self.owner, self.tenant())
     }
 
-    /// The owner of an assessment, if it exists.
+    /// Returns the owner and tenant of an assessment (feedback on the trace), or `None` if the id is unknown.
     fn assessment(&self, id: &str) -> Option<Resource> {
         let user = self.assessors.get(id).unwrap_or(&self.owner);
         let mut all = self.info.assessments.iter();
@@ -199,7 +199,7 @@ struct NewTrace {
     trace_info: TraceInfo,
 }
 
-/// POST traces. Resending a trace updates it in place.
+/// POST traces. Stores a trace's metadata. Resending a trace updates it in place.
 pub async fn start(Args(call, args): Args<StartTrace>) -> Result<Json<Value>, MlflowError> {
     let Call { app, identity } = &call;
     identity.require(Role::Member)?;
@@ -255,7 +255,7 @@ pub struct TraceId {
     trace_id: String,
 }
 
-/// GET traces/ID.
+/// GET traces/ID. Returns a trace's metadata.
 pub async fn show(Args(call, args): Args<TraceId>) -> Result<Json<Value>, MlflowError> {
     let trace = find(&call, &args.trace_id).await?;
     Ok(respond(json!({ "trace": { "trace_info": trace.info } })))
@@ -267,7 +267,7 @@ pub struct TraceIds {
     trace_ids: StringList,
 }
 
-/// POST traces/batchGetInfos.
+/// POST traces/batchGetInfos. Returns the metadata of several traces, skipping ids that are not found.
 pub async fn batch_get(Args(call, args): Args<TraceIds>) -> Result<Json<Value>, MlflowError> {
     let mut found = Vec::new();
     for id in &args.trace_ids.0 {
@@ -292,7 +292,7 @@ pub struct Search {
     page: Page,
 }
 
-/// POST traces/search. The default order is newest first.
+/// POST traces/search. Returns the traces that match a filter, newest first by default.
 pub async fn search(Args(call, search): Args<Search>) -> Result<Json<Value>, MlflowError> {
     let (filter, order) = parse_search(search.filter.as_deref(), &search.order_by.0, &GRAMMAR)?;
     let mut found = Vec::new();
@@ -330,7 +330,7 @@ pub struct DeleteTraces {
     request_ids: StringList,
 }
 
-/// POST traces/delete-traces.
+/// POST traces/delete-traces. Deletes traces of an experiment, selected by id or by age.
 pub async fn delete(Args(call, args): Args<DeleteTraces>) -> Result<Json<Value>, MlflowError> {
     call.identity.require(Role::Member)?;
     let until = args.max_timestamp_millis.map(|time| ms(time.us) as f64);
@@ -384,7 +384,7 @@ pub struct Tag {
     value: String,
 }
 
-/// PATCH traces/ID/tags.
+/// PATCH traces/ID/tags. Sets a tag on a trace.
 pub async fn set_tag(Args(call, args): Args<Tag>) -> Result<Json<Value>, MlflowError> {
     call.authorize_logging(&find(&call, &args.trace_id).await?.resource())
         .await?;
@@ -396,7 +396,7 @@ pub async fn set_tag(Args(call, args): Args<Tag>) -> Result<Json<Value>, MlflowE
     Ok(respond(json!({})))
 }
 
-/// DELETE traces/ID/tags.
+/// DELETE traces/ID/tags. Removes a tag from a trace.
 pub async fn delete_tag(Args(call, args): Args<Tag>) -> Result<Json<Value>, MlflowError> {
     call.require_owner(&find(&call, &args.trace_id).await?.resource())?;
     let key = args.key.clone();
@@ -429,7 +429,7 @@ async fn require_assessor(call: &Call, args: &Assessment) -> Result<String, Mlfl
     Ok(found.name)
 }
 
-/// POST traces/ID/assessments. Open to all members, who review each other's traces.
+/// POST traces/ID/assessments. Adds feedback or an expected result. Any member may, to review others' traces.
 pub async fn assess(Args(call, args): Args<Assessment>) -> Result<Json<Value>, MlflowError> {
     call.identity.require(Role::Member)?;
     let mut one = args.assessment;
@@ -468,7 +468,7 @@ pub async fn assess(Args(call, args): Args<Assessment>) -> Result<Json<Value>, M
     Ok(respond(json!({ "assessment": saved.await? })))
 }
 
-/// PATCH traces/ID/assessments/ID.
+/// PATCH traces/ID/assessments/ID. Updates an assessment: feedback on a trace, or its expected result.
 pub async fn change_assessment(
     Args(call, args): Args<Assessment>,
 ) -> Result<Json<Value>, MlflowError> {
@@ -497,7 +497,7 @@ fn no_assessment(id: &str) -> TrackingError {
     TrackingError::NotFound(format!("the trace has no assessment {id:?}"))
 }
 
-/// DELETE traces/ID/assessments/ID.
+/// DELETE traces/ID/assessments/ID. Removes an assessment: feedback on a trace, or its expected result.
 pub async fn delete_assessment(
     Args(call, args): Args<Assessment>,
 ) -> Result<Json<Value>, MlflowError> {

@@ -51,7 +51,7 @@ pub struct GroupStatus {
 const MAX_LAG_ENTRIES: u64 = 1_000;
 
 impl GroupStatus {
-    /// Returns whether a member is active and has replicated nearly all of the log.
+    /// Returns whether a member has sent a message recently and has replicated nearly all of the log.
     pub fn is_caught_up(&self, member: &MemberStatus) -> bool {
         member.is_active == Some(true)
             && member.matched_index.unwrap_or(0) + MAX_LAG_ENTRIES >= self.last_index

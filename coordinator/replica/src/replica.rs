@@ -1,4 +1,4 @@
-//! The replica: a `RawNode`, the `State`, and the pending proposals.
+//! Implements one member of the Raft group: replicates proposed commands and applies them to the `State`.
 
 use crate::batching::merge_appends;
 use crate::codec::{CodecError, decode_entry, encode_entry};
@@ -36,7 +36,7 @@ pub struct ReplicaConfig {
     /// Limit on uncommitted bytes, above which proposals are rejected.
     pub max_uncommitted_bytes: u64,
     pub max_entry_bytes: usize,
-    /// Fixes the randomised election timeout, for simulations.
+    /// A constant election timeout that replaces the random one, so that simulations are deterministic.
     pub pinned_election_ticks: Option<usize>,
 }
 
@@ -141,7 +141,7 @@ pub enum InputError {
         /// Maximum uncommitted bytes.
         limit: u64,
     },
-    /// The entry exceeds the size limit.
+    /// The encoded entry is larger than `ReplicaConfig::max_entry_bytes`.
     #[error("command of {bytes} bytes exceeds the log entry limit of {limit} bytes")]
     TooLarge {
         bytes: usize,
@@ -172,7 +172,7 @@ pub struct FatalError {
 #[must_use = "effects must be persisted and passed to `Replica::persisted`"]
 #[derive(Debug)]
 pub struct Effects {
-    /// Hard state to persist. It must never regress.
+    /// Raft's term, vote and commit index to persist. The stored values must never be replaced by older ones.
     pub hard_state: Option<HardState>,
     /// Entries to append, replacing any existing entries from the first index on.
     pub entries: Vec<RaftEntry>,
@@ -466,7 +466,7 @@ impl Replica {
         }
     }
 
-    /// Takes the pending effects, if any. All inputs since the last call share one write.
+    /// Takes Raft's pending writes and messages, if any. All inputs since the last call share one disk write.
     pub fn effects(&mut self) -> Option<Effects> {
         if !self.raw.has_ready() {
             return None;

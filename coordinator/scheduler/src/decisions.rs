@@ -84,7 +84,7 @@ pub fn was_applied(state: &State, decision: &Decision) -> bool {
     }
 }
 
-/// Tracks the last recorded wait reason of each queue head.
+/// Tracks the last recorded wait reason of each tenant's first waiting run in each pool.
 #[derive(Debug, Default)]
 pub struct WaitTracker {
     last_reasons: BTreeMap<RunId, String>,
@@ -142,7 +142,7 @@ fn wait_verdict(state: &State, run: &Run) -> Option<Verdict> {
     })
 }
 
-/// Returns the wait reason without digits, for deduplication.
+/// Returns the wait reason without digits, so that a change in its numbers does not count as a new reason.
 fn reason_key(verdict: &Verdict) -> String {
     match verdict {
         Verdict::Waits {

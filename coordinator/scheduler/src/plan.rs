@@ -20,7 +20,7 @@ pub struct Plan {
     pub preemptions: Vec<Preemption>,
     /// Devices reserved for waiting runs. Later runs are placed on them only as backfill.
     pub reservations: Vec<Reservation>,
-    /// When to plan again even if the state is unchanged, such as when a minimum run time or a hold expires.
+    /// When to plan again even if the state is unchanged, such as when a minimum run time or a retry backoff ends.
     pub replan_at_us: Option<u64>,
 }
 

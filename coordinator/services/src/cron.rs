@@ -22,7 +22,7 @@ pub struct CronSchedule {
 pub struct DueTimes {
     /// Missed occurrences, oldest first.
     pub missed_us: Vec<u64>,
-    /// The latest occurrence, if it is within the misfire threshold.
+    /// The latest scheduled time, if it was at most `MISFIRE_THRESHOLD_US` ago.
     pub on_time_us: Option<u64>,
 }
 
@@ -65,7 +65,7 @@ impl CronSchedule {
         })
     }
 
-    /// Returns the occurrences after `at_us`.
+    /// Returns the times after `at_us` that match the cron expression.
     pub fn after(&self, at_us: u64) -> impl Iterator<Item = u64> {
         let next = |after: &jiff::ZonedDateTime| {
             self.cron.as_ref()?.find_next_occurrence(after, false).ok()
@@ -75,7 +75,7 @@ impl CronSchedule {
             .map(|at| micros(&at))
     }
 
-    /// Returns the due occurrences after `handled_us`. After a long outage, only the latest are returned.
+    /// Returns the scheduled times after `handled_us` and up to `now_us`; after a long outage, only the latest ones.
     pub fn due_times(&self, handled_us: u64, now_us: u64) -> DueTimes {
         if self
             .after(handled_us)

@@ -1,4 +1,4 @@
-//! Records decisions about runs in the log, from where they are exported to the database.
+//! Records scheduling decisions in the Raft log, from where they are exported to the database.
 
 use coordinator_core::commands::{self, Command};
 use coordinator_driver::DriverHandle;

@@ -70,7 +70,7 @@ impl Traffic {
         !self.inner().gateways.is_empty() && self.url().is_none()
     }
 
-    /// Returns the number of in-flight or queued requests for a version.
+    /// Returns how many requests for a model version are being served or are waiting to be served.
     pub fn in_flight(&self, model: &ModelName, version: u64) -> u64 {
         let key = (model.to_string(), version);
         let inner = self.inner();

@@ -1,5 +1,5 @@
-//! Exports the outbox to the tracking store, in order and exactly once, then acknowledges the records. While the store
-//! is down, records accumulate and scheduling continues.
+//! Copies the outbox (records in the replicated state that await export) to the tracking store, in order and exactly
+//! once, then acknowledges them. While the store is down, records accumulate and scheduling continues.
 
 use super::context::Leader;
 use coordinator_core::commands::{self, Command};

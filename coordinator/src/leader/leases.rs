@@ -114,7 +114,7 @@ pub struct LeaseClock {
     pub lease: Duration,
 }
 
-/// Returns `LoseNode` for each expired lease and `Evict` for each drain past its deadline.
+/// Returns `LoseNode` for each node whose lease has expired, and `Evict` for each draining node past its deadline.
 pub fn due_commands(
     state: &State,
     last_seen_at: impl Fn(&NodeName) -> Option<Instant>,

@@ -109,7 +109,7 @@ pub async fn collect_checks(leader: &Leader) {
     }
 }
 
-/// Returns the ended data checks with no result in the log, each with its end time if it succeeded.
+/// Returns ended checks for new data whose result is not in the Raft log, each with its end time if it succeeded.
 fn ended_checks(state: &State) -> Vec<(ScheduleKey, RunId, Option<u64>)> {
     let ended = state.schedules().filter_map(|(key, schedule)| {
         let run = schedule.check.run.filter(|_| schedule.check.is_open)?;

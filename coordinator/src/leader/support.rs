@@ -140,7 +140,7 @@ fn notifications(state: &State, now_us: u64) -> Vec<Notify> {
     due
 }
 
-/// Records friction events derived from the state. Failed writes are retried on the next poll.
+/// Records users' failed first runs and abandoned deployments. Failed writes are retried on the next poll.
 pub async fn record_friction(leader: &Leader) {
     let (mut first_runs, mut stored) = (FirstRuns::default(), BTreeSet::new());
     loop {
@@ -171,7 +171,7 @@ pub async fn record_friction(leader: &Leader) {
     }
 }
 
-/// Deletes expired friction events and help requests.
+/// Periodically deletes expired help requests and friction events (problems that users ran into).
 pub async fn expire(leader: &Leader) {
     loop {
         tokio::time::sleep(EXPIRY_INTERVAL).await;

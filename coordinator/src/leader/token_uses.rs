@@ -1,4 +1,4 @@
-//! Writes the last use of each token to the log.
+//! Records in the Raft log when each access token was last used.
 
 use super::context::Leader;
 use coordinator_core::commands::{Command, NoteTokenUses};

@@ -38,7 +38,7 @@ pub struct CodeSecrets {
 
 /// A login that the user confirms on another device.
 pub struct DeviceLogin {
-    /// Secret code for polling.
+    /// Secret code with which the client asks the provider whether the user has confirmed the login.
     pub device_code: String,
     /// Code that the user enters or confirms.
     pub user_code: String,
@@ -63,7 +63,7 @@ pub enum DevicePoll {
     Done(Grant),
 }
 
-/// The result of a refresh.
+/// The result of checking a user's identity again with their refresh token.
 pub struct RefreshOutcome {
     pub identity: Result<SsoIdentity, SsoError>,
     /// Rotated refresh token. Store it even if `identity` is an error, since the old token may be spent.
@@ -96,7 +96,7 @@ fn scope(registration: &ClientRegistration) -> String {
 }
 
 impl Provider {
-    /// Runs discovery on `issuer` and returns the desired scopes that the provider supports.
+    /// Fetches the OIDC discovery document of `issuer`, and returns the `DESIRED_SCOPES` that the provider supports.
     pub async fn probe(&self, issuer: &str) -> Result<Vec<String>, SsoError> {
         let discovery = self.discover(issuer).await?;
         let offered = discovery.scopes_supported.as_ref();

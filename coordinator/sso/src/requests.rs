@@ -22,7 +22,7 @@ fn is_loopback(url: &Url) -> bool {
     }
 }
 
-/// Parses a URL and checks that it is safe to send secrets to.
+/// Parses a URL that secrets will be sent to. It must use HTTPS (or HTTP on loopback) and have no user or password.
 fn secure_url(label: &str, text: &str) -> Result<Url, SsoError> {
     let url = Url::parse(text).map_err(|error| Invalid(format!("{label} {text:?}: {error}")))?;
     if !url.username().is_empty() || url.password().is_some() {
@@ -76,7 +76,7 @@ pub(crate) fn endpoint(issuer: &str, text: &str) -> Result<Url, SsoError> {
 pub(crate) struct ProviderHttpClient(OnceLock<HttpClient>);
 
 impl ProviderHttpClient {
-    /// GETs a JSON document, or POSTs a form if there is one.
+    /// Sends a GET request, or a POST request if `form` is given, and returns the JSON response.
     pub(crate) async fn send(
         &self,
         url: &Url,

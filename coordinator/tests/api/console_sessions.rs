@@ -1,4 +1,4 @@
-//! Console sessions.
+//! Tests web console sessions: a login code works only once, and writes need the CSRF header.
 
 use crate::harness::Platform;
 use axum::http::{Request, Response, header};

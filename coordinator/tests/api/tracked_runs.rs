@@ -1,4 +1,4 @@
-//! Tracked runs whose node is lost.
+//! Tests what happens to a run's tracking data when its node is declared lost.
 
 use crate::harness::Platform;
 use coordinator_core::commands::{self, Command};

@@ -15,7 +15,7 @@ const LOGGED: &str = "FROM tracked_run r WHERE parent IS NULL AND status <> 'unk
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Milestones {
     pub logins: Vec<(String, u64)>,
-    /// Requests for a deployment.
+    /// User and time of each request to deploy a model.
     pub requests: Vec<(String, u64)>,
     /// Time at which each model version first served requests, with the user who last requested its deployment.
     pub deployments: Vec<(String, u64)>,

@@ -15,7 +15,7 @@ const MAX_HEADROOM_BYTES: u64 = 1 << 30;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DiskSpace {
     pub total_bytes: u64,
-    /// Free space, including the reserve.
+    /// Free space, including `reserve_bytes`.
     pub free_bytes: u64,
     /// Space that uploads must leave free.
     pub reserve_bytes: u64,
@@ -31,7 +31,7 @@ impl DiskSpace {
         })
     }
 
-    /// Free space above the reserve.
+    /// Returns the free space that uploads may use, which excludes the space reserved for the Raft log.
     pub fn usable_bytes(&self) -> u64 {
         self.free_bytes.saturating_sub(self.reserve_bytes)
     }
@@ -110,7 +110,7 @@ impl DiskReserve {
         Ok(reservation)
     }
 
-    /// Returns whether `bytes` can be written without using the reserve. True if the file system reports no size.
+    /// Returns whether `bytes` fit without the space kept for the Raft log. True if the file system reports no size.
     pub fn fits(&self, bytes: u64) -> bool {
         let space = DiskSpace::measure(&self.folder, self.reserve_bytes).unwrap_or_default();
         space.total_bytes == 0 || space.usable_bytes() > bytes

@@ -63,7 +63,7 @@ impl Edits {
 #[derive(Debug, Clone, Copy)]
 pub enum Selector<'a> {
     Id(&'a str),
-    /// All documents in this scope, oldest first.
+    /// All documents with this scope (the key of their parent entity), oldest first.
     Scope(&'a str),
     /// The documents with these ids. Missing ones are skipped.
     Ids(&'a [&'a str]),

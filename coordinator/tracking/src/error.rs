@@ -38,7 +38,7 @@ pub enum TrackingError {
     /// Part of the database is corrupt. The rest is usable.
     #[error("{0}")]
     Damaged(String),
-    /// The database is older than the cluster state, and lacks records that the outbox has already dropped.
+    /// The database is older than the cluster state, and lacks accounting records that the cluster no longer has.
     #[error(
         "accounting record {first} does not follow {stored}: the database was restored from a backup that is \
          older than the cluster, or belongs to another cluster; export is paused: see \"Restore\" in \
@@ -47,7 +47,7 @@ pub enum TrackingError {
     Behind {
         /// Sequence number of the last record in the database.
         stored: u64,
-        /// Sequence number of the first record still in the outbox.
+        /// Sequence number of the oldest record that the cluster can still export.
         first: u64,
     },
     /// The database is newer than the cluster state, and has a different record with the same sequence number.

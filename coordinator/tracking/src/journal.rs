@@ -54,7 +54,7 @@ impl Record {
         }
     }
 
-    /// Marks the record invalid if it references one of the given blobs.
+    /// Marks the record invalid if it refers to a blob in `foreign`. The error tells the sender to upload that blob.
     pub(crate) fn reject_files(&mut self, foreign: &BTreeSet<String>) {
         let mut files = self.files().iter();
         if let Some(file) = files.find(|file| foreign.contains(&file.sha256)) {
@@ -346,7 +346,7 @@ fn check_keys<V>(kind: &str, named: &BTreeMap<String, V>) -> Result<(), String> 
     named.keys().try_for_each(|name| check_key(kind, name))
 }
 
-/// Validates a shard's hashes. Paths are checked by the node, which confines them to the working directory.
+/// Validates the file hashes in a checkpoint shard. The node checks that paths stay in the working directory.
 fn check_shard(shard: Box<Shard>) -> Result<Body, String> {
     if let Some(file) = shard.files.iter().find(|file| !is_sha256(&file.sha256)) {
         return Err(format!(
@@ -413,7 +413,7 @@ fn parse_points(names: Vec<Text<'_>>, raw: Vec<RawPoint>) -> Result<Body, String
     }))
 }
 
-/// `[key index, step, time_us, value]`.
+/// A metric point as written in a journal: `[index of the metric name, step, time_us, value]`.
 struct RawPoint {
     key: u32,
     point: Point,
@@ -456,7 +456,7 @@ impl<'de> Deserialize<'de> for RawPoint {
     }
 }
 
-/// A number, or `"NaN"`, `"Infinity"`, `"-Infinity"`.
+/// A metric value in JSON: a number, or the string `"NaN"`, `"Infinity"` or `"-Infinity"`.
 struct Number(f64);
 
 impl<'de> Deserialize<'de> for Number {

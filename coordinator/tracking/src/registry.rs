@@ -20,7 +20,7 @@ pub struct NewVersion {
     pub manifest: serde_json::Value,
     /// Files, the manifest included.
     pub files: Vec<Artifact>,
-    /// Exclusive lower bound for the new version number.
+    /// The new version's number must be greater than this.
     pub above: u64,
     /// Idempotency key.
     pub key: String,

@@ -36,7 +36,7 @@ pub struct AttemptFence {
 /// The result of [`crate::Tracking::append_journal`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AppendResult {
-    /// Highest sequence number durably stored for this writer.
+    /// Highest journal sequence number durably stored for the process that wrote these records.
     pub watermark: u64,
     /// One JSON object per record that has a result, in sequence order. A resent record gets the same result.
     /// Examples: `{"sequence":5,"model":"digits","version":2}` and `{"sequence":6,"error":"..."}`.
@@ -55,7 +55,7 @@ pub struct RunSummary {
     pub status: String,
     /// User who wrote the run's first record.
     pub user: String,
-    /// Tenant of the platform run, or else of the user. Empty for runs recorded by older releases.
+    /// Tenant of the run or, for a run outside the platform, of its user. Empty if recorded by an older version.
     pub tenant: String,
     /// Start time in microseconds since the Unix epoch, or 0 until an SDK opens the run.
     pub started_us: u64,

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 /// Maximum writes per transaction: enough to share the cost of the disk sync without delaying the first write long.
 const MAX_GROUP_SIZE: usize = 64;
-/// Maximum queued writes. In practice, `MAX_PENDING_BYTES` is reached first.
+/// Maximum writes waiting for the writer task. In practice, `MAX_PENDING_BYTES` is reached first.
 const WRITE_QUEUE_CAPACITY: usize = 256;
 /// Number of run ids that a [`Tracking::changed`] subscriber can fall behind before it gets a lag error.
 const CHANGED_BACKLOG: usize = 1024;
@@ -209,7 +209,7 @@ enum WriteOp {
 }
 
 impl WriteOp {
-    /// Returns the cross-coordinator locks to hold. Locks are per run, because a run's writers share its metrics.
+    /// Returns the locks to hold across coordinators. They are per run, as several processes may log the same metric.
     fn locks(&self) -> impl Iterator<Item = &str> {
         let (first, second) = match self {
             Self::Append { run, records, .. } => {

@@ -42,7 +42,7 @@ pub async fn obtain(shared: &Shared) {
     }
 }
 
-/// Renews the certificate at half its lifetime, until shutdown.
+/// Renews the gateway's client certificate each time half its lifetime has passed, until shutdown.
 pub async fn renew(shared: Arc<Shared>, shutdown: CancellationToken) {
     let renewed = async {
         loop {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-/// A logical timestamp within one connection.
+/// A logical timestamp: the number of request and response events so far on one client connection.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark(u64);
 
@@ -12,7 +12,7 @@ pub struct Activity {
     latest: Mark,
     /// Number of requests that are waiting for response data. Each such request has its own timeout.
     waiting: usize,
-    /// The time at which each unsent response chunk was queued.
+    /// For each response chunk not yet written to the client, the logical time at which it became ready.
     unsent: BTreeSet<Mark>,
 }
 

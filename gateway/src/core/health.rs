@@ -1,8 +1,8 @@
-//! Least-requests load balancing with passive health checks, which temporarily eject failing replicas.
+//! Picks the replica with the fewest in-flight requests, and ejects (temporarily avoids) replicas that fail.
 
 use super::SECOND_US;
 
-/// How long a replica is ejected after its first failure: enough for a restart. Doubles with each further failure.
+/// How long a replica is avoided after its first failure: enough for a restart. Doubles with each further failure.
 const BASE_EJECTION_US: u64 = SECOND_US / 4;
 const MAX_EJECTION_US: u64 = 30 * SECOND_US;
 /// Time without failures after which the ejection duration returns to `BASE_EJECTION_US`.
@@ -30,7 +30,7 @@ pub struct ReplicaHealth {
     failures: u32,
     failed_us: u64,
     ejected_until_us: Option<u64>,
-    /// Whether a request is in flight to test for recovery.
+    /// Whether a request is in flight to test if this replica has recovered from its failures.
     is_probing: bool,
     /// Until when to avoid a replica that rejected a request. Rejections are fast, so it would look least loaded.
     backoff_until_us: u64,
@@ -41,7 +41,7 @@ pub struct ReplicaHealth {
 pub struct PeerHealth {
     pub count: usize,
     pub ejected: usize,
-    /// Whether any peer is serving without errors.
+    /// Whether any other replica of the version is serving without errors.
     pub any_healthy: bool,
 }
 
@@ -60,7 +60,7 @@ impl PeerHealth {
         summary
     }
 
-    /// At most half of the replicas may be ejected. If more fail, the cause is probably elsewhere.
+    /// Returns whether one more replica may be ejected. At most half may be: more failures suggest another cause.
     fn allows_ejection(self) -> bool {
         (self.ejected + 1) * 2 <= self.count + 1
     }

@@ -3,7 +3,7 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestTarget<'a> {
     pub model: &'a str,
-    /// Requested version, or `None` for production traffic.
+    /// Model version named in the path. If `None`, the gateway picks a production version by weight.
     pub version: Option<u64>,
     /// Path to forward to the replica, including the leading `/`. May be empty.
     pub rest: &'a str,

@@ -1,4 +1,4 @@
-//! Decides when to send synthetic probes to a canary that has too little traffic to be evaluated.
+//! Decides when to send probes (requests with a model's example input) to a canary with too little real traffic.
 
 use super::SECOND_US;
 use std::collections::VecDeque;

@@ -3,7 +3,7 @@
 pub struct Share<'a> {
     /// Relative weight. A candidate with weight 0 is never picked.
     pub weight: u32,
-    /// Accumulated credit, carried over between picks.
+    /// Running score, kept between picks: it grows by `weight` each time, and the highest score is picked.
     pub credit: &'a mut i64,
 }
 

@@ -57,7 +57,7 @@ struct CacheEntry {
 #[derive(Debug, Default)]
 pub struct TokenCache {
     valid: BTreeMap<TokenHash, CacheEntry>,
-    /// Rejection times. Stored separately so that invalid tokens cannot evict valid ones.
+    /// When each invalid token was rejected. Stored separately so that invalid tokens cannot evict valid ones.
     rejected: BTreeMap<TokenHash, u64>,
     in_outage: bool,
 }

@@ -1,4 +1,4 @@
-//! Per-version traffic counters.
+//! Counts requests, statuses and latencies per model version, for the reports to the coordinator.
 
 use platform_proto::http::{VersionTraffic, latency_bucket};
 use std::collections::BTreeMap;

@@ -134,7 +134,7 @@ impl<'a> Exchange<'a> {
         Ok(response)
     }
 
-    /// Mirrors the request to a shadow version and discards the response.
+    /// Sends a copy of the request to the selected replica of a shadow version, and discards the response.
     fn mirror(&self, body: RequestBody, selection: Selection<Arc<ConnectionPool>>) {
         let shared = Arc::clone(self.shared);
         let template = self.request(RequestBody::Buffered(Bytes::new()));
@@ -355,7 +355,7 @@ impl Drop for WaitGuard<'_> {
     }
 }
 
-/// Returns the upstream path. Defaults to `/openapi.json` for GET and HEAD, and to `/predict` otherwise.
+/// Returns the path to request from the replica. Defaults to `/openapi.json` for GET and HEAD, else `/predict`.
 fn upstream_path(target: &RequestTarget<'_>, parts: &Parts) -> Result<PathAndQuery, Rejection> {
     let is_read_only = parts.method == Method::GET || parts.method == Method::HEAD;
     let default = if is_read_only {

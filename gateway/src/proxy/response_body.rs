@@ -24,11 +24,11 @@ pub struct ResponseStream {
     peeked: Option<Frame<Bytes>>,
     pool: Arc<ConnectionPool>,
     connection: Option<PooledConnection>,
-    /// Request guard, dropped when the body ends.
+    /// Counts the request as in flight on its replica. Dropped when the body ends.
     in_flight: Option<InFlightRequest>,
     /// Maximum time between frames before the response is aborted.
     read_timeout: Duration,
-    /// Concurrency permit, held until the body ends.
+    /// The request's slot in the gateway's limit on concurrent requests, held until the body ends.
     permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -72,7 +72,7 @@ impl ResponseBody {
         Ok(Self::Streaming(Box::new(stream)))
     }
 
-    /// Holds the request's permit for as long as the response occupies a replica.
+    /// Keeps a streamed response counted against the gateway's limit on concurrent requests until it ends.
     pub fn hold_permit(&mut self, permit: OwnedSemaphorePermit) {
         if let Self::Streaming(stream) = self {
             stream.permit = Some(permit);

@@ -154,7 +154,7 @@ impl Connection {
         }
     }
 
-    /// Completes once the condition has held for a full `period`.
+    /// Completes once `holds_since` has been true of the connection's activity for a full `period`.
     async fn until(&self, period: Duration, holds_since: fn(&Activity, Mark) -> bool) {
         loop {
             let mark = self.tracker.activity().mark();

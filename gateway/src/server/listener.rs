@@ -22,7 +22,7 @@ const READ_GRACE_PERIOD: Duration = Duration::from_millis(100);
 /// Delay after a failed accept, typically because the process is out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Accepts connections until shutdown, then drains them.
+/// Accepts connections until shutdown, then gives their in-flight requests time to finish.
 pub async fn serve(
     listener: TcpListener,
     tls: Option<TlsAcceptor>,

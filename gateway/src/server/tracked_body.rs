@@ -59,7 +59,7 @@ pub struct TrackedBody {
 }
 
 impl TrackedBody {
-    /// Wraps `body` and ends the wait, since the response headers are ready.
+    /// Wraps `body` and marks the request as no longer waiting for data, since the response headers are ready.
     pub fn new(body: ResponseBody, mut wait: ResponseWait) -> Self {
         wait.set(false);
         Self { body, wait }

@@ -32,10 +32,10 @@ pub enum RequestBody {
 /// The state of a body that is being streamed from the client.
 #[derive(Debug)]
 pub struct RequestStream {
-    /// Bytes read before the body exceeded the buffer limit.
+    /// Start of the body, read before it turned out to be too large to buffer.
     prefix: Option<Bytes>,
     rest: Incoming,
-    /// Bytes left until the size limit.
+    /// Bytes that the client may still send before the body exceeds `max_bytes`.
     remaining_bytes: u64,
     max_bytes: u64,
     progress: Arc<Progress>,

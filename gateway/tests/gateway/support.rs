@@ -58,7 +58,6 @@ impl Drop for ServerRuntime {
     }
 }
 
-/// The state of the mock coordinator.
 pub struct CoordinatorState {
     table: watch::Sender<RouteTable>,
     /// Index of the routing table that the gateway has applied, taken from the `after` parameter of its last poll.

@@ -21,10 +21,10 @@ pub struct MetricLatest {
     pub count: u64,
 }
 
-/// Result of appending to a journal.
+/// Result of uploading records from a journal, the SDK's on-disk log of tracking data.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct JournalAnswer {
-    /// Highest stored sequence number for this writer.
+    /// Highest sequence number stored for the process that wrote the journal.
     pub watermark: u64,
     /// Results of individual records, such as an assigned model version or an error. Other records are left out.
     pub results: Vec<RecordResult>,
@@ -95,10 +95,10 @@ pub struct TrackedRun {
     /// Last reported progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<Progress>,
-    /// Retained checkpoints, newest first. Lists leave out this field and the following ones.
+    /// Retained checkpoints, newest first. Lists of runs omit this field and the following ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checkpoints: Vec<CheckpointView>,
-    /// Resume point of each attempt after the first.
+    /// For each attempt after the first, the checkpoint from which it resumed, if any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub resumes: Vec<ResumeView>,
     /// Status of the run's output files, per attempt and node.
@@ -143,7 +143,7 @@ pub struct MetricSeries {
 /// The registered models.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ModelList {
-    /// Models, by name.
+    /// Models, sorted by name.
     pub models: Vec<ModelView>,
 }
 

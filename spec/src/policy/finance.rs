@@ -23,7 +23,7 @@ pub struct FinancePolicy {
     pub platform_cost_micro: u64,
 }
 
-/// How shared cost is spread over cost centres.
+/// How the cost of idle GPUs and of the platform itself is spread over cost centres.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SharedCost {

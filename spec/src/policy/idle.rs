@@ -33,7 +33,7 @@ impl Default for IdlePolicy {
 /// A period during which all devices of an attempt are idle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Idleness {
-    /// Start of the uninterrupted series of idle samples.
+    /// Time since which every utilization sample has shown the devices as idle.
     pub since_us: u64,
     /// Time of the latest idle sample. Unsampled time does not count as idle.
     pub seen_until_us: u64,
@@ -46,9 +46,9 @@ pub struct Idleness {
 pub struct Justification {
     /// Who gave the reason, for example `user:ana@nlp`.
     pub by: String,
-    /// The reason.
+    /// Why the run needs to keep its idle GPUs.
     pub reason: String,
-    /// When it was given.
+    /// When the user gave the reason.
     pub at_us: u64,
     /// Time at which the exemption expires.
     pub until_us: u64,

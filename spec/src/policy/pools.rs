@@ -11,7 +11,7 @@ pub enum PoolOrder {
     Fifo,
     /// Shortest first, predicted from the user's previous runs. Runs without a prediction go last.
     ShortestPredicted,
-    /// Runs that have used the least GPU time go first. Usage is grouped into levels, with FIFO within a level.
+    /// Runs that have used the least GPU time go first. Runs in the same range of GPU time used are in FIFO order.
     LeastAttained,
 }
 

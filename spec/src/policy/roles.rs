@@ -1,4 +1,4 @@
-//! Token roles.
+//! The roles that determine what an access token may do.
 
 use crate::InvalidValue;
 use serde::{Deserialize, Serialize};

@@ -15,7 +15,7 @@ pub struct RunPolicy {
     /// Location of custom project templates: a folder available on all machines, or `URL#COMMIT` of a git repository.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub templates: Option<String>,
-    /// Limit of the outputs that a node uploads for an attempt, in bytes. Absent: 1 GiB.
+    /// Maximum total size of the output files that a node uploads for an attempt, in bytes. Absent: 1 GiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outputs_limit_bytes: Option<u64>,
 }

@@ -296,7 +296,7 @@ impl Default for Policy {
 }
 
 impl Policy {
-    /// One minute lets a run load a model and save progress before preemption, yet tenants reclaim their quota quickly.
+    /// 30 seconds let a run load a model and save progress before preemption, yet tenants reclaim their quota quickly.
     fn default_minimum_run_ms() -> u64 {
         30_000
     }

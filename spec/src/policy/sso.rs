@@ -24,9 +24,9 @@ dual_struct! {
         pub scopes: Vec<String>,
         /// The OpenID Connect `prompt` parameter for browser logins. Not sent if empty.
         pub prompt: String,
-        /// Claim from which a new account gets its user name.
+        /// OpenID Connect claim (identity field) from which a new account gets its user name.
         pub user_claim: String,
-        /// Claim that lists the groups of a person.
+        /// OpenID Connect claim (identity field) that lists a user's groups.
         pub groups_claim: String,
         /// How long a platform token stays valid after the SSO provider last confirmed the user's identity.
         pub token_life_ms: u64,

@@ -3,7 +3,7 @@
 
 use crate::{TenantName, UserName};
 
-/// Actor for actions that the leader initiates.
+/// Name under which the leading coordinator's own actions are logged.
 pub const LEADER: &str = "leader";
 
 pub fn user_actor(user: &UserName, tenant: &TenantName) -> String {

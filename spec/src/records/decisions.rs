@@ -39,10 +39,10 @@ pub enum Verdict {
     },
     /// The run is blocked at the head of its tenant's queue in its pool.
     Waits {
-        /// Category of the blocking reason.
+        /// Kind of reason why the run waits, such as `over-quota`.
         tier: String,
         summary: String,
-        /// Detailed reasons, with counts.
+        /// Reasons why nodes do not fit, such as `3 of 4 nodes: model mismatch`.
         reasons: Vec<String>,
     },
     Refused {

@@ -21,7 +21,7 @@ pub struct OutboxRecord {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OutboxBody {
-    /// Usage of a device share that has been released.
+    /// The billing record of a device share, written once the run has freed it.
     Ledger(LedgerRow),
     Audit(AuditEntry),
     Decision(Box<Decision>),
@@ -85,9 +85,9 @@ pub struct LedgerRow {
     pub tags: BTreeMap<String, String>,
     /// Name of the ML model to which the run's cost is attributed.
     pub model: Option<String>,
-    /// Allocation time.
+    /// When the device share was allocated to the run.
     pub start_us: u64,
-    /// Release time.
+    /// When the run freed the device share.
     pub end_us: u64,
     /// Price for each GPU-hour, in millionths of the currency.
     pub price_per_gpu_hour_micro: u64,

@@ -40,12 +40,12 @@ impl SweepParameter {
     }
 }
 
-/// The array elements requested by a submission.
+/// The runs that an array submission asks for: their indexes, parameters and concurrency limit.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ArrayRequest {
     /// Index ranges, in order. If empty, the entries of `parameters` are numbered from 0.
     pub indexes: Vec<IndexRange>,
-    /// Maximum number of elements queued or running at once. `None` means unlimited.
+    /// Maximum number of the array's runs that are queued or running at once. `None` means unlimited.
     pub most_alive: Option<u32>,
     /// Sweep parameters for each element. Empty for a plain array.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 /// Default number of complete checkpoints retained per run.
 pub const DEFAULT_RETAINED: u32 = 2;
 pub const MAX_RETAINED: u32 = 100;
-/// Maximum files in one shard, so that its journal record stays below the size limit.
+/// Maximum files in one process's part of a checkpoint, so that their list fits in one journal record.
 pub const MAX_FILES: usize = 10_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -37,7 +37,7 @@ pub struct Shard {
     pub step: Option<i64>,
     /// Distinguishes consecutive checkpoints that have the same step number or no step number.
     pub sequence: u32,
-    /// Number of ranks that save a shard. A lower bound unless `is_count_exact`.
+    /// Number of ranks that save a part of this checkpoint. A lower bound unless `is_count_exact`.
     pub count: u32,
     /// Whether the script specified `count` explicitly.
     pub is_count_exact: bool,

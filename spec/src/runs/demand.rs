@@ -29,7 +29,7 @@ pub struct RankDemand {
     pub only_model: Option<String>,
     pub cpu_milli: u64,
     pub memory_mib: u64,
-    /// Runtime the node must offer.
+    /// Runtime that the node must support: `process` or `docker`.
     pub runtime: &'static str,
 }
 

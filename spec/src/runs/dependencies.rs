@@ -25,7 +25,7 @@ pub struct Dependency {
 /// Outcome required to satisfy a dependency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DependencyCondition {
-    /// Every element must succeed. The dependent run ends as soon as that becomes impossible.
+    /// The awaited run, or all runs of the array, must succeed. The dependent run ends once that is impossible.
     Ok,
     Any,
 }

@@ -1,4 +1,4 @@
-//! What happens to a run when the lease of its node expires.
+//! What happens to a run when its node has been out of contact for so long that the node's lease expires.
 
 use crate::InvalidValue;
 use schemars::JsonSchema;

@@ -14,7 +14,7 @@ pub struct StartEstimate {
     /// Some of the runs that hold the required resources, earliest end first.
     #[serde(default)]
     pub holders: Vec<BlockingRun>,
-    /// Number of blocking runs omitted from `holders`.
+    /// Number of further runs that hold the required resources but are not listed in `holders`.
     #[serde(default)]
     pub more_holders: u64,
     /// Runs that this run will preempt.
@@ -32,7 +32,7 @@ pub struct StartEstimate {
 }
 crate::serialize_both_names!(StartEstimate: gives_way as "preempts");
 
-/// Queue position of a run within its tenant, and of the tenant within the pool.
+/// Position of a run in its tenant's queue, and of that tenant in the pool's scheduling order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "PositionView")]
 #[serde(remote = "Position")]
@@ -91,7 +91,7 @@ pub struct Change {
     pub flags: String,
     /// Description of the change.
     pub words: String,
-    /// Ids of the runs that would be preempted. Empty if there is free capacity.
+    /// Ids of the runs that the changed request would preempt. Empty if it fits on free capacity.
     #[serde(default)]
     pub gives_way: Vec<String>,
 }

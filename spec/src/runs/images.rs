@@ -58,7 +58,7 @@ fn is_repository(text: &str) -> bool {
     text.len() <= MAX_REPOSITORY_BYTES && path.split('/').all(is_component)
 }
 
-/// The first path component is a registry if it has a dot or a port, or is `localhost`.
+/// Whether the first component of an image name is a registry host: it has a dot or a port, or is `localhost`.
 fn is_registry(text: &str) -> bool {
     let (host, port) = match text.split_once(':') {
         Some((host, port)) => (host, Some(port)),
@@ -78,7 +78,7 @@ fn is_registry(text: &str) -> bool {
         && port.is_none_or(is_port)
 }
 
-/// Accepts lowercase letters and digits joined by single separators.
+/// Whether `text` is a valid part of a repository path: lowercase letters and digits joined by single separators.
 fn is_component(text: &str) -> bool {
     let is_alphanumeric = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     let is_separator = |between: &str| {

@@ -1,11 +1,11 @@
-//! Journal record limits and parsing shared by senders and the tracking store (docs/reference/journal.md).
+//! Size limit and parsing of the records in a run's journal of tracking data (docs/reference/journal.md).
 
 use serde::Deserialize;
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use std::borrow::Cow;
 use std::fmt;
 
-/// Maximum record size, including the newline. Both senders and the store enforce it.
+/// Maximum size of a journal record, including the newline. Both senders and the tracking store enforce it.
 pub const MAX_RECORD_BYTES: usize = 4 << 20;
 
 pub fn too_long_message(bytes: u64) -> String {

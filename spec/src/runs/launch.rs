@@ -48,13 +48,13 @@ pub struct LaunchOptions {
     /// Id of an earlier run whose newest checkpoint this run starts from. Both must belong to the same tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resume_from: Option<String>,
-    /// Whether the run may be time-sliced or moved before it has saved a checkpoint.
+    /// Whether the scheduler may restart the run, to share GPU time or to move it, even if it has no checkpoint yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_restart: bool,
     /// Time without output, metrics or checkpoints after which the run is restarted, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stall_timeout_ms: Option<u64>,
-    /// Files and folders stored as artifacts regardless of the size limit and exclusions.
+    /// Files and folders to store as artifacts even if they exceed the output size limit or match an exclusion.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keep: Vec<String>,
     /// Whether outputs that are not listed in `keep` are discarded.

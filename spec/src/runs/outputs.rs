@@ -17,16 +17,16 @@ pub struct OutputReport {
     pub node: String,
     /// Output files, grouped by status.
     pub groups: Vec<OutputGroup>,
-    /// Time at which the node deletes the retained files. Absent if there are none.
+    /// Time at which the node deletes the output files that it kept without uploading. Absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_until_us: Option<u64>,
-    /// Error from the last on-demand upload of retained files.
+    /// Error from the last request to upload the output files that were left on the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 
 impl OutputReport {
-    /// Returns whether the node retains over-limit files that can be uploaded on demand.
+    /// Returns whether files that exceeded the output size limit are left on the node, to be uploaded on demand.
     pub fn has_files_over_limit(&self) -> bool {
         self.groups
             .iter()
@@ -55,7 +55,7 @@ pub struct OutputGroup {
 pub enum OutputStatus {
     /// Stored as an artifact.
     Stored,
-    /// Over the size limit. Retained on the node and uploaded on demand.
+    /// Exceeds the size limit for an attempt's outputs. Kept on the node and uploaded on demand.
     OverLimit,
     /// Contains a secret of the run, or could not be scanned. Retained on the node and never uploaded.
     Secret,

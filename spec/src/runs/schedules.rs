@@ -1,4 +1,4 @@
-//! Schedule triggers.
+//! The triggers that make a schedule start a run: times, changed data, model alerts or a pipeline's success.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -16,7 +16,7 @@ pub fn duration_ms(ms: u64) -> String {
     duration(ms.saturating_mul(1000))
 }
 
-/// The format of idle notices in the replicated state and the audit log: `45 s`, `30 min`, `2 h`.
+/// Formats a duration for the idle GPU notices in the replicated state and the audit log: `45 s`, `30 min`, `2 h`.
 pub fn idle_duration(span_us: u64) -> String {
     let seconds = span_us / 1_000_000;
     match seconds {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub struct Zone {
     /// IANA name; empty for UTC.
     pub name: String,
-    /// Sorted transitions as (Unix time in microseconds, UTC offset in seconds). The first is at time 0.
+    /// Changes of the UTC offset in order, as (Unix time in microseconds, offset in seconds). The first is at time 0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub offsets: Vec<(u64, i32)>,
 }

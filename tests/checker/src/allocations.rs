@@ -1,4 +1,4 @@
-//! Resource allocations, recomputed from the ranks of active attempts.
+//! Recomputes which GPUs, CPU and memory each run holds, from the ranks of active attempts.
 
 use crate::quota_tree::QuotaTree;
 use coordinator_core::runs::{Run, RunPhase};

@@ -63,7 +63,7 @@ fn pools_to_check(
     }
 }
 
-/// Whether the run is queued and not blocked by a back-off or budget.
+/// Whether the run is queued and not blocked by a retry back-off or an exhausted budget.
 pub fn may_start(state: &State, run: &Run) -> bool {
     run.phase == RunPhase::Queued && !crate::eligibility::is_blocked(state, run)
 }

@@ -1,4 +1,4 @@
-//! Whether a queued run may start, given its back-off, budgets and quotas.
+//! Decides whether a queued run may start, given its retry back-off, budgets and quotas.
 
 use crate::Violation;
 use crate::allocations::Allocations;

@@ -1,4 +1,4 @@
-//! Whether a rank fits on a node given the existing allocations, computed directly from the workload spec.
+//! Decides whether a rank fits on a node next to the existing allocations, working directly from the run's spec.
 
 use crate::allocations::{Allocation, Allocations};
 use crate::quota_tree::QuotaTree;
@@ -106,7 +106,7 @@ impl<'a> RankRequest<'a> {
         u64::from(self.spec.gpu_share_milli.unwrap_or(1000))
     }
 
-    /// Returns the memory that the rank needs on `device`, after applying the cap.
+    /// Returns the GPU memory that the rank needs on `device`, limited by the policy's cap for the run's ML model.
     pub fn memory_mib(&self, device: &DeviceDescription) -> u64 {
         let requested = match self.spec.gpu_memory_mib {
             Some(requested) => requested,
@@ -122,7 +122,7 @@ impl<'a> RankRequest<'a> {
         }
     }
 
-    /// Returns the device's memory minus the driver reserve.
+    /// Returns the device's memory minus the amount that must stay free for the GPU driver.
     pub fn allocatable_mib(&self, device: &DeviceDescription) -> u64 {
         device.memory_mib.saturating_sub(self.driver_reserve_mib)
     }

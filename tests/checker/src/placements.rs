@@ -137,7 +137,7 @@ fn matching_variant<'w, 'a>(
     }
 }
 
-/// Records any quota violation and returns whether the run borrows.
+/// Records any quota violation of a placement, and returns whether the run exceeds its guaranteed quota (borrows).
 fn check_placement_quota(
     state: &State,
     run: &Run,

@@ -22,7 +22,7 @@ struct VictimSet<'a> {
     victims: BTreeSet<RunId>,
 }
 
-/// Checks each preemption in order, then each preemptor's set of victims.
+/// Checks each of the plan's preemptions in order, then each set of runs that is stopped for the same queued run.
 pub fn check(
     state: &State,
     allocations: &Allocations<'_>,
@@ -311,7 +311,7 @@ fn permission_error<'a>(
     ))
 }
 
-/// Checks that the victims are sufficient for the preemptor's capacity and quota, and that each is necessary.
+/// Checks that the preempted runs free enough capacity and quota for the queued run, and that none could be spared.
 fn check_victim_set(
     state: &State,
     allocations: &Allocations<'_>,
@@ -456,7 +456,7 @@ fn quota_error_after(
         .map(|violation| format!("{violation:?}"))
 }
 
-/// Checks that all preemptors in the plan can be matched to distinct nodes.
+/// Checks that all queued runs for which the plan preempts others can be given distinct nodes.
 fn check_distinct_nodes(
     state: &State,
     allocations: &Allocations<'_>,

@@ -18,16 +18,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_LAYOUTS: usize = 1_000;
 
-/// In-flight preemptions from earlier plans.
+/// Preemptions that earlier plans began and that have not completed yet.
 pub struct PendingPreemptions<'a> {
-    /// Queued preemptors that may be waiting for other runs to end, each with its stopping victims.
+    /// Queued runs that preempted others and may still be waiting, each with the runs that are being stopped for it.
     pub preemptors: BTreeMap<RunId, (&'a Run, BTreeSet<RunId>)>,
     /// Stopping runs that no queued run waits for: they were cancelled or evicted, or their preemptor left the queue.
     pub leaving: BTreeSet<RunId>,
 }
 
 impl<'a> PendingPreemptions<'a> {
-    /// Collects the in-flight preemptions, ignoring preemptors for which `has_started` is true.
+    /// Collects the unfinished preemptions. A preempting run for which `has_started` is true does not count as waiting.
     pub fn from_state(
         state: &'a State,
         allocations: &Allocations<'_>,
@@ -92,7 +92,7 @@ impl<'a> PendingPreemptions<'a> {
     }
 }
 
-/// A preemptor that is entitled to capacity once other runs have ended.
+/// A queued run that has preempted others, and is entitled to the capacity that is freed when they end.
 struct PendingPreemptor<'a> {
     run: &'a Run,
     /// The run's requests, by GPU model, that the quotas allow even if all other preemptors start.
@@ -189,7 +189,7 @@ fn match_to_nodes<'w, 'a>(
     waiting
 }
 
-/// Whether all preemptors fit at once, possibly sharing nodes.
+/// Whether all the preempting runs in `waiting` fit at once, possibly sharing nodes.
 fn fit_together(
     state: &State,
     allocations: &Allocations<'_>,

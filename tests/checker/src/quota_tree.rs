@@ -16,11 +16,11 @@ pub struct QuotaTree<'a> {
     model: Option<&'a str>,
 }
 
-/// A tenant's quota status if a request were granted.
+/// Whether granting a request would leave a tenant within its guaranteed quota, borrowing, or over a GPU limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QuotaStatus {
     Guaranteed,
-    /// Milli-GPUs above the guarantee.
+    /// The tenant would exceed its guaranteed quota by this many milli-GPUs.
     Borrows(u64),
     OverLimit {
         tenant: TenantName,
@@ -137,7 +137,7 @@ impl<'a> QuotaTree<'a> {
         }
     }
 
-    /// Returns the idle quota that lending limits make unavailable to `tenant`.
+    /// Returns the idle quota, in milli-GPUs, that `tenant` cannot borrow because its owners limit how much they lend.
     pub fn unlendable_milli(&self, tenant: &TenantName, used: UsageFn<'_>) -> u64 {
         let own = self.path(tenant);
         self.tenants
@@ -247,7 +247,7 @@ impl<'a> QuotaTree<'a> {
             && (goes_first || taker_excess * weight(giving) <= victim_excess * weight(taking))
     }
 
-    /// Returns a subtree's guarantee: its own quota, or else the sum over its children.
+    /// Returns the milli-GPUs guaranteed to a tenant: its own quota or, if it has none, the sum over its children.
     fn guaranteed_milli(&self, name: &TenantName) -> u64 {
         if let Some(entry) = self.entry(name) {
             return entry.quota_milli;

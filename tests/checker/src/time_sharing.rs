@@ -1,4 +1,4 @@
-//! Time sharing: a run's level rises with the GPU time it has used. Queued runs may preempt runs at a higher level.
+//! Time sharing: runs are ranked in levels by GPU time used, and a queued run may preempt one at a higher level.
 
 use coordinator_core::runs::{Attempt, Run};
 use coordinator_core::state::State;
@@ -11,10 +11,10 @@ const SECOND_LEVEL_GPU_US: u128 = 3_200 * 1_000_000;
 /// The feature level that enables time sharing across tenants, migration, and time slices for overdue runs.
 const ACROSS_TENANTS: u32 = 14;
 
-/// The feature level from which a run needs a checkpoint to be time-sliced or moved.
+/// The cluster feature level from which a run needs a checkpoint before it is stopped to share GPU time or to move.
 const NEEDS_CHECKPOINT: u32 = 15;
 
-/// Whether a run may be time-sliced or moved.
+/// Whether the scheduler may stop and restart a run to give others a turn on its GPUs, or to move it.
 pub fn may_restart(state: &State, run: &Run) -> bool {
     let mut checkpoints = run
         .attempts

@@ -79,7 +79,7 @@ pub fn check(
     }
 }
 
-/// Returns each device's island at the fastest known interconnect level: NVLink, PCIe switch or NUMA node.
+/// Returns each GPU's group (island) by the fastest known kind of connection: NVLink, PCIe switch or NUMA node.
 fn device_islands(node: &Node) -> Vec<(&DeviceDescription, Option<u32>)> {
     let devices = &node.description.devices;
     let islands = |device: &DeviceDescription| device.wiring.nvlink_island;

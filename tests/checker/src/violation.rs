@@ -58,7 +58,7 @@ pub enum Violation {
     DeviceOvercommitted {
         run: RunId,
         device: DeviceId,
-        /// Total share after the placement. The maximum is 1000.
+        /// Allocated share of the device after the placement, in thousandths. At most 1000 is allowed.
         share_milli: u64,
         /// Total allocated memory after the placement.
         memory_mib: u64,
@@ -82,10 +82,10 @@ pub enum Violation {
     },
     NonPreemptibleBorrows {
         run: RunId,
-        /// The part of the request above the guarantee.
+        /// Requested milli-GPUs that exceed the tenant's guaranteed quota.
         borrowed_milli: u64,
     },
-    /// A run borrows more than the lending limits allow.
+    /// A run borrows more idle quota than the owning tenants' lending limits allow.
     OverLendingLimit {
         run: RunId,
         requested_milli: u64,
@@ -100,11 +100,11 @@ pub enum Violation {
         /// The run that was placed instead.
         by: RunId,
     },
-    /// A borrowing run takes capacity that a run within its guarantee could have used.
+    /// A run on borrowed quota takes capacity that a run within its tenant's guaranteed quota could have used.
     BorrowerPlacedFirst {
-        /// The queued run that is within its guarantee.
+        /// The run that stays queued although it is within its tenant's guaranteed quota.
         run: RunId,
-        /// Number of nodes that would fit a rank without the borrowers.
+        /// Number of nodes on which a rank of the queued run would fit, had the borrowing runs not been placed.
         fitting: usize,
         ranks: u32,
     },
@@ -119,11 +119,11 @@ pub enum Violation {
     TakesNominatedCapacity {
         preemptor: RunId,
     },
-    /// A rank spans several interconnect islands although it fits in one.
+    /// A rank's GPUs span several islands (groups of GPUs with a fast interconnect), although it fits in one.
     SplitOverIslands {
         run: RunId,
         node: NodeName,
-        /// A node on which the rank fits in one island.
+        /// A node on which the rank fits in one island (a group of GPUs with a fast interconnect).
         fits_on: NodeName,
     },
     /// A multi-node run spans more racks than necessary, or fewer than possible if it requested spreading.
@@ -142,7 +142,7 @@ pub enum Violation {
     /// A run placed on reserved devices might still be running when the reservation starts.
     DelaysReservation {
         run: RunId,
-        /// The backfilled run.
+        /// The run that was placed on the reserved devices ahead of the reservation (backfilled).
         by: RunId,
         /// Latest end time of the backfilled run, or `None` if it has no time limit.
         end_us: Option<u64>,
@@ -169,7 +169,7 @@ pub enum Violation {
     },
     WithinMinRunTime {
         run: RunId,
-        /// End of the minimum run time.
+        /// Time until which the minimum run time protects the run from preemption.
         exempt_until_us: u64,
     },
     /// The priority and quota rules do not permit a preemption.
@@ -178,7 +178,7 @@ pub enum Violation {
         preemptor: RunId,
         reason: String,
     },
-    /// A preemptor could start without preempting one of its victims.
+    /// A run is preempted needlessly: the queued run (`preemptor`) could start without stopping it.
     UnnecessaryVictim {
         run: RunId,
         preemptor: RunId,
@@ -186,21 +186,21 @@ pub enum Violation {
         fitting: usize,
         ranks: u32,
     },
-    /// A preemptor would not fit even after all of its victims have ended.
+    /// A queued run would not fit even after all the runs preempted for it have ended.
     InsufficientVictims {
         preemptor: RunId,
         /// Number of nodes that would fit a rank.
         fitting: usize,
         ranks: u32,
     },
-    /// A preemptor would fit, but a quota would still block it.
+    /// A queued run would fit after preempting others, but a quota would still block it.
     PreemptorOverQuota {
         preemptor: RunId,
         reason: String,
     },
-    /// The plan's preemptors cannot be matched to distinct nodes.
+    /// The queued runs for which the plan preempts others cannot all be given distinct nodes.
     PreemptorsConflict {
-        /// The first preemptor that cannot be matched.
+        /// The first preempting run for which too few nodes are left.
         preemptor: RunId,
     },
 }

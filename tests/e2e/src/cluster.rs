@@ -94,7 +94,7 @@ impl Cluster {
         Self::start_on(count, None)
     }
 
-    /// Like [`Self::start`], with an optional shared database.
+    /// Like [`Self::start`]. If `database` is a PostgreSQL URL, the coordinators share it instead of using SQLite.
     pub fn start_on(count: usize, database: Option<String>) -> Cluster {
         Self::start_inner(&binary(), count, database, None)
     }
@@ -152,12 +152,12 @@ impl Cluster {
         cluster
     }
 
-    /// Returns the network namespace of a simulated host, if the cluster is isolated.
+    /// Returns the network namespace of a simulated host, or `None` if the cluster does not use namespaces.
     fn machine(&self, name: &str) -> Option<String> {
         self.network.as_ref().map(|network| network.namespace(name))
     }
 
-    /// Allocates a coordinator's listen address. In an isolated cluster, also mounts its disk.
+    /// Allocates a coordinator's listen address. If the cluster uses network namespaces, also mounts its small disk.
     fn new_address(&self, id: u64) -> SocketAddr {
         let Some(network) = &self.network else {
             return free_address();
@@ -325,7 +325,7 @@ impl Cluster {
         Some(all.swap_remove(at))
     }
 
-    /// Whether a coordinator is reachable from the leader and less than 1,000 entries behind.
+    /// Whether a coordinator is reachable from the leader and less than 1,000 Raft log entries behind it.
     pub fn is_caught_up(&self, id: u64) -> bool {
         self.status_of(id).is_some_and(|entry| {
             let behind = entry["behind_entries"].as_u64();

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An HTTP client for one server and identity.
+/// An HTTP client that sends all requests to one server with the same token.
 #[derive(Debug, Clone)]
 pub struct HttpClient {
     pub address: SocketAddr,
@@ -63,7 +63,7 @@ impl HttpClient {
         }
     }
 
-    /// Sends a JSON request with an idempotency key. After an error, the outcome is unknown.
+    /// Sends a JSON request with an idempotency key. After an I/O error, the server may or may not have applied it.
     pub fn send_json(
         &self,
         method: &str,

@@ -90,7 +90,7 @@ impl Load {
         failures.cloned().collect()
     }
 
-    /// Waits until several more records of each writer are acknowledged.
+    /// Waits until the store has acknowledged several more records from each writer.
     pub async fn wait_for_acks(&self) {
         self.wait_for_progress("acknowledged", |stats| {
             stats.acknowledged.load(Ordering::SeqCst)

@@ -18,7 +18,7 @@ pub struct OverlapProbe {
 }
 
 impl OverlapProbe {
-    /// Submits a probe to `pool`, with the default pool as fallback.
+    /// Submits a run that fails if two of its attempts overlap. It prefers `pool` and falls back to the default pool.
     pub fn submit(
         platform: &Platform,
         name: &str,
@@ -47,7 +47,7 @@ impl OverlapProbe {
         OverlapProbe { id, holders }
     }
 
-    /// Waits until the given attempt holds the lock. Panics if two attempts overlapped.
+    /// Waits until attempt `number` has started and taken the probe's file lock. Panics if two attempts overlapped.
     #[track_caller]
     pub fn wait_for_attempt(&self, platform: &Platform, number: u32) {
         let line = number.to_string();
@@ -65,7 +65,7 @@ impl OverlapProbe {
         );
     }
 
-    /// Returns the number of attempts that have acquired the lock.
+    /// Returns the number of attempts that have started and taken the probe's file lock.
     pub fn attempts(&self) -> usize {
         fs::read_to_string(&self.holders).map_or(0, |holders| holders.lines().count())
     }

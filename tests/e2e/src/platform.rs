@@ -131,7 +131,7 @@ impl Platform {
         self.folder.path().join("home")
     }
 
-    /// Returns the default working folder of commands. It is empty, so there is nothing to package.
+    /// Returns the default working folder of commands. It is empty, so `platform run` has no files to upload.
     fn work_folder(&self) -> PathBuf {
         self.folder.path().join("empty")
     }
@@ -147,7 +147,7 @@ impl Platform {
         self.options.environment = environment.iter().map(own).collect();
     }
 
-    /// Spawns the process without waiting for it. A relaunch reuses the port.
+    /// Spawns `platform up` without waiting until it is ready. A relaunch reuses the port.
     pub fn launch(&mut self) {
         assert!(self.child.is_none(), "the platform is already running");
         let log = File::options()

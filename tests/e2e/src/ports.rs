@@ -1,4 +1,4 @@
-//! Ports that stay free until a test's server listens on them, and while that server restarts.
+//! Reserves ports for test servers, so that nothing else takes them before a server starts or while it restarts.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

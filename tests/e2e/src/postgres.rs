@@ -113,7 +113,7 @@ impl Postgres {
         postgres
     }
 
-    /// Creates a database and returns its URL for the unprivileged user.
+    /// Creates a database and returns a URL that connects to it as the unprivileged database user.
     pub fn database(&self) -> String {
         let name = format!("test_{}", self.databases.fetch_add(1, Ordering::Relaxed));
         let statement = format!("CREATE DATABASE {name} TEMPLATE {TEMPLATE}");
@@ -142,7 +142,7 @@ impl Postgres {
         finish(&mut psql)
     }
 
-    /// Forces a checkpoint and returns the path of a table's data file.
+    /// Flushes PostgreSQL's buffers to disk with a checkpoint, and returns the path of a table's data file.
     pub fn table_file(&self, url: &str, table: &str) -> PathBuf {
         let path = format!("SELECT pg_relation_filepath('{table}')");
         let path = self.sql(url, &path);

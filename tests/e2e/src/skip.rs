@@ -18,7 +18,7 @@ pub fn skip(reason: &str) {
     }
 }
 
-/// Reports that the current test runs without one of its parts.
+/// Reports that the current test skips one part, while the rest of it runs.
 pub fn skip_part(part: &str, reason: &str) {
     report(&format!("{part} of {}", test_name()), reason);
 }

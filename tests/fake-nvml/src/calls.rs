@@ -33,7 +33,7 @@ const TOO_SMALL: nvmlReturn_t = nvmlReturn_enum_NVML_ERROR_INSUFFICIENT_SIZE;
 
 /// `NVML_NVLINK_MAX_LINKS` of nvml.h since driver 590.
 const MAX_LINKS: c_uint = 36;
-/// Interval at which a blocked call rereads the script.
+/// Interval at which a deliberately blocked NVML call rereads `script.json`.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// `NVML_VALUE_NOT_AVAILABLE`, reported when a process's memory usage is unknown.
 const UNAVAILABLE: c_ulonglong = c_ulonglong::MAX;
@@ -45,7 +45,7 @@ fn respond(call: &str, handler: impl FnOnce(&Script) -> NvmlResult) -> nvmlRetur
     respond_with_target(call, None, handler)
 }
 
-/// Like `respond`, but also applies hangs scripted for the `target` board.
+/// Like `respond`, but also hangs if `script.json` says so for the GPU `target`.
 fn respond_with_target(
     call: &str,
     target: Option<nvmlDevice_t>,
@@ -69,7 +69,7 @@ fn respond_with_target(
     }
 }
 
-/// The board or MIG instance that a handle refers to.
+/// The physical GPU or MIG instance that an NVML device handle refers to.
 struct Device<'a> {
     board: &'a Board,
     slice: Option<&'a Slice>,
@@ -81,7 +81,8 @@ impl Device<'_> {
             .map_or(&self.board.processes, |slice| &slice.processes)
     }
 
-    /// Returns a board-level reading, or `NOT_SUPPORTED` for a MIG instance.
+    /// Returns a measurement that only physical GPUs have, or `NOT_SUPPORTED` if it is absent or this is a MIG
+    /// instance.
     fn reading<T>(&self, value: Option<T>) -> Result<T, nvmlReturn_t> {
         value.filter(|_| self.slice.is_none()).ok_or(NOT_SUPPORTED)
     }

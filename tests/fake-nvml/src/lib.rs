@@ -24,7 +24,7 @@ const SCRIPT: &str = "script.json";
 /// JSON Lines file in which [`calls`] records cgroup memory limits.
 const LIMITS: &str = "memory-limits.jsonl";
 
-/// A copy of the library and its script in a temporary folder.
+/// A fake GPU driver: a temporary folder with a copy of this library and the `script.json` that sets its responses.
 #[derive(Debug)]
 pub struct Driver {
     folder: tempfile::TempDir,
@@ -57,7 +57,7 @@ impl Driver {
         Ok(driver)
     }
 
-    /// Replaces the script.
+    /// Replaces `script.json`, which defines the fake driver's responses.
     ///
     /// # Errors
     ///

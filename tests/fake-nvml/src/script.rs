@@ -15,7 +15,7 @@ pub struct Script {
     pub devices: Vec<Board>,
     /// NVML functions that hang until the test removes them from this list.
     pub hangs: BTreeSet<String>,
-    /// Calls that fail for every device, with their `nvmlReturn_t`.
+    /// NVML functions that fail for every device, each with the `nvmlReturn_t` error that it returns.
     pub fails: BTreeMap<String, u32>,
     /// Events in delivery order. Each is delivered once.
     pub events: Vec<Event>,
@@ -49,7 +49,6 @@ pub struct Board {
     pub bus_id: String,
     /// Whether the GPU uses host memory. If so, memory queries are not supported.
     pub is_integrated: bool,
-    /// Total memory.
     pub memory_mib: u64,
     /// Memory in use. Defaults to the sum over `processes`.
     pub memory_used_mib: Option<u64>,
@@ -59,13 +58,11 @@ pub struct Board {
     pub utilization_percent: Option<u32>,
     /// Memory bandwidth utilisation.
     pub memory_utilization_percent: Option<u32>,
-    /// Power draw.
     pub power_milliwatts: Option<u32>,
     /// Core temperature.
     pub temperature_celsius: Option<u32>,
     /// Streaming multiprocessor clock rate.
     pub sm_clock_mhz: Option<u32>,
-    /// Memory clock rate.
     pub memory_clock_mhz: Option<u32>,
     /// Bits of `nvmlClocksThrottleReasons`.
     pub throttle_reasons: Option<u64>,
@@ -79,9 +76,9 @@ pub struct Board {
     pub is_lost: bool,
     /// NVML functions that hang on this GPU until the test removes them from this list.
     pub hangs: BTreeSet<String>,
-    /// Calls that fail, with their `nvmlReturn_t`.
+    /// NVML functions that fail on this GPU, each with the `nvmlReturn_t` error that it returns.
     pub fails: BTreeMap<String, u32>,
-    /// Processes using the board.
+    /// Processes using this GPU.
     pub processes: Vec<Process>,
     /// MIG instances by slot, or `None` if MIG is disabled.
     pub slices: Option<Vec<Slice>>,
@@ -107,7 +104,6 @@ pub struct Slice {
     pub uuid: String,
     /// MIG profile, such as `1g.10gb`.
     pub profile: String,
-    /// Total memory.
     pub memory_mib: u64,
     /// Processes using the instance.
     pub processes: Vec<Process>,
@@ -131,7 +127,7 @@ pub struct Process {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Event {
-    /// Index of the board.
+    /// Index of the affected GPU in the script's `devices`.
     pub device: usize,
     /// Zero-based slot of the affected MIG instance, or `None` for a board-wide error.
     pub slice: Option<u32>,

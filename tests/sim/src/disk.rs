@@ -10,7 +10,7 @@ use coordinator_replica::{
 use fastrand::Rng;
 use raft::eraftpb::{Entry, HardState, SnapshotMetadata};
 
-/// Persistent Raft state of one member.
+/// Persistent Raft state of one simulated coordinator.
 #[derive(Debug, Clone)]
 pub struct Disk {
     initial_metadata: SnapshotMetadata,
@@ -31,12 +31,12 @@ struct PendingWrite {
 }
 
 impl Disk {
-    /// Creates the disk of a member that bootstraps the cluster.
+    /// Creates the disk of a coordinator that bootstraps the cluster.
     pub fn founding(voters: &[u64]) -> Self {
         Self::with_metadata(bootstrap_metadata(voters))
     }
 
-    /// Creates the disk of a member that joins an existing cluster.
+    /// Creates the disk of a coordinator that joins an existing cluster.
     pub fn joining() -> Self {
         Self::with_metadata(joining_metadata())
     }
@@ -71,7 +71,7 @@ impl Disk {
         }
     }
 
-    /// Writes a hard state that a crash may lose.
+    /// Writes Raft's term, vote and commit index (the hard state) without syncing, so a crash may lose them.
     pub fn write_unsynced(&mut self, hard_state: &HardState) {
         self.hard_state = hard_state.clone();
     }

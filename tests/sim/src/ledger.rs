@@ -4,7 +4,7 @@ use crate::Defect;
 use platform_spec::{OutboxBody, OutboxRecord, TenantName};
 use std::collections::BTreeMap;
 
-/// Summary of the records exported from the outbox.
+/// The simulated accounting database: a summary of the cost and audit records that coordinators have exported.
 #[derive(Debug, Default)]
 pub struct Ledger {
     pub last_sequence: u64,

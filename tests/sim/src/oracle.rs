@@ -45,13 +45,13 @@ impl fmt::Display for Violation {
 pub struct Oracle {
     /// The first violation.
     pub violation: Option<Violation>,
-    /// The state after every entry that any member has applied.
+    /// The expected state, built from every log entry that any coordinator has applied.
     pub reference: State,
     /// Events produced by each command, by log index.
     pub history: BTreeMap<u64, Vec<Event>>,
     /// Last log index applied to `reference`.
     applied_index: u64,
-    /// Digests of `reference` at each full check, by log index.
+    /// Hashes of the `reference` state, taken every `FULL_CHECK_INTERVAL` log entries, by log index.
     digests: BTreeMap<u64, [u8; 32]>,
     guardrails: Guardrails,
     /// Usage per tenant up to `counted_us`, in milli-GPU microseconds.
@@ -137,7 +137,7 @@ impl Oracle {
         }
     }
 
-    /// Checks I11: all members produce the same events for a command and have the same state at a log index.
+    /// Checks invariant I11: at each log index, all coordinators produce the same events and have the same state.
     pub fn compare(&mut self, at_us: u64, member: u64, state: &State, applied: &[AppliedEntry]) {
         let index = state.index();
         let differs = applied.iter().find(|applied| {
@@ -158,7 +158,7 @@ impl Oracle {
         }
     }
 
-    /// Accrues usage since the previous command, then records the current allocations.
+    /// Adds each tenant's GPU time since the previous command to its total, then records the GPUs that it now holds.
     fn accrue_usage(&mut self) {
         let now_us = self.reference.time_us();
         let elapsed_us = now_us - self.counted_us;
@@ -271,7 +271,7 @@ impl Oracle {
         }
     }
 
-    /// Returns the runs acknowledged to users so far.
+    /// Returns the runs whose submission has been confirmed to a user so far.
     pub fn acknowledged_runs(&self) -> impl Iterator<Item = RunId> + '_ {
         self.acknowledged.values().copied()
     }
@@ -289,7 +289,7 @@ impl Oracle {
         )
     }
 
-    /// Checks that all members agree and that no run or charge was lost, duplicated or miscounted.
+    /// Checks that all coordinators have the same state and that no run or charge was lost, duplicated or miscounted.
     pub fn check_final_state(
         &mut self,
         at_us: u64,

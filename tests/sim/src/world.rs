@@ -58,7 +58,7 @@ pub enum SimEvent {
         call: usize,
         attempt: u32,
     },
-    /// The watcher reconnects to a random coordinator.
+    /// The client that watches the event stream reconnects to a random coordinator.
     Watch,
     /// A request for the events after log index `seen` reaches a coordinator.
     WatchRequest {
@@ -103,9 +103,9 @@ pub struct World {
     pub planted: Option<Defect>,
     pub network: Network,
     pub members: Vec<Member>,
-    /// Highest member ID assigned so far.
+    /// Highest coordinator ID assigned so far.
     pub last_member: u64,
-    /// Member IDs that the Raft group should converge to.
+    /// IDs of the coordinators that the Raft group should end up with.
     pub desired_members: BTreeSet<u64>,
     pub machines: Vec<Machine>,
     pub sessions: BTreeMap<u64, Session>,
@@ -347,7 +347,7 @@ impl World {
         self.queue.insert(key, event);
     }
 
-    /// Returns the index of the member with this ID, or `None` if it was replaced.
+    /// Returns the index in `members` of the coordinator with this ID, or `None` if it was replaced.
     pub fn position(&self, id: u64) -> Option<usize> {
         self.members.iter().position(|member| member.id == id)
     }

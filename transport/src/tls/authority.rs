@@ -12,7 +12,7 @@ use time::OffsetDateTime;
 
 /// Validity period of an issued certificate. Certificates are renewed halfway through it.
 pub const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
-/// The CA must outlive the machines, because replacing it forces all of them to rejoin.
+/// Validity period of the CA. It must outlast the machines, because replacing the CA forces them all to rejoin.
 const CA_LIFETIME: Duration = Duration::from_secs(20 * 365 * 24 * 3_600);
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(600);
 

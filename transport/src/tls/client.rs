@@ -54,7 +54,7 @@ pub fn pinned_client_config(ca_fingerprint: &str) -> Result<ClientConfig, Transp
         .with_no_client_auth())
 }
 
-/// Trusts the CA with this fingerprint, which the server must include in its chain.
+/// Trusts a server only if its certificate chain includes, and leads to, the CA with this fingerprint.
 #[derive(Debug)]
 struct PinnedCa {
     fingerprint: String,

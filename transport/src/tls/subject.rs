@@ -17,7 +17,7 @@ pub enum Party {
     Gateway(String),
 }
 
-/// A certificate holder and its cluster credential.
+/// The coordinator, agent or gateway that a certificate names, and the credential by which it can be revoked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subject {
     pub party: Party,

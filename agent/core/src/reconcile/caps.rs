@@ -64,7 +64,7 @@ impl Core {
         actions
     }
 
-    /// Queues a report because the enforcement of the rank's caps has changed.
+    /// Schedules a report to the coordinator, because the way the rank's GPU memory caps are enforced has changed.
     pub fn enforcement_changed(&mut self, key: Key) {
         if self.ranks.contains_key(&key) {
             self.outbox.mark_changed(key);

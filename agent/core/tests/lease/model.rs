@@ -28,7 +28,7 @@ pub enum Rule {
     Watchdog,
     /// Restarting the agent does not extend the lease.
     RestartKeepsLease,
-    /// The leader ignores a node while its loss is being committed.
+    /// The leader ignores a node while the decision to declare that node lost is being committed.
     CutOffBeforeTheLoss,
     /// No attempt starts after the lease has expired.
     StartsUnderALease,
@@ -90,16 +90,16 @@ pub struct World {
     silent_ticks: u8,
     deposed_leader_ticks: u8,
     request: Option<NodeMessage>,
-    /// Age of the request that the in-flight renewal responds to.
+    /// If a lease renewal is on its way to the node, the age in ticks of the request that it answers.
     renewal: Option<u8>,
     start: Option<u8>,
     report: Option<u8>,
     agent: Agent,
     /// Ticks since the newest lease was requested.
     lease_age: u8,
-    /// Attempts ever started on this node.
+    /// Bit set of the attempts ever started on this node.
     started: u8,
-    /// Attempts running on this node.
+    /// Bit set of the attempts running on this node.
     alive_here: u8,
     alive_elsewhere: u8,
     ticks_since_drift: u8,

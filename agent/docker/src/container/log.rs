@@ -33,9 +33,9 @@ pub(crate) enum CopyError {
     File(#[from] io::Error),
 }
 
-/// Stores the timestamp of the daemon's first line. A different timestamp later means that the log was rotated.
+/// File with the timestamp of the first line in Docker's log. If that timestamp changes, Docker has rotated the log.
 const FIRST_TIMESTAMP_FILE: &str = "log.first";
-/// Stores the position of the last copied chunk.
+/// File with the position of the last chunk copied from Docker's log to the attempt's log.
 const POSITION_FILE: &str = "log.last";
 const ROTATION_NOTICE: &str =
     "log lines may be missing here: Docker rotated its log files while the agent was down";

@@ -9,10 +9,10 @@ use agent_core::Exit;
 use agent_runtime::attempt::LaunchFailure;
 use bollard::models::{ContainerCreateBody, HostConfig};
 
-/// The daemon mounts this program into every container, regardless of the image.
+/// Command of the test container. Docker mounts this program into every container, regardless of the image.
 const NOOP_COMMAND: [&str; 2] = ["/sbin/docker-init", "--version"];
 
-/// Runs the probe in any local image. Without an image, only checks that the daemon responds.
+/// Starts a no-op container from any local image. If there is no image, only checks that Docker responds.
 pub(crate) async fn run(daemon: &Daemon, owner: &Owner) -> Result<(), LaunchFailure> {
     daemon.refresh_capabilities().await?;
     let Some(image) = daemon.image_names().await?.into_iter().next() else {

@@ -73,7 +73,7 @@ const INFINIBAND_DEVICES: &str = "/dev/infiniband";
 /// The smallest memory limit that Docker accepts.
 const MIN_MEMORY_MIB: u64 = 6;
 
-/// Returns the working folder inside the container. Fails if it is missing or outside the package.
+/// Returns the working folder inside the container. Fails if it is missing or outside the run's uploaded code.
 pub(crate) fn working_folder(attempt: &Attempt) -> Result<PathBuf, LaunchFailure> {
     let requested = Path::new(&attempt.assignment.workload.working_folder);
     let is_inside = requested
@@ -125,7 +125,7 @@ pub(crate) fn library_path<'a>(
     loader::library_path(origin, variables).map_err(LaunchFailure::user)
 }
 
-/// Builds the complete creation request.
+/// Builds the Docker request that creates an attempt's container.
 pub(crate) fn container(
     attempt: &Attempt,
     prepared: PreparedImage,
@@ -437,7 +437,7 @@ pub(crate) fn is_on_bridge(assignment: &Assignment, capabilities: &Capabilities)
     GangNetwork::of(assignment).is_none() && network(assignment, capabilities) == BRIDGE
 }
 
-/// Selects the network mode. Gangs use unpublished ports, so without an overlay they need host networking.
+/// Selects the network mode. Multi-node runs use unpublished ports, so without an overlay they need the host's.
 fn network(assignment: &Assignment, capabilities: &Capabilities) -> &'static str {
     match assignment.member_count {
         0 | 1 => single_node_network(assignment, capabilities),

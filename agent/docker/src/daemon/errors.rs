@@ -38,7 +38,7 @@ pub(crate) fn unavailable(error: Error) -> LaunchFailure {
     ))
 }
 
-/// Maps an error response with `explain`. Any other error means that the daemon is unreachable.
+/// Converts an error response from Docker with `explain`. An error without a response means Docker is unreachable.
 pub(crate) fn rejected(error: Error, explain: impl FnOnce(&str) -> LaunchFailure) -> LaunchFailure {
     match status(&error) {
         Some(_) => explain(&error_message(error)),

@@ -78,7 +78,7 @@ pub(crate) fn is_transient(message: &str) -> bool {
         && (contains_any(message, &UNREACHABLE) || contains_any(message, &BUSY))
 }
 
-/// Classifies a failed pull.
+/// Classifies a failed image pull as the user's or the node's fault.
 pub(crate) fn pull(image: &str, message: &str) -> LaunchFailure {
     let message = message.trim();
     if contains_any(message, &NO_SPACE) {
@@ -123,7 +123,7 @@ pub(crate) fn missing_program(image: &str, program: &str, reason: &str) -> Launc
     ))
 }
 
-/// Classifies a failure to start the installer.
+/// Classifies a failure to start the container that installs requirements as the user's or the node's fault.
 pub(crate) fn installer(image: &str, message: &str) -> LaunchFailure {
     if contains_any(message, &["executable file not found"]) {
         return LaunchFailure::user(format!(
@@ -163,7 +163,7 @@ pub(crate) fn install(image: &str, exit: &Exit, output: &str, is_full: bool) -> 
     }
 }
 
-/// Classifies a failure to build the environment image.
+/// Classifies a failure to build the image with a run's requirements as the user's or the node's fault.
 pub(crate) fn build(image: &str, message: &str) -> LaunchFailure {
     let message = message.trim();
     if contains_any(message, &NO_SPACE) {
@@ -229,7 +229,7 @@ const USER_START_ERRORS: [(&[&str], &str, &str); 9] = [
     ),
 ];
 
-/// Classifies a failure to create or start a container.
+/// Classifies a failure to create or start a container as the user's or the node's fault.
 pub(crate) fn start(message: &str) -> LaunchFailure {
     let message = message.trim();
     let is_match = |&pattern: &&str| contains_any(message, &[pattern]);

@@ -46,7 +46,7 @@ impl Image {
     }
 }
 
-/// Selects the images beyond `limit` that were not used recently. The input is sorted by ascending idle time.
+/// Selects images idle for over a day, sparing the first `limit`. `entries` must be sorted by ascending idle time.
 pub(crate) fn evictable<T>(
     entries: impl IntoIterator<Item = (T, Duration)>,
     limit: usize,

@@ -32,7 +32,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(1800);
 #[derive(Debug)]
 pub(crate) struct Installation<'a> {
     pub(crate) attempt: &'a Attempt,
-    /// The run's limits, so that installation cannot exhaust the memory of other runs.
+    /// The run's CPU and memory limits, applied to the installer so that it cannot exhaust the memory of other runs.
     pub(crate) limits: Limits,
     pub(crate) base: &'a Image,
     /// Tar archive of `install.py` and its inputs.

@@ -17,7 +17,7 @@ const LABEL_INSTALLS: &str = "platform.installs";
 const SBOM_PATH: &str = "/opt/platform/environment/bill-of-materials.cdx.json";
 const CA_BUNDLE_FILE: &str = "certificates.pem";
 
-/// pip variables passed to the installer. The others name host paths or change how requirements resolve.
+/// pip variables passed to the installer. Those not listed name host paths or change how requirements resolve.
 const PIP_VARIABLES: [&str; 10] = [
     "PIP_DEFAULT_TIMEOUT",
     "PIP_EXTRA_INDEX_URL",
@@ -125,7 +125,7 @@ impl Recipe {
         ]
     }
 
-    /// Copies only the environment from the intermediate image, whose metadata may contain index credentials.
+    /// Returns a Dockerfile that copies just the environment from `installed`, whose metadata may hold credentials.
     fn dockerfile(&self, installed: &str) -> String {
         let base = &self.base;
         format!(

@@ -13,7 +13,7 @@ use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::Command;
 
-/// See RFC 7348, section 5.
+/// The UDP port of VXLAN (RFC 7348, section 5).
 pub(crate) const VXLAN_PORT: u16 = 4789;
 pub(crate) const BRIDGE_PREFIX: &str = "plg-";
 /// How often the firewall rules are checked, and so the longest that they stay missing after a firewall reload.

@@ -32,7 +32,7 @@ const IPV6_OVERHEAD: u32 = 70;
 const DEFAULT_MTU: u32 = 1500;
 const TUNNEL_PREFIX: &str = "plx-";
 
-/// One node's configuration of a gang network.
+/// One node's settings for the private overlay network that connects the containers of a multi-node run.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct GangNetwork {
     vni: u64,
@@ -47,7 +47,7 @@ pub(crate) struct GangNetwork {
 }
 
 impl GangNetwork {
-    /// Returns `None` if the gang uses host networking.
+    /// Derives the rank's overlay network settings. Returns `None` if the run has no overlay network.
     pub(crate) fn of(assignment: &Assignment) -> Option<Self> {
         let (rank, nodes) = (assignment.key.member, &assignment.gang_addresses);
         Self::plan(rank, nodes, assignment.epoch)

@@ -1,4 +1,4 @@
-//! Adopts the containers of known runs at agent start-up, and removes orphans.
+//! At agent start-up, resumes supervising the containers of known runs and removes this agent's other containers.
 
 use super::exit;
 use super::launch::record_start;

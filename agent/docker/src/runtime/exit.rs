@@ -27,7 +27,7 @@ pub(super) fn ended_now(exit: Exit) -> Observation {
 /// Returns whether the daemon stopped the container, as it does on shutdown and after a crash. A workload that
 /// checkpoints on SIGTERM may then exit with 0 although it is unfinished.
 ///
-/// A restarted daemon has lost its events, so the launcher's record decides. With no record, returns true.
+/// A restarted daemon has lost its events, so the launcher's record decides. Without one, a restart counts as a stop.
 fn is_stopped(has_stop_event: bool, recorded: Option<ContainerEnd>, has_restarted: bool) -> bool {
     match recorded {
         Some(ContainerEnd::Stopped) => true,
@@ -111,7 +111,7 @@ impl Shared {
         )
     }
 
-    /// Copies any output that was missed while following.
+    /// Copies to the attempt's log any output of an exited container that was missed while it ran.
     async fn drain(&self, attempt: &Attempt, container: &ContainerInfo) {
         for _ in 0..MAX_LOG_TRIES {
             match log::copy_remaining(&self.daemon, container, &attempt.log()).await {

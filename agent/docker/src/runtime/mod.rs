@@ -153,7 +153,7 @@ impl DockerRuntime {
         }
     }
 
-    /// Adopts the attempts, retrying until the daemon responds.
+    /// Takes over the attempts that were recorded before the agent restarted, retrying until Docker responds.
     pub async fn adopt_with_retry(&self, attempts: Vec<Arc<Attempt>>) -> Vec<(Key, Observation)> {
         loop {
             match self.adopt(attempts.clone()).await {

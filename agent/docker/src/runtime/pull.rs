@@ -62,7 +62,7 @@ impl Shared {
         }
     }
 
-    /// Removes an image that has lost its tag, unless a rank has pinned it.
+    /// Removes an image that has lost its tag, unless a rank on this node still uses the image.
     async fn remove_superseded(&self, image: &str) {
         let is_pinned = self.pinned().values().any(|pinned| pinned == image);
         if !is_pinned && let Err(error) = self.daemon.remove_if_untagged(image).await {

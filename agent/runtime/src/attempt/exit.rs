@@ -7,9 +7,9 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
 
-/// Created exclusively before the workload is forked, so that an attempt never starts twice.
+/// File that is created exclusively before the workload is forked, so that an attempt never starts twice.
 pub const STARTED: &str = "started.json";
-/// Written by rename once the workload has ended.
+/// File that records how the workload ended. It is written atomically, by rename.
 const EXIT: &str = "exit.json";
 /// Temporary file that [`write_exit`] writes and then renames to `exit.json`.
 const NEW_EXIT: &str = "exit.json.new";
@@ -30,7 +30,7 @@ pub struct ExitRecord {
     /// Error message if the workload failed to start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed: Option<String>,
-    /// Whether the node is at fault for `failed`.
+    /// Whether the node, rather than the user, caused the start failure in `failed`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub node_fault: bool,
     /// Reason the outcome is unknown: the exit was not observed, or the node was shutting down.
@@ -95,7 +95,7 @@ pub enum ContainerEnd {
     Stopped,
     /// The container exited on its own.
     Ended,
-    /// The daemon exited while the container was running.
+    /// The Docker daemon exited while the container was running.
     LeftRunning,
 }
 

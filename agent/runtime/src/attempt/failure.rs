@@ -8,7 +8,7 @@ use std::path::Path;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct LaunchFailure {
-    /// User-facing message with the offending value, the limit and a hint.
+    /// Message for the user, with the offending value, any limit that it exceeds, and a hint.
     pub message: String,
     /// Whether the node (full disk, no Docker daemon) rather than the user (unknown command) is at fault.
     pub node_fault: bool,

@@ -36,7 +36,7 @@ impl Attempt {
         self.folder.ancestors().nth(2).unwrap_or(&self.folder)
     }
 
-    /// Returns the folder into which the package is unpacked. The runtime creates it.
+    /// Returns the folder into which the run's uploaded code is unpacked. The runtime creates the folder.
     pub fn work(&self) -> PathBuf {
         self.folder.join("work")
     }

@@ -20,7 +20,7 @@ pub fn first_line(mut record: Value) -> String {
     format!("{record}\n")
 }
 
-/// Writes a record to the spool for the relay to send. It is stored once per `name`.
+/// Writes a journal record to disk, for the agent to upload. Repeats with the same `name` are stored only once.
 pub(crate) fn record(attempt: &Attempt, name: &str, record: Value) -> io::Result<()> {
     let Some(spool) = beneath::root(&attempt.spool())? else {
         return Ok(());

@@ -21,7 +21,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// How often a followed log is polled when inotify has run out of watches.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const DROPPED_RANGES_FILE: &str = "log.cuts";
-/// Stores the number of log bytes that are platform notices.
+/// File that counts how many bytes of the log are platform messages rather than the workload's output.
 const NOTICE_BYTES_FILE: &str = "log.noted";
 pub const LIMIT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum growth of a log between two checks, about 25 MiB/s.
@@ -32,7 +32,7 @@ const UNKNOWN_LENGTH: u64 = u64::MAX;
 #[derive(Debug, Clone, Copy)]
 struct Limits {
     log_bytes: u64,
-    /// Maximum growth between two checks.
+    /// Bytes by which a log may grow between two size checks.
     burst_bytes: u64,
 }
 
@@ -56,7 +56,7 @@ impl LogLimiter {
         }
     }
 
-    /// Checks the logs of all live attempts. Call every [`LIMIT_CHECK_INTERVAL`]. Blocks on disk I/O.
+    /// Trims the logs in `folders` to their limits. Call every [`LIMIT_CHECK_INTERVAL`]. Blocks on disk I/O.
     pub fn check(&self, folders: Vec<PathBuf>) {
         let mut lengths = self.lengths.lock().unwrap_or_else(PoisonError::into_inner);
         let before = std::mem::take(&mut *lengths);
@@ -74,7 +74,7 @@ impl LogLimiter {
     }
 }
 
-/// A part of a log that was dropped to keep within the limits.
+/// A byte range that was dropped from a log because the log grew too large or too fast.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct DroppedRange {
     /// First byte dropped.
@@ -135,7 +135,7 @@ fn range_to_drop(
     })
 }
 
-/// Converts a count of retained bytes to a file offset.
+/// Converts a position that does not count the log's dropped ranges to an offset in the log file.
 fn offset_after(ranges: &[DroppedRange], retained: u64) -> u64 {
     ranges.iter().fold(retained, |offset, range| {
         if offset <= range.from {
@@ -146,7 +146,7 @@ fn offset_after(ranges: &[DroppedRange], retained: u64) -> u64 {
     })
 }
 
-/// Punches holes to keep a log within its limits, which preserves offsets. Returns the log's length.
+/// Punches holes in a log file that grew too large or too fast, which preserves offsets. Returns its length.
 fn enforce(folder: &Path, last_length: u64, limits: Limits) -> io::Result<u64> {
     let log = folder.join("log");
     let metadata = match fs::metadata(&log) {

@@ -20,7 +20,7 @@ const ASSIGNMENT: &str = "assignment.json";
 const STOP: &str = "stop.json";
 const WARNED: &str = "warned";
 const NOTICE: &str = "notice";
-/// Marks an attempt that the coordinator has released: its folder stays only until journals and log are stored.
+/// Marks an attempt that the coordinator no longer needs. Its folder stays until journals and log are uploaded.
 pub const RETIRED: &str = "retired";
 /// Version of `assignment.json`.
 const VERSION: u32 = 1;
@@ -40,11 +40,11 @@ struct VersionHeader {
 /// The attempts found on disk when the agent starts.
 #[derive(Debug, Default)]
 pub struct RecoveredAttempts {
-    /// Attempts from this boot or with a recorded exit. Their runtime knows their state.
+    /// Attempts from this boot or with a recorded exit, whose state the process or Docker runtime can recover.
     pub adoptable: Vec<Arc<Attempt>>,
     /// Attempts interrupted by a reboot, each with how it ended (`None` if it had not started).
     pub interrupted: Vec<(Arc<Attempt>, Option<Observation>)>,
-    /// Attempts released by the coordinator whose journals or logs still need uploading.
+    /// Attempts that the coordinator no longer needs, but whose journals or logs are not uploaded yet.
     pub retired: Vec<Arc<Attempt>>,
 }
 
@@ -59,7 +59,7 @@ pub fn record(attempt: &Attempt, boot_id: &str) -> io::Result<()> {
     replace(&attempt.folder, ASSIGNMENT, &serde_json::to_vec(&record)?)
 }
 
-/// Persists the stop cause before the signal is sent. Skips the write if it is unchanged.
+/// Saves why the attempt is being stopped, unless that cause is already on disk. Call before sending the signal.
 pub fn record_stop(attempt: &Attempt, cause: &StopCause) -> io::Result<()> {
     let cause = serde_json::to_vec(cause)?;
     if fs::read(attempt.folder.join(STOP)).is_ok_and(|stored| stored == cause) {
@@ -189,7 +189,7 @@ fn has_ended(attempt: &Path) -> bool {
     read_exit(attempt).is_some() || read_container_end(attempt) == Some(ContainerEnd::Ended)
 }
 
-/// Returns whether the assignment is lost but a log or journal remains.
+/// Returns whether an attempt's folder has lost its assignment record but still holds a log or journal.
 fn has_orphaned_data(folder: &Path) -> bool {
     let is_empty = |path: &Path| fs::read(path).is_ok_and(|bytes| is_blank(&bytes));
     let has_log = fs::metadata(folder.join("log")).is_ok_and(|metadata| metadata.len() > 0);

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 
 const TMPFS_ROOT: &str = "/dev/shm";
 const FOLDER_PREFIX: &str = "platform-secrets-";
-/// See statfs(2).
+/// The file system type that statfs(2) reports for a tmpfs.
 const TMPFS_MAGIC: i64 = 0x0102_1994;
 
 /// Provides secret values. Implemented by the coordinator client and by tests.
@@ -46,7 +46,7 @@ pub fn parent_folder(attempt: &Path) -> PathBuf {
     tmpfs_path(FOLDER_PREFIX, attempt.parent().unwrap_or(attempt))
 }
 
-/// Returns the path used by agents before 0.2, whose attempts may still be running.
+/// Returns the secrets folder used by agents before 0.2, whose attempts may still be running.
 fn legacy_path(attempt: &Path) -> PathBuf {
     tmpfs_path(FOLDER_PREFIX, attempt)
 }

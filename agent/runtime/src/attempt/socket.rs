@@ -48,7 +48,7 @@ pub fn path(attempt: &Path) -> PathBuf {
     fs::read_link(&folder).unwrap_or(folder).join(SOCKET)
 }
 
-/// Removes the fallback folder in `/tmp`, if any.
+/// Removes the socket folder in `/tmp`, which exists if the attempt's own path was unusable for a socket.
 pub(crate) fn remove(attempt: &Path) -> io::Result<()> {
     let Ok(fallback) = fs::read_link(attempt.join(FOLDER)) else {
         return Ok(());

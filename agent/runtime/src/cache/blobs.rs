@@ -52,15 +52,15 @@ type FetchLock = Arc<tokio::sync::Mutex<()>>;
 
 #[derive(Debug, Default)]
 struct CacheState {
-    /// Per-hash locks of in-flight fetches.
+    /// One lock per blob being fetched, keyed by SHA-256, so that concurrent requests share a download.
     fetching: HashMap<String, FetchLock>,
-    /// Blobs with a live handle.
+    /// Blobs that are in use through a [`Blob`] handle, and so must not be evicted.
     pinned: HashMap<String, Weak<Blob>>,
     /// Sizes in bytes of the blobs verified by this process.
     verified: HashMap<String, u64>,
 }
 
-/// The cache: a folder of files named by their hash.
+/// The node's cache of downloaded blobs: a folder of files named by their SHA-256.
 #[derive(Debug)]
 pub struct BlobCache {
     folder: PathBuf,
@@ -211,7 +211,7 @@ impl BlobCache {
         Err(failure)
     }
 
-    /// Evicts unpinned blobs in LRU order until the cache is within its limit.
+    /// Deletes blobs that are not in use, least recently used first, until the cache fits in `limit_bytes`.
     fn evict(&self) {
         let mut state = self.lock();
         state.pinned.retain(|_, pinned| pinned.strong_count() > 0);

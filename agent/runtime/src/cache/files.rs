@@ -56,7 +56,7 @@ pub enum FileListError {
     /// Two entries have the same path.
     #[error("file list contains {0:?} twice")]
     Duplicate(String),
-    /// An entry is nested under another file.
+    /// An entry's path uses another listed file as a folder, such as `a/b` when `a` is a file.
     #[error("invalid path {path:?} in file list: its parent {file:?} is a file")]
     ParentIsFile { path: String, file: String },
 }

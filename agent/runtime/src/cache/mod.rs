@@ -1,4 +1,4 @@
-//! The node's blob cache, and extraction of its packages and files into working directories.
+//! Caches downloaded code archives and files on the node, and extracts them into runs' working directories.
 
 pub mod blobs;
 pub mod files;

@@ -206,7 +206,7 @@ enum CopyError {
     Write(io::Error),
 }
 
-/// Distinguishes read errors (the user's corrupt archive) from write errors (the node's disk).
+/// Copies a stream, telling read errors (the user's corrupt archive) from write errors (the node's disk).
 fn copy(from: &mut impl Read, to: &mut impl io::Write) -> Result<(), CopyError> {
     let mut buffer = vec![0; 64 << 10];
     loop {

@@ -12,7 +12,7 @@ use std::{fs, io};
 
 /// Shell that runs the daemon's start script.
 pub const SHELL: &str = "/bin/sh";
-/// Socket folder within the attempt's temporary folder. Its presence enables the daemon.
+/// MPS socket folder in the attempt's temporary folder. If it exists, the container starts an MPS daemon.
 const FOLDER: &str = "mps";
 /// Created in the socket folder once the MPS server is active.
 const READY_MARKER: &str = "serves";
@@ -80,7 +80,7 @@ pub fn remove(attempt: &Attempt) -> io::Result<()> {
     fs::remove_dir(attempt.temporary().join(FOLDER))
 }
 
-/// Wraps a command in the start script. `temporary` is the attempt's temporary folder inside the container.
+/// Wraps a command to start an MPS daemon first. `temporary` is the attempt's temporary folder in the container.
 pub fn wrap_command(
     attempt: &Attempt,
     temporary: &str,

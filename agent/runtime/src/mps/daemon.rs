@@ -44,7 +44,7 @@ impl Mps {
         }
     }
 
-    /// Attaches an attempt to its device's daemon if MPS is the best available way to limit it.
+    /// Attaches an attempt to its GPU's MPS daemon if it has a memory cap there that no MIG slice or cgroup enforces.
     ///
     /// # Errors
     ///
@@ -127,7 +127,7 @@ pub(crate) fn is_attached(attempt: &Attempt) -> bool {
     attempt.folder.join(MARKER_FILE).exists()
 }
 
-/// Returns the variables that connect an attempt to its daemon and set its limits.
+/// Returns the environment variables that connect an attempt to its MPS daemon and set the attempt's GPU limits.
 pub fn variables(attempt: &Attempt) -> Vec<(String, String)> {
     let pipes = fs::read_to_string(attempt.folder.join(MARKER_FILE)).ok();
     let (Some(pipes), Some(device)) = (pipes, shared_device(&attempt.assignment)) else {

@@ -28,7 +28,7 @@ pub fn files(indexes: &Indexes) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// Installs the hook into an environment's `site-packages`.
+/// Installs into `site-packages` the hook that makes pip fetch each listed package only from its allowed index.
 pub fn bind(packages: &Path, indexes: &Indexes) -> io::Result<()> {
     let mut files = files(indexes).into_iter();
     files.try_for_each(|(name, content)| fs::write(packages.join(name), content))

@@ -12,7 +12,7 @@ pub struct InstallLocks {
 }
 
 impl InstallLocks {
-    /// Acquires the lock for `key`. The previous holder may already have done the install.
+    /// Acquires the install lock for `key`. The task that held it before may already have built the environment.
     pub async fn acquire(&self, key: &str, progress: &Progress) -> OwnedMutexGuard<()> {
         let mutex = self.mutex(key);
         if let Ok(guard) = Arc::clone(&mutex).try_lock_owned() {

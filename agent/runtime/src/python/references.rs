@@ -170,7 +170,7 @@ impl References {
         self.options.iter().any(is_index_option)
     }
 
-    /// Renders a requirements file with all collected options and no packages.
+    /// Renders a requirements file with the collected pip options, such as `--index-url`, and no packages.
     pub fn options(&self, folder: &Path) -> String {
         let links = self.links.iter().map(|links| {
             let links = folder.join(links);

@@ -20,7 +20,7 @@ pub struct Requirements {
     pub text: String,
     /// Files in the run's uploaded folder that the requirements refer to.
     pub references: References,
-    /// Packages that the command needs.
+    /// Python packages that the command needs besides the user's requirements, e.g. to run a notebook.
     pub extras: &'static [&'static str],
     /// `name==version` pins from the original run, if this is a rerun.
     pub constraints: Vec<String>,
@@ -65,7 +65,7 @@ impl Requirements {
         }))
     }
 
-    /// For a rerun, returns the original run's requirements, whose environment may still be cached.
+    /// For a rerun, drops the version pins to get the original run's requirements, whose environment may be cached.
     pub fn unconstrained(&self) -> Option<Self> {
         (!self.constraints.is_empty()).then(|| Self {
             constraints: Vec::new(),
@@ -79,7 +79,7 @@ pub fn declared_path(attempt: &Path) -> PathBuf {
     attempt.join("declared.txt")
 }
 
-/// Opens the root of the run's package.
+/// Opens the folder into which the run's uploaded code was unpacked.
 pub fn folder(attempt: &Attempt) -> Result<Dir, LaunchFailure> {
     let work = attempt.work();
     Dir::open_ambient_dir(&work, cap_std::ambient_authority())

@@ -74,7 +74,7 @@ impl Python {
     }
 }
 
-/// Finds uv and checks that it runs, because it may be a dangling version manager shim.
+/// Finds uv and checks that it runs: the file may be a version manager's shim with no uv installed behind it.
 pub(crate) async fn uv() -> Option<PathBuf> {
     let program = find_program(Path::new("uv"))?;
     let version = Command::new(&program)

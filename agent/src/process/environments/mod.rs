@@ -43,7 +43,7 @@ use tokio::sync::OnceCell;
 
 /// File in the attempt folder that protects (pins) its shared environment from eviction until the attempt ends.
 const PIN_FILE: &str = "environment";
-/// Folder of per-environment locks: exclusive to build or evict, shared to pin.
+/// Folder with a lock file per environment: exclusive to build or evict it, shared to mark it as in use.
 const LOCKS: &str = "locks";
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const EVICTED_PREFIX: &str = "evicted-";
@@ -60,7 +60,7 @@ pub struct Environments {
     programs: PathBuf,
     limit: usize,
     builder: EnvironmentBuilder,
-    /// Base layer for runs without requirements.
+    /// The packages of the node's own Python, which runs without requirements use.
     node: OnceCell<BaseLayer>,
     pip: OnceCell<BaseLayer>,
     install_locks: InstallLocks,
@@ -116,8 +116,8 @@ impl Environments {
         &self.programs
     }
 
-    /// Creates the attempt's overlay, building the shared environment on a cache miss. Returns `None` if the node has
-    /// no Python and the run has no requirements.
+    /// Creates the attempt's own virtual environment on top of a shared one, which is built if it is not cached.
+    /// Returns `None` if the node has no Python and the run has no requirements.
     pub async fn ensure(
         &self,
         attempt: &Attempt,
@@ -271,7 +271,7 @@ impl Environments {
         }
     }
 
-    /// Returns a layer that provides pip. Failure is not fatal, because a run may never call pip.
+    /// Returns the shared packages that give a run pip. Failure is not fatal, because the run may never call pip.
     async fn pip(&self, python: &Python, attempt: &Attempt, progress: &Progress) -> BaseLayer {
         let built = async {
             let folder = self.builder.pip_folder(python);
@@ -297,7 +297,7 @@ impl Environments {
         self.folder.join(LOCKS).join(name)
     }
 
-    /// Pins the environment if it is complete and not being built or evicted.
+    /// Marks the environment as used by the attempt. Returns false if it is incomplete, or being built or evicted.
     fn try_pin(&self, environment: &Path, attempt: &Attempt) -> Result<bool, LaunchFailure> {
         let path = self.lock_path(environment);
         match EnvironmentLock::try_open(&path, FileLock::try_shared) {
@@ -327,7 +327,7 @@ impl Environments {
         }
     }
 
-    /// Removes the least recently used environments past the limit.
+    /// Removes the least recently used environments if more than `limit` are cached.
     fn evict(&self, attempt: &Path) {
         let (Some(attempts), Ok(entries)) = (attempt.parent(), fs::read_dir(&self.folder)) else {
             return;
@@ -345,8 +345,8 @@ impl Environments {
         }
     }
 
-    /// Renames an environment for deletion, unless a live attempt pins it or it was used within a day. Both are checked
-    /// under the lock, so that it cannot be pinned concurrently.
+    /// Renames an environment for deletion, unless a live attempt uses it or it was used within a day. Both are checked
+    /// under the environment's lock, so that no attempt can start using it meanwhile.
     fn move_to_trash(&self, path: &Path, attempts: &Path) -> Option<PathBuf> {
         let lock = EnvironmentLock::try_open(&self.lock_path(path), FileLock::try_exclusive);
         let _lock = lock.ok()??;
@@ -393,7 +393,7 @@ impl EnvironmentLock {
         Ok(try_lock(&file)?.map(|held| Self { _lock: held }))
     }
 
-    /// If the environment is complete, pins it for the attempt, updates its last use and returns true.
+    /// If the environment is fully built, marks it as used by the attempt, updates its last use and returns true.
     fn pin_if_complete(
         &self,
         environment: &Path,
@@ -467,7 +467,7 @@ fn key(python: &Python, request: InstallRequest<'_>) -> Result<String, LaunchFai
     Ok(hex::encode(hasher.finalize()))
 }
 
-/// Fingerprints a path outside the run's folder. Folders get a per-attempt value, which disables sharing.
+/// Fingerprints a path outside the run's folder. A folder's value differs per attempt, so no environment is reused.
 fn external_fingerprint(path: &str, attempt: &Attempt) -> Vec<u8> {
     let path = path.strip_prefix("file://").unwrap_or(path);
     let file = fs::metadata(path).ok().filter(fs::Metadata::is_file);
@@ -503,7 +503,7 @@ fn last_used(environment: &Path) -> Option<SystemTime> {
         .ok()
 }
 
-/// Returns the environments pinned by attempts that have no exit record.
+/// Returns the shared environments that are still in use: those of attempts with no recorded exit.
 fn pinned_environments(attempts: &Path) -> io::Result<BTreeSet<PathBuf>> {
     let mut pinned = BTreeSet::new();
     for entry in fs::read_dir(attempts)? {

@@ -16,7 +16,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-/// Name of the overlay within the attempt folder.
+/// Subfolder of the attempt folder that holds the run's own virtual environment.
 const FOLDER: &str = "python";
 /// The `.pth` file that adds the shared packages. Its name makes it load after any that the run installs.
 const SHARED_PACKAGES: &str = "zzz-shared.pth";
@@ -33,7 +33,7 @@ pub struct Environment {
     folder: PathBuf,
     /// Folders of packages, in import order.
     sites: Vec<PathBuf>,
-    /// Whether the base layer was built from requirements, rather than being the node's own packages.
+    /// Whether the shared packages were installed from requirements, rather than being the node's own packages.
     is_built: bool,
     /// Script folders of the shared packages.
     programs: Vec<PathBuf>,
@@ -58,7 +58,7 @@ impl Environment {
         attempt.join(FOLDER)
     }
 
-    /// Creates the overlay in `folder`, replacing any existing one.
+    /// Creates a run's virtual environment in `folder` on top of the `shared` packages, replacing any existing one.
     pub(crate) fn create(folder: PathBuf, python: &Python, shared: BaseLayer) -> io::Result<Self> {
         ignore_missing(fs::remove_dir_all(&folder))?;
         let programs = folder.join("bin");

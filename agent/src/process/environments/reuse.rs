@@ -46,7 +46,7 @@ pub(crate) fn register(
     fs::write(origin.join(environment.file_name().unwrap_or_default()), "")
 }
 
-/// Links pinned packages and their dependencies into an empty environment. On error, recreate the environment.
+/// Links pinned packages and dependencies from cached environments into an empty one. If this fails, recreate it.
 pub(crate) async fn seed(
     python: &Python,
     environment: &Path,

@@ -22,7 +22,7 @@ const NODE_FAULT_HOLD_US: u64 = 5_000_000;
 const OFF_PLATFORM_GRACE_US: u64 = 5_000_000;
 const XID_PREFIX: &str = "xid-";
 const OFF_PLATFORM: &str = "off-platform";
-/// Maximum off-platform processes named in a fault message.
+/// Maximum number of processes that a fault message lists when a GPU is used outside the platform.
 const MAX_NAMED_PROCESSES: usize = 3;
 /// A workload's exit is blamed on a device fault only if it happens within this time of the fault.
 const ATTRIBUTION_WINDOW_US: u64 = 60_000_000;
@@ -297,7 +297,7 @@ impl TrackedFault {
         }
     }
 
-    /// Returns whether `fault` continues this event. A burst of errors counts as one event.
+    /// Returns whether `fault` is still the same incident as this one. A burst of errors counts as one incident.
     fn is_same_event(&self, fault: &Fault, now: Now) -> bool {
         let age_us = now.boottime_us.saturating_sub(self.since_boottime_us);
         self.fault.times == fault.times || (self.fault.times > 0 && age_us < DEVICE_FAULT_HOLD_US)

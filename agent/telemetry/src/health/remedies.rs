@@ -40,7 +40,7 @@ pub(super) fn reset_instructions(board: &str) -> String {
     )
 }
 
-/// XIDs that indicate a GPU fault rather than an application error.
+/// The XIDs (NVIDIA driver error codes) that indicate a GPU fault rather than an application error.
 pub(super) const FATAL_XIDS: [(u64, &str, Remedy); 17] = {
     use Remedy::{Reset, Restart, Wait};
     [

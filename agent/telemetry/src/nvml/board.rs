@@ -26,7 +26,7 @@ const MAX_RECOVERY_DELAY: Duration = Duration::from_secs(10);
 
 type BoardQuery<'nvml> = Box<dyn FnOnce(&Board<'nvml>) + Send + 'nvml>;
 
-/// A board that its worker thread is still opening.
+/// A physical GPU whose worker thread is still opening it through NVML.
 pub(super) struct PendingBoard<'nvml> {
     queries: mpsc::Sender<BoardQuery<'nvml>>,
     opened: mpsc::Receiver<Result<Arc<Board<'nvml>>, NvmlError>>,
@@ -78,7 +78,7 @@ impl<'nvml> PendingBoard<'nvml> {
     }
 }
 
-/// Handle to a board's worker thread.
+/// Handle to the thread that makes the NVML calls for one physical GPU.
 pub(super) struct BoardWorker<'nvml> {
     pub(super) board: Arc<Board<'nvml>>,
     queries: mpsc::Sender<BoardQuery<'nvml>>,
@@ -118,7 +118,7 @@ pub(super) struct Board<'nvml> {
     pub(super) number: u32,
     pub(super) uuid: String,
     pub(super) handle: nvml_wrapper::Device<'nvml>,
-    /// Whether MIG mode is on. Readings such as power and errors then exist only for the board.
+    /// Whether the GPU is split into MIG instances. Readings such as power then exist only for the whole GPU.
     is_mig: bool,
     /// Allocatable devices: the board itself, or its MIG instances.
     pub(super) devices: Vec<NvmlDevice<'nvml>>,

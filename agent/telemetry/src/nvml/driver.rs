@@ -31,7 +31,7 @@ pub(super) struct Driver<'nvml> {
     nvml: &'nvml Nvml,
     boards: Vec<BoardWorker<'nvml>>,
     devices: Vec<Device>,
-    /// XID subscription, or `None` while no board is registered.
+    /// Subscription to the driver's error events (XIDs), or `None` while no GPU is registered for them.
     events: Option<EventSet<'nvml>>,
     /// UUIDs of boards that do not support XID events.
     events_unsupported: BTreeSet<String>,
@@ -123,7 +123,7 @@ impl<'nvml> Driver<'nvml> {
         boards.flat_map(|board| board.devices.iter().map(move |one| (board, one)))
     }
 
-    /// Maps each device id to the UUID of its board.
+    /// Maps the id of each device (a GPU or a MIG instance) to the UUID of its physical GPU.
     pub(super) fn boards(&self) -> BTreeMap<String, String> {
         self.nvml_devices()
             .map(|(board, one)| (one.device.id.clone(), board.uuid.clone()))

@@ -58,13 +58,13 @@ struct Inventory {
     driver_version: String,
     devices: Vec<Device>,
     memory_caps: BTreeMap<String, MemoryCap>,
-    /// Board UUID by device id.
+    /// UUID of each device's physical GPU, by device id.
     #[serde(default)]
     boards: BTreeMap<String, String>,
     /// NVML index by board UUID.
     #[serde(default)]
     numbers: BTreeMap<String, u32>,
-    /// Number of boards that are installed but unusable.
+    /// Number of physical GPUs that are installed but unusable.
     #[serde(default)]
     missing: usize,
     /// UUIDs of boards in MIG mode without instances.
@@ -82,7 +82,7 @@ pub(super) struct NoDevices {
     pub(super) problem: Option<String>,
     /// Driver version, or empty if no driver responds.
     pub(super) driver_version: String,
-    /// Number of boards that are installed but unusable.
+    /// Number of physical GPUs that are installed but unusable.
     pub(super) missing: usize,
     pub(super) unusable: BTreeSet<UnusableGpu>,
 }

@@ -50,7 +50,7 @@ pub enum SimulatedDevicesError {
     Model { value: String, model: String },
     #[error("devices {value:?}: memory {memory:?} must be 1G to {MAX_MEMORY_GIB}G; {SYNTAX_HINT}")]
     Memory { value: String, memory: String },
-    /// The device count is not a multiple of the NVLink island size.
+    /// The device count is not a multiple of the number of GPUs per NVLink-connected group.
     #[error(
         "devices {value:?}: NVLink group size {island:?} must divide the device count {count}; {SYNTAX_HINT}"
     )]
@@ -173,7 +173,7 @@ pub struct SimulatedDevices {
     pub count: u32,
     pub model: String,
     pub memory_mib: u64,
-    /// Devices per NVLink island, or `None` for an unknown topology.
+    /// Number of GPUs in each NVLink-connected group, or `None` for an unknown topology.
     pub island: Option<u32>,
 }
 

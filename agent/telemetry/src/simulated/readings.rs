@@ -8,7 +8,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Readings by device index or `*`.
+/// Simulated readings by device index. The key `*` applies to all devices that have no entry of their own.
 pub(crate) type Readings = BTreeMap<String, SimulatedReading>;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Deserialize)]

@@ -61,7 +61,7 @@ pub struct Load {
     pub interval: Option<Duration>,
 }
 
-/// Latencies and duration of one load run.
+/// Request latencies and total duration of one load test.
 pub struct LoadResult {
     /// Request latencies, sorted.
     pub times: Vec<Duration>,

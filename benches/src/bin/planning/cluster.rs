@@ -1,5 +1,5 @@
-//! A simulated cluster of 200 teams with quotas, limits and caps per GPU model. The teams take turns to submit a mix of
-//! fractional, single-GPU, two-GPU, full-node and four-node runs.
+//! A simulated cluster of 200 teams with GPU quotas, borrowing limits and a GPU memory cap for `bert*` models. The
+//! teams take turns to submit a mix of fractional, single-GPU, two-GPU, full-node and four-node runs.
 
 use anyhow::Context as _;
 use coordinator_core::commands::{self, Command, Entry, QuotaChange, RankReport};
@@ -99,7 +99,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Submits run `number` of the workload mix.
+    /// Submits a run. `number` selects its GPU request from a repeating mix.
     pub fn submit(&mut self, number: usize) -> anyhow::Result<()> {
         let (gpus, share, ranks) = match number % 16 {
             0 => (Some(8), None, 4),
@@ -276,7 +276,7 @@ impl ThreadCpuTime {
     }
 }
 
-/// Wraps every planner call, so that its instructions can be counted separately.
+/// Calls the planner. All calls go through here, so that the planner's CPU instructions can be counted separately.
 #[inline(never)]
 fn plan(planner: &mut Planner, state: &State, now_us: u64) -> Plan {
     planner.plan(state, now_us)

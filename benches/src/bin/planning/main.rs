@@ -23,7 +23,7 @@ const SIZES: [usize; 3] = [1_000, 10_000, 50_000];
 /// Runs per node needed to fill the cluster, with some margin.
 const FILLING_PER_NODE: usize = 6;
 const WAITING_PER_NODE: usize = 10;
-/// Number of 8-GPU nodes in the large gang.
+/// Number of 8-GPU nodes that the benchmark's large multi-node run requests.
 const GANG_NODES: u32 = 512;
 /// Time limits for the reservation benchmark: 1, 4, 12 and 24 hours.
 const TIME_LIMITS_MS: [u64; 4] = [3_600_000, 14_400_000, 43_200_000, 86_400_000];
@@ -191,7 +191,7 @@ fn reservations(nodes: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures planning a 4,096-GPU gang on the empty cluster, without applying the plan.
+/// Measures planning one 4,096-GPU multi-node run on the empty cluster, without applying the plan.
 fn large_gang(cluster: &mut Cluster, nodes: usize) -> anyhow::Result<()> {
     if nodes < GANG_NODES as usize {
         return Ok(());

@@ -16,7 +16,7 @@ use tonic_prost::ProstCodec;
 /// Time after which a request is retried on another member.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// Value size, chosen to match a submit entry in the coordinator's log.
+/// Size of each value written to etcd, chosen to match a run submission in the coordinator's Raft log.
 const VALUE_BYTES: usize = 512;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -116,7 +116,7 @@ impl Etcd {
         .await
     }
 
-    /// Waits for a leader and returns its index.
+    /// Waits until etcd has a leader, and returns which of the three members it is (0 to 2).
     async fn leader(&self) -> usize {
         loop {
             for member in 0..3 {

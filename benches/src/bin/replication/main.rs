@@ -26,7 +26,7 @@ const BACKGROUND_CLIENTS: usize = 8;
 const MAX_ETCD_KILLS: usize = 20;
 /// Leader kills after which the cluster is replaced, because restarts slow down as the Raft log grows.
 const KILLS_PER_CLUSTER: usize = 25;
-/// Delay between a member's restart and the next kill.
+/// Delay between restarting a killed cluster member and killing the next leader.
 const SETTLE_DELAY: Duration = Duration::from_millis(500);
 
 impl Store for Coordinators {
@@ -182,7 +182,7 @@ async fn measure(store: &impl Store, clients: usize) -> Result<WriteStats> {
 /// Results of the coordinator failover test.
 #[derive(Default)]
 struct Outages {
-    /// Write downtime after each kill, sorted.
+    /// How long writes were unavailable after each kill of the leader, sorted.
     times: Vec<Duration>,
     acknowledged: u64,
     lost: u64,

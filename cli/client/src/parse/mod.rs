@@ -70,7 +70,7 @@ pub fn size_bytes(text: &str) -> Result<u64, Failure> {
     }
 }
 
-/// Parses a size into MiB. Sizes below 1 MiB are rejected instead of rounded to zero.
+/// Parses a byte size such as `20G` into MiB. Sizes below 1 MiB are rejected instead of rounded to zero.
 pub fn size_mib(text: &str) -> Result<u64, Failure> {
     match size_bytes(text)? >> 20 {
         0 => Err(Failure::usage(format!("`{text}` is less than 1M"))
@@ -80,7 +80,7 @@ pub fn size_mib(text: &str) -> Result<u64, Failure> {
     }
 }
 
-/// Parses a size into MiB, also accepting `0`.
+/// Parses a byte size such as `20G` into MiB, also accepting `0`.
 pub fn size_or_zero_mib(text: &str) -> Result<u64, Failure> {
     match text.trim() {
         "0" => Ok(0),
@@ -88,7 +88,7 @@ pub fn size_or_zero_mib(text: &str) -> Result<u64, Failure> {
     }
 }
 
-/// Parses a time limit warning: how early to warn the run, and an optional signal. Examples: `5m`, `5m:SIGUSR2`.
+/// Parses how long before its time limit a run is signalled, and optionally with which signal: `5m`, `5m:SIGUSR2`.
 pub fn warning(text: &str) -> Result<Warning, Failure> {
     let (time, signal) = text.split_once(':').unwrap_or((text, "SIGUSR1"));
     let signal = signal.to_ascii_uppercase();
@@ -107,7 +107,7 @@ pub fn warning(text: &str) -> Result<Warning, Failure> {
     })
 }
 
-/// Parses what a run does when its node disconnects: `fence`, `keep`, `wait`, `wait:2h`. The server validates it.
+/// Parses `--on-disconnect`: `fence` (stop, restart elsewhere), `keep`, `wait`, `wait:2h`. The server validates it.
 pub fn on_disconnect(text: &str) -> Result<DisconnectSpec, Failure> {
     let (mode, wait) = match text.split_once(':') {
         Some((mode, time)) => (mode, Some(duration_ms(time)?)),
@@ -375,7 +375,7 @@ fn placeholder_zone(text: &str) -> Zone {
     }
 }
 
-/// Parses a GPU memory cap as `MODEL=SIZE`.
+/// Parses the GPU memory cap of an ML model as `MODEL=SIZE`, such as `bert=20G`. Returns the cap in MiB.
 pub fn model_size(text: &str) -> Result<(String, u64), Failure> {
     let (key, value) = key_value(text)?;
     Ok((key, size_mib(&value)?))

@@ -39,7 +39,7 @@ pub fn priority(text: &str) -> Result<Priority, Failure> {
     }
 }
 
-/// Parses a class definition: `NAME=NUMBER`, followed by `:role`, `:tenants` and `:preempts` in any order.
+/// Parses a priority class: `NAME=NUMBER`, optionally followed by `:role`, `:tenants` and `:preempts` in any order.
 pub fn class(text: &str) -> Result<(String, PriorityClassView), Failure> {
     let invalid = |message: String| {
         Failure::usage(message)

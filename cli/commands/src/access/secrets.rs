@@ -1,4 +1,4 @@
-//! `platform secrets`.
+//! `platform secrets`: lists, sets and removes the secrets that a tenant's runs can read.
 
 use clap::Subcommand;
 use cli_client::{Client, escape};

@@ -1,4 +1,4 @@
-//! `platform tokens`.
+//! `platform tokens`: lists, creates, renews and revokes API tokens.
 
 use clap::{Args, Subcommand};
 use cli_client::{Client, escape, parse};
@@ -89,7 +89,7 @@ fn validity(token: &TokenView) -> String {
     }
 }
 
-/// Prints only the secret on standard output, so that a script can capture it.
+/// Creates a token. Only its secret goes to standard output, so that a script can capture it.
 async fn create(client: &Client, printer: &Printer, args: Create) -> Outcome {
     let caller: Whoami = client.get("/v1/whoami").await?;
     let tenant = match args.tenant {

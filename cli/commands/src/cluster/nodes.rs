@@ -1,4 +1,4 @@
-//! `platform nodes`.
+//! `platform nodes`: shows nodes, takes them or their GPUs out of service, and returns them to service.
 
 use clap::{Args, Subcommand};
 use cli_client::{Client, escape, parse};
@@ -185,7 +185,7 @@ async fn change(
     Ok(exit::DONE)
 }
 
-/// Asks for confirmation first when the change would stop runs or start them elsewhere.
+/// Applies a change to a node, asking for confirmation first if it would stop runs or start them elsewhere.
 async fn confirm_and_change(
     client: &Client,
     printer: &Printer,

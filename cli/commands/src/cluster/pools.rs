@@ -1,4 +1,4 @@
-//! `platform pools`.
+//! `platform pools`: lists, shows, creates and updates pools (groups of nodes of one kind).
 
 use clap::{Args, Subcommand};
 use cli_client::{Client, escape, parse};

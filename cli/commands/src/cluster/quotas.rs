@@ -1,4 +1,4 @@
-//! `platform quotas`.
+//! `platform quotas`: shows and sets how many GPUs each tenant is guaranteed, may borrow and lends.
 
 use super::{pools, tenants};
 use clap::Subcommand;

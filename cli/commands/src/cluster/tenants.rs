@@ -1,4 +1,4 @@
-//! `platform tenants`.
+//! `platform tenants`: manages tenants (teams that own GPU quota) and their container security exceptions.
 
 use clap::Subcommand;
 use cli_client::{Client, escape};
@@ -174,7 +174,7 @@ async fn set(client: &Client, printer: &Printer, tenant: &str, change: TenantCha
     Ok(exit::DONE)
 }
 
-/// Grants the exception if `reason` is set, and revokes it otherwise.
+/// Grants a tenant a container security exception if `reason` is set, and revokes the exception otherwise.
 async fn set_exception(
     client: &Client,
     printer: &Printer,

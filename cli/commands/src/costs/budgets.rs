@@ -1,4 +1,4 @@
-//! `platform budgets`.
+//! `platform budgets`: manages how much a tenant or a cost tag may spend per period.
 
 use clap::{Args, Subcommand};
 use cli_client::{Client, escape, parse, time_zone};

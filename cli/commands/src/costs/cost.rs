@@ -1,4 +1,4 @@
-//! `platform cost`.
+//! `platform cost`: reports what runs cost in a period, grouped by tenant, user, tag or another key.
 
 use super::finance;
 use super::report::{CostFormat, print_costs, window};

@@ -1,4 +1,4 @@
-//! `platform cost export`, `chargeback` and `prices`.
+//! `platform cost export`, `chargeback` and `prices`: monthly cost files, costs by cost centre, and price history.
 
 use super::report::{CostFormat, print_costs, require_redirected_stdout};
 use clap::{Args, Subcommand, ValueEnum};

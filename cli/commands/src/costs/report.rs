@@ -1,4 +1,4 @@
-//! The period and output format of cost and adoption reports.
+//! Resolves the time period of cost and adoption reports, and prints them in the requested format.
 
 use clap::ValueEnum;
 use cli_client::{Client, time_zone};

@@ -1,4 +1,4 @@
-//! `platform pipelines`.
+//! `platform pipelines`: runs, inspects, stops and schedules pipelines.
 
 pub mod schedule;
 

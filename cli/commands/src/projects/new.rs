@@ -45,7 +45,7 @@ pub struct New {
     pub variables: Vec<(String, String)>,
 }
 
-/// Creates a project, or lists the templates if none is given.
+/// Creates a project from a template, or lists the templates if the user named no template.
 pub async fn run(global: &Global, printer: &Printer, args: New) -> Outcome {
     let (Some(folder), Some(template)) = (&args.folder, &args.template) else {
         return known::list(global, printer).await;
@@ -80,7 +80,7 @@ pub async fn run(global: &Global, printer: &Printer, args: New) -> Outcome {
     Ok(exit::DONE)
 }
 
-/// Returns `--name`, or else the sanitized folder name.
+/// Returns the project's name: `--name`, or else the sanitized folder name.
 fn name(args: &New, folder: &Path) -> Result<String, Failure> {
     let candidate = args.name.clone().unwrap_or_else(|| {
         let folder = std::path::absolute(folder).unwrap_or_default();

@@ -71,7 +71,7 @@ pub async fn run(client: &Client, printer: &Printer, command: Artifacts) -> Outc
     }
 }
 
-/// Asks the nodes to upload outputs over the size limit, and waits. Returns `Some` if any output is unavailable.
+/// Has the nodes upload the outputs that they kept as too large, and waits. Returns `Some` if one is unavailable.
 async fn upload_held(
     client: &Client,
     printer: &Printer,
@@ -134,7 +134,7 @@ async fn find_platform_run(client: &Client, run: &str) -> Result<Option<RunView>
     }
 }
 
-/// Fetches a run's artifacts. Returns an empty list if the tracking store has no record of the run.
+/// Fetches a run's artifacts. A run without tracking data has none if it `is_known` to exist, and else is an error.
 async fn fetch_artifacts(
     client: &Client,
     printer: &Printer,
@@ -183,7 +183,7 @@ async fn wait_for_uploads(
     }
 }
 
-/// Fails if uploads are pending, so that scripts do not mistake a partial list for a complete one.
+/// Fails if the run's nodes are still uploading, so that scripts do not take a partial artifact list as complete.
 fn check_complete(run: &RunView) -> Outcome {
     if run.unsent.is_empty() {
         return Ok(exit::DONE);

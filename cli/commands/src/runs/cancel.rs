@@ -1,4 +1,4 @@
-//! `platform runs cancel`.
+//! `platform runs cancel`: stops runs and arrays of runs.
 
 use clap::Args;
 use cli_client::{Client, is_array, parse, run_path};

@@ -1,4 +1,4 @@
-//! `platform runs decisions` and `platform decisions`.
+//! `platform runs decisions` and `platform decisions`: list and replay the scheduler's recorded decisions.
 
 use clap::Subcommand;
 use cli_client::{Client, escape};

@@ -1,4 +1,4 @@
-//! `platform runs download-code`.
+//! `platform runs download-code`: downloads the code that a run was submitted with.
 
 use super::artifacts;
 use cap_std::ambient_authority;

@@ -20,10 +20,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-/// Maximum queued input chunks before the writer blocks.
+/// Maximum input chunks waiting to be sent to the run. Beyond that, reading more input pauses.
 const MAX_QUEUED_CHUNKS: usize = 16;
 const CHUNK_BYTES: usize = 16 * 1024;
-/// Idle timeout of a session. The agent sends a keep-alive every ten seconds.
+/// How long an exec or port-forward session may receive nothing. The agent sends a keep-alive every ten seconds.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Default command: bash if available, otherwise sh.
 const SHELL: [&str; 3] = [
@@ -262,7 +262,7 @@ pub async fn port_forward(client: &Client, printer: &Printer, args: PortForward)
     }
 }
 
-/// Proxies one connection until either end closes it.
+/// Forwards one local TCP connection to the run's port until either end closes it.
 async fn connect(
     client: &Client,
     run: &str,

@@ -1,4 +1,4 @@
-//! `platform runs justify`.
+//! `platform runs justify`: records why a run's GPUs are idle, so that the run is not stopped for idling.
 
 use clap::Args;
 use cli_client::{Client, parse, run_path};

@@ -11,7 +11,7 @@ use platform_proto::http::{ReportWithGaps, RunList, TrackedList, TrackedRun};
 const MAX_COLUMNS: usize = 4;
 const MAX_PAGE_SIZE: u32 = 1_000;
 
-/// Lists runs with `--where` or `--sort`.
+/// Lists runs filtered (`--where`) or ordered (`--sort`) by tracked values such as metrics.
 async fn list_matching(client: &Client, printer: &Printer, args: List) -> Outcome {
     let query = [
         ("where", args.filter.clone()),
@@ -64,7 +64,7 @@ pub async fn compare(client: &Client, printer: &Printer, runs: &[String]) -> Out
     })
 }
 
-/// Fetches all pages of an array's tracked runs, newest first.
+/// Fetches the tracking data (such as metrics) of every run in an array, newest first.
 async fn fetch_array_runs(client: &Client, array: &str) -> Result<Vec<TrackedRun>, Failure> {
     let (mut runs, mut after) = (Vec::new(), None);
     loop {

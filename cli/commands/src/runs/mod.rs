@@ -1,4 +1,4 @@
-//! `platform runs`.
+//! `platform runs`: the subcommands that list, inspect, follow and cancel runs.
 
 pub mod artifacts;
 pub mod attach;

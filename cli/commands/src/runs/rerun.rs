@@ -52,7 +52,7 @@ fn adapt_run_arg(arg: clap::Arg) -> clap::Arg {
     }
 }
 
-/// Plans, submits and follows the repeated run.
+/// Submits an earlier run's code as a new run, and follows the new run.
 pub async fn run(client: &Client, printer: &Printer, Rerun { run: id, flags }: Rerun) -> Outcome {
     let changes_code = flags.dev
         || flags.requirements.is_some()

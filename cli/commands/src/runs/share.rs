@@ -1,4 +1,4 @@
-//! `platform runs share` and `platform runs unshare`.
+//! `platform runs share` and `unshare`: set whether a user's tenant can read runs tracked outside the platform.
 
 use clap::Args;
 use cli_client::{Client, escape, parse};

@@ -1,4 +1,4 @@
-//! `platform runs show` and `platform runs explain`.
+//! `platform runs show` prints a run's details. `platform runs explain` says why a run is waiting.
 
 use cli_client::{Client, is_array, run_path};
 use cli_output::failure::{Failure, Outcome, exit};

@@ -1,4 +1,4 @@
-//! `platform runs wait`.
+//! `platform runs wait`: blocks until the given runs and arrays have ended.
 
 use super::attach::{RECONNECT_TIMEOUT, client_code, client_exit, watch, watch_array};
 use cli_client::{Client, is_array, run_path};

@@ -313,7 +313,7 @@ async fn change(
     Ok(exit::DONE)
 }
 
-/// Stops serving after confirmation, because the model may be in use.
+/// Stops serving a model or one of its versions. Asks for confirmation first, because the model may be in use.
 async fn stop(client: &Client, printer: &Printer, args: ReleaseChangeArgs, yes: bool) -> Outcome {
     let (name, request) = args.request();
     if !request.dry_run && !yes {

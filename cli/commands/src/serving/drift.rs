@@ -10,11 +10,11 @@ use platform_proto::http::{DeploymentView, MetricLatest, TrackedRun};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// PSI thresholds from N. Siddiqi, Credit Risk Scorecards (2006).
+/// Thresholds of the population stability index (PSI), a drift score, from N. Siddiqi, Credit Risk Scorecards (2006).
 const PSI_WATCH_THRESHOLD: f64 = 0.1;
 const PSI_DRIFT_THRESHOLD: f64 = 0.25;
 
-/// Must match the metric names in the SDK's `drift_monitor.py`.
+/// Prefix of each column's drift score metric. Must match the metric names in the SDK's `drift_monitor.py`.
 const PSI_METRIC_PREFIX: &str = "drift/psi/";
 const STATISTICAL_TESTS: [&str; 4] = [
     "kolmogorov_smirnov",

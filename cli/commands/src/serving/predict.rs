@@ -120,7 +120,7 @@ pub async fn predict(global: &Global, printer: &Printer, args: Predict) -> Outco
     send_request(global, printer, &args.name, args.version, &route, body).await
 }
 
-/// Sends labelled rows, and prints the accuracy on them.
+/// Sends rows with their true labels to a deployed model, and prints the model's accuracy on those rows.
 pub async fn label(global: &Global, printer: &Printer, args: Label) -> Outcome {
     let body = read_rows(args.rows)?;
     let mut query = body.columns(args.input_column, args.label_column)?;

@@ -16,13 +16,13 @@ pub enum ServingOverride {
     Cpu(u64),
     /// `memory=64G`, in MiB.
     Memory(u64),
-    /// `metric=rmse<=3.5`.
+    /// A condition that a metric of the model must meet, such as `metric=rmse<=3.5`.
     Metric(String),
 }
 
 const KEYS: &str = "replicas=N, gpus=N, cpu=N, memory=SIZE, metric='KEY>=NUMBER'";
 
-/// Parses a `KEY=VALUE` override.
+/// Parses a `KEY=VALUE` argument of `platform deploy --override`, such as `replicas=3`.
 pub fn serving_override(text: &str) -> Result<ServingOverride, Failure> {
     let unknown = || Failure::usage(format!("invalid override `{text}`")).allowed(KEYS);
     let (key, value) = text.split_once('=').ok_or_else(unknown)?;

@@ -1,4 +1,4 @@
-//! `platform alerts`.
+//! `platform alerts`: lists models that have drifted or lost accuracy, and schedules that have paused themselves.
 
 use cli_client::Client;
 use cli_output::Printer;

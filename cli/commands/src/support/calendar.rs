@@ -105,7 +105,7 @@ impl Add {
     }
 }
 
-/// Runs a `platform calendar` subcommand.
+/// Lists, adds or removes calendar events, such as office hours and workshops.
 pub async fn run(client: &Client, printer: &Printer, subcommand: Calendar) -> Outcome {
     match subcommand {
         Calendar::List { all } => {

@@ -40,7 +40,7 @@ enum Switch {
     On,
 }
 
-/// Prints the friction report, or turns event collection on or off.
+/// Prints the report of errors and obstacles that users ran into, or turns their collection on or off.
 pub async fn run(client: &Client, printer: &Printer, args: Friction) -> Outcome {
     if let Some(switch) = args.switch {
         let request = FrictionCounting {

@@ -1,4 +1,4 @@
-//! `platform notifications`.
+//! `platform notifications`: manages chat, e-mail and webhook channels, and the settings for delivering to them.
 
 use clap::{ArgGroup, Args, Subcommand};
 use cli_client::{Client, escape, with_query};

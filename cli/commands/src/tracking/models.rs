@@ -1,4 +1,4 @@
-//! `platform models`.
+//! `platform models`: lists, shows, imports and compares the models in the registry.
 
 use super::import::{self, Import};
 use super::versions::{self, VersionPair};

@@ -57,7 +57,7 @@ async fn fetch_versions(client: &Client, args: &VersionPair) -> Result<[ModelVer
     Ok([version(args.first)?, version(args.second)?])
 }
 
-/// Runs `platform models diff`.
+/// Runs `platform models diff`, which compares the manifests and files of two model versions.
 pub async fn diff(client: &Client, printer: &Printer, args: VersionPair) -> Outcome {
     let versions = fetch_versions(client, &args).await?;
     let differences = differences(&versions);
@@ -66,7 +66,7 @@ pub async fn diff(client: &Client, printer: &Printer, args: VersionPair) -> Outc
     })
 }
 
-/// Runs `platform models compare`.
+/// Runs `platform models compare`, which compares the training runs of two model versions.
 pub async fn compare(client: &Client, printer: &Printer, args: VersionPair) -> Outcome {
     let [first, second] = fetch_versions(client, &args).await?;
     let mut run_ids = vec![first.run, second.run];
@@ -123,7 +123,7 @@ fn differences(versions: &[ModelVersion; 2]) -> ModelDiff {
     differences
 }
 
-/// Returns the entries that differ or exist on only one side.
+/// Returns the entries that differ between the two maps, or exist in only one of them.
 fn differing<'a, T>(
     sides: &'a [BTreeMap<String, T>; 2],
     same: impl Fn(&T, &T) -> bool + 'a,

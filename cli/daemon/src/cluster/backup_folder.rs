@@ -44,7 +44,7 @@ pub struct BackupSummary {
     pub damaged: Vec<String>,
 }
 
-/// Returns the path of a blob in a backup or in a coordinator's data folder.
+/// Returns the path of the stored file with this hash, in a backup or in a coordinator's data folder.
 pub fn blob_path(folder: &Path, sha256: &str) -> Result<PathBuf, Failure> {
     if !is_sha256(sha256) {
         return Err(Failure::error(format!(
@@ -94,7 +94,7 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Atomically replaces the folder's manifest, then deletes the previous snapshot and dump.
+    /// Atomically replaces the folder's `backup.json`, then deletes the previous snapshot and database dump.
     pub fn commit(&self, folder: &Path) -> Result<(), Failure> {
         let parts = folder.join(PARTS);
         let partial = parts.join(MANIFEST);
@@ -123,7 +123,7 @@ impl Manifest {
             .map_err(on_path("read", &path))
     }
 
-    /// Verifies the snapshot and the database dump, but not the blobs.
+    /// Verifies the backup's state snapshot and database dump, but not the stored files in `blobs`.
     pub fn verify_parts(&self, folder: &Path) -> Result<BackupSummary, Failure> {
         for (part, sha256) in [
             ("snapshot", &self.snapshot),

@@ -179,7 +179,7 @@ fn create_parent(path: &Path) -> Result<(), Failure> {
         .map_err(on_path("create", parent))
 }
 
-/// Saves a response to a private file, and returns its SHA-256.
+/// Downloads `route` to a file that only the current user can read, and returns the file's SHA-256.
 pub async fn download(
     client: &Client,
     route: &str,

@@ -1,4 +1,4 @@
-//! `platform cluster`.
+//! `platform cluster`: manages coordinators, join tokens, backups and recovery.
 
 mod backup_folder;
 mod backups;
@@ -287,7 +287,7 @@ fn status_text(view: &ClusterView, paint: Paint) -> String {
     format!("{rows}\n\n{}{warnings}", pairs(&fields))
 }
 
-/// Prints only the token on standard output, so that a script can capture it.
+/// Creates a cluster join token. Only the token goes to standard output, so that a script can capture it.
 async fn token(client: &Client, printer: &Printer, request: JoinTokenRequest) -> Outcome {
     let role = request.role.clone();
     let created: JoinTokenCreated = client.post("/v1/cluster/tokens", &request).await?;
@@ -376,7 +376,7 @@ fn inspect(printer: &Printer, file: &Path) -> Outcome {
     printer.finish(&summary, |_| summary_text(&summary))
 }
 
-/// Shows what a recovery would lose, and performs it only with `--force`.
+/// Shows what would be lost by making this coordinator the only member, and does so only with `--force`.
 fn recover(printer: &Printer, data: &Path, reason: &str, force: bool) -> Outcome {
     let _lock = lock::acquire(data)?;
     let failed = |error: backup::BackupError| Failure::error(error.to_string());

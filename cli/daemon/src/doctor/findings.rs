@@ -31,7 +31,7 @@ pub struct NodeFacts {
     pub has_mps: bool,
     pub mps_enabled: bool,
     pub is_installed: bool,
-    /// Whether the installed service has joined a cluster.
+    /// Whether the agent installed on this node has joined a cluster.
     pub is_shared: bool,
     /// Whether the agent's settings allow only container runs.
     pub containers_only: bool,
@@ -54,7 +54,7 @@ pub struct NodeFacts {
     pub coordinators: Vec<(String, Option<String>)>,
     /// systemd state of the agent service, such as `active`, or `None` without systemd.
     pub service: Option<String>,
-    /// Whether the launcher (the `platform-watchdog` service) still runs the binary from before an upgrade.
+    /// Whether `platform-watchdog`, the service that supervises runs, still uses the binary from before an upgrade.
     pub has_old_watchdog: bool,
 }
 

@@ -1,4 +1,4 @@
-//! `platform gateway`, and the gateway of `platform up`.
+//! Starts the gateway, which routes requests to deployed models, for `platform gateway` and `platform up`.
 
 use crate::args::Gateway;
 use crate::startup::{gateway_error, init_logging, load_certificate, stop_on_signal};

@@ -184,7 +184,7 @@ fn reject_coordinator_folder(data: &std::path::Path) -> Result<(), Failure> {
     )))
 }
 
-/// Creates an admin client and writes the client file that other commands read.
+/// Creates an administrator's API client, and saves its URL and token in `client.json` for other commands.
 fn admin_client(home: &Path, url: &str, token: &str) -> Result<(Client, PathBuf), Failure> {
     let file = ClientFile {
         url: url.to_owned(),

@@ -50,7 +50,7 @@ pub fn short_name(name: &str, paint: Paint) -> String {
     }
 }
 
-/// Returns the wrap width of each column, or `None` to hide it.
+/// Returns the width at which to wrap each column, or `None` for a column that must be hidden.
 fn widths(
     titles: &[String],
     rows: &[Vec<String>],

@@ -22,7 +22,7 @@ pub struct ZipEntry {
     stored_range: Option<(u64, u64)>,
 }
 
-/// Lists a zip's entries, up to the directory size limit. Returns an empty list if the directory is invalid.
+/// Lists the entries in the first [`MAX_DIRECTORY_BYTES`] of a zip's central directory. Empty if that is invalid.
 pub fn entries(file: &mut (impl Read + Seek)) -> io::Result<Vec<ZipEntry>> {
     let size = file.seek(SeekFrom::End(0))?;
     let tail = read_at(file, size.saturating_sub(MAX_EOCD_BYTES), MAX_EOCD_BYTES)?;

@@ -1,4 +1,4 @@
-//! Types for model detection: frameworks, candidates and load plans.
+//! Types that describe the possible models found in a folder, their frameworks and how to load them.
 
 use super::content::Content;
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,7 +69,7 @@ pub struct Candidate {
     pub score: u32,
     /// Evidence, such as `model.pkl is a pickle of sklearn.pipeline.Pipeline`.
     pub reason: String,
-    /// The load plan, or the reason that the model cannot be loaded.
+    /// How to load the model, or why it cannot be loaded.
     pub plan: Result<LoadPlan, LoadProblem>,
 }
 

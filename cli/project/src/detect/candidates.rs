@@ -1,4 +1,4 @@
-//! Derives model candidates and load plans from scanned files, with one rule per format.
+//! Finds possible models among the scanned files, and how to load each, with one rule per file format.
 
 use super::candidate::{Candidate, FileInfo, Framework, LoadPlan, LoadProblem};
 use super::content::{Content, TransformersConfig};
@@ -434,7 +434,7 @@ fn pickle_candidates(
     [candidate].into_iter().chain(as_pickle).collect()
 }
 
-/// Adds the packages and local source files that the pickle imports.
+/// Extends `plan` with the Python packages and local source files that the pickle imports.
 fn with_imports(
     mut plan: LoadPlan,
     pickled: &PickleInfo,

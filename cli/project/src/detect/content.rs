@@ -12,16 +12,16 @@ use std::io::{self, BufReader, Read, Seek, SeekFrom};
 const HEAD_BYTES: u64 = 64 << 10;
 /// Size limit for model configurations and Python sources, which are normally far smaller.
 const MAX_TEXT_BYTES: u64 = 1 << 20;
-/// Limit on streamed decompression, as a guard against decompression bombs.
+/// Maximum bytes to decompress when inspecting a file, as a guard against decompression bombs.
 const MAX_DECOMPRESSED_BYTES: u64 = 16 << 20;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Content {
     /// `torch.jit.save`: code with its weights.
     TorchScript,
-    /// `torch.save`.
+    /// A file written by `torch.save`.
     Torch(PickleInfo),
-    /// `pickle.dump` or `joblib.dump`.
+    /// A file written by `pickle.dump` or `joblib.dump`.
     Pickle {
         pickled: PickleInfo,
         /// Whether the pickle is compressed, in which case only joblib can load it directly.
@@ -29,7 +29,7 @@ pub enum Content {
     },
     /// Data compressed with the named joblib codec, and not inspected.
     Compressed(&'static str),
-    /// `skops.io.dump`.
+    /// A scikit-learn model written by `skops.io.dump`.
     Skops,
     /// A `.keras` archive.
     Keras,

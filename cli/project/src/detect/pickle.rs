@@ -123,7 +123,7 @@ fn argument(opcode: u8) -> Option<Argument> {
     })
 }
 
-/// Scans until STOP, an unknown opcode or a limit.
+/// Collects a pickle's imports, up to STOP, an unknown opcode, or the limit on bytes or opcodes scanned.
 ///
 /// # Errors
 ///
@@ -149,7 +149,7 @@ struct PickleScanner<R> {
     /// Strings in the pickle memo, by index.
     memo: BTreeMap<u64, String>,
     memo_len: u64,
-    /// The two most recently pushed values, if they are strings.
+    /// The two values most recently pushed on the pickle's stack, if they are strings.
     top: [Option<String>; 2],
     /// The first, second and most recent opcodes that pushed a value. [`container_kind`] uses them.
     opcodes: [u8; 3],
@@ -265,7 +265,7 @@ impl<R: BufRead> PickleScanner<R> {
         }
     }
 
-    /// Searches the bytes after the first array for further imports and the scikit-learn version.
+    /// Searches the bytes after joblib's first embedded array for further imports and the scikit-learn version.
     fn scan_after_arrays(&mut self) -> io::Result<()> {
         let mut rest = Vec::new();
         (&mut self.source)

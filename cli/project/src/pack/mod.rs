@@ -25,7 +25,7 @@ const MAX_ENTRIES: usize = 100_000;
 /// This level compresses source code with no noticeable delay. Slightly higher levels save only a few percent.
 const ZSTD_LEVEL: i32 = 3;
 
-/// The entries to pack, keyed by relative path.
+/// The contents of the working folder that will be uploaded with a run, keyed by relative path.
 #[derive(Debug)]
 pub struct Listing {
     root: PathBuf,

@@ -52,7 +52,7 @@ struct IgnoreRules {
     parent: Option<Rc<IgnoreRules>>,
 }
 
-/// A repository's tracked files, loaded when an ignore rule first matches.
+/// The files that git tracks in a repository, loaded when an ignore rule first matches.
 #[derive(Debug)]
 struct Repository {
     folder: PathBuf,

@@ -1,4 +1,4 @@
-//! The current user and their API tokens.
+//! Renders the current user and the list of API tokens.
 
 use crate::runs::spec::simulated_label;
 use cli_output::Paint;

@@ -44,7 +44,7 @@ fn fault_line(fault: &FaultView) -> String {
     )
 }
 
-/// Built-in responses to faults that the policy does not list.
+/// Describes how node and GPU faults are handled when the policy has no rule for them.
 const DEFAULT_RESPONSES: &str = "default     quarantine a GPU that needs a reset; avoid an unresponsive GPU and a node whose launches fail; notify of \
                             container-engine, driver-hangs, ecc, memory-hidden, missing-devices, reset-pending";
 

@@ -175,7 +175,7 @@ fn priorities(policy: &PolicyView) -> String {
     lines.join("\n")
 }
 
-/// Renders `platform policy test`.
+/// Renders `platform policy test`: the past submissions that a proposed policy would reject.
 pub fn policy_tested(tested: &PolicyTested, paint: Paint) -> String {
     let checked = tested.judged;
     if tested.refused.is_empty() {

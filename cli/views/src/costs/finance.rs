@@ -95,7 +95,7 @@ fn amounts(row: &ChargebackRow) -> [u64; 5] {
     ]
 }
 
-/// Renders `platform cost chargeback`.
+/// Renders `platform cost chargeback`: a month's costs by cost centre.
 pub fn chargeback(report: &ChargebackReport, zone: &Zone, paint: Paint) -> String {
     let heading = [
         ("cost centre", 0),

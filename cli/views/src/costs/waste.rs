@@ -1,4 +1,4 @@
-//! Renders `platform cost --waste`.
+//! Renders `platform cost --waste`, which splits billed GPU time into useful time and kinds of waste.
 
 use super::finance::US_PER_MICRO_HOUR;
 use cli_output::Paint;

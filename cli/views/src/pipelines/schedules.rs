@@ -1,4 +1,4 @@
-//! Schedules and alerts.
+//! Renders schedules (runs that start automatically) and alerts.
 
 use crate::runs::spec::command_line;
 use cli_output::Paint;

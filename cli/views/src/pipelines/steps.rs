@@ -1,4 +1,4 @@
-//! Pipelines, their steps, and the lineage of models.
+//! Renders pipelines, their steps, and the data and code that produced a model (its lineage).
 
 use crate::runs::spec::command_line;
 use cli_output::tables::{pairs, plain, ranked_table, table};
@@ -262,7 +262,7 @@ fn short_hash(hash: &str) -> String {
     hash.chars().take(SHORT_HASH_CHARS).collect()
 }
 
-/// Renders `platform models lineage`.
+/// Renders `platform models lineage`: the data and code that produced a model version.
 pub fn lineage(lineage: &Lineage, paint: Paint) -> String {
     let stage = if lineage.in_production {
         ", in production"

@@ -1,4 +1,4 @@
-//! Lists, details and comparisons of runs.
+//! Renders lists, details and comparisons of runs.
 
 use super::spec::{command_line, format_priority, on_disconnect, requested_devices, tags};
 use super::{
@@ -133,7 +133,7 @@ fn run_name(run: &RunView) -> String {
         .to_owned()
 }
 
-/// Renders `platform runs list --tracked`.
+/// Renders `platform runs list --tracked`: the runs recorded with the SDK, on or off the platform.
 pub fn tracked_list(list: &TrackedList, now_us: u64, paint: Paint) -> String {
     if list.runs.is_empty() {
         return "no tracked runs\n".to_owned();
@@ -351,7 +351,7 @@ fn attempt_text(attempt: &AttemptView, now_us: u64) -> String {
     text
 }
 
-/// Describes an allocated device or device share.
+/// Describes a GPU, or a fraction of one, that is allocated to a run.
 pub fn grant(grant: &GrantView) -> String {
     let part = if grant.share_milli == 1000 {
         String::new()

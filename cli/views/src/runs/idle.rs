@@ -45,7 +45,7 @@ pub fn cost_suffix(run: &RunView) -> String {
     }
 }
 
-/// Renders `platform runs justify`.
+/// Renders the confirmation of `platform runs justify`, which allows a run's GPUs to stay idle for a time.
 pub fn justified(run: &RunView) -> String {
     format!("{} may idle {}\n", run.id, justification(run))
 }

@@ -1,4 +1,4 @@
-//! Views of runs and arrays, from plan to summary.
+//! Renders runs and arrays of runs, from the preview before submission to the final summary.
 
 mod arrays;
 pub mod decisions;

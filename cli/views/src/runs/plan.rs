@@ -26,11 +26,11 @@ pub struct Upload {
     /// Total size of the files before packing.
     pub folder_bytes: u64,
     pub packed_bytes: u64,
-    /// Whether the server already has the package.
+    /// Whether the server already has this packed folder, so that no upload is needed.
     pub stored: bool,
 }
 
-/// Renders the plan that is shown before a run is submitted.
+/// Renders the preview of a run's settings and price that is shown before the run is submitted.
 pub fn plan(plan: &SubmitResponse, upload: Option<&Upload>, paint: Paint) -> String {
     let mut rows = workload_rows(plan, upload);
     rows.extend(resource_rows(plan));

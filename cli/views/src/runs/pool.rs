@@ -8,7 +8,7 @@ pub fn requested_pools(spec: &RunSpec) -> String {
     names(spec).replace(',', ", else ")
 }
 
-/// Returns the last attempt's pool, unless the run is queued or held.
+/// Returns the pool of the run's last attempt, or `None` while the run is waiting to start or restart.
 fn assigned_pool(run: &RunView) -> Option<String> {
     let is_waiting = matches!(run.state.as_str(), "queued" | "held");
     let attempt = run.attempts.last().filter(|_| !is_waiting)?;
@@ -22,7 +22,7 @@ pub fn names(spec: &RunSpec) -> String {
     names.join(",")
 }
 
-/// Formats the assigned pool, or the requested pools if the run is not placed.
+/// Formats the pool that the run was assigned to, or the requested pools if it has no assignment.
 pub fn short(run: &RunView) -> String {
     assigned_pool(run).unwrap_or_else(|| names(&run.spec))
 }

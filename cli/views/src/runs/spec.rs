@@ -44,7 +44,7 @@ pub fn simulated_label(simulated: bool) -> &'static str {
     if simulated { "simulated" } else { "" }
 }
 
-/// Describes the run's behaviour when its node disconnects. Empty for the default, `fence`.
+/// Describes what the run does if its node disconnects. Empty for the default, `fence` (stop, restart elsewhere).
 pub fn on_disconnect(spec: &RunSpec) -> String {
     let Some(setting) = &spec.on_disconnect else {
         return String::new();

@@ -1,4 +1,4 @@
-//! A run's checkpoints, outputs, provenance and first failure.
+//! Renders a run's checkpoints, output files, Git revision and packages, and which of its ranks failed first.
 
 use cli_output::amounts::{bytes, utc_timestamp};
 use cli_output::tables::plain;

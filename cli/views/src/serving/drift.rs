@@ -18,7 +18,7 @@ pub struct Drift {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ColumnDrift {
     pub column: String,
-    /// Population stability index.
+    /// Population stability index: how much the column's distribution in requests differs from the training data.
     pub psi: f64,
     /// Statistical test, chosen by sample size.
     pub test: Option<&'static str>,

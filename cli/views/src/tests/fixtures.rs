@@ -2,7 +2,7 @@
 
 use platform_proto::http::*;
 
-/// 2026-11-23 10:00:00 UTC.
+/// The fixed current time of the snapshot tests: 2026-11-23 10:00:00 UTC.
 pub const NOW_US: u64 = 1_795_428_000_000_000;
 const MINUTE_US: u64 = 60_000_000;
 

@@ -1,4 +1,4 @@
-//! Registered models and their versions.
+//! Renders registered models and their versions.
 
 use cli_output::Paint;
 use cli_output::amounts::{ago, bytes};

@@ -27,7 +27,7 @@ pub struct ImportSummary {
     /// Other possible models that were found but not imported.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<String>,
-    /// Imported modules that no known package or local file provides.
+    /// Python modules that the model needs, but that no known package or local file provides.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unknown_modules: Vec<String>,
 }

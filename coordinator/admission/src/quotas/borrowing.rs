@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 pub type Tenants = TenantTree;
 
-/// Whether a tenant would be within its quota, borrowing, or over its limit if it got more GPUs.
+/// Whether more GPUs would leave a tenant within its quota, make it borrow, or exceed a hard GPU limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QuotaStatus {
     /// Within the guaranteed quota, or the pool has no quotas.
@@ -23,9 +23,9 @@ pub enum QuotaStatus {
         within: Option<TenantName>,
     },
     OverLimit {
-        /// The tenant whose limit would be exceeded: the requester or one of its ancestors.
+        /// The tenant whose hard GPU limit would be exceeded: the requester or one of its ancestors.
         tenant: TenantName,
-        /// Current usage of that tenant and its descendants.
+        /// GPUs in use by `tenant` and its descendants, in thousandths of a GPU.
         used_milli: u64,
         limit_milli: u64,
     },
@@ -55,8 +55,8 @@ pub fn nearest_quota<'a, 'm>(
     tenant_and_ancestors(tenants, tenant).find_map(|above| Some((above, above.quota(dimension)?)))
 }
 
-/// Returns `(size, usage)` of the part of `owner`'s quota that is not assigned to its descendants. That part is shared
-/// by `owner` and the descendants that have no quota.
+/// Returns `(total, used)`, in thousandths of a GPU, for the part of `owner`'s quota that is not assigned to its
+/// descendants. That part is shared by `owner` and the descendants that have no quota.
 fn unassigned_quota(
     tenants: &Tenants,
     dimension: QuotaDimension<'_>,
@@ -82,7 +82,7 @@ fn unassigned_quota(
     )
 }
 
-/// Returns the tenant's quota status after allocating another `requested_milli`.
+/// Returns the quota status that the tenant would have with another `requested_milli` thousandths of a GPU.
 pub fn quota_status<'m>(
     tenants: &Tenants,
     dimension: impl Into<QuotaDimension<'m>>,
@@ -139,7 +139,7 @@ pub fn quota_status<'m>(
     }
 }
 
-/// Returns the idle quota that lending limits withhold from a tenant. Lending limits of its ancestors are ignored.
+/// Returns the idle quota that `tenant` cannot borrow due to other tenants' lending limits (except its ancestors').
 pub fn withheld_milli<'m>(
     tenants: &Tenants,
     dimension: impl Into<QuotaDimension<'m>>,
@@ -350,7 +350,7 @@ fn has_lower_share((amount, weight): (u64, u32), (other, other_weight): (u64, u3
     u128::from(amount) * u128::from(other_weight) < u128::from(other) * u128::from(weight)
 }
 
-/// Returns a subtree's usage above its guaranteed quota.
+/// Returns how far a tenant and its descendants are above their guaranteed quota, in thousandths of a GPU.
 fn excess_milli(
     tenants: &Tenants,
     dimension: QuotaDimension<'_>,
@@ -360,7 +360,7 @@ fn excess_milli(
     used_milli.saturating_sub(guaranteed_milli(tenants, dimension, branch))
 }
 
-/// Returns a subtree's guarantee: its root's quota, or else the sum of its children's guarantees.
+/// Returns the quota guaranteed to a tenant: its own if set, or else the sum of its children's guarantees.
 fn guaranteed_milli(tenants: &Tenants, dimension: QuotaDimension<'_>, branch: &Tenant) -> u64 {
     branch.quota(dimension).map_or_else(
         || {

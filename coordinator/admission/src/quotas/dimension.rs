@@ -30,7 +30,7 @@ impl<'a> QuotaDimension<'a> {
         }
     }
 
-    /// Returns whether a run that requests the given GPU model (`None` for any) can get devices in this dimension.
+    /// Returns whether a run that asks for the `requested` GPU model (`None` for any) can use this quota's GPUs.
     pub fn matches_model(self, requested: Option<&str>) -> bool {
         match (self.model, requested) {
             (Some(model), Some(requested)) => matches_gpu_model(model, requested),

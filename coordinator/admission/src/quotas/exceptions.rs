@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The record of an exception granted to a tenant.
+/// Records who exempted a tenant from a container security restriction, when and why.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExceptionGrant {
     pub reason: String,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// Maximum depth of the tenant tree: company, department, team and three more levels.
 pub const MAX_TENANT_DEPTH: usize = 6;
 
-/// An owner of quota. A tenant's usage includes that of its descendants.
+/// A team that owns GPU quota. Tenants form a tree, and a tenant's usage includes that of its descendants.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Tenant {
     pub name: TenantName,

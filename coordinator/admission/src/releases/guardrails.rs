@@ -31,7 +31,7 @@ const FRAMEWORKS: [&str; 8] = [
     "xgboost",
 ];
 
-/// A deployment that has passed its guardrails.
+/// A model release that has passed the deployment rules, but may still need a second person's approval.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AdmittedRelease {
     /// Spec with all defaults applied.
@@ -281,7 +281,7 @@ fn approval_reasons(spec: &ReleaseSpec) -> Vec<String> {
     reasons
 }
 
-/// Checks that a reason is present, has a valid length, and repeats neither the example nor an earlier reason.
+/// Checks that `--reason` is given, has a valid length, and repeats neither the example nor an earlier reason.
 pub fn check_reason<'a>(
     reason: Option<&str>,
     deviations: &[String],

@@ -1,4 +1,4 @@
-//! Validates the size, concurrency and sweep parameters of arrays.
+//! Validates arrays (many runs from one submission): their run count, concurrency and sweep parameters.
 
 use super::validation::{self, MAX_SPEC_BYTES};
 use crate::error::{Rejection, ensure};
@@ -9,15 +9,15 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const MAX_ELEMENTS: u64 = 10_000;
 /// Maximum total size of the specs of an array's runs, because a Raft snapshot stores a full copy for each run.
 const MAX_ARRAY_BYTES: u64 = 64 * 1024 * 1024;
-/// Maximum total size of a sweep's parameters, which must fit in one log entry.
+/// Maximum total size of a sweep's parameters, which must fit in one Raft log entry.
 const MAX_PARAMETER_BYTES: usize = 1024 * 1024;
 const MAX_PARAMETERS: usize = 100;
 const MAX_PARAMETER_NAME_BYTES: usize = 64;
 
-/// Index and parameters of each element, in order.
+/// Index and sweep parameters of each run in an array, in order.
 pub type Elements = Vec<(u32, BTreeMap<String, SweepParameter>)>;
 
-/// Validates an array request and expands it into elements.
+/// Validates an array request, and returns the index and sweep parameters of each run to create.
 pub fn elements(request: &ArrayRequest) -> Result<Elements, Rejection> {
     ensure(request.most_alive != Some(0), || {
         Rejection::invalid("invalid array concurrency: 0")

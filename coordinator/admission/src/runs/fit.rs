@@ -10,7 +10,7 @@ use platform_spec::{Policy, PoolName, RankDemand, WorkloadSpec};
 pub enum Shortfall {
     /// The node is lost, cordoned or draining.
     NotReady,
-    /// The node does not support the runtime.
+    /// The node does not support the run's runtime (`process` or `docker`).
     Runtime,
     /// The node has no device of the requested GPU model.
     Model,
@@ -40,7 +40,7 @@ impl Shortfall {
     }
 }
 
-/// Whether a rank fits a node, given which devices are free and how much CPU and memory is reserved.
+/// Checks that a rank (one node's part of a run) fits, given the node's free devices and reserved CPU and memory.
 pub fn fits(
     description: &NodeDescription,
     demand: &RankDemand,

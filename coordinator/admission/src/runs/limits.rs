@@ -1,4 +1,4 @@
-//! Rejects a run that its tenant's quota or limit could never allow.
+//! Rejects a run that needs more GPUs than its tenant's quota or hard limit could ever allow.
 
 use super::nodes;
 use crate::context::AdmissionContext;

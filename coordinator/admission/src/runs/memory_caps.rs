@@ -39,7 +39,7 @@ pub fn min_memory_mib<'a>(
         .saturating_mul(spec.nodes.into())
 }
 
-/// Rejects a run that exceeds a total-memory cap by itself, since it could never start.
+/// Rejects a run that alone exceeds the cap on its ML model's total GPU memory, since it could never start.
 pub fn check<'a>(
     policy: &Policy,
     shapes: impl Iterator<Item = &'a NodeDescription>,

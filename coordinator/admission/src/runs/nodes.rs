@@ -141,7 +141,7 @@ pub(super) fn check_any<'a>(
     first_rejection.map_or(Ok(()), Err)
 }
 
-/// Checks that the run fits in the empty pool. With quotas per GPU model, all its GPUs must be of the same model.
+/// Checks that the run would fit if the pool were idle. With per-model quotas, its GPUs must be of one model.
 pub(super) fn check_ever_fits(
     context: AdmissionContext<'_>,
     pool: &PoolName,

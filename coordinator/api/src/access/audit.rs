@@ -89,7 +89,7 @@ pub async fn page(
     app.with_gaps(query.since_us.unwrap_or(0), page).await
 }
 
-/// Returns all actors that match a name. A user name without a tenant matches that user in every tenant.
+/// Returns the audit log actors (such as `user:ana@nlp`) for a name. A bare user name matches in every tenant.
 fn actors(state: &Replicated, requested: &str) -> Vec<String> {
     let mut matches = BTreeSet::from([requested.to_owned()]);
     for token in state.tokens().values() {

@@ -14,7 +14,7 @@ const MAX_TTL_MS: u64 = 90 * 24 * 3_600 * 1000;
 /// Placeholder user name for invitation tokens.
 const INVITATION_USER: &str = "invitation";
 
-/// POST /v1/invitations.
+/// POST /v1/invitations. Creates an invitation with which people can join a tenant as members.
 pub async fn create(
     Call { app, identity }: Call,
     Json(request): Json<InvitationRequest>,
@@ -51,7 +51,7 @@ pub async fn create(
     .await
 }
 
-/// POST /v1/invitations/accept.
+/// POST /v1/invitations/accept. Exchanges an invitation for a personal access token.
 pub async fn accept(
     State(app): State<App>,
     Json(request): Json<InvitationAnswer>,
@@ -79,7 +79,7 @@ pub async fn accept(
     .await
 }
 
-/// POST /v1/login.
+/// POST /v1/login. Records a login in the audit log and returns the authenticated user.
 pub async fn login(Call { app, identity }: Call) -> Result<Json<Whoami>, ApiError> {
     // During a rolling upgrade, logins are not recorded until all coordinators support the command.
     if app.supports(INVITATIONS_LEVEL) {

@@ -250,7 +250,7 @@ impl<'a> SsoContext<'a> {
     }
 }
 
-/// GET /v1/sign-on.
+/// GET /v1/sign-on. Tells a client whether SSO is enabled, and at which URL a login starts.
 pub async fn offer(State(app): State<App>) -> Json<SignOnOffer> {
     let start_url = app.driver.read(|state| {
         let settings = state.sso_settings().ok()?;
@@ -259,7 +259,7 @@ pub async fn offer(State(app): State<App>) -> Json<SignOnOffer> {
     Json(SignOnOffer { start_url })
 }
 
-/// GET /v1/sign-on/start.
+/// GET /v1/sign-on/start. Redirects the browser to the SSO provider to log in to the web console.
 pub async fn start(State(app): State<App>, Query(query): Query<StartQuery>) -> LoginRedirect {
     LoginRedirect(start_in_console(&app, query.page.unwrap_or_default()).await)
 }
@@ -282,7 +282,7 @@ async fn start_in_console(
     Ok((url, vec![sso.ticket_cookie(&ticket, LOGIN_TTL_S)?]))
 }
 
-/// GET /v1/sign-on/callback.
+/// GET /v1/sign-on/callback. Handles the browser's return from the SSO provider during a login.
 pub async fn callback(
     State(app): State<App>,
     headers: HeaderMap,
@@ -314,7 +314,7 @@ async fn handle_callback(
     Ok((format!("/#{page}"), cookies))
 }
 
-/// POST /v1/sign-on/logins.
+/// POST /v1/sign-on/logins. Starts an SSO login for `platform login`, with a browser or a device code.
 pub async fn begin(
     State(app): State<App>,
     Json(request): Json<LoginRequest>,
@@ -354,7 +354,7 @@ pub async fn begin(
     }))
 }
 
-/// POST /v1/sign-on/tokens.
+/// POST /v1/sign-on/tokens. Issues an access token to `platform login` once the user has completed SSO.
 pub async fn complete(
     State(app): State<App>,
     Json(request): Json<LoginCompletion>,

@@ -1,4 +1,4 @@
-//! Revokes all of a user's access in one log entry, and reports what an administrator must still review.
+//! Revokes all of a user's access in one Raft log entry, and reports what an administrator must still review.
 
 use super::tokens::{administers, view};
 use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
@@ -25,7 +25,7 @@ pub struct AccessQuery {
     dry_run: bool,
 }
 
-/// DELETE /v1/people/{user}/access.
+/// DELETE /v1/people/{user}/access. Revokes all of a user's access and pauses their schedules.
 pub async fn revoke(
     Call { app, identity }: Call,
     Path(user): Path<String>,

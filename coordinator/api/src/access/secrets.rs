@@ -44,7 +44,7 @@ fn find_secret(
         })
 }
 
-/// GET /v1/tenants/{tenant}/secrets.
+/// GET /v1/tenants/{tenant}/secrets. Lists a tenant's secrets, without their values.
 pub async fn list(
     Call { app, identity }: Call,
     Path(tenant): Path<String>,
@@ -61,7 +61,7 @@ pub async fn list(
     })
 }
 
-/// PUT /v1/tenants/{tenant}/secrets/{secret}.
+/// PUT /v1/tenants/{tenant}/secrets/{secret}. Creates or replaces a secret.
 pub async fn set(
     Call { app, identity }: Call,
     Path((tenant, name)): Path<(String, String)>,
@@ -88,7 +88,7 @@ pub async fn set(
         .read(|state| find_secret(state, &tenant, &name).map(Json))
 }
 
-/// DELETE /v1/tenants/{tenant}/secrets/{secret}. Returns the removed secret.
+/// DELETE /v1/tenants/{tenant}/secrets/{secret}. Removes a secret and returns it without its value.
 pub async fn remove(
     Call { app, identity }: Call,
     Path((tenant, name)): Path<(String, String)>,

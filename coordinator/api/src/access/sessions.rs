@@ -45,7 +45,7 @@ pub fn cookie(app: &App, value: &str, attributes: &str) -> Result<HeaderValue, A
         .map_err(|_| ApiError::invalid("the token contains invalid characters"))
 }
 
-/// POST /v1/session.
+/// POST /v1/session. Exchanges a token or a one-time code for a web console session cookie.
 pub async fn begin(
     State(app): State<App>,
     Json(request): Json<SessionRequest>,
@@ -78,7 +78,7 @@ pub async fn begin(
     Ok(WithCookie(cookie, login(Call { app, identity }).await?))
 }
 
-/// DELETE /v1/session.
+/// DELETE /v1/session. Signs out of the web console and clears the session cookie.
 pub async fn end(
     State(app): State<App>,
     method: Method,
@@ -96,7 +96,7 @@ pub async fn end(
     Ok(WithCookie(cookie(&app, "", "; Max-Age=0")?, ()))
 }
 
-/// POST /v1/session/codes.
+/// POST /v1/session/codes. Creates a one-time code with which a browser can start a web console session.
 pub async fn create_code(
     Call { app, identity }: Call,
     method: Method,

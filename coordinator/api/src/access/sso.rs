@@ -57,7 +57,7 @@ fn affected_accounts(state: &State, settings: Option<&SignOnSettings>) -> Vec<Ac
     changed.collect()
 }
 
-/// PUT /v1/policy/sso.
+/// PUT /v1/policy/sso. Configures the SSO provider and group mapping, or disables SSO.
 pub async fn set(
     Call { app, identity }: Call,
     key: IdempotencyKey,
@@ -126,7 +126,7 @@ pub async fn set(
     Ok(Json(changed))
 }
 
-/// GET /v1/accounts.
+/// GET /v1/accounts. Lists the SSO accounts, for platform administrators.
 pub async fn accounts(Call { app, identity }: Call) -> Result<Json<AccountList>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
     let accounts = app
@@ -135,7 +135,7 @@ pub async fn accounts(Call { app, identity }: Call) -> Result<Json<AccountList>,
     Ok(Json(AccountList { accounts }))
 }
 
-/// POST /v1/accounts/link.
+/// POST /v1/accounts/link. Links a platform user name to an SSO identity.
 pub async fn link(
     Call { app, identity }: Call,
     key: IdempotencyKey,
@@ -155,7 +155,7 @@ pub async fn link(
     Ok(Json(request))
 }
 
-/// POST /v1/accounts/revoke.
+/// POST /v1/accounts/revoke. Revokes the access tokens of an SSO account.
 pub async fn revoke(
     Call { app, identity }: Call,
     key: IdempotencyKey,

@@ -109,7 +109,7 @@ fn grantor(app: &App, identity: &Identity, new: &NewToken) -> Option<Box<Grantor
     })
 }
 
-/// GET /v1/tokens.
+/// GET /v1/tokens. Lists the access tokens that the caller owns or administers, newest first.
 pub async fn tokens(Call { app, identity }: Call) -> Json<TokenList> {
     let mut tokens: Vec<TokenView> = app.driver.read(|state| {
         state
@@ -127,7 +127,7 @@ pub async fn tokens(Call { app, identity }: Call) -> Json<TokenList> {
     Json(TokenList { tokens })
 }
 
-/// POST /v1/tokens.
+/// POST /v1/tokens. Creates an access token with at most the caller's rights.
 pub async fn create_token(
     Call { app, identity }: Call,
     Json(request): Json<TokenRequest>,
@@ -215,7 +215,7 @@ fn may_renew(state: &State, identity: &Identity, token: &Token) -> bool {
         || is_for_another && administers(identity, token)
 }
 
-/// POST /v1/tokens/{token}/renew.
+/// POST /v1/tokens/{token}/renew. Extends the lifetime of an access token.
 pub async fn renew_token(
     Call { app, identity }: Call,
     Path(id): Path<String>,
@@ -251,7 +251,7 @@ fn may_revoke(state: &State, identity: &Identity, token: &Token) -> bool {
     is_holder || administers(identity, token)
 }
 
-/// DELETE /v1/tokens/{token}.
+/// DELETE /v1/tokens/{token}. Revokes an access token and the tokens that depend on it.
 pub async fn revoke_token(
     Call { app, identity }: Call,
     Path(id): Path<String>,
@@ -297,7 +297,7 @@ fn preview_revocation(app: &App, identity: &Identity, id: &str) -> Result<TokenV
     })
 }
 
-/// GET /v1/whoami.
+/// GET /v1/whoami. Returns the caller's user name, tenant and role.
 pub async fn whoami(Call { app, identity }: Call) -> Json<Whoami> {
     let (simulated, currency) = app.driver.read(|state| {
         (

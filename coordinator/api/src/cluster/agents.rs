@@ -453,7 +453,7 @@ impl AgentServer {
         )))
     }
 
-    /// Binds the node name to this agent. Fails if it is bound to another agent.
+    /// Reserves the node name for this agent. Fails if the name already belongs to another agent.
     async fn bind(&self, node: &NodeName, agent: &AgentIdentity) -> Result<(), Status> {
         if !self.app.supports(AGENT_KEYS_LEVEL) {
             return Ok(());
@@ -564,7 +564,7 @@ fn blob_status(error: BlobError) -> Status {
     }
 }
 
-/// Records a node's faults in the log if they have changed.
+/// Records a node's faults in the Raft log if they have changed.
 async fn record_faults(
     app: &App,
     node: &NodeName,
@@ -615,7 +615,7 @@ async fn record_images(
     propose_as_agent(app, node, command).await.map(drop)
 }
 
-/// Proposes a command for an agent. On failure the session ends, and the agent resends its state.
+/// Proposes a Raft command on an agent's behalf. On failure the session ends, and the agent resends its state.
 async fn propose_as_agent(
     app: &App,
     node: &NodeName,
@@ -661,7 +661,7 @@ async fn lift_launch_failure_cordon(app: &App, node: &NodeName) -> Result<(), St
     propose_as_agent(app, node, command).await.map(drop)
 }
 
-/// Converts rank reports, dropping fields that older coordinators cannot read from the log.
+/// Converts an agent's reports on its runs, dropping fields that older coordinators cannot read in the Raft log.
 fn reports_from_proto(
     app: &App,
     reported: &[platform_proto::agent::MemberReport],

@@ -41,7 +41,7 @@ fn addresses(app: &App) -> BTreeMap<u64, String> {
     })
 }
 
-/// GET /v1/cluster. Served by the leader, or by any coordinator while there is no leader.
+/// GET /v1/cluster. Lists the coordinators. Served by the leader, or by any coordinator if there is no leader.
 pub async fn show(Call { app, identity }: Call) -> Result<Json<ClusterView>, ApiError> {
     let mut view = membership(&app).await?;
     if view.leader != 0 {
@@ -103,7 +103,7 @@ async fn membership(app: &App) -> Result<Json<ClusterView>, ApiError> {
     }))
 }
 
-/// POST /v1/cluster/tokens.
+/// POST /v1/cluster/tokens. Creates a token with which a coordinator or an agent can join the cluster.
 pub async fn create_token(
     Call { app, identity }: Call,
     Json(request): Json<JoinTokenRequest>,
@@ -155,13 +155,13 @@ pub async fn create_token(
     }))
 }
 
-/// GET /v1/authority.
+/// GET /v1/authority. Returns the cluster's CA certificate.
 pub async fn authority(State(app): State<App>) -> Result<Json<AuthorityView>, ApiError> {
     let certificate = member(&app)?.ca.certificate_pem().to_owned();
     Ok(Json(AuthorityView { certificate }))
 }
 
-/// POST /v1/join. Authenticated by the secret of a join token.
+/// POST /v1/join. Adds a coordinator or an agent to the cluster. Authenticated by the secret of a join token.
 pub async fn join(
     State(app): State<App>,
     headers: HeaderMap,
@@ -280,7 +280,7 @@ fn authenticate_certificate(
         .ok_or_else(unknown)
 }
 
-/// Whether the subject's credential is registered and not revoked.
+/// Whether the coordinator or agent named in a certificate has a registered credential that is not revoked.
 pub fn has_valid_credential(app: &App, subject: &Subject) -> bool {
     let holder = match &subject.party {
         Party::Coordinator(id) => CredentialHolder::Coordinator { id: *id },
@@ -296,7 +296,7 @@ pub fn has_valid_credential(app: &App, subject: &Subject) -> bool {
         .read(|state| state.cluster().is_credential_of(credential, &holder))
 }
 
-/// POST /v1/certificates.
+/// POST /v1/certificates. Renews the certificate of the calling coordinator or agent.
 pub async fn renew(
     State(app): State<App>,
     caller: Option<Extension<ConnectInfo<Caller>>>,
@@ -327,7 +327,7 @@ pub async fn certify_gateway(
     }))
 }
 
-/// PUT /v1/cluster/self.
+/// PUT /v1/cluster/self. Records the address and version that a coordinator announces when it starts.
 pub async fn announce(
     State(app): State<App>,
     caller: Option<Extension<ConnectInfo<Caller>>>,
@@ -351,7 +351,7 @@ pub async fn announce(
     membership(&app).await
 }
 
-/// POST /v1/cluster/leader.
+/// POST /v1/cluster/leader. Transfers Raft leadership to another coordinator.
 pub async fn set_leader(
     Call { app, identity }: Call,
     Json(request): Json<LeaderRequest>,
@@ -385,7 +385,7 @@ pub struct RemovalQuery {
     dry_run: bool,
 }
 
-/// DELETE /v1/cluster/coordinators/{id}.
+/// DELETE /v1/cluster/coordinators/{id}. Permanently removes a coordinator from the cluster.
 pub async fn remove(
     Call { app, identity }: Call,
     Path(id): Path<u64>,
@@ -432,7 +432,7 @@ pub async fn remove(
     show(Call { app, identity }).await
 }
 
-/// DELETE /v1/cluster/agents/{node}.
+/// DELETE /v1/cluster/agents/{node}. Revokes the certificates of a node's agent.
 pub async fn revoke(
     Call { app, identity }: Call,
     Path(node): Path<String>,

@@ -20,7 +20,7 @@ fn view(app: &App, name: &NodeName) -> Result<NodeView, ApiError> {
     })
 }
 
-/// GET /v1/nodes.
+/// GET /v1/nodes. Lists all nodes.
 pub async fn list(State(app): State<App>) -> Json<NodeList> {
     let nodes = app.driver.read(|state| {
         state
@@ -39,7 +39,7 @@ pub async fn list(State(app): State<App>) -> Json<NodeList> {
     Json(NodeList { nodes })
 }
 
-/// GET /v1/nodes/{node}.
+/// GET /v1/nodes/{node}. Returns one node with its devices.
 pub async fn show(
     State(app): State<App>,
     Path(node): Path<String>,
@@ -106,7 +106,7 @@ impl NodeOperation {
     }
 }
 
-/// POST /v1/nodes/{node}/cordon.
+/// POST /v1/nodes/{node}/cordon. Stops scheduling new runs on the node.
 pub async fn cordon(
     call: Call,
     node: Path<String>,
@@ -120,7 +120,7 @@ pub async fn cordon(
     operation.apply(command, false).await
 }
 
-/// POST /v1/nodes/{node}/uncordon.
+/// POST /v1/nodes/{node}/uncordon. Allows new runs on the node again.
 pub async fn uncordon(
     call: Call,
     node: Path<String>,
@@ -133,7 +133,7 @@ pub async fn uncordon(
     operation.apply(command, false).await
 }
 
-/// POST /v1/nodes/{node}/give-up.
+/// POST /v1/nodes/{node}/give-up. Stops waiting for a lost node to return, so that its runs can start elsewhere.
 pub async fn give_up(
     call: Call,
     node: Path<String>,
@@ -154,7 +154,7 @@ pub async fn give_up(
     operation.apply(command, true).await
 }
 
-/// POST /v1/nodes/{node}/drain.
+/// POST /v1/nodes/{node}/drain. Blocks new runs on the node, and stops its remaining runs after a deadline.
 pub async fn drain(
     call: Call,
     node: Path<String>,
@@ -171,7 +171,7 @@ pub async fn drain(
     operation.apply(command, true).await
 }
 
-/// POST /v1/nodes/{node}/quarantine.
+/// POST /v1/nodes/{node}/quarantine. Takes one of the node's devices out of service.
 pub async fn quarantine(
     call: Call,
     node: Path<String>,
@@ -195,7 +195,7 @@ pub async fn quarantine(
     }))
 }
 
-/// POST /v1/nodes/{node}/release.
+/// POST /v1/nodes/{node}/release. Returns a quarantined device to service.
 pub async fn release(
     call: Call,
     node: Path<String>,

@@ -156,7 +156,7 @@ fn destination(request: &ChannelRequest) -> Result<Destination, ApiError> {
     }
 }
 
-/// GET /v1/notifications/channels.
+/// GET /v1/notifications/channels. Lists the caller's channels. Platform administrators can also list others'.
 pub async fn list(
     Call { app, identity }: Call,
     Query(ChannelsQuery { all }): Query<ChannelsQuery>,
@@ -176,7 +176,7 @@ pub async fn list(
     Ok(Json(ChannelList { channels }))
 }
 
-/// GET /v1/notifications/channels/{channel}.
+/// GET /v1/notifications/channels/{channel}. Returns one chat, e-mail or webhook channel.
 pub async fn show(
     Call { app, identity }: Call,
     Path(name): Path<String>,
@@ -186,7 +186,7 @@ pub async fn show(
     app.driver.read(|state| find_channel(state, &key))
 }
 
-/// PUT /v1/notifications/channels/{channel}.
+/// PUT /v1/notifications/channels/{channel}. Creates or replaces a chat, e-mail or webhook channel.
 pub async fn set(
     Call { app, identity }: Call,
     Path(name): Path<String>,
@@ -215,7 +215,7 @@ pub async fn set(
     app.driver.read(|state| find_channel(state, &key))
 }
 
-/// DELETE /v1/notifications/channels/{channel}. Returns the removed channel.
+/// DELETE /v1/notifications/channels/{channel}. Removes and returns a channel, dropping its undelivered messages.
 pub async fn remove(
     Call { app, identity }: Call,
     Path(name): Path<String>,
@@ -230,7 +230,7 @@ pub async fn remove(
     Ok(removed)
 }
 
-/// POST /v1/notifications/channels/{channel}/test.
+/// POST /v1/notifications/channels/{channel}/test. Sends a test message immediately, without retries.
 pub async fn test(
     Call { app, identity }: Call,
     Path(name): Path<String>,
@@ -292,13 +292,13 @@ async fn change_settings(
     Ok(Json(app.driver.read(settings_view)))
 }
 
-/// GET /v1/notifications/settings.
+/// GET /v1/notifications/settings. Returns the mail server and the private networks that webhooks may reach.
 pub async fn settings(call: Call) -> Result<Json<NotificationSettings>, ApiError> {
     call.identity.require(Role::PlatformAdmin)?;
     Ok(Json(call.app.driver.read(settings_view)))
 }
 
-/// PUT /v1/notifications/mail-server.
+/// PUT /v1/notifications/mail-server. Sets the SMTP server that sends e-mail notifications.
 pub async fn set_mail_server(
     call: Call,
     idempotency_key: IdempotencyKey,
@@ -343,7 +343,7 @@ pub async fn set_mail_server(
     .await
 }
 
-/// DELETE /v1/notifications/mail-server.
+/// DELETE /v1/notifications/mail-server. Removes the SMTP server. E-mail waits until another server is set.
 pub async fn remove_mail_server(
     call: Call,
     idempotency_key: IdempotencyKey,
@@ -357,7 +357,7 @@ pub async fn remove_mail_server(
     .await
 }
 
-/// POST /v1/notifications/networks.
+/// POST /v1/notifications/networks. Allows or denies webhook access to a private network.
 pub async fn allow_network(
     call: Call,
     idempotency_key: IdempotencyKey,

@@ -55,7 +55,7 @@ fn tenant_view(state: &Replicated, identity: &Identity, name: &TenantName) -> Te
     }
 }
 
-/// GET /v1/tenants.
+/// GET /v1/tenants. Lists the tenants, the teams that own GPU quota.
 pub async fn tenants(Call { app, identity }: Call) -> Json<TenantList> {
     Json(app.driver.read(|state| {
         TenantList {
@@ -68,7 +68,7 @@ pub async fn tenants(Call { app, identity }: Call) -> Json<TenantList> {
     }))
 }
 
-/// POST /v1/tenants.
+/// POST /v1/tenants. Creates a tenant.
 pub async fn create_tenant(
     Call { app, identity }: Call,
     key: IdempotencyKey,
@@ -91,7 +91,7 @@ pub async fn create_tenant(
     Ok(Json(app.driver.read(view)))
 }
 
-/// PUT /v1/tenants/{tenant}.
+/// PUT /v1/tenants/{tenant}. Changes the settings of an existing tenant.
 pub async fn set_tenant(
     Call { app, identity }: Call,
     Path(tenant): Path<String>,
@@ -131,7 +131,7 @@ pub async fn set_tenant(
     Ok(Json(app.driver.read(view)))
 }
 
-/// PUT /v1/tenants/{tenant}/exceptions/{exception}.
+/// PUT /v1/tenants/{tenant}/exceptions/{exception}. Lifts a container security restriction for the tenant's runs.
 pub async fn allow(
     Call { app, identity }: Call,
     Path(path): Path<(String, String)>,
@@ -141,7 +141,7 @@ pub async fn allow(
     set_exception(&app, &identity, path, &key, Some(request.reason)).await
 }
 
-/// DELETE /v1/tenants/{tenant}/exceptions/{exception}.
+/// DELETE /v1/tenants/{tenant}/exceptions/{exception}. Restores a container security restriction for the tenant.
 pub async fn disallow(
     Call { app, identity }: Call,
     Path(path): Path<(String, String)>,
@@ -173,7 +173,7 @@ async fn set_exception(
     Ok(Json(app.driver.read(view)))
 }
 
-/// GET /v1/quotas.
+/// GET /v1/quotas. Lists the tenants' GPU quotas with their current usage.
 pub async fn quotas(State(app): State<App>) -> Json<QuotaList> {
     Json(app.driver.read(|state| {
         QuotaList {
@@ -191,7 +191,7 @@ pub async fn quotas(State(app): State<App>) -> Json<QuotaList> {
     }))
 }
 
-/// PUT /v1/quotas.
+/// PUT /v1/quotas. Sets or removes a tenant's GPU quota.
 pub async fn set_quota(
     Call { app, identity }: Call,
     key: IdempotencyKey,
@@ -274,7 +274,7 @@ fn pool_view(state: &Replicated, pool: &Pool) -> PoolView {
     }
 }
 
-/// GET /v1/pools.
+/// GET /v1/pools. Lists the node pools.
 pub async fn pools(State(app): State<App>) -> Json<PoolList> {
     Json(app.driver.read(|state| {
         PoolList {
@@ -287,7 +287,7 @@ pub async fn pools(State(app): State<App>) -> Json<PoolList> {
     }))
 }
 
-/// PUT /v1/pools/{pool}.
+/// PUT /v1/pools/{pool}. Creates a node pool or changes its settings.
 pub async fn set_pool(
     Call { app, identity }: Call,
     Path(pool): Path<String>,
@@ -314,7 +314,7 @@ pub async fn set_pool(
     })
 }
 
-/// GET /v1/policy.
+/// GET /v1/policy. Returns the platform-wide rules, such as required tags, prices and GPU memory caps.
 pub async fn policy(State(app): State<App>) -> Json<PolicyView> {
     Json(app.driver.read(|state| PolicyView {
         sign_on: sso::policy(state),
@@ -322,7 +322,7 @@ pub async fn policy(State(app): State<App>) -> Json<PolicyView> {
     }))
 }
 
-/// PUT /v1/policy.
+/// PUT /v1/policy. Replaces the platform-wide rules, such as required tags, prices and GPU memory caps.
 pub async fn set_policy(
     Call { app, identity }: Call,
     key: IdempotencyKey,
@@ -349,7 +349,7 @@ pub async fn set_policy(
     Ok(policy(State(app)).await)
 }
 
-/// POST /v1/policy/test.
+/// POST /v1/policy/test. Reports which past submissions a proposed policy would reject, without applying it.
 pub async fn test_policy(
     Call { app, identity }: Call,
     Json(request): Json<PolicyTest>,

@@ -125,7 +125,7 @@ pub async fn check_removal(app: &App, status: &GroupStatus, id: u64) -> Result<(
     )))
 }
 
-/// GET /v1/cluster/database.
+/// GET /v1/cluster/database. Returns a consistent dump of the database, for a backup.
 pub async fn database(Call { app, identity }: Call) -> Result<OctetStream, ApiError> {
     identity.require(Role::PlatformAdmin)?;
     Ok(OctetStream::new(Body::from_stream(
@@ -133,7 +133,7 @@ pub async fn database(Call { app, identity }: Call) -> Result<OctetStream, ApiEr
     )))
 }
 
-/// GET /v1/cluster/files.
+/// GET /v1/cluster/files. Lists all stored files, for a backup.
 pub async fn files(Call { app, identity }: Call) -> Result<Json<BackupContents>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
     let members = app.replication.members().ok_or_else(|| {

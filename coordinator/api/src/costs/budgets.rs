@@ -57,7 +57,7 @@ fn show(app: &App, identity: &Identity, name: &str) -> Result<Json<BudgetView>, 
     })
 }
 
-/// GET /v1/budgets.
+/// GET /v1/budgets. Lists the spending budgets that the caller may see.
 pub async fn list(Call { app, identity }: Call) -> Json<BudgetList> {
     Json(app.driver.read(|state| {
         BudgetList {
@@ -70,7 +70,7 @@ pub async fn list(Call { app, identity }: Call) -> Json<BudgetList> {
     }))
 }
 
-/// PUT /v1/budgets/{budget}.
+/// PUT /v1/budgets/{budget}. Creates or replaces the spending budget of a tenant or cost tag.
 pub async fn set(
     Call { app, identity }: Call,
     Path(name): Path<String>,
@@ -101,7 +101,7 @@ pub async fn set(
     show(&app, &identity, &name)
 }
 
-/// DELETE /v1/budgets/{budget}. Returns the removed budget.
+/// DELETE /v1/budgets/{budget}. Removes a budget and returns it.
 pub async fn remove(
     Call { app, identity }: Call,
     Path(name): Path<String>,

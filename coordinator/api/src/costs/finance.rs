@@ -29,7 +29,7 @@ pub struct TimeZoneQuery {
     time_zone: Option<String>,
 }
 
-/// GET /v1/time-zone.
+/// GET /v1/time-zone. Returns the requested time zone, by default the one used for costs, budgets and prices.
 pub async fn time_zone(
     State(app): State<App>,
     Query(query): Query<TimeZoneQuery>,
@@ -47,7 +47,7 @@ pub async fn time_zone(
     }))
 }
 
-/// GET /v1/prices.
+/// GET /v1/prices. Lists past, current and scheduled prices and discounts.
 pub async fn prices(State(app): State<App>) -> Result<Json<PriceHistory>, ApiError> {
     let (lists, scheduled) = app.driver.read(|state| {
         let lists = state.finance_history().prices.clone();
@@ -101,7 +101,7 @@ pub struct ExportQuery {
     allow_incomplete: Option<bool>,
 }
 
-/// GET /v1/cost/export.
+/// GET /v1/cost/export. Returns a month's costs in the FOCUS 1.2 billing format, as CSV or Parquet.
 pub async fn export(
     Call { app, identity }: Call,
     Query(query): Query<ExportQuery>,
@@ -145,7 +145,7 @@ pub struct ChargebackQuery {
     current_rules: Option<bool>,
 }
 
-/// GET /v1/cost/chargeback.
+/// GET /v1/cost/chargeback. Reports a month's costs by cost centre.
 pub async fn chargeback(
     Call { app, identity }: Call,
     Query(query): Query<ChargebackQuery>,

@@ -7,7 +7,7 @@ use platform_spec::{NodeName, OffPlatformRow};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Minimum time between log writes for the same usage counter. A new counter is written immediately.
+/// Minimum time between Raft log writes for the same GPU usage counter. A new counter is written immediately.
 const RECORD_INTERVAL: Duration = Duration::from_secs(300);
 /// Maximum usage counters accepted per report. A report spans two hours, and agents stay below this limit.
 const MAX_COUNTERS: usize = 500;
@@ -24,7 +24,7 @@ const MAX_NAME_BYTES: usize = 64;
 pub struct UsageThrottle(BTreeMap<(u64, String, String), (u64, Instant)>);
 
 impl UsageThrottle {
-    /// Returns the rows of `telemetry` that are due to be written, and marks them as recorded.
+    /// Returns the off-platform GPU usage that is due to be written to the Raft log, and marks it as recorded.
     pub fn due_rows(
         &mut self,
         node: &NodeName,

@@ -57,8 +57,8 @@ pub(crate) async fn grouping(
     ))
 }
 
-/// GET /v1/cost. Users see the costs of their own tenant, its administrators also those of the tenants below it, and
-/// platform administrators all.
+/// GET /v1/cost. Reports a period's costs. Users see their own tenant, tenant administrators also see its descendants,
+/// and platform administrators see all tenants.
 pub async fn cost(
     Call { app, identity }: Call,
     Query(query): Query<CostQuery>,
@@ -124,7 +124,7 @@ pub(crate) async fn load_costs(
     Ok((report, currency))
 }
 
-/// Reads the pending ledger rows and the currency from the replicated state.
+/// Reads from the replicated state the currency, and the cost rows that may not be in the database yet.
 pub(crate) fn read_state(app: &App) -> (PendingLedgerRows, String) {
     let now_us = coordinator_driver::now_us();
     app.driver.read(|state| {
@@ -161,7 +161,7 @@ impl PendingLedgerRows {
         }
     }
 
-    /// Returns the rows not yet in the database, whose last record has number `stored`. Optionally filters by tenant.
+    /// Returns the rows that the database lacks, optionally for `tenants` only. `stored` is its last sequence number.
     pub fn rows(
         &self,
         stored: u64,

@@ -9,7 +9,7 @@ use platform_proto::http::{GpuCost, ReportWithGaps, WasteReport, WasteRow};
 use platform_spec::{LedgerRow, RunId, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// GET /v1/cost/waste. It covers the same tenants as the cost report.
+/// GET /v1/cost/waste. Splits costs into useful time and kinds of waste, for the same tenants as GET /v1/cost.
 pub async fn waste(
     Call { app, identity }: Call,
     Query(query): Query<CostQuery>,

@@ -36,7 +36,7 @@ pub fn visible_array<'a>(
         })
 }
 
-/// GET /v1/arrays/{array}.
+/// GET /v1/arrays/{array}. Shows an array of runs and its progress.
 pub async fn show(
     Call { app, identity }: Call,
     Path(array): Path<String>,
@@ -52,7 +52,7 @@ fn view(app: &App, identity: &Identity, id: ArrayId) -> Result<ArrayView, ApiErr
     })
 }
 
-/// GET /v1/arrays/{array}/watch.
+/// GET /v1/arrays/{array}/watch. Streams the array's state as it changes, until all its runs have ended.
 pub async fn watch(
     Call { app, identity }: Call,
     Path(array): Path<String>,
@@ -115,7 +115,7 @@ fn differs(last: &ArrayView, current: &ArrayView) -> bool {
             != (current.succeeded, current.failed, current.cancelled)
 }
 
-/// POST /v1/arrays/{array}/cancel.
+/// POST /v1/arrays/{array}/cancel. Cancels all unfinished runs of an array.
 pub async fn cancel(
     Call { app, identity }: Call,
     Path(array): Path<String>,

@@ -1,4 +1,4 @@
-//! Lists scheduling decisions from the database and replays them from the log.
+//! Lists scheduling decisions from the database, and verifies them by replaying the replicated log.
 
 use super::convert::decision::decision_view;
 use super::handlers::visible_run;
@@ -21,7 +21,7 @@ const DEFAULT_PAGE: u32 = 50;
 /// Allows one replay at a time, because each replay builds a second copy of the state in memory.
 static REPLAY_LOCK: Mutex<()> = Mutex::const_new(());
 
-/// GET /v1/runs/{run}/decisions.
+/// GET /v1/runs/{run}/decisions. Lists the scheduler's decisions about a run.
 pub async fn for_run(
     Call { app, identity }: Call,
     Path(run): Path<String>,
@@ -47,7 +47,7 @@ pub struct ListQuery {
     limit: Option<u32>,
 }
 
-/// GET /v1/decisions. Covers the tenants whose reports the caller may read.
+/// GET /v1/decisions. Lists the newest scheduling decisions for the tenants whose reports the caller may read.
 pub async fn list(
     Call { app, identity }: Call,
     Query(query): Query<ListQuery>,
@@ -69,7 +69,7 @@ pub async fn list(
     app.with_gaps(0, DecisionList { decisions }).await
 }
 
-/// GET /v1/decisions/{id}/replay.
+/// GET /v1/decisions/{id}/replay. Replays a scheduling decision to verify it.
 pub async fn replay(
     Call { app, identity }: Call,
     Path(id): Path<u64>,

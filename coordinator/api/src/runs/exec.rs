@@ -28,7 +28,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum command length in an audit entry.
 const MAX_PURPOSE_BYTES: usize = 500;
 
-/// POST /v1/runs/{run}/enter.
+/// POST /v1/runs/{run}/enter. Executes a program inside a live run, or connects to one of the run's ports.
 pub async fn exec(
     Call { app, identity }: Call,
     Path(run): Path<String>,

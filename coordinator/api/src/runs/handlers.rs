@@ -1,4 +1,4 @@
-//! Runs: submit, list, show, explain, cancel.
+//! Handlers that submit, list, show, explain and cancel runs.
 
 use super::convert::{array, run};
 use super::{arrays, checkpoints, start_estimates};
@@ -92,7 +92,7 @@ impl App {
     }
 }
 
-/// POST /v1/runs.
+/// POST /v1/runs. Submits a run, array or sweep. With `dry_run`, only previews the submission.
 pub async fn submit(
     Call { app, identity }: Call,
     key: IdempotencyKey,
@@ -295,7 +295,7 @@ impl RunFilter<'_> {
     }
 }
 
-/// GET /v1/runs, newest first.
+/// GET /v1/runs. Lists submitted runs, newest first.
 pub async fn list(
     Call { app, identity }: Call,
     Query(query): Query<ListQuery>,
@@ -380,7 +380,7 @@ fn page<'a>(
     page
 }
 
-/// GET /v1/runs/{run}.
+/// GET /v1/runs/{run}. Shows a submitted run.
 pub async fn show(
     Call { app, identity }: Call,
     Path(run): Path<String>,
@@ -395,7 +395,7 @@ pub async fn show(
     })
 }
 
-/// GET /v1/runs/{run}/explain.
+/// GET /v1/runs/{run}/explain. Explains why a run is waiting, is running or has ended.
 pub async fn explain(
     Call { app, identity }: Call,
     Path(run): Path<String>,
@@ -439,7 +439,7 @@ pub async fn explain(
     })
 }
 
-/// POST /v1/runs/{run}/cancel.
+/// POST /v1/runs/{run}/cancel. Cancels a waiting or active run.
 pub async fn cancel(
     Call { app, identity }: Call,
     Path(run): Path<String>,
@@ -461,7 +461,7 @@ pub async fn cancel(
     show(Call { app, identity }, Path(run)).await
 }
 
-/// POST /v1/runs/{run}/justify.
+/// POST /v1/runs/{run}/justify. Records why a run's GPUs are idle, so that for a while it is not stopped for that.
 pub async fn justify(
     Call { app, identity }: Call,
     Path(run): Path<String>,

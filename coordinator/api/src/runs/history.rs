@@ -31,7 +31,7 @@ pub struct HistoryQuery {
     after: Option<String>,
 }
 
-/// GET /v1/history.
+/// GET /v1/history. Returns one page of a period's runs, for replay in a simulation.
 pub async fn page(
     Call { app, identity }: Call,
     Query(query): Query<HistoryQuery>,

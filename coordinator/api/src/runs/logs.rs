@@ -32,7 +32,7 @@ pub struct LogQuery {
     attach: Option<bool>,
 }
 
-/// GET /v1/runs/{run}/logs. Writes an audit entry if the run is another user's live run, or if `attach` is set.
+/// GET /v1/runs/{run}/logs. Streams a run's log. Audited for another user's live run, or if `attach` is set.
 pub async fn logs(
     Call { app, identity }: Call,
     Path(run): Path<String>,

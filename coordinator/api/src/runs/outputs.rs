@@ -10,7 +10,8 @@ use platform_proto::agent::{UploadOutputs, coordinator_message};
 use platform_proto::http::{HeldOutputs, OutputReport};
 use platform_spec::{RankKey, Role, utc_text};
 
-/// POST /v1/runs/{run}/outputs. The request is not persisted, so the client repeats it until all uploads finish.
+/// POST /v1/runs/{run}/outputs. Asks nodes to upload the output files that exceeded the size limit. The request is not
+/// persisted, so the client repeats it until all uploads finish.
 pub async fn upload(
     Call { app, identity }: Call,
     Path(run): Path<String>,

@@ -137,7 +137,7 @@ pub struct ListQuery {
     limit: Option<usize>,
 }
 
-/// GET /v1/pipelines.
+/// GET /v1/pipelines. Lists pipeline runs, newest first.
 pub async fn list(
     Call { app, identity }: Call,
     Query(query): Query<ListQuery>,
@@ -160,7 +160,7 @@ pub async fn list(
     })))
 }
 
-/// GET /v1/pipelines/{run}.
+/// GET /v1/pipelines/{run}. Shows a pipeline run with its steps.
 pub async fn show(
     Call { app, identity }: Call,
     Path(run): Path<String>,
@@ -190,7 +190,7 @@ pub struct CacheQuery {
     image: Option<String>,
 }
 
-/// GET /v1/pipelines/{run}/cache.
+/// GET /v1/pipelines/{run}/cache. Lists the runs whose results the pipeline could reuse for a step.
 pub async fn cache_candidates(
     Call { app, identity }: Call,
     Path(run): Path<String>,
@@ -213,7 +213,7 @@ pub async fn cache_candidates(
     })
 }
 
-/// POST /v1/pipelines/{run}/steps.
+/// POST /v1/pipelines/{run}/steps. Submits a step as a new run, or reuses a run with the same cache key.
 pub async fn submit_step(
     Call { app, identity }: Call,
     Path(run): Path<String>,
@@ -283,7 +283,7 @@ pub struct EndedQuery {
     among: String,
 }
 
-/// GET /v1/pipelines/{run}/ended.
+/// GET /v1/pipelines/{run}/ended. Waits up to 10 seconds for any of the given steps to finish.
 pub async fn ended(
     Call { app, identity }: Call,
     Path(run): Path<String>,
@@ -337,7 +337,7 @@ fn finished_steps(
     })
 }
 
-/// POST /v1/pipelines/{run}/decisions.
+/// POST /v1/pipelines/{run}/decisions. Records the outcome of a pipeline's attempt to deploy a model.
 pub async fn decide(
     Call { app, identity }: Call,
     Path(run): Path<String>,
@@ -371,7 +371,7 @@ pub struct LineageQuery {
     version: Option<u64>,
 }
 
-/// GET /v1/models/{model}/lineage.
+/// GET /v1/models/{model}/lineage. Shows the data and code that produced a model version.
 pub async fn lineage(
     Call { app, identity }: Call,
     Path(model): Path<String>,

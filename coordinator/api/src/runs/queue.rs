@@ -11,7 +11,7 @@ use platform_spec::RunId;
 /// Maximum number of queued runs that get an explanation. Limited because each explanation examines every node.
 const MAX_EXPLAINED: usize = 50;
 
-/// GET /v1/queue.
+/// GET /v1/queue. Counts the waiting runs, and explains why the oldest have not started.
 pub async fn show(Call { app, identity }: Call) -> Result<Json<QueueSummary>, ApiError> {
     let [queued, held]: [Vec<RunId>; 2] = app.driver.read(|state| {
         [RunPhase::Queued, RunPhase::Held].map(|phase| {

@@ -1,4 +1,4 @@
-//! Schedules, and the alerts of schedules and models.
+//! Handlers that manage schedules, and list the alerts about schedules and served models.
 
 use super::convert::run;
 use crate::server::{ApiError, Call, IdempotencyKey, Identity, Ownership};
@@ -143,7 +143,7 @@ impl Call {
     }
 }
 
-/// GET /v1/schedules.
+/// GET /v1/schedules. Lists the schedules that the caller may see.
 pub async fn list(Call { app, identity }: Call) -> Json<ScheduleList> {
     Json(app.driver.read(|state| {
         let visible = state
@@ -157,7 +157,7 @@ pub async fn list(Call { app, identity }: Call) -> Json<ScheduleList> {
     }))
 }
 
-/// GET /v1/schedules/{schedule}.
+/// GET /v1/schedules/{schedule}. Shows a schedule.
 pub async fn show(
     call: Call,
     Path(name): Path<String>,
@@ -166,7 +166,7 @@ pub async fn show(
     call.schedule(&schedule_key(&call.identity, &name, &query)?)
 }
 
-/// PUT /v1/schedules/{schedule}.
+/// PUT /v1/schedules/{schedule}. Creates a schedule, or replaces its run spec and triggers.
 pub async fn set(
     call: Call,
     Path(name): Path<String>,
@@ -222,7 +222,7 @@ pub async fn set(
     call.schedule(&key)
 }
 
-/// POST /v1/schedules/{schedule}/{action}.
+/// POST /v1/schedules/{schedule}/{action}. Pauses, resumes, starts or takes ownership of a schedule.
 pub async fn change(
     call: Call,
     Path((name, action)): Path<(String, String)>,
@@ -258,7 +258,7 @@ pub async fn change(
     call.schedule(&key)
 }
 
-/// DELETE /v1/schedules/{schedule}.
+/// DELETE /v1/schedules/{schedule}. Removes a schedule.
 pub async fn remove(
     call: Call,
     Path(name): Path<String>,
@@ -272,7 +272,7 @@ pub async fn remove(
     Ok(removed)
 }
 
-/// GET /v1/alerts.
+/// GET /v1/alerts. Lists production models that drift or have lost accuracy, and schedules that paused themselves.
 pub async fn alerts(Call { app, identity }: Call) -> Json<AlertList> {
     let alerts = app
         .driver

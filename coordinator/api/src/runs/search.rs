@@ -112,7 +112,7 @@ impl<'a> JoinedRun<'a> {
         }
     }
 
-    /// Looks up a field in the replicated state.
+    /// Returns a search field's value from the replicated state. `None` if the run was tracked but never submitted.
     fn submitted_cell(&self, field: &Field) -> Option<FieldValue<'_>> {
         let run = self.submitted?;
         Some(match field {
@@ -297,7 +297,7 @@ impl Search {
     }
 }
 
-/// POST /v1/search/runs. It is a POST because a thousand ids do not fit in a URL.
+/// POST /v1/search/runs. Filters, sorts and counts runs. Uses POST because a thousand ids do not fit in a URL.
 pub async fn find(
     Call { app, identity }: Call,
     Json(request): Json<RunSearchRequest>,

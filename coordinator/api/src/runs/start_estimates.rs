@@ -8,7 +8,7 @@ use coordinator_scheduler::forecast::{self, Durations, Start};
 use platform_spec::RunId;
 use platform_spec::runs::estimates::StartEstimate;
 
-/// Estimates a run's start. Returns `None` if it is not queued.
+/// Estimates when a run will start. Returns `None` if the run is not queued.
 pub async fn for_run(app: &App, run: RunId) -> Result<Option<StartEstimate>, ApiError> {
     let (copy, durations) = app
         .driver

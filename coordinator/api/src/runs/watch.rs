@@ -34,7 +34,7 @@ pub struct WatchQuery {
     settling: bool,
 }
 
-/// GET /v1/runs/{run}/watch.
+/// GET /v1/runs/{run}/watch. Streams changes to a run's state and metrics, until the run ends.
 pub async fn watch(
     Call { app, identity }: Call,
     Path(run): Path<String>,

@@ -36,7 +36,7 @@ pub struct AppState {
     /// Database of experiments, metrics, registered models and the ledger.
     pub tracking: Tracking,
     pub blobs: Blobs,
-    /// Tracks blob replicas across coordinators.
+    /// Tracks which coordinators have a copy of each blob.
     pub replication: Arc<Replication>,
     pub agent_sessions: AgentSessions,
     pub exec_sessions: ExecSessions,

@@ -125,7 +125,7 @@ pub async fn route_to_leader(
     }
 }
 
-/// Whether the request commits nothing, and therefore needs an explicit leadership check.
+/// Whether the request writes nothing to the Raft log, so that leadership must be confirmed separately.
 fn is_read(request: &Request) -> bool {
     matches!(*request.method(), Method::GET | Method::HEAD)
         || request.uri().path().starts_with("/v1/search/")

@@ -65,7 +65,7 @@ impl Identity {
         parse_run_token_id(&self.token).map(|(run, _)| run)
     }
 
-    /// Returns the actor name recorded in this caller's log entries.
+    /// Returns the name that identifies this caller in the replicated log, such as `user:ana@nlp`.
     pub fn actor(&self) -> String {
         self.actor.clone()
     }

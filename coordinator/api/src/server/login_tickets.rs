@@ -76,7 +76,7 @@ impl Ticket {
     }
 }
 
-/// Prevents ticket replay and limits concurrent requests to the provider.
+/// Prevents reuse of login tickets, and limits concurrent requests to the SSO provider.
 pub struct LoginLimiter {
     /// Expiry times of in-progress and completed logins, by OAuth `state`. Not replicated: after a leader change we
     /// rely on the provider to accept each code only once.
@@ -93,7 +93,7 @@ impl Default for LoginLimiter {
     }
 }
 
-/// An exclusive claim on a login ticket. If the claim is dropped without `spend`, the ticket can be used again.
+/// Reserves a login ticket for one request. If this guard is dropped without `spend`, the ticket is usable again.
 pub(crate) struct TicketClaim<'a> {
     logins: &'a LoginLimiter,
     state: Option<&'a str>,
@@ -129,8 +129,7 @@ impl LoginLimiter {
         })
     }
 
-    /// Claims an unused login ticket. If an authorization code were sent twice, the provider would revoke the first
-    /// login.
+    /// Reserves an unused login ticket. Sending an authorization code twice makes the provider revoke the first login.
     pub(crate) fn claim<'a>(
         &'a self,
         ticket: &'a Ticket,

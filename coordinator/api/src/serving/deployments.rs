@@ -115,7 +115,7 @@ fn view(app: &App, identity: &Identity, name: &str) -> Result<DeploymentView, Ap
     })
 }
 
-/// GET /v1/deployments.
+/// GET /v1/deployments. Lists the deployments that the caller may see.
 pub async fn list(Call { app, identity }: Call) -> Json<DeploymentList> {
     let gateway = app.traffic.url();
     Json(app.driver.read(|state| {
@@ -131,7 +131,7 @@ pub async fn list(Call { app, identity }: Call) -> Json<DeploymentList> {
     }))
 }
 
-/// GET /v1/deployments/{model}.
+/// GET /v1/deployments/{model}. Shows a model's deployment.
 pub async fn show(
     Call { app, identity }: Call,
     Path(model): Path<String>,
@@ -149,7 +149,7 @@ pub struct TrafficQuery {
     until_us: Option<u64>,
 }
 
-/// GET /v1/deployments/{model}/traffic.
+/// GET /v1/deployments/{model}/traffic. Reports how many requests a model has served, minute by minute.
 pub async fn traffic(
     Call { app, identity }: Call,
     Path(model): Path<String>,
@@ -178,7 +178,7 @@ pub async fn traffic(
     app.with_gaps(since_us, TrafficHistory { minutes }).await
 }
 
-/// GET /v1/deployments/{model}/watch. Sends a line after each change.
+/// GET /v1/deployments/{model}/watch. Streams a deployment's state, as one line of JSON after each change.
 pub async fn watch(
     Call { app, identity }: Call,
     Path(model): Path<String>,
@@ -209,7 +209,7 @@ pub async fn watch(
     ))
 }
 
-/// POST /v1/deployments.
+/// POST /v1/deployments. Deploys a version of a registered model.
 pub async fn deploy(
     Call { app, identity }: Call,
     key: IdempotencyKey,
@@ -300,7 +300,7 @@ pub async fn find_model_version(
     Ok((registered, version))
 }
 
-/// Returns the tenant that registered a model. Fails if the caller may not see it.
+/// Returns the tenant that registered a model. Fails if the caller may not see that tenant's resources.
 pub fn owning_tenant(
     app: &App,
     identity: &Identity,
@@ -462,7 +462,7 @@ fn package_name(line: &str) -> String {
         .to_lowercase()
 }
 
-/// POST /v1/deployments/{model}/{change}.
+/// POST /v1/deployments/{model}/{change}. Scales, pauses, resumes, rolls back, stops or mirrors traffic to a release.
 pub async fn change(
     Call { app, identity }: Call,
     Path((name, action)): Path<(String, String)>,
@@ -559,7 +559,7 @@ pub async fn change(
     view(&app, &identity, &name).map(Json)
 }
 
-/// GET /v1/approvals. Open requests first, then the newest.
+/// GET /v1/approvals. Lists requests to approve a release: open requests first, then the newest.
 pub async fn approvals(Call { app, identity }: Call) -> Json<ApprovalList> {
     let mut approvals: Vec<_> = app.driver.read(|state| {
         let deployments = state
@@ -585,7 +585,7 @@ pub async fn approvals(Call { app, identity }: Call) -> Json<ApprovalList> {
     Json(ApprovalList { approvals })
 }
 
-/// POST /v1/approvals/{model}/{version}.
+/// POST /v1/approvals/{model}/{version}. Approves or denies a release.
 pub async fn decide_approval(
     Call { app, identity }: Call,
     Path((name, version)): Path<(String, u64)>,

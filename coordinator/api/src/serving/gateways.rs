@@ -20,7 +20,7 @@ pub struct RoutesQuery {
     after: Option<u64>,
 }
 
-/// GET /v1/routes?after=.
+/// GET /v1/routes. Returns the routing table. If its index equals `after`, first waits up to 20 seconds for a change.
 pub async fn routes(
     Call { app, identity }: Call,
     Query(query): Query<RoutesQuery>,
@@ -42,7 +42,7 @@ pub async fn routes(
     Ok(Json(app.driver.read(route_table)))
 }
 
-/// GET /v1/routes/replicas/{replica}.
+/// GET /v1/routes/replicas/{replica}. Tells a gateway whether a replica crashed. Waits up to 2 seconds for its exit.
 pub async fn replica_end(
     Call { app, identity }: Call,
     Path(replica): Path<String>,
@@ -84,7 +84,7 @@ pub async fn replica_end(
     }))
 }
 
-/// POST /v1/traffic.
+/// POST /v1/traffic. Records a gateway's report of the requests that it has served.
 pub async fn traffic(
     Call { app, identity }: Call,
     Json(report): Json<TrafficReport>,

@@ -1,4 +1,4 @@
-//! Adoption: GPU time of runs, compared with GPU time of other processes.
+//! Reports platform adoption, by comparing the GPU time of runs with that of processes outside the platform.
 
 use crate::costs::off_platform::HOUR_US;
 use crate::costs::report::{load_costs, milli_to_gpu_us, window};
@@ -21,7 +21,7 @@ pub struct AdoptionQuery {
     until_us: Option<u64>,
 }
 
-/// GET /v1/adoption. Covers whole hours, because agents report GPU use outside the platform by the hour.
+/// GET /v1/adoption. Compares GPU use on and off the platform, in whole hours, as agents report the latter hourly.
 pub async fn adoption(
     Call { app, identity }: Call,
     Query(query): Query<AdoptionQuery>,

@@ -41,7 +41,7 @@ impl From<PeriodError> for ApiError {
     }
 }
 
-/// GET /v1/adoption/report.
+/// GET /v1/adoption/report. Reports the platform's adoption metrics for a week or a quarter.
 pub async fn report(
     Call { app, identity }: Call,
     Query(query): Query<ReportQuery>,

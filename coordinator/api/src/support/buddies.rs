@@ -8,7 +8,7 @@ use coordinator_services::support::newcomers;
 use platform_proto::http::{BuddyList, BuddyRequest};
 use platform_spec::{Role, UserName};
 
-/// GET /v1/buddies.
+/// GET /v1/buddies. Lists the onboarding buddies and volunteers that the caller may see.
 pub async fn list(Call { app, identity }: Call) -> Json<BuddyList> {
     let sees_all = identity.role.includes(Role::PlatformAdmin);
     let sees = |user: &UserName| sees_all || *user == identity.user;
@@ -52,7 +52,7 @@ fn existing_user(call: &Call, name: &str) -> Result<UserName, ApiError> {
     }
 }
 
-/// PUT /v1/buddies/{user}.
+/// PUT /v1/buddies/{user}. Assigns an onboarding buddy to a user.
 pub async fn set(
     call: Call,
     Path(user): Path<String>,
@@ -68,7 +68,7 @@ pub async fn set(
     Ok(list(call).await)
 }
 
-/// PUT /v1/volunteers/{user}.
+/// PUT /v1/volunteers/{user}. Adds a volunteer who can be assigned to new users as their onboarding buddy.
 pub async fn volunteer(
     call: Call,
     Path(user): Path<String>,
@@ -83,7 +83,7 @@ pub async fn volunteer(
     Ok(list(call).await)
 }
 
-/// DELETE /v1/volunteers/{user}.
+/// DELETE /v1/volunteers/{user}. Removes a volunteer and their assignments as an onboarding buddy.
 pub async fn withdraw(
     call: Call,
     Path(user): Path<String>,

@@ -50,7 +50,7 @@ fn events(call: &Call) -> Vec<CalendarView> {
     events
 }
 
-/// GET /v1/calendar.
+/// GET /v1/calendar. Lists the events in the platform team's calendar.
 pub async fn list(call: Call) -> Json<CalendarList> {
     Json(CalendarList {
         events: events(&call),
@@ -105,7 +105,7 @@ fn validate_entry(mut entry: CalendarEntry, zone: &TimeZone) -> Result<CalendarE
     }
 }
 
-/// POST /v1/calendar.
+/// POST /v1/calendar. Adds an event to the platform team's calendar.
 pub async fn add(
     call: Call,
     idempotency_key: IdempotencyKey,
@@ -123,7 +123,7 @@ pub async fn add(
     Ok(Json(view(id, &entry, &zone)))
 }
 
-/// DELETE /v1/calendar/{event}.
+/// DELETE /v1/calendar/{event}. Removes a calendar event, and returns the remaining events.
 pub async fn remove(
     call: Call,
     Path(id): Path<u64>,
@@ -135,7 +135,7 @@ pub async fn remove(
     Ok(list(call).await)
 }
 
-/// POST /v1/calendar/notice.
+/// POST /v1/calendar/notice. Returns the event to announce to the caller, at most once a week for each `place`.
 pub async fn notice(
     call: Call,
     Json(request): Json<NoticeRequest>,

@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum audit entries to scan for a user's next action after an error, skipping actions by their pipelines.
 const MAX_SCANNED_ENTRIES: u32 = 20;
 
-/// POST /v1/friction.
+/// POST /v1/friction. Records errors that the caller hit in the CLI, unless their collection is disabled.
 pub async fn add(
     Call { app, identity }: Call,
     Json(FrictionBatch { mut events }): Json<FrictionBatch>,
@@ -52,7 +52,7 @@ pub async fn add(
 }
 
 impl App {
-    /// Records a friction event in the background. The event is lost if the tracking store is down.
+    /// Records, in the background, an error that a user hit. The record is lost if the tracking store is down.
     pub(crate) fn count_friction(
         &self,
         identity: &Identity,
@@ -120,7 +120,7 @@ pub struct FrictionQuery {
     until_us: Option<u64>,
 }
 
-/// GET /v1/friction.
+/// GET /v1/friction. Reports the errors that users hit, grouped by cause.
 pub async fn report(
     Call { app, identity }: Call,
     Query(query): Query<FrictionQuery>,
@@ -204,7 +204,7 @@ async fn next_step(
     }))
 }
 
-/// PUT /v1/friction/counting.
+/// PUT /v1/friction/counting. Enables or disables the collection of errors that users hit.
 pub async fn set_enabled(
     Call { app, identity }: Call,
     idempotency_key: IdempotencyKey,

@@ -56,7 +56,7 @@ impl Call {
         })
     }
 
-    /// Snapshots a run through the regular handlers, so that the caller's permissions apply.
+    /// Copies a run's details for a help request, through the regular handlers so that the caller's permissions apply.
     async fn snapshot_run(&self, id: RunId) -> Result<HelpRun, ApiError> {
         let name = self.app.driver.read(|state| {
             handlers::visible_run(state, &self.identity, id).map(|run| run.spec.name.clone())
@@ -127,7 +127,7 @@ fn last_lines(log: &[u8]) -> String {
     lines[lines.len().saturating_sub(LOG_LINES)..].join("\n")
 }
 
-/// POST /v1/help.
+/// POST /v1/help. Opens a help request to the platform team.
 pub async fn ask(
     call: Call,
     idempotency_key: IdempotencyKey,
@@ -224,7 +224,7 @@ pub struct HelpQuery {
     all: Option<bool>,
 }
 
-/// GET /v1/help.
+/// GET /v1/help. Lists help requests. Platform administrators see everyone's, and other users see their own.
 pub async fn list(
     Call { app, identity }: Call,
     Query(query): Query<HelpQuery>,
@@ -242,12 +242,12 @@ pub async fn list(
     Ok(Json(HelpList { requests }))
 }
 
-/// GET /v1/help/{request}.
+/// GET /v1/help/{request}. Shows a help request.
 pub async fn show(call: Call, Path(id): Path<u64>) -> Result<Json<HelpView>, ApiError> {
     call.help_request(id).await.map(Json)
 }
 
-/// POST /v1/help/{request}/close.
+/// POST /v1/help/{request}/close. Closes a help request.
 pub async fn close(
     call: Call,
     Path(id): Path<u64>,

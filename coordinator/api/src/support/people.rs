@@ -92,7 +92,7 @@ fn unknown_person(user: &UserName) -> ApiError {
         .hint("see who is listed with: platform people list")
 }
 
-/// GET /v1/people.
+/// GET /v1/people. Lists engineers, whether imported or known through SSO.
 pub async fn list(Call { app, identity }: Call) -> Result<Json<PersonList>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
     let people = app.driver.read(|state| {
@@ -104,7 +104,7 @@ pub async fn list(Call { app, identity }: Call) -> Result<Json<PersonList>, ApiE
     Ok(Json(PersonList { people }))
 }
 
-/// POST /v1/people.
+/// POST /v1/people. Adds engineers to the directory, or updates their entries.
 pub async fn import(
     Call { app, identity }: Call,
     key: IdempotencyKey,
@@ -149,7 +149,7 @@ pub struct RemoveQuery {
     dry_run: bool,
 }
 
-/// DELETE /v1/people/{user}. Returns the entry as it was.
+/// DELETE /v1/people/{user}. Stops counting a person as an engineer, and returns their previous directory entry.
 pub async fn remove(
     Call { app, identity }: Call,
     Path(user): Path<String>,
@@ -179,7 +179,7 @@ pub async fn remove(
     Ok(Json(before))
 }
 
-/// GET /v1/people/{user}.
+/// GET /v1/people/{user}. Shows the data recorded about a person for the adoption report.
 pub async fn show(
     Call { app, identity }: Call,
     Path(user): Path<String>,
@@ -196,7 +196,7 @@ pub async fn show(
     record(&app, &user).await
 }
 
-/// GET /v1/whoami/record.
+/// GET /v1/whoami/record. Shows the data recorded about the caller for the adoption report.
 pub async fn show_own(Call { app, identity }: Call) -> Result<Json<PersonRecord>, ApiError> {
     let user = &identity.user;
     // Records are keyed by user name alone, so check that no other tenant has this name. SSO names are always unique.
@@ -261,7 +261,7 @@ fn note_view(number: u64, note: &AdoptionNote, zone: &TimeZone) -> NoteView {
     }
 }
 
-/// GET /v1/adoption/notes.
+/// GET /v1/adoption/notes. Lists the manual entries of the adoption report.
 pub async fn notes(Call { app, identity }: Call) -> Result<Json<NoteList>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
     let notes = app.driver.read(|state| {
@@ -273,7 +273,7 @@ pub async fn notes(Call { app, identity }: Call) -> Result<Json<NoteList>, ApiEr
     Ok(Json(NoteList { notes }))
 }
 
-/// POST /v1/adoption/notes.
+/// POST /v1/adoption/notes. Records deployments, experiments or help requests that happened outside the platform.
 pub async fn add_note(
     Call { app, identity }: Call,
     key: IdempotencyKey,
@@ -308,7 +308,7 @@ pub async fn add_note(
     }
 }
 
-/// DELETE /v1/adoption/notes/{note}. Returns the removed note.
+/// DELETE /v1/adoption/notes/{note}. Removes a manual entry from the adoption report, and returns that entry.
 pub async fn remove_note(
     Call { app, identity }: Call,
     Path(number): Path<u64>,

@@ -45,7 +45,7 @@ pub fn encode_file_list(files: Vec<Artifact>) -> Bytes {
         .unwrap_or_default()
 }
 
-/// GET and HEAD /v1/blobs/{sha256}. A blob that the caller may not read is reported as not found.
+/// GET and HEAD /v1/blobs/{sha256}. Returns a blob or its size, or "not found" if the caller may not read the blob.
 pub async fn get(
     Call { app, identity }: Call,
     Path(sha256): Path<String>,
@@ -85,7 +85,7 @@ pub async fn get(
     Ok(OctetStream::new((headers, Body::from_stream(stream))))
 }
 
-/// PUT /v1/blobs/{sha256}. Repeating it is harmless.
+/// PUT /v1/blobs/{sha256}. Stores an uploaded blob. Repeating the upload is harmless.
 pub async fn put(
     Call { app, identity }: Call,
     Path(sha256): Path<String>,

@@ -26,7 +26,7 @@ const MAX_PAGE_SIZE: u32 = 1_000;
 const DEFAULT_POINTS: usize = 1_000;
 const MAX_POINTS: usize = store::MAX_SERIES_POINTS;
 
-/// POST /v1/tracking/{run}/journal. Used by `platform sync`, and by the SDK outside the platform.
+/// POST /v1/tracking/{run}/journal. Stores a run's records, sent by `platform sync` or the SDK outside the platform.
 pub async fn append(
     call: Call,
     Path(tracked): Path<String>,
@@ -208,7 +208,7 @@ impl App {
     }
 }
 
-/// GET /v1/tracking, newest first.
+/// GET /v1/tracking. Lists tracked runs, by default newest first.
 pub async fn list(
     Call { app, identity }: Call,
     Query(query): Query<ListQuery>,
@@ -225,7 +225,7 @@ pub async fn list(
     app.with_gaps(0, TrackedList { runs, next }).await
 }
 
-/// GET /v1/tracking/{run}.
+/// GET /v1/tracking/{run}. Shows what a run has recorded: parameters, metrics, files and models.
 pub async fn show(
     Call { app, identity }: Call,
     Path(tracked): Path<String>,
@@ -299,7 +299,7 @@ pub struct SeriesQuery {
     max_points: Option<usize>,
 }
 
-/// GET /v1/tracking/{run}/metrics?key=.
+/// GET /v1/tracking/{run}/metrics. Returns the values that a run has recorded for the metric named `key`.
 pub async fn series(
     Call { app, identity }: Call,
     Path(tracked): Path<String>,
@@ -330,8 +330,8 @@ pub async fn series(
     }))
 }
 
-/// GET /v1/models. Model names are shared by all tenants, so everybody may list them. Manifests and files are visible
-/// only to the tenant of the model.
+/// GET /v1/models. Lists registered models. Their names are shared by all tenants, so everybody may list them.
+/// Manifests and files are visible only to the model's tenant.
 pub async fn models(
     Call { app, identity }: Call,
 ) -> Result<Json<ReportWithGaps<ModelList>>, ApiError> {
@@ -343,7 +343,7 @@ pub async fn models(
     app.with_gaps(0, ModelList { models }).await
 }
 
-/// GET /v1/models/{name}.
+/// GET /v1/models/{name}. Shows a registered model with its versions.
 pub async fn model(
     Call { app, identity }: Call,
     Path(name): Path<String>,

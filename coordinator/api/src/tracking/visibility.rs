@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::Path;
 use platform_proto::http::{VisibilityChanged, VisibilityRequest};
 
-/// PUT /v1/tracking/{run}/visibility.
+/// PUT /v1/tracking/{run}/visibility. Shares a run tracked outside the platform with its tenant, or makes it private.
 pub async fn set(
     call: Call,
     Path(run): Path<String>,

@@ -16,10 +16,10 @@ pub struct Token {
     /// Expiry time, if any.
     pub expires_us: Option<u64>,
     pub revoked: bool,
-    /// Actor who created the token. Used to prevent self-approval.
+    /// Who created the token. Used to prevent users from approving their own releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created_by: Option<String>,
-    /// Set for a delegated token, which is valid only while its grantor has access.
+    /// The user who delegated this token, if any. The token is valid only while that user has access.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grantor: Option<Box<Grantor>>,
 }
@@ -36,7 +36,7 @@ pub struct Grantor {
 }
 
 impl Token {
-    /// Whether the token is neither revoked nor expired. `State::is_valid` also checks the grantor.
+    /// Whether the token is neither revoked nor expired. `State::is_valid` also checks the delegating user's rights.
     pub fn is_active(&self, now_us: u64) -> bool {
         !self.revoked && self.expires_us.is_none_or(|end| end > now_us)
     }

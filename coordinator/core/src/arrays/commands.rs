@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct SubmitArray {
     /// Spec shared by all of the array's runs, as submitted. `apply` fills in the defaults.
     pub spec: Box<WorkloadSpec>,
-    /// Element indexes, parameters and concurrency limit.
+    /// The indexes and parameters of the array's runs, and how many may be queued or active at once.
     pub request: Box<ArrayRequest>,
     /// Tenant of the submitter.
     pub tenant: TenantName,

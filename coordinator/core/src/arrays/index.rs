@@ -1,17 +1,17 @@
-//! The progress of each array.
+//! Tracks each array's progress: how many of its runs are in each state, and their cost.
 
 use crate::runs::RunOutcome;
 use platform_spec::RunId;
 use std::collections::BTreeSet;
 
-/// Element counts and accumulated cost of an array.
+/// The number of an array's runs in each state, and their accumulated cost.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ArrayProgress {
-    /// Elements waiting for a concurrency slot or for the array's dependencies.
+    /// The array's runs that are kept out of the queue by its concurrency limit or its dependencies.
     pub(super) held: BTreeSet<RunId>,
-    /// Number of queued or active elements.
+    /// Number of the array's runs that are queued or active.
     pub(super) released: u32,
-    /// Number of ended elements, by outcome.
+    /// Number of the array's runs that succeeded.
     succeeded: u32,
     failed: u32,
     pub(super) cancelled: u32,
@@ -23,12 +23,12 @@ pub struct ArrayProgress {
 }
 
 impl ArrayProgress {
-    /// Elements waiting for a concurrency slot or a dependency.
+    /// Returns the array's runs that are kept out of the queue by its concurrency limit or its dependencies.
     pub fn held(&self) -> &BTreeSet<RunId> {
         &self.held
     }
 
-    /// Number of queued or active elements.
+    /// Returns how many of the array's runs are queued or active.
     pub fn released(&self) -> u32 {
         self.released
     }
@@ -53,7 +53,7 @@ impl ArrayProgress {
         self.held.is_empty() && self.released == 0
     }
 
-    /// Whether any element failed or was cancelled.
+    /// Whether any of the array's runs failed or was cancelled.
     pub fn has_failures(&self) -> bool {
         self.failed + self.cancelled > 0
     }

@@ -39,7 +39,7 @@ impl State {
             .filter_map(|id| self.runs.get(id))
     }
 
-    /// Runs admission for an array charged to `tenant`, without changing the state.
+    /// Checks whether an array charged to `tenant` may be submitted, without changing the state.
     pub fn admit_array(
         &self,
         tenant: &TenantName,
@@ -214,7 +214,7 @@ impl State {
         Ok(events)
     }
 
-    /// Cancels and returns all held and queued elements.
+    /// Cancels and returns the array's waiting runs, whether or not they have entered the queue.
     pub(crate) fn end_waiting_elements(
         &mut self,
         array: &Array,

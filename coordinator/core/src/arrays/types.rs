@@ -12,7 +12,7 @@ pub struct Array {
     pub tenant: TenantName,
     pub user: UserName,
     pub size: u32,
-    /// Maximum number of queued or active elements. `None` means unlimited.
+    /// Maximum number of the array's runs that may be queued or active at once. `None` means unlimited.
     pub most_alive: Option<u32>,
     /// Submitter's tenant, if different from the charged tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]

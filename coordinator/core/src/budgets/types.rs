@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// microseconds, and the hourly price in millionths. That product is an integer, so sums never need rounding.
 pub const CHARGE_PER_MICRO: u128 = WHOLE_DEVICE_MILLI as u128 * HOUR_US as u128;
 
-/// A budget definition.
+/// A spending limit for a tenant or cost tag over a period.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Budget {
     pub name: String,
@@ -116,7 +116,7 @@ pub struct BudgetMeter {
     spent: u128,
     /// Time of the last update of `spent`.
     counted_us: u64,
-    /// Charge units per microsecond since `counted_us`.
+    /// Spending per microsecond since `counted_us`, in the units of [`CHARGE_PER_MICRO`].
     rate: u128,
     /// Whether the warning was issued in this period.
     pub warned: bool,
@@ -314,7 +314,7 @@ impl Budgets {
         }
     }
 
-    /// Returns the time of the earliest budget event.
+    /// Returns the earliest time at which any budget reaches its warning threshold, runs out or ends its period.
     pub(crate) fn due_us(&self) -> Option<u64> {
         self.due.first().map(|(at_us, _)| *at_us)
     }

@@ -34,7 +34,7 @@ impl State {
         self.reindex();
     }
 
-    /// Advances the epoch counter past an epoch that an agent has seen.
+    /// Advances the counter of epochs (the fencing tokens of attempts) past an epoch that an agent has seen.
     pub(crate) fn advance_epoch(&mut self, epoch: Epoch) -> ApplyResult {
         // Reject an implausibly high epoch, which could exhaust the counter. Epochs never exceed the time in
         // microseconds, so allow that plus an hour of clock skew.
@@ -86,7 +86,7 @@ impl State {
         Ok(vec![Event::ClusterChanged])
     }
 
-    /// Consumes a join token.
+    /// Adds a coordinator or agent to the cluster, and consumes its join token.
     pub(crate) fn join(
         &mut self,
         hash: &str,

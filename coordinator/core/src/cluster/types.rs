@@ -61,7 +61,7 @@ impl Cluster {
         self.coordinators.is_empty() || self.feature_level >= level
     }
 
-    /// Whether `credential` belongs to `holder`.
+    /// Whether `credential` belongs to the given coordinator or agent.
     pub fn is_credential_of(&self, credential: &str, holder: &CredentialHolder) -> bool {
         self.credentials.get(credential) == Some(holder)
     }

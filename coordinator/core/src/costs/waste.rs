@@ -8,7 +8,7 @@ const MAX_IDLE_PERIODS: usize = 256;
 /// A kind of wasted GPU time. If several apply, the first variant wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Waste {
-    /// Before the program started.
+    /// The time for which an attempt held its GPUs before its program started.
     Starting,
     /// All GPUs were idle.
     Idle,

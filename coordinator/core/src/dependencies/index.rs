@@ -1,9 +1,9 @@
-//! The dependents of each run and array.
+//! Maps each run or array to the runs and arrays that wait for it to end.
 
 use platform_spec::Submission;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Held runs and arrays, indexed by their unmet dependencies.
+/// Runs and arrays that wait outside the queue, indexed by the dependencies that they wait for.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Dependents {
     by_dependency: BTreeMap<Submission, BTreeSet<Submission>>,

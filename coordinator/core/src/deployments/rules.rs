@@ -25,7 +25,7 @@ impl State {
         self.routes_index
     }
 
-    /// Runs admission for a release, without changing the state.
+    /// Checks whether a request to deploy a model version is allowed, without changing the state.
     pub fn admit_release(
         &self,
         request: &DeployRequest,
@@ -502,7 +502,7 @@ impl Release {
             && matches!(self.phase, ReleasePhase::Promoting | ReleasePhase::Starting)
     }
 
-    /// Returns the requester's tenant, if different from `served_by`.
+    /// Returns the tenant of the user who requested the release, unless that is the deployment's tenant, `served_by`.
     pub fn requester_tenant(&self, served_by: &TenantName) -> Option<TenantName> {
         let home = self.actor.as_deref().and_then(tenant_of);
         home.filter(|home| home != served_by)

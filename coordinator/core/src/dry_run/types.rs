@@ -45,7 +45,7 @@ impl Charge {
 }
 
 impl PastRun {
-    /// Summarizes a run without its charge. [`crate::state::State::past_run`] includes the charge.
+    /// Summarizes a run without its GPU time and cost. [`crate::state::State::past_run`] includes both.
     pub fn of(run: &Run) -> Self {
         let attempts = run.attempts.iter().map(|attempt| AllocationPeriod {
             placed_us: attempt.placed_us,

@@ -1,4 +1,4 @@
-//! Each tenant's recent GPU use, which decays with a half-life.
+//! Tracks each tenant's recent GPU use for fair-share scheduling. The weight of past use decays with a half-life.
 
 mod rules;
 mod types;

@@ -31,7 +31,7 @@ impl CommandHandler for NoteFaults {
     }
 }
 
-/// Quarantine a device until an operator releases it.
+/// Take a device out of service until an operator puts it back.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Quarantine {
     pub node: NodeName,

@@ -15,7 +15,7 @@ pub struct KnownFault {
     /// The node's boot ID when the fault was seen, since a reboot may fix it. `None` for a manual quarantine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_id: Option<String>,
-    /// Whether an operator released the device although the fault is still reported.
+    /// Whether an operator returned the device to service although its agent still reports the fault.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_released: bool,
 }

@@ -38,7 +38,7 @@ impl State {
 }
 
 impl Run {
-    /// Whether `quiet_us` of inactivity triggers a restart.
+    /// Whether `quiet_us` of inactivity is long enough for the run's `--stall-timeout` to trigger a restart.
     pub fn exceeds_stall_timeout(&self, quiet_us: u64) -> bool {
         let timeout_ms = self.spec.launch.stall_timeout_ms;
         timeout_ms.is_some_and(|timeout_ms| quiet_us / 1000 >= timeout_ms)

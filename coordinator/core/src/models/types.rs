@@ -1,4 +1,4 @@
-//! The last version number of a model.
+//! Defines the counter from which a registered model's version numbers are allocated.
 
 use platform_spec::TenantName;
 use serde::{Deserialize, Serialize};

@@ -11,7 +11,7 @@ use platform_spec::{NodeName, PoolName, RunId};
 use std::collections::BTreeMap;
 
 impl State {
-    /// Updates the index after a node joins, or its description or condition changes.
+    /// Updates the capacity index after a node joins, or its description or condition changes.
     pub(crate) fn reindex_node(&mut self, name: &NodeName) {
         if let Some(node) = self.nodes.get(name) {
             self.derived.capacity.update_node(node, self.index);
@@ -64,7 +64,7 @@ impl State {
             .map_or(0, |sums| sums.idle_milli)
     }
 
-    /// Returns a pool's nodes with at least `min_milli` idle milli-GPUs, most idle first.
+    /// Returns a pool's nodes with at least `min_milli` unallocated milli-GPUs, starting with the node that has most.
     pub fn nodes_with_idle(&self, pool: &PoolName, min_milli: u64) -> impl Iterator<Item = &Node> {
         self.derived
             .capacity

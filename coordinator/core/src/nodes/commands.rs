@@ -189,7 +189,7 @@ impl CommandHandler for Uncordon {
 pub struct Drain {
     pub node: NodeName,
     pub reason: String,
-    /// Time that runs get to finish before eviction.
+    /// How long the node's runs may continue before they are stopped.
     pub grace_ms: u64,
 }
 

@@ -50,7 +50,7 @@ impl State {
             .filter(|name| self.nodes.get(*name).is_some_and(|node| node.is_lost()))
     }
 
-    /// Whether the run is held until its nodes reconnect.
+    /// Whether the run is kept out of the queue while it waits for its nodes to reconnect.
     pub fn awaits_reconnect(&self, run: &Run) -> bool {
         self.is_held(run) && !run.awaited_nodes().is_empty()
     }
@@ -113,7 +113,7 @@ impl State {
         }]
     }
 
-    /// Requeues the runs pinned to a lost node, after an operator confirms that nothing is running there.
+    /// Requeues the runs that occupy or wait for a lost node, after an operator confirms that nothing is running there.
     pub(super) fn give_up_node(
         &mut self,
         name: &NodeName,

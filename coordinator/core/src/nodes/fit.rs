@@ -1,4 +1,4 @@
-//! Whether a rank fits a node's free capacity.
+//! Checks whether a rank (the part of a run on one node) fits in a node's free capacity.
 
 use super::types::Node;
 use coordinator_admission::runs::{Shortfall, fits};

@@ -1,4 +1,4 @@
-//! Total and idle capacity per pool.
+//! Keeps running totals of each pool's GPU capacity, and of how much of it is unallocated.
 
 use super::types::Node;
 use coordinator_admission::{NodeDescription, NodeShapes};
@@ -11,9 +11,9 @@ pub(crate) struct Capacity {
     by_node: BTreeMap<NodeName, NodeContribution>,
     pub(super) node_types: BTreeMap<PoolName, NodeShapes>,
     pub(super) totals: BTreeMap<PoolName, GpuTotals>,
-    /// Each pool's nodes, ordered by idle milli-GPUs.
+    /// Each pool's nodes, ordered by unallocated milli-GPUs.
     pub(super) by_idle: BTreeMap<PoolName, BTreeSet<(u64, NodeName)>>,
-    /// Idle milli-GPUs per GPU model, only for pools that have quotas per GPU model.
+    /// Unallocated milli-GPUs per GPU model, only for pools that have quotas per GPU model.
     idle_by_model: BTreeMap<PoolName, BTreeMap<String, u64>>,
     /// All nodes, ordered by the log index of their last change.
     pub(super) changed: BTreeSet<(u64, NodeName)>,
@@ -23,7 +23,7 @@ pub(crate) struct Capacity {
 struct NodeContribution {
     node_type: Arc<NodeDescription>,
     pub(super) totals: GpuTotals,
-    /// Idle milli-GPUs per GPU model. Empty unless the pool has quotas per GPU model.
+    /// The node's unallocated milli-GPUs per GPU model. Empty unless its pool has quotas per GPU model.
     idle_by_model: BTreeMap<String, u64>,
     changed_index: u64,
 }
@@ -124,7 +124,7 @@ impl Capacity {
         own
     }
 
-    /// Returns the idle milli-GPUs of a GPU model, or 0 if the pool has no quotas per GPU model.
+    /// Returns the unallocated milli-GPUs of a GPU model, or 0 if the pool has no quotas per GPU model.
     pub(crate) fn idle_of_model(&self, pool: &PoolName, model: &str) -> u64 {
         let models = self.idle_by_model.get(pool);
         models

@@ -12,7 +12,7 @@ use std::sync::Arc;
 pub struct Node {
     /// The hardware that the agent last reported. In an `Arc`, because the scheduler clones nodes to try preemptions.
     pub description: Arc<NodeDescription>,
-    /// Grants on each device, in `description.devices` order.
+    /// What is allocated to runs on each device, in `description.devices` order.
     pub devices: Vec<DeviceGrants>,
     /// Whether the node is ready, cordoned, draining or lost.
     pub condition: NodeCondition,
@@ -53,10 +53,10 @@ pub enum NodeCondition {
     /// Accepts no new runs, and evicts the remaining ones at the deadline.
     Draining {
         reason: String,
-        /// Eviction time.
+        /// When the runs that are still on the node will be stopped.
         deadline_us: u64,
     },
-    /// The agent's lease has expired.
+    /// The node's agent has been silent for so long that its lease has expired.
     Lost,
 }
 
@@ -136,13 +136,13 @@ impl Node {
             .find(|known| known.fault.device.is_none() && known.blocks_placement())
     }
 
-    /// Whether a fault blocks new grants on `device`.
+    /// Whether a fault prevents `device` from being allocated to new runs.
     pub fn is_device_blocked(&self, device: &DeviceId) -> bool {
         let mut faults = self.faults.iter();
         faults.any(|known| known.affects(device) && known.blocks_placement())
     }
 
-    /// Recomputes each device's `is_withheld` flag from the faults.
+    /// Recomputes which devices are closed to new runs by a fault (`is_withheld`).
     pub fn update_blocked_devices(&mut self) {
         let devices = self.description.devices.iter();
         let withheld: Vec<bool> = devices

@@ -91,7 +91,7 @@ pub struct SetChannel {
     pub key: ChannelKey,
     pub target: ChannelTarget,
     pub topics: Vec<Topic>,
-    /// Whether to replace an existing channel of this name, keeping its queue.
+    /// Whether to replace an existing channel of this name, keeping its undelivered notices.
     pub replace: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Notification channels and their queues.
+//! Notification channels (Slack, webhook or e-mail), and the notices that await delivery on each.
 
 pub(crate) mod commands;
 mod rules;

@@ -73,7 +73,7 @@ impl State {
         });
     }
 
-    /// Queues a notice for each ended run. An array gets a single notice when its last element ends.
+    /// Creates a notice for each ended run. An array gets a single notice when its last run ends.
     pub(crate) fn notify_of_ended_runs(&mut self, events: &[Event]) {
         if self.notifications.channels.is_empty() {
             return;

@@ -15,7 +15,7 @@ pub const MAX_QUEUE_BYTES: usize = 2 * 1024 * 1024;
 const MAX_MESSAGE_BYTES: usize = 32_000;
 const MAX_TITLE_BYTES: usize = 200;
 const MAX_TEXT_BYTES: usize = 30_000;
-/// Fixed size added per notice, so that empty notices also count towards the limits.
+/// Bytes added to each notice's size, so that empty notices also count towards the queue and message size limits.
 const NOTICE_OVERHEAD_BYTES: usize = 32;
 
 /// A category of notices that a channel can subscribe to.
@@ -159,7 +159,7 @@ pub struct ChannelMessage {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliveryFailure {
-    /// Time of the first failed attempt.
+    /// Time of the first failed attempt to deliver the message.
     pub since_us: u64,
     pub error: String,
 }
@@ -229,7 +229,7 @@ impl ChannelQueue {
     }
 }
 
-/// A destination and its subscribed topics.
+/// A destination for notifications (Slack, webhook or e-mail), and the topics that it subscribes to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Channel {
     /// Index of the log entry that created the channel.

@@ -30,7 +30,7 @@ impl CommandHandler for KeepTraffic {
 /// Send records of GPU use by processes outside the platform to the ledger database.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct KeepOffPlatform {
-    /// Usage per user and command.
+    /// GPU use per user and command.
     pub rows: Vec<OffPlatformRow>,
 }
 

@@ -10,13 +10,13 @@ use platform_spec::{PEOPLE_LEVEL, UserName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum roster size, including former engineers.
+/// Maximum number of people in the engineer directory, including former engineers.
 const MAX_PEOPLE: usize = 10_000;
 const MAX_OS_USERS: usize = 16;
 const MAX_NOTES: usize = 10_000;
 /// Maximum value of a note's `count`.
 const MAX_NOTE_COUNT: u32 = 100_000;
-/// Maximum length of a name, address, team or note text.
+/// Maximum length of a person's name, e-mail address or team, and of a note's text.
 const MAX_TEXT_CHARS: usize = 200;
 
 impl State {
@@ -51,7 +51,7 @@ fn check_size(people: usize) -> Result<(), Rejection> {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ListedPerson {
     pub user: UserName,
-    /// Name, address, team and operating-system users.
+    /// Name, e-mail address, team, and user names on the GPU nodes.
     pub details: PersonDetails,
     /// Join and leave dates.
     pub stay: Tenure,

@@ -35,7 +35,7 @@ pub struct PersonDetails {
     pub name: Option<String>,
     pub email: Option<String>,
     pub team: Option<String>,
-    /// Their user names on the GPU nodes.
+    /// The person's operating-system user names on the GPU nodes.
     pub os_users: Vec<String>,
 }
 

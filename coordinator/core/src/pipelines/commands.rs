@@ -28,9 +28,9 @@ pub struct SubmitStep {
     pub pipeline_name: String,
     pub function: String,
     pub name: String,
-    /// Hash of code, inputs and packages.
+    /// The step's cache key: a hash of its code, inputs and packages.
     pub key: String,
-    /// Hash of the code only.
+    /// Hash of the step's code, without its inputs and packages.
     pub code: String,
     /// If set, only runs with a higher ID may be reused.
     pub newer_than: Option<RunId>,

@@ -88,7 +88,7 @@ impl Pipelines {
         self.steps.insert(run, step);
     }
 
-    /// Returns a step's direct upstream steps.
+    /// Returns the steps whose results are direct inputs of this step.
     pub fn needs(&self, run: RunId) -> &[RunId] {
         let step = self.steps.get(&run);
         let used = step.and_then(|step| self.runs.get(&step.pipeline)?.steps.get(&run));

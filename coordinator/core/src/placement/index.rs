@@ -1,4 +1,4 @@
-//! The nodes that have each image or code package.
+//! Indexes the nodes on which each container image or code package is probably cached.
 
 use platform_spec::{NodeName, RunId};
 use std::collections::{BTreeMap, BTreeSet};

@@ -150,7 +150,7 @@ impl State {
 
     /// Returns why `preemptor` may preempt `victim`, or `None` if it may not. Within a tenant, the preemptor needs a
     /// higher priority. Across tenants, it must be reclaiming quota or below its fair share. In a time-sharing pool,
-    /// having had less service (a lower attained-service level) also qualifies, and takes precedence over fair share.
+    /// being in a lower queue tier (less GPU time used so far) also qualifies, and takes precedence over fair share.
     pub fn preemption_reason(&self, preemptor: &Run, victim: &Run) -> Option<StopReason> {
         self.demand_variants(&preemptor.spec)
             .iter()

@@ -1,4 +1,4 @@
-//! Grants and releases devices. No other module changes allocations.
+//! Allocates devices to runs, and frees them. No other module changes allocations.
 
 use super::types::{Placement, RankPlacement};
 use crate::costs;

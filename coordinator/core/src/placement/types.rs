@@ -1,4 +1,4 @@
-//! The items of a scheduler's plan.
+//! Defines the placements and preemptions that make up a scheduler's plan.
 
 use platform_spec::{DeviceId, NodeName, RunId};
 use serde::{Deserialize, Serialize};

@@ -41,7 +41,7 @@ impl WaitTime {
 }
 
 impl AgeBound {
-    /// Creates a bound after which a run stays overdue permanently.
+    /// Creates a bound under which a run that has waited `length_ms` in total goes first from then on.
     pub fn once(length_ms: u64) -> Self {
         Self {
             length_us: length_ms.saturating_mul(1000),
@@ -57,7 +57,7 @@ impl AgeBound {
         }
     }
 
-    /// The total wait at which a run is overdue.
+    /// Returns the total wait at which a run becomes overdue, and so moves to the front of its queue.
     pub fn due_after_us(self, waited: WaitTime) -> u64 {
         let passed = waited.earlier_us.checked_div(self.length_us).unwrap_or(0);
         let bounds = passed.saturating_add(1).min(self.until_permanent);

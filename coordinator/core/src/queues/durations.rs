@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 const RECENT_RUNS: usize = 16;
 const MIN_RUNS: usize = 3;
 
-/// Durations of a group's most recent runs, in the caller's unit.
+/// The latest durations in a group of similar runs. The caller chooses the time unit.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RecentDurations(VecDeque<u64>);

@@ -1,7 +1,7 @@
-//! Run durations by user and name, used to distinguish short runs from long ones before they start.
+//! Remembers how long each user's runs took, to tell short runs from long ones before they start.
 //!
-//! A prediction uses the user's narrowest group with enough samples: same model (or name) and size, then same model or
-//! name, then all runs. Integer milliseconds and LRU eviction keep the history deterministic and bounded.
+//! A prediction uses the user's narrowest group with enough samples: same model (or name) and GPU count, then same
+//! model or name, then all runs. Integer milliseconds and LRU eviction keep the history deterministic and bounded.
 
 use super::durations::RecentDurations;
 use crate::runs::{EndKind, Run, RunOutcome};
@@ -18,7 +18,7 @@ struct RunGroup {
     user: UserName,
     /// The run's ML model, or its name if it has no model. `None` matches all of the user's runs.
     called: Option<String>,
-    /// Size in milli-GPUs. `None` matches any size.
+    /// The run's GPU count, in thousandths of a GPU. `None` matches any count.
     gpu_milli: Option<u64>,
 }
 
@@ -64,7 +64,7 @@ impl RunHistory {
         self.groups.is_empty()
     }
 
-    /// Predicts a run's duration from similar runs, up to its time limit. Without enough history, returns the limit.
+    /// Predicts a run's duration from similar runs, capped at its time limit. With too few, returns the time limit.
     pub fn predict_ms(&self, user: &UserName, spec: &WorkloadSpec) -> Option<u64> {
         let known = groups(user, spec)
             .iter()

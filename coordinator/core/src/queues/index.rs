@@ -1,5 +1,5 @@
-//! Queued runs by pool, tenant and shape. The scheduler examines only the head of each queue: if it does not fit,
-//! neither do the identical runs behind it.
+//! Groups queued runs by pool, tenant and scheduling requirements ([`Shape`]). The scheduler examines only the first
+//! run of each group: if that run does not fit, neither do the identical runs behind it.
 //!
 //! A run with several pools is queued in each, behind the runs that list that pool earlier.
 //!
@@ -22,7 +22,7 @@ pub struct QueueEntry {
 /// The properties that make a tenant's queued runs equivalent for scheduling.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Shape {
-    /// Demand per rank, before policy caps.
+    /// Resources that each rank requests, before the policy's caps are applied.
     pub demand: RankDemand,
     pub nodes: u32,
     /// Whether the run may borrow quota.
@@ -49,7 +49,7 @@ impl Shape {
     }
 }
 
-/// One tenant's queued runs in a pool, by shape.
+/// One tenant's queued runs in a pool, grouped by identical scheduling requirements.
 pub type ShapeQueues = BTreeMap<Shape, BTreeSet<QueuePosition>>;
 
 type QueuesByPool = BTreeMap<PoolName, BTreeMap<TenantName, ShapeQueues>>;
@@ -113,13 +113,14 @@ impl Queues {
         self.entries.get(&(run, 0)).map(|entry| entry.position)
     }
 
-    /// Returns the first run that has become overdue by `now_us` and needs repositioning.
+    /// Returns the first run that has waited long enough by `now_us` to move to the queue's front, but has not moved
+    /// yet.
     pub(super) fn due_by(&self, now_us: u64) -> Option<RunId> {
         let (due_us, run) = self.due.first()?;
         (*due_us <= now_us).then_some(*run)
     }
 
-    /// Returns the first-choice queues by pool and tenant.
+    /// Returns the queued runs, grouped by their first-choice pool and their tenant.
     pub fn pools(&self) -> impl Iterator<Item = (&PoolName, &BTreeMap<TenantName, ShapeQueues>)> {
         self.choices.get(&0).into_iter().flatten()
     }
@@ -134,7 +135,7 @@ impl Queues {
         })
     }
 
-    /// Returns `run` and the runs with the same [`Shape`] behind it in its first-choice pool. Empty if not queued.
+    /// Returns `run` and the runs with identical requirements behind it in its first-choice pool. Empty if not queued.
     pub fn same_shape_from(&self, run: &Run) -> impl Iterator<Item = RunId> {
         self.first_pool_queues(run)
             .and_then(|queues| queues.get(&Shape::of(run)))

@@ -6,21 +6,21 @@
 use super::age_bound::{AgeBound, WaitTime};
 use crate::runs::Run;
 
-/// The most urgent level, for runs that have reached their pool's age bound.
+/// The queue tier that goes first, for runs that have waited as long as their pool's age bound.
 pub const OVERDUE: u32 = 0;
 
-/// Highest level. Regular levels start at 1.
+/// The last queue tier, for the runs that have used the most GPU time. Regular tiers start at 1.
 pub const LAST_LEVEL: u32 = 7;
 
-/// GPU time at which a run enters level 2, in milli-GPU microseconds. Tuned on the Philly cluster trace.
+/// GPU time after which a run drops to queue tier 2, in milli-GPU microseconds. Tuned on the Philly cluster trace.
 const SECOND_LEVEL: u128 = 3_200 * 1_000 * 1_000_000;
 
-/// Returns the GPU time at which a run enters `level` (2 or more). The threshold quadruples with each level.
+/// Returns the GPU time after which a run drops to queue tier `level` (2 or more). Quadruples with each tier.
 fn level_threshold(level: u32) -> u128 {
     SECOND_LEVEL << (2 * (level - 2))
 }
 
-/// Returns the level of a run that has used `attained` milli-GPU microseconds.
+/// Returns the queue tier of a run that has used `attained` milli-GPU microseconds. Lower tiers go first.
 pub fn level_of(attained: u128) -> u32 {
     (2..=LAST_LEVEL)
         .take_while(|level| level_threshold(*level) <= attained)
@@ -28,16 +28,16 @@ pub fn level_of(attained: u128) -> u32 {
         .unwrap_or(1)
 }
 
-/// The times at which an active run reaches each GPU usage level, if it keeps its current GPUs.
+/// When an active run will have used enough GPU time to enter each queue tier, if it keeps its current GPUs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LevelSchedule {
-    /// Entry times, starting with level 1. `u64::MAX` means never.
+    /// When the run enters each queue tier, starting with tier 1. `u64::MAX` means never.
     enters_us: [u64; LAST_LEVEL as usize],
     waited: WaitTime,
 }
 
 impl LevelSchedule {
-    /// Computes when a run will reach each GPU usage level. Returns `None` if the run is not active.
+    /// Computes when a run's accumulated GPU time puts it in each queue tier. Returns `None` if the run is not active.
     pub fn of(run: &Run) -> Option<Self> {
         let placed_us = run.held_since_us()?;
         let waited = WaitTime::of(run, placed_us);
@@ -63,7 +63,7 @@ impl LevelSchedule {
         self.enters_us[0]
     }
 
-    /// Returns when the run reaches at least `level`, if ever. An [`OVERDUE`] run stays overdue for its time slice.
+    /// Returns when the run reaches queue tier `level` or higher, if ever. [`OVERDUE`] lasts for the run's time slice.
     pub fn reaches_us(&self, level: u32, age_bound: AgeBound) -> Option<u64> {
         if level == OVERDUE {
             return Some(self.placed_us());
@@ -79,7 +79,7 @@ impl LevelSchedule {
         }
     }
 
-    /// Returns the level at `now_us`.
+    /// Returns the run's queue tier at `now_us`. Lower tiers go first.
     pub fn level(&self, now_us: u64, age_bound: AgeBound) -> u32 {
         if now_us < self.slice_ends_us(age_bound) {
             return OVERDUE;

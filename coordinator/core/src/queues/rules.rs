@@ -38,8 +38,8 @@ impl State {
         }
     }
 
-    /// Returns the pool's age bound if it orders runs by least GPU time used, otherwise `None`. Such a pool is
-    /// time-sharing: a run is preempted in favor of a run at a lower usage level, and resumes later.
+    /// Returns the wait after which a run goes first, or `None` unless the pool is time-sharing. Such a pool sorts runs
+    /// into tiers by GPU time used: a run is preempted in favor of a run in a lower tier, and resumes later.
     pub fn time_sharing_bound(&self, pool: &PoolName) -> Option<AgeBound> {
         let pool = self.pools.get(pool)?;
         (pool.order == PoolOrder::LeastAttained).then(|| age_bound(pool, self.rules))
@@ -50,12 +50,13 @@ impl State {
         self.rules >= TIME_SHARING_LEVEL && self.time_sharing_bound(pool).is_some()
     }
 
-    /// Returns the total wait after which a queued run becomes overdue in `pool`.
+    /// Returns the total wait after which a run moves to the front of its queue in `pool`.
     pub fn overdue_after_ms(&self, run: &Run, pool: &Pool) -> u64 {
         age_bound(pool, self.rules).due_after_us(WaitTime::of(run, self.time_us)) / 1000
     }
 
-    /// Compares the GPU usage levels of a queued and an active run. `None` unless the pool is time-sharing.
+    /// Compares the queue tiers (by GPU time used) of a queued and an active run. `None` unless the pool is
+    /// time-sharing.
     pub(crate) fn compare_levels(
         &self,
         waiting: &Run,
@@ -100,7 +101,7 @@ fn age_bound(pool: &Pool, rules: u32) -> AgeBound {
     }
 }
 
-/// Returns when a run becomes overdue if it stays queued.
+/// Returns when a run that stays queued will have waited long enough to move to the front of its queue.
 fn due_us(run: &Run, age_bound: AgeBound, now_us: u64) -> u64 {
     run.submitted_us
         .saturating_add(run.held_us())

@@ -40,7 +40,7 @@ impl State {
         self.derived.timers.held.first().map(|(at_us, _)| *at_us)
     }
 
-    /// Whether a queued run is held until a future time.
+    /// Whether a run in phase `Queued` is kept from the scheduler until a future time, as during retry backoff.
     pub fn is_held(&self, run: &Run) -> bool {
         run.phase == RunPhase::Queued && run.held_until_us.is_some_and(|at| at > self.time_us)
     }
@@ -55,7 +55,7 @@ impl State {
         held.filter_map(|(_, id)| self.runs.get(id))
     }
 
-    /// Adds a run to the queues, or to the timers if it is held.
+    /// Adds a run to the scheduler's queues, or sets a timer if the run must wait until a later time.
     pub(crate) fn enqueue(&mut self, id: RunId) {
         let Some(run) = self.runs.get(&id) else {
             return;
@@ -90,7 +90,7 @@ impl State {
         self.derived.preemptors.remove(&id);
     }
 
-    /// Queues the runs whose holds have expired. Called whenever time advances.
+    /// Queues the runs whose delay, such as a retry backoff, has passed. Called whenever time advances.
     pub(crate) fn release_held(&mut self) {
         while let Some(id) = take_due(&mut self.derived.timers.held, self.time_us) {
             self.update_queue_position(id);

@@ -1,4 +1,4 @@
-//! Queue order within a tenant: priority, level, order within the level, then submission time.
+//! Defines the order of a tenant's queued runs: by priority, tier, order within the tier, then submission time.
 
 use platform_spec::RunId;
 
@@ -13,7 +13,7 @@ pub struct QueuePosition {
 }
 
 impl QueuePosition {
-    /// Creates a position. `priority` 0 goes first, and `rank` orders runs within a level.
+    /// Creates a position. `priority` 0 goes first, `level` is the queue tier, and `rank` orders runs within a tier.
     pub fn new(priority: u32, level: u32, rank: u64, submitted_us: u64, run: RunId) -> Self {
         Self {
             priority,
@@ -28,7 +28,7 @@ impl QueuePosition {
         self.run
     }
 
-    /// Returns the run's GPU usage level. Lower levels go first, starting with [`super::levels::OVERDUE`].
+    /// Returns the run's queue tier. Lower tiers go first, starting with [`super::levels::OVERDUE`].
     pub fn level(self) -> u32 {
         self.level
     }

@@ -16,7 +16,7 @@ pub struct QuotaChange {
     pub model: Option<String>,
     /// Guaranteed milli-GPUs. `None` removes the quota.
     pub gpu_milli: Option<u64>,
-    /// Hard limit in milli-GPUs, if any.
+    /// Maximum milli-GPUs that the tenant may use, including borrowed GPUs. `None` sets no maximum.
     #[serde(default)]
     pub limit_milli: Option<u64>,
     /// Maximum idle milli-GPUs that others may borrow. `None` means unlimited.

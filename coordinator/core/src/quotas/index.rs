@@ -1,4 +1,4 @@
-//! GPU use per tenant and device model.
+//! Counts how many GPUs of each device model each tenant is using.
 
 use platform_spec::{PoolName, TenantName};
 use std::collections::BTreeMap;

@@ -15,7 +15,7 @@ const MAX_QUOTA_MILLI: u64 = 1_000_000_000;
 /// A tenant's current borrowing and lending, in milli-GPUs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QuotaUse {
-    /// Usage above the guarantee.
+    /// The tenant's GPU use beyond its guaranteed quota.
     pub borrowed_milli: u64,
     /// The part of this tenant's quota that other tenants are borrowing.
     pub lent_milli: u64,
@@ -113,7 +113,7 @@ impl State {
         Ok(())
     }
 
-    /// Checks that the quotas of a tenant and its siblings fit the nearest ancestor's quota, or else the pool's size.
+    /// Checks that a tenant's and its siblings' quotas fit the nearest ancestor's quota, or else the pool's GPU count.
     pub(crate) fn check_fits_parent(
         &self,
         tenant: &TenantName,
@@ -449,7 +449,7 @@ fn model_suffix(dimension: QuotaDimension<'_>) -> String {
         .map_or_else(String::new, |model| format!(" of {model}"))
 }
 
-/// Formats a dimension as `pool default` or `A100-80G in pool default`.
+/// Formats what a quota applies to: `pool default` or `A100-80G in pool default`.
 fn describe_dimension(dimension: QuotaDimension<'_>) -> String {
     match dimension.model {
         Some(model) => format!("{model} in pool {}", dimension.pool),

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Submit {
-    /// The spec as submitted. Resolved in `apply`.
+    /// The spec as submitted. `apply` fills in the defaults.
     pub spec: Box<WorkloadSpec>,
     /// Tenant of the submitter.
     pub tenant: TenantName,
@@ -72,7 +72,7 @@ impl CommandHandler for Cancel {
 pub struct Enter {
     pub run: RunId,
     pub member: u32,
-    /// Description of the session.
+    /// The command that was executed or the port that was forwarded, for the audit log.
     pub purpose: String,
 }
 

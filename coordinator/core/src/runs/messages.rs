@@ -27,7 +27,7 @@ impl RankEnd {
 }
 
 impl Run {
-    /// Describes why the run is held after a failure or node loss. Returns `None` if it is not held.
+    /// Describes why the run's restart is delayed after a failure or node loss. `None` if there is no delay.
     pub fn describe_hold(&self, now_us: u64) -> Option<String> {
         let until_us = self.held_until_us?;
         let last = self.last_attempt()?;

@@ -1,4 +1,4 @@
-//! Applies agents' rank reports. Reports with a stale epoch change nothing.
+//! Applies agents' status reports about ranks. Reports from an outdated attempt (a stale epoch) change nothing.
 
 use super::commands::RankReport;
 use super::types::{EndKind, Rank, RankEnd};
@@ -126,7 +126,7 @@ impl State {
         }]
     }
 
-    /// Returns the launch failure count of a node that has reached the limit but is not cordoned.
+    /// Returns a node's launch failure count if it has reached `MAX_LAUNCH_FAILURES` but the node is not cordoned.
     pub fn failed_launches(&self, name: &NodeName) -> Option<u32> {
         let node = self.nodes.get(name)?;
         let needs_cordon =
@@ -143,7 +143,7 @@ impl State {
         })
     }
 
-    /// Counts consecutive launch failures. At the limit, cordons the node and sends a notification.
+    /// Counts a node's consecutive launch failures. At `MAX_LAUNCH_FAILURES`, cordons it and sends a notification.
     fn count_launch(&mut self, name: &NodeName, end: &RankEnd) -> Vec<Event> {
         let Some(node) = self.nodes.get_mut(name) else {
             return Vec::new();

@@ -26,7 +26,7 @@ pub(crate) fn home_tenant(
 }
 
 impl State {
-    /// Runs admission for a spec charged to `tenant`, without changing the state. `role` is the submitter's.
+    /// Checks whether a submitter with `role` may run `spec` at `tenant`'s expense. Does not change the state.
     pub fn admit(
         &self,
         tenant: &TenantName,
@@ -69,7 +69,7 @@ impl State {
         }])
     }
 
-    /// Creates a run in phase `Held`.
+    /// Creates a run in phase `Held`, which means that it is not in the scheduler's queue yet.
     pub(crate) fn new_run(
         &mut self,
         spec: Arc<WorkloadSpec>,
@@ -120,7 +120,7 @@ impl State {
         }
     }
 
-    /// Cancels a held or queued run, without emitting events or resolving dependents.
+    /// Cancels a held or queued run, without emitting events or updating the runs that depend on it.
     pub(crate) fn cancel_waiting(&mut self, id: RunId, cancellation: Cancellation) {
         self.dequeue(id);
         let time_us = self.time_us;
@@ -173,7 +173,7 @@ impl State {
         }
     }
 
-    /// Checks that the rank is running and emits the exec event. The API layer handles authorization.
+    /// Emits the event for a `platform exec` session if the rank is running. The API layer handles authorization.
     pub(crate) fn record_exec(&mut self, id: RunId, member: u32) -> ApplyResult {
         let Some(run) = self.runs.get(&id) else {
             return Err(unknown_run(id));
@@ -220,7 +220,7 @@ impl State {
         vec![Event::RunStopping { run: id }]
     }
 
-    /// Ends or requeues a run after the last rank of its attempt is released.
+    /// Ends or requeues a run once all ranks of its attempt have released their resources.
     pub(crate) fn finish_attempt(&mut self, id: RunId) -> Vec<Event> {
         let time_us = self.time_us;
         let retry = self.policy.retry.clone();

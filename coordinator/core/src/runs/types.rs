@@ -60,10 +60,10 @@ pub struct Cancellation {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RunPhase {
-    /// Waiting outside the queue for dependencies or an array slot.
+    /// Not in the queue yet: waiting for the runs it depends on, or for room under its array's concurrency limit.
     Held,
     Queued,
-    /// The last attempt holds devices.
+    /// The latest attempt has been placed on nodes and has not ended.
     Active,
     Ended {
         outcome: RunOutcome,
@@ -86,7 +86,7 @@ pub enum RunOutcome {
 pub struct Attempt {
     /// Attempt number, starting at 1.
     pub number: u32,
-    /// Fencing token that invalidates earlier attempts.
+    /// Increasing number that lets the coordinator recognize and ignore reports from earlier attempts.
     pub epoch: Epoch,
     /// The pool in which the attempt was placed. `None` means the first pool that the run lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -95,7 +95,7 @@ pub struct Attempt {
     pub placed_us: u64,
     /// When the last rank started.
     pub started_us: Option<u64>,
-    /// When the last rank was released.
+    /// When the last of the attempt's ranks released its resources.
     pub ended_us: Option<u64>,
     pub stopping: Option<StopReason>,
     /// Overall exit status. Successful only if every rank succeeded.
@@ -116,7 +116,7 @@ pub struct Attempt {
     /// Time of the last activity, set while the attempt is stalled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stalled_since_us: Option<u64>,
-    /// Node addresses for the gang's private network, by rank. Empty if it uses host networking.
+    /// Address of each rank's node, for a multi-node run's private network. Empty if the run uses host networking.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gang_addresses: Vec<IpAddr>,
 }
@@ -125,7 +125,7 @@ pub struct Attempt {
 #[serde(rename_all = "snake_case")]
 pub enum StopReason {
     Cancelled,
-    /// Another rank of the gang failed.
+    /// Another rank of the same multi-node run failed.
     MemberFailed,
     /// The devices were idle for longer than the policy allows.
     Idle,
@@ -139,7 +139,7 @@ pub enum StopReason {
         /// The run that needs the devices.
         claimant: RunId,
     },
-    /// Preempted because the owner reclaimed borrowed quota.
+    /// Preempted because the run borrowed quota and the tenant that owns the quota needs it back.
     Reclaimed {
         /// The quota owner's run that needs the devices.
         claimant: RunId,
@@ -191,7 +191,7 @@ impl StopReason {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Rank {
     pub node: NodeName,
-    /// Device grants. Empty for a CPU-only run.
+    /// The GPU shares allocated to this rank. Empty for a CPU-only run.
     pub devices: Vec<DeviceGrant>,
     pub cpu_milli: u64,
     pub memory_mib: u64,
@@ -206,7 +206,7 @@ pub struct Rank {
     /// When the coordinator learned of the end and freed the resources, if later than `released_us`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub known_us: Option<u64>,
-    /// Serving address, while the replica is ready.
+    /// Address at which a model replica serves requests. Set only while the replica is ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
     /// When the replica first became ready.
@@ -214,7 +214,7 @@ pub struct Rank {
     pub ready_us: Option<u64>,
 }
 
-/// A granted share of a named device.
+/// The share of one device that is allocated to a rank, and its price.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DeviceGrant {
     pub device: DeviceId,
@@ -225,7 +225,7 @@ pub struct DeviceGrant {
     pub simulated: bool,
     /// Initial price per GPU-hour, in millionths of the currency.
     pub price_per_gpu_hour_micro: u64,
-    /// Price changes during the grant, oldest first.
+    /// Price changes while the rank held the device, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub later_prices: Vec<GrantPriceChange>,
 }
@@ -256,7 +256,7 @@ pub enum EndKind {
         /// Whether the node, rather than the workload, caused the failure.
         node_fault: bool,
     },
-    /// Stopped by the agent after it lost its lease.
+    /// Stopped by the node's agent, because the agent could not renew its lease with the coordinator.
     Fenced,
     /// The node was lost or rebooted, or the launcher disappeared.
     Lost,
@@ -417,7 +417,7 @@ impl Run {
         ended_us.unwrap_or(self.submitted_us)
     }
 
-    /// Returns the GPU time of all released ranks, in milli-GPU microseconds.
+    /// Returns the GPU time used by the ended ranks of all attempts, in milli-GPU microseconds.
     pub fn attained_gpu_milli_us(&self) -> u128 {
         self.attempts
             .iter()
@@ -448,7 +448,7 @@ impl Rank {
 }
 
 impl Attempt {
-    /// The grants of the ranks that have not ended.
+    /// Returns the GPU shares allocated to the ranks that have not ended.
     pub(crate) fn live_grants(&self) -> impl Iterator<Item = &DeviceGrant> {
         self.members
             .iter()
@@ -470,7 +470,7 @@ impl Attempt {
     }
 }
 
-/// A price change during a grant.
+/// A change of a device's price while a rank holds the device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantPriceChange {
     pub from_us: u64,

@@ -368,7 +368,7 @@ impl CommandHandler for ChangeSchedule {
 const MISSED: &str = "missed time";
 const DURING_CATCH_UP: &str = "cron time during catch-up";
 
-/// Returns whether the current run or a queued start is making up for cron times missed during an outage.
+/// Returns whether the current run or a pending start is making up for cron times missed during an outage.
 fn is_catching_up(schedule: &Schedule) -> bool {
     let current = schedule
         .history
@@ -382,7 +382,7 @@ fn is_catching_up(schedule: &Schedule) -> bool {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteTimes {
     pub key: ScheduleKey,
-    /// [`Schedule::handled_us`], from which the times were computed.
+    /// The value of [`Schedule::handled_us`] that the leader saw when it computed the due cron times.
     pub after_us: u64,
     /// Cron times that passed while no leader was running, oldest first.
     pub missed_us: Vec<u64>,
@@ -447,11 +447,11 @@ impl CommandHandler for NoteTimes {
     }
 }
 
-/// Submit the run for a schedule's next queued start, or first stop the current run if the start replaces it.
+/// Submits the run for a schedule's next pending start, or first stops the current run if the start replaces it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StartScheduled {
     pub key: ScheduleKey,
-    /// Expected head of the start queue.
+    /// The start that the leader saw first in the schedule's list of pending starts.
     pub due: ScheduledStart,
     /// Scheduled time in the schedule's time zone, as RFC 3339.
     pub local_time: String,
@@ -560,7 +560,7 @@ impl CommandHandler for StartScheduled {
     }
 }
 
-/// Submits the run that fingerprints a schedule's data.
+/// Submits a run that computes a fingerprint of the data that a schedule watches, to detect new data.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CheckData {
     pub key: ScheduleKey,
@@ -610,7 +610,7 @@ impl CommandHandler for CheckData {
     }
 }
 
-/// Records the result of a schedule's data check.
+/// Records the result of the run that checked a schedule's data for changes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NoteFingerprint {
     pub key: ScheduleKey,

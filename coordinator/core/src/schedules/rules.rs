@@ -11,7 +11,7 @@ use platform_spec::{LEADER, ModelName, Overlap, PEOPLE_LEVEL, Role, RunId, Tenan
 use std::collections::BTreeMap;
 
 impl Schedule {
-    /// Queues a start according to the overlap policy. Does nothing while the schedule is paused.
+    /// Adds a pending start, subject to the schedule's rule for overlapping runs. Does nothing while it is paused.
     pub(super) fn trigger(&mut self, due: ScheduledStart) {
         if self.paused.is_some() {
             return;
@@ -31,7 +31,7 @@ impl Schedule {
         }
     }
 
-    /// Appends a start to the queue, or records it as rejected if the queue is full.
+    /// Adds to the schedule's pending starts, or records a rejection if there are already `MAX_PENDING_STARTS`.
     pub(crate) fn enqueue(&mut self, due: ScheduledStart) {
         match self.due.len() < MAX_PENDING_STARTS {
             true => self.due.push_back(due),

@@ -6,13 +6,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
-/// Maximum queued starts per schedule: six weeks of an hourly schedule.
+/// Maximum starts per schedule that are triggered but not yet submitted: six weeks of an hourly schedule.
 pub const MAX_PENDING_STARTS: usize = 1_000;
 /// Maximum history entries per schedule. Older ones remain in the audit log.
 const MAX_HISTORY: usize = 50;
-/// Tag through which a data check run reports its fingerprint.
+/// Tag in which the run that checks a schedule's data for changes reports the data's fingerprint.
 pub const FINGERPRINT_TAG: &str = "data.fingerprint";
-/// Time limit of a data check, so that a hung check does not block later ones.
+/// Time limit of a run that checks for new data, so that a hung check does not block later ones.
 const CHECK_TIMEOUT_MS: u64 = 3_600_000;
 pub const CHECK_MODULE: &str = "engineersofai_platform.pipelines.check";
 
@@ -32,7 +32,7 @@ pub struct Schedule {
     /// Time up to which cron times have been processed.
     pub handled_us: u64,
     pub check: DataCheck,
-    /// Starts queued behind the current run, oldest first.
+    /// Starts that were triggered but whose runs have not been submitted yet, oldest first.
     pub due: VecDeque<ScheduledStart>,
     /// Run in progress.
     pub current: Option<RunId>,
@@ -48,7 +48,7 @@ pub struct SchedulePause {
     pub reason: Option<String>,
 }
 
-/// State of a schedule's data trigger.
+/// State of the periodic check that triggers a schedule when its data changes.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct DataCheck {
     /// Fingerprint from the last successful check.
@@ -79,7 +79,7 @@ pub struct ScheduleEntry {
 }
 
 impl Schedule {
-    /// Returns whether the overlap policy would reject a start because a run is in progress or queued.
+    /// Returns whether the schedule refuses overlapping runs and already has a run in progress or a pending start.
     pub fn would_reject(&self) -> bool {
         self.triggers.overlap == Overlap::Refuse && (self.current.is_some() || !self.due.is_empty())
     }

@@ -74,7 +74,7 @@ impl State {
         secrets.map(|(name, secret)| (name.as_str(), secret))
     }
 
-    /// Checks that the tenant has all requested secrets and that their number is within the limit.
+    /// Checks that the tenant has all requested secrets, and that at most `MAX_SECRETS_PER_RUN` are requested.
     pub(crate) fn check_secrets(
         &self,
         requested: &[String],

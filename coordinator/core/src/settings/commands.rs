@@ -15,7 +15,7 @@ pub struct SetPool {
     /// Order of a tenant's queued runs within one priority. `None` leaves it unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order: Option<PoolOrder>,
-    /// Wait time after which a run moves to the front regardless of the order. `None` leaves it unchanged.
+    /// Wait time after which a run goes to the front of its priority, overriding `order`. `None` leaves it unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub age_bound_ms: Option<u64>,
     /// `Some(true)` requires that the pool already exists, and `Some(false)` that it does not.

@@ -145,7 +145,7 @@ impl CommandHandler for EndAccess {
     }
 }
 
-/// Links an OIDC subject to a user name, which may already be in use.
+/// Links a user's id at the identity provider to a platform user name. The name may already be in use.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LinkAccount {
     pub user: UserName,

@@ -41,7 +41,7 @@ pub struct Account {
     pub active: bool,
     /// Latest refresh token, encrypted.
     pub sealed_refresh: Option<Vec<u8>>,
-    /// Renewal deadline of each login token, keyed by the hash of its secret.
+    /// Time until which each login token can be renewed, keyed by the hash of the token's secret.
     pub sessions: BTreeMap<String, u64>,
 }
 

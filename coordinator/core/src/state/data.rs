@@ -1,4 +1,4 @@
-//! The fields of the state, their accessors and their encoding.
+//! Defines the coordinator's replicated state, with its accessors and its encoding.
 
 use super::derived::DerivedIndexes;
 use super::event::Event;
@@ -38,7 +38,7 @@ pub struct State {
     pub(crate) time_us: u64,
     pub(crate) next_run: u64,
     pub(crate) next_epoch: u64,
-    /// Feature level that determines how entries are applied.
+    /// The cluster's feature level: the version of the rules by which log entries are applied.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) rules: u32,
     pub(crate) policy: Policy,
@@ -222,7 +222,7 @@ impl State {
         &self.history
     }
 
-    /// Runs whose last attempt is alive.
+    /// Runs whose latest attempt has been placed on nodes and has not ended.
     pub fn active_runs(&self) -> impl Iterator<Item = &Run> {
         self.derived
             .active
@@ -304,7 +304,7 @@ impl State {
         &self.outbox
     }
 
-    /// Sequence number of the newest outbox record, acknowledged or not.
+    /// Sequence number of the newest record for the tracking store, whether or not the store has acknowledged it.
     pub fn outbox_sequence(&self) -> u64 {
         self.outbox_sequence
     }
@@ -313,7 +313,7 @@ impl State {
         &self.audit_head
     }
 
-    /// Highest epoch granted so far.
+    /// Returns the highest epoch issued so far. Epochs are increasing numbers that tell newer attempts from older.
     pub fn highest_epoch(&self) -> Epoch {
         Epoch(self.next_epoch - 1)
     }
@@ -347,7 +347,7 @@ impl State {
         })
     }
 
-    /// Returns the BLAKE3 hash of the state, which is equal on all replicas at the same index (invariant I11).
+    /// Returns the state's BLAKE3 hash, which is equal on all coordinators at the same log index (invariant I11).
     pub fn digest(&self) -> [u8; 32] {
         // Buffer the encoder's many small writes, because each hasher update has a fixed cost.
         let mut writer = std::io::BufWriter::with_capacity(64 * 1024, blake3::Hasher::new());

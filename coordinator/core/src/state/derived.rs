@@ -47,7 +47,7 @@ pub(crate) struct DerivedIndexes {
     pub queues: Queues,
     /// Pending run timers, such as retry backoffs and start deadlines.
     pub timers: Timers,
-    /// Runs whose last attempt is alive.
+    /// Runs whose latest attempt has been placed on nodes and has not ended.
     pub active: BTreeSet<RunId>,
     /// Preemptible runs that are not already stopping.
     pub preemptible: PreemptibleRuns,

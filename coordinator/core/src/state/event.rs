@@ -12,7 +12,7 @@ pub enum Event {
     Rejected {
         refusal: Rejection,
     },
-    /// A run is held until its dependencies end.
+    /// A run stays out of the queue until the runs that it depends on have ended.
     RunHeld {
         run: RunId,
         warnings: Vec<String>,
@@ -32,7 +32,7 @@ pub enum Event {
     ArrayChanged {
         array: ArrayId,
     },
-    /// A pipeline step was resolved to a new or cached run.
+    /// A pipeline called a step, which either got a new run or reused a cached one.
     StepTaken {
         run: RunId,
         /// Whether the step is new to this pipeline.
@@ -62,7 +62,7 @@ pub enum Event {
     },
     /// A proposed preemption was no longer valid.
     PreemptionRefused {
-        /// Proposed victim, which keeps running.
+        /// The run that would have been preempted. It keeps running.
         run: RunId,
         reason: String,
     },
@@ -70,7 +70,7 @@ pub enum Event {
         key: RankKey,
         node: NodeName,
     },
-    /// A report from a rank with a stale epoch was ignored.
+    /// A rank's status report was ignored because it came from an outdated attempt (a stale epoch).
     StaleReport {
         key: RankKey,
         node: NodeName,
@@ -121,7 +121,7 @@ pub enum Event {
         number: u64,
     },
     OutboxAcknowledged {
-        /// Highest acknowledged sequence number.
+        /// Sequence number of the newest outbox record that the tracking store has acknowledged.
         through: u64,
     },
 }

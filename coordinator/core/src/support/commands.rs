@@ -23,7 +23,7 @@ pub enum ChangeSupport {
     Volunteer(UserName),
     /// Removes a user from the volunteers and ends their buddy assignments.
     Withdraw(UserName),
-    /// Makes the second user the buddy of the first.
+    /// Makes the second user the onboarding buddy (volunteer helper) of the first.
     SetBuddy(UserName, UserName),
     /// Automatic `SetBuddy` by the leader. A no-op if the user already has a buddy or the volunteer has withdrawn.
     AssignBuddy(UserName, UserName),

@@ -1,4 +1,4 @@
-//! Steps of random histories and their proptest strategies.
+//! Defines and generates the random operations that the property tests apply to the state.
 
 use crate::TENANTS;
 use coordinator_core::runs::EndKind;
@@ -6,14 +6,14 @@ use coordinator_fixtures::*;
 use platform_spec::{OnDisconnect, RankPhase, WorkloadSpec};
 use proptest::prelude::*;
 
-/// One step of a history. Integers select among the objects that exist when the step runs.
+/// One operation in a random test sequence. Integers select among the objects that exist when the step runs.
 #[derive(Debug, Clone)]
 pub enum Step {
     Submit(Box<WorkloadSpec>, Option<u8>),
-    /// Spec, size, concurrency limit and dependencies. The size and the limit may be zero.
+    /// Submits an array. Fields: spec, run count, concurrency limit and dependencies. Both numbers may be zero.
     Array(Box<WorkloadSpec>, u8, Option<u8>, Vec<(u8, bool)>),
     CancelArray(u8),
-    /// Spec and dependencies. A dependency whose flag is set may end in any way; the others must succeed.
+    /// Submits a run with dependencies. Those whose flag is set may end in any way; the others must succeed.
     SubmitAfter(Box<WorkloadSpec>, Vec<(u8, bool)>),
     Plan,
     PlaceAnywhere(u8, u8, u8),
@@ -33,14 +33,14 @@ pub enum Step {
     Release(u8, u8),
     /// Sets a quota. Fields: the tenant, an optional GPU model, and the guarantee, hard limit and lending limit.
     Quota(u8, Option<bool>, Option<(u16, Option<u16>, Option<u16>)>),
-    /// Tenant and its new parent, or `None` for the top level.
+    /// Moves a tenant. Fields: the tenant and its new parent, or `None` for the top level.
     Parent(u8, Option<u8>),
     Cap(Option<u32>),
-    /// Memory reserved for the GPU driver on shared GPUs, in MiB.
+    /// Sets the memory reserved for the GPU driver on shared GPUs, in MiB.
     Reserve(u16),
-    /// GPU model, price, and an optional delay in microseconds before the price takes effect.
+    /// Sets a price. Fields: GPU model, price, and an optional delay in microseconds before it takes effect.
     Price(bool, u32, Option<u16>),
-    /// Budget, then its amount and whether it blocks runs. `None` removes the budget.
+    /// Sets a budget. Fields: which budget, then its amount and whether it blocks runs. `None` removes the budget.
     Budget(u8, Option<(u16, bool)>),
     Acknowledge(u8),
     PassTime,

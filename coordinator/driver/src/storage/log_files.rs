@@ -35,7 +35,7 @@ fn queue_of(name: &str) -> usize {
 }
 
 impl SyncMarker {
-    /// Reads the markers and checks that the log files are at least that long.
+    /// Reads the recorded synced lengths and checks that the log files are at least that long.
     pub(super) fn open(path: &Path, log_folder: &Path) -> std::result::Result<Self, String> {
         let file = OpenOptions::new()
             .read(true)
@@ -138,7 +138,7 @@ impl LogFiles {
         }
     }
 
-    /// Ends recovery. Later truncations are routine cleanup and are not checked against the marker.
+    /// Ends recovery. Later truncations are routine cleanup and are not checked against the recorded synced length.
     pub(super) fn finish_recovery(&self) {
         self.shared.recovering.store(false, Ordering::Release);
     }

@@ -9,7 +9,7 @@ use std::ops::Range;
 pub struct ReportInput {
     /// Current time, in Unix microseconds.
     pub now_us: u64,
-    /// The engineer directory, including people who have left.
+    /// The list of engineers whose platform use is measured, including people who have left.
     pub engineers: Vec<Engineer>,
     /// User actions. Includes every login, every deployment and each user's latest use, however old they are.
     pub activity: Vec<Activity>,
@@ -35,12 +35,12 @@ pub struct Engineer {
     pub team: Option<String>,
     /// OS user names on the GPU nodes, in addition to `user`.
     pub os_users: Vec<String>,
-    /// Time ranges during which the engineer was in the directory.
+    /// Time ranges during which this person was on the list of engineers.
     pub tenures: Vec<Range<u64>>,
 }
 
 impl Engineer {
-    /// Returns whether the engineer was in the directory at any time in `range`.
+    /// Returns whether this person was on the list of engineers at any time in `range`.
     pub fn is_listed_in(&self, range: &Range<u64>) -> bool {
         let overlaps =
             |tenure: &Range<u64>| tenure.start.max(range.start) < tenure.end.min(range.end);

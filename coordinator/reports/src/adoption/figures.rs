@@ -16,7 +16,7 @@ const FIRST_DEPLOYMENT_TARGET_HOURS: f64 = 2.0;
 pub enum AdoptionFigure {
     /// Engineers who used the platform in the last four weeks, in percent.
     Users,
-    /// Deployments by the platform, in percent.
+    /// Percentage of all model deployments that were made through the platform.
     Deployments,
     /// Experiments that were logged, in percent.
     Experiments,

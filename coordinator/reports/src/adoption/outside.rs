@@ -7,9 +7,9 @@ use super::{HOUR_US, MINUTE_US};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// A GPU session of this many hours counts as a deployed service. Longer than a weekend training job.
+/// Off-platform GPU use that lasts this many hours counts as a deployed service. Longer than a weekend training job.
 pub(super) const SERVICE_HOURS: u64 = 72;
-/// Minimum GPU minutes for a session to count as an experiment.
+/// Minimum GPU minutes for a stretch of off-platform GPU use to count as an experiment.
 pub(super) const EXPERIMENT_MINUTES: u64 = 10;
 
 /// Consecutive hours in which one user ran one command on the GPUs of one node.

@@ -13,13 +13,13 @@ pub struct FrictionReport {
     pub since_us: u64,
     /// End of the period.
     pub until_us: u64,
-    /// Whether friction tracking is enabled.
+    /// Whether the platform is counting the problems that users run into.
     pub counting: bool,
-    /// One cluster per cause, by descending number of affected users.
+    /// The problems grouped by cause, by descending number of affected users.
     pub clusters: Vec<FrictionCluster>,
 }
 
-/// All events of one cause.
+/// Summary of all occurrences of one kind of problem that users ran into.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(remote = "FrictionCluster")]
 pub struct FrictionCluster {
@@ -63,7 +63,7 @@ pub struct NextStep {
     pub after_us: u64,
 }
 
-/// Returns when each user first hit each cause.
+/// Returns when each user first ran into each kind of problem.
 pub fn first_occurrences(
     events: &[(String, FrictionEvent)],
 ) -> BTreeMap<(FrictionCause, &str), u64> {

@@ -34,7 +34,7 @@ pub fn is_allowed(state: &State, pool: &PoolName) -> bool {
         && !state.stopping_runs().any(blocks_moves)
 }
 
-/// Searches for moves that make room for a run blocked only by capacity.
+/// Searches for runs to move to other nodes, to make room for a run that is blocked only by capacity.
 pub struct MoveSearch<'a> {
     pub state: &'a State,
     pub pool: &'a PoolName,
@@ -98,7 +98,7 @@ impl<'a> MoveSearch<'a> {
         caps.next().is_some()
     }
 
-    /// Returns whether quotas and budgets will let `mover` restart once the waiting run has started.
+    /// Returns whether quotas and budgets will let the moved run (`mover`) restart once the waiting run has started.
     fn can_restart(&self, mover: &Run) -> bool {
         let (state, tenants) = (self.state, self.state.tenants());
         let share = |run: &Run, name: &TenantName| {
@@ -118,7 +118,7 @@ impl<'a> MoveSearch<'a> {
             }
     }
 
-    /// Simulates removing `movers`, placing the waiting run and placing the movers again, then rolls back.
+    /// Simulates stopping the runs in `movers`, placing the waiting run and placing them again, then rolls back.
     fn simulate(
         &self,
         mut movers: Vec<&'a Run>,

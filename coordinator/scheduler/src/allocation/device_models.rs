@@ -48,7 +48,7 @@ impl<'a> ModelQuotas<'a> {
         !self.usage.is_empty()
     }
 
-    /// Returns the demands to try in order: one per acceptable device model if the pool has per-model quotas.
+    /// Returns the resource requests to try in order: one per acceptable GPU model if the pool has per-model quotas.
     pub fn variants(&self, demand: RankDemand) -> Vec<RankDemand> {
         if self.has_quotas() && demand.devices > 0 {
             demands_per_model(&self.present, demand)
@@ -57,7 +57,7 @@ impl<'a> ModelQuotas<'a> {
         }
     }
 
-    /// Returns the quota dimension, usage and planned milli-GPUs of the requested GPU model, if it has a quota.
+    /// If the requested GPU model has a quota, returns the quota's scope, its usage and the milli-GPUs planned so far.
     pub fn dimension_of(
         &self,
         demand: &RankDemand,
@@ -74,7 +74,7 @@ impl<'a> ModelQuotas<'a> {
         }
     }
 
-    /// Adds a waiting preemptor to the usage of its GPU model, or of every GPU model it accepts if none is chosen.
+    /// Counts a run that awaits preempted runs' GPUs as using its GPU model, or all it accepts if none is chosen.
     pub fn add_nominated(&mut self, run: &Run, demand: &RankDemand) {
         for (model, usage) in &mut self.usage {
             if demand.accepts(model) {

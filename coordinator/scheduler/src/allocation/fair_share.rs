@@ -32,7 +32,7 @@ struct TenantUsage<'a> {
     used_milli: u64,
     /// The part of `used_milli` requested by runs that are waiting for the runs they preempted to exit.
     nominated_milli: u64,
-    /// Decayed recent usage of the tenant's subtree.
+    /// Recent GPU usage of the tenant and its descendants, with older usage counting less.
     recent_milli: u64,
     quota_milli: u64,
 }
@@ -42,7 +42,7 @@ struct TenantUsage<'a> {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ShareKey([u64; MAX_TENANT_DEPTH]);
 
-/// The scheduling phase, which determines how usage is normalized.
+/// Whether the scheduler is placing runs within quota or runs that borrow. Determines how tenants are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
     /// Within quota: usage divided by quota, or by weight if the tenant has no quota.
@@ -93,7 +93,7 @@ impl<'a> PlannedUsage<'a> {
         parent
     }
 
-    /// Returns the usage of a tenant and its descendants, including planned placements and waiting preemptors.
+    /// Returns the milli-GPUs of a tenant's subtree, including planned runs and those awaiting preempted runs' GPUs.
     pub fn used_milli(&self, tenant: &TenantName) -> u64 {
         match self.positions.get(tenant) {
             Some(position) => self.cached[*position].used_milli,
@@ -122,7 +122,7 @@ impl<'a> PlannedUsage<'a> {
         }
     }
 
-    /// Returns the usage of a tenant and its descendants once the plan is applied, excluding waiting preemptors.
+    /// Returns the milli-GPUs of a tenant's subtree after this plan, excluding runs awaiting preempted runs' GPUs.
     pub fn granted_milli(&self, tenant: &TenantName) -> u64 {
         let nominated = self
             .positions
@@ -153,7 +153,7 @@ impl<'a> PlannedUsage<'a> {
         self.cached[position].parent
     }
 
-    /// Returns a cached tenant's usage relative to its entitlement, in millionths.
+    /// Returns a cached tenant's usage relative to its quota or weight (see [`Phase`]), in millionths.
     pub fn usage_ratio(&self, position: usize, phase: Phase) -> u64 {
         self.cached[position].usage_ratio(phase)
     }

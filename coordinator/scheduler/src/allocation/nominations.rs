@@ -9,11 +9,11 @@ use coordinator_core::placement::RankPlacement;
 use coordinator_core::runs::Run;
 use platform_spec::{RankDemand, RunId};
 
-/// The placement that a preemptor will get once its victims have exited.
+/// The placement set aside for a waiting run until the runs that it preempted have exited.
 pub struct Nomination {
-    /// The run's per-rank demand, narrowed to one GPU model if quotas require that.
+    /// The resources that each rank needs, narrowed to one GPU model if quotas require that.
     pub demand: RankDemand,
-    /// The nominated nodes and devices. Empty if the freed capacity is no longer usable.
+    /// The nodes and devices set aside for the run. Empty if the freed capacity is no longer usable.
     pub ranks: Vec<RankPlacement>,
 }
 
@@ -23,7 +23,7 @@ pub struct Preemptor<'a> {
     pub victims: Vec<&'a Run>,
 }
 
-/// The nominations of one pool. Each is subtracted from the caller's inventory.
+/// A pool's placements set aside for runs that preempted others. Each is subtracted from the caller's inventory.
 pub struct Nominations<'a> {
     /// Runs that are stopping for a reason other than preemption.
     leaving: Vec<&'a Run>,
@@ -53,14 +53,14 @@ impl<'a> Nominations<'a> {
         Some(demand)
     }
 
-    /// Returns each nominated run with its placement.
+    /// Returns each waiting run with the placement that was set aside for it.
     pub fn into_entries(self) -> impl Iterator<Item = (RunId, Nomination)> {
         self.taken
             .into_iter()
             .map(|(preemptor, nominated)| (preemptor.run.id, nominated))
     }
 
-    /// Takes the capacity that the run's victims will free, and that of other stopping runs if needed.
+    /// Sets aside the capacity that the runs preempted for this run will free, and other stopping runs' if needed.
     fn take(
         &self,
         inventory: &mut Inventory,
@@ -90,7 +90,7 @@ impl<'a> Nominations<'a> {
         Some(nominated)
     }
 
-    /// Redoes the nominations with this run choosing first. Rolls back unless all the other runs still fit.
+    /// Reassigns the set-aside nodes with this run choosing first. Rolls back unless all the other runs still fit.
     fn take_first(
         &mut self,
         inventory: &mut Inventory,

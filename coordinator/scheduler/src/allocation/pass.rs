@@ -36,13 +36,13 @@ pub struct Pass<'a> {
     models: ModelQuotas<'a>,
     /// For each demand, the fewest ranks that did not fit. The index is the number of reservations the run could use.
     blocked: [BTreeMap<RankDemand, u32>; MAX_RESERVATIONS + 1],
-    /// Preemptors waiting for their victims to exit. Their capacity is already set aside.
+    /// Runs that are waiting for the runs they preempted to exit, with the capacity set aside for each.
     nominated: BTreeMap<RunId, Nomination>,
     reserved: Vec<Reservation>,
     reserver: Reserver<'a>,
-    /// The head of each queue that did not fit or hit a limit, in scheduling order.
+    /// The first run of each queue that is blocked by capacity or quota, in scheduling order.
     blocked_heads: Vec<RunId>,
-    /// The queue heads blocked only by capacity, with the phase in which each was tried.
+    /// The first run of each queue that is blocked only by capacity, with the phase in which it was tried.
     without_room: Vec<(RunId, Phase)>,
     planned_milli: u64,
     /// GPU memory (MiB) that this plan adds to each cap on an ML model's total. Keyed by model name or `prefix*`.
@@ -63,7 +63,7 @@ struct TenantCursor<'a> {
     tenant: usize,
     heads: BinaryHeap<Reverse<(QueuePosition, usize)>>,
     queues: Vec<btree_set::Iter<'a, QueuePosition>>,
-    /// Queues deferred to the borrowing phase.
+    /// Queues whose next run would have to borrow quota. They are tried after all runs that are within quota.
     borrowing: Vec<Reverse<(QueuePosition, usize)>>,
     /// Number of queues that did not fit or hit a limit.
     blocked: usize,
@@ -72,7 +72,7 @@ struct TenantCursor<'a> {
 /// The result of trying to place one run.
 enum Outcome {
     Placed,
-    /// The run's queue must wait for the borrowing phase.
+    /// The run would have to borrow quota, so its queue is tried again after all runs that are within quota.
     WouldBorrow,
     /// The run's queue is blocked by capacity or quota.
     Blocked,
@@ -121,7 +121,7 @@ impl<'a> Pass<'a> {
         &self.blocked_heads
     }
 
-    /// Returns the nominated placements of preemptors whose victims are still stopping.
+    /// Returns the placements set aside for runs that are waiting for the runs they preempted to exit.
     pub fn nominated(&self) -> &BTreeMap<RunId, Nomination> {
         &self.nominated
     }
@@ -225,7 +225,7 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Nominates a placement for each preemptor that quotas will allow to start once its victims have exited.
+    /// Sets aside a placement for each run that quotas will allow to start once the runs it preempted have exited.
     fn nominate(&mut self, waiting: Vec<Preemptor<'a>>, leaving: Vec<&'a Run>) {
         let mut nominations = Nominations::new(leaving);
         for preemptor in waiting {
@@ -307,7 +307,7 @@ impl<'a> Pass<'a> {
             .sum()
     }
 
-    /// Returns each quota dimension that applies to `demand`, with its usage and the milli-GPUs placed by this plan.
+    /// Returns each quota scope (pool, GPU model) of `demand`, with its usage and the milli-GPUs placed by this plan.
     fn dimensions(
         &self,
         demand: &RankDemand,
@@ -558,7 +558,7 @@ impl<'a> Pass<'a> {
         true
     }
 
-    /// Takes capacity for the run, including reserved devices that it may backfill.
+    /// Allocates capacity for the run. It may use devices reserved for another run if it will end early enough.
     fn take(&mut self, run: &Run, demand: RankDemand, plan: &Plan) -> Option<Vec<RankPlacement>> {
         let ranks = run.spec.nodes;
         let open: Vec<usize> = (0..self.reserved.len())
@@ -689,7 +689,7 @@ fn taken_mib(state: &State, demand: &RankDemand, ranks: &[RankPlacement]) -> u64
         .sum()
 }
 
-/// Returns the plan's usage of each aggregate GPU memory cap, in MiB.
+/// Returns the MiB that the plan's placements count against each cap on an ML model's total GPU memory.
 fn planned_sums_mib(state: &State, plan: &Plan) -> BTreeMap<String, u64> {
     let mut sums = BTreeMap::new();
     for placement in &plan.placements {

@@ -28,7 +28,7 @@ pub struct AvailabilityCache {
     orders: Vec<NodeOrder>,
 }
 
-/// The nodes that are large enough for a demand, ordered by when they will have room for it.
+/// The nodes that are large enough for one rank's resource request, ordered by when they will have room for it.
 #[derive(Debug)]
 pub struct NodeOrder {
     demand: RankDemand,
@@ -49,7 +49,7 @@ struct OrderEntry {
     expires_us: Option<u64>,
 }
 
-/// Start time, milli-GPUs that must be freed first, and node name.
+/// A node that could be reserved: the earliest start on it, the milli-GPUs that must be freed first, and its name.
 pub type Candidate<'a> = (u64, u64, &'a NodeName);
 
 impl AvailabilityCache {

@@ -1,4 +1,4 @@
-//! The allocations on a node, with an upper bound on when each ends.
+//! Describes the resources that ranks hold on a node, and the latest time at which each rank releases them.
 
 use coordinator_core::nodes::Node;
 use coordinator_core::placement::RankPlacement;
@@ -9,7 +9,7 @@ use platform_spec::{Grant, RankDemand, RankKey};
 /// Time that a run may hold devices beyond its time limit, for setup and for the 30 s stop grace period.
 pub const LIMIT_OVERHEAD_US: u64 = 60_000_000;
 
-/// End time of a run without a time limit.
+/// Placeholder for the unknown end time of a run that has no time limit.
 pub const UNKNOWN_US: u64 = u64::MAX;
 
 /// End times from this value on count as unknown. The sum of two smaller values stays below [`UNKNOWN_US`].
@@ -45,7 +45,7 @@ pub enum EndTime {
 /// The resources that one rank holds on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Allocation {
-    /// Latest end time.
+    /// Latest time at which the rank releases these resources.
     pub end: EndTime,
     pub milli: u64,
     /// Placement time, in Unix microseconds.
@@ -54,7 +54,7 @@ pub struct Allocation {
     pub cpu_milli: u64,
     /// Host memory, in MiB.
     pub memory_mib: u64,
-    /// Index and grant of each allocated device.
+    /// Index of each allocated device, with the rank's share of it.
     pub devices: Vec<(usize, Grant)>,
 }
 

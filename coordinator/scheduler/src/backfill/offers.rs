@@ -23,7 +23,7 @@ impl Slot {
     }
 }
 
-/// Returns the earliest slot for one rank given `allocations`, or `None` if the rank never fits.
+/// Returns when and on which devices a rank first fits the node as `allocations` end, or `None` if it never fits.
 pub fn earliest_slot<'a>(
     node: &Node,
     demand: &RankDemand,
@@ -112,7 +112,7 @@ pub fn earliest_slot<'a>(
     })
 }
 
-/// Returns when a node's slot must be recomputed even if its allocations stay the same, or `None` for never.
+/// Returns when the earliest start on a node must be recomputed even with unchanged allocations. `None` for never.
 pub fn next_change_us(slot: &Slot, allocations: &[Allocation], now_us: u64) -> Option<u64> {
     let mut soonest: Option<u64> = None;
     let mut may_change = |at_us: u64| {

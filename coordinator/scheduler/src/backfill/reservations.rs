@@ -1,4 +1,4 @@
-//! Chooses the nodes to reserve, and decides which runs may backfill them.
+//! Chooses the nodes to reserve for a waiting run, and decides which other runs may use them meanwhile (backfill).
 
 use super::availability::{AvailabilityCache, Candidate};
 use super::holders::{Allocation, LIMIT_OVERHEAD_US, UNKNOWN_US};
@@ -24,12 +24,12 @@ pub struct Reservation {
     pub ranks: Vec<RankPlacement>,
     /// Latest start time, or `None` if a blocking run has no time limit.
     pub start_us: Option<u64>,
-    /// Runs that end by this time may backfill the reserved devices.
+    /// Other runs may use the reserved devices if they end by this time.
     pub backfill_until_us: u64,
 }
 
 impl Reservation {
-    /// Returns whether `run`, if placed now, would end before the backfill deadline.
+    /// Returns whether `run`, if placed now, would end early enough to be allowed to use the reserved devices.
     pub fn allows_backfill(&self, run: &Run, now_us: u64) -> bool {
         run.spec.time_limit_ms.is_some() && end_if_placed_us(run, now_us) <= self.backfill_until_us
     }
@@ -187,7 +187,7 @@ impl<'a> Reserver<'a> {
         Some(chosen)
     }
 
-    /// Returns a node's earliest slot, given the plan's placements and reservations.
+    /// Returns when and on which devices a rank first fits a node, given the plan's placements and reservations.
     fn slot_on(&self, demand: &RankDemand, name: &NodeName) -> Option<Slot> {
         let node = self.state.nodes().get(name)?;
         let (_, allocations) = self.availability.last()?;

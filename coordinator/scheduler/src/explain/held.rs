@@ -9,7 +9,7 @@ use platform_spec::{Dependency, DependencyCondition, Submission, WorkloadSpec};
 /// Maximum dependencies named in the summary. The detailed reasons list all of them.
 const MAX_LISTED: usize = 3;
 
-/// Explains the array limit or the dependencies that hold `run`.
+/// Explains what keeps `run` out of the queue: its array's concurrency limit, or the runs that it depends on.
 pub fn explain(state: &State, run: &Run) -> Option<WaitReason> {
     let limited = run
         .element

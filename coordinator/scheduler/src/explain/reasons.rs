@@ -85,7 +85,7 @@ fn explain_unreachable(state: &State, run: &Run) -> Option<(String, String)> {
     Some((summary, hint))
 }
 
-/// Explains why a run is held at `now_us`, which may be later than the state's time. `None` if it is not held.
+/// Explains the run's retry delay or wait for a lost node, if any. `now_us` may be later than the state's time.
 pub fn held(state: &State, run: &Run, now_us: u64) -> Option<WaitReason> {
     let reason = run.describe_hold(now_us).filter(|_| state.is_held(run))?;
     let hint = match run.awaited_nodes().first() {

@@ -1,4 +1,4 @@
-//! The explanation of a wait, and its category.
+//! Types that describe why a run is waiting.
 
 /// The category of a wait reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -7,9 +7,9 @@ pub enum WaitKind {
     NotWaiting,
     /// The run is waiting for other runs or for a later time, not for devices.
     Held,
-    /// The run needs to borrow, but is not preemptible or is blocked by lending limits.
+    /// The run needs to borrow quota, but is not preemptible or is blocked by limits on what other tenants lend.
     OverQuota,
-    /// The run would exceed the limit of its tenant or an ancestor.
+    /// The run would exceed the hard GPU limit of its tenant or of an ancestor tenant.
     OverLimit,
     /// A budget that applies to the run is exhausted and blocks new runs.
     OverBudget,

@@ -30,7 +30,7 @@ pub enum EndBound {
 enum Bottleneck<'a> {
     /// Devices that the run could use, whichever tenant holds them.
     Devices,
-    /// The quota or limit of this tenant's subtree, optionally for one device model.
+    /// The GPU quota or hard GPU limit of this tenant and its descendants, optionally for one GPU model.
     Quota(&'a TenantName, Option<&'a str>),
 }
 
@@ -116,7 +116,7 @@ pub fn end_bound(run: &Run) -> EndBound {
     }
 }
 
-/// Returns the tenant whose quota or limit blocks the run, if any.
+/// Returns the tenant whose GPU quota or hard GPU limit blocks the run, if any.
 fn limiting_tenant(state: &State, run: &Run, dimension: QuotaDimension<'_>) -> Option<TenantName> {
     let requested = run.spec.gpu_milli();
     let used = |name: &TenantName| state.used_on(name, dimension);

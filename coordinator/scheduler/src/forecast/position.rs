@@ -50,7 +50,7 @@ pub fn of(state: &State, run: &Run) -> Option<Position> {
 
 type OrderKey = (QuotaTier, ShareKey, QueuePosition);
 
-/// Quota status of a tenant's first run, which determines its scheduling phase.
+/// Whether a tenant's first waiting run is within quota, must borrow, or would exceed a hard GPU limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum QuotaTier {
     Guaranteed,

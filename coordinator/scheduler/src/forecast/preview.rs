@@ -58,7 +58,7 @@ pub fn preempted_by(state: State, now_us: u64, command: &Command) -> Vec<Preempt
     caused
 }
 
-/// Applies plans until one is empty, and returns all their preemptions.
+/// Plans and applies repeatedly, until a plan changes nothing. Returns the preemptions of all those plans.
 fn settle(mut dry_run: DryRun) -> Vec<Preemption> {
     let mut stopped = Vec::new();
     for _ in 0..MAX_PLANS {

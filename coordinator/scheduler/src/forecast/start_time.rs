@@ -67,7 +67,7 @@ impl Durations {
             .push(held_us);
     }
 
-    /// Returns the durations of similar runs that exceed `held_us`, or `None` if there are too few samples.
+    /// Returns the durations of similar past runs that lasted longer than `held_us`, or `None` if too few are known.
     fn samples_above(&self, run: &Run, held_us: u64) -> Option<&[u64]> {
         let samples = self
             .by_workload
@@ -79,7 +79,7 @@ impl Durations {
         Some(&samples[first..]).filter(|beyond| !beyond.is_empty())
     }
 
-    /// Predicts a run's end time, capped at the deadline `limit_us`. Returns `None` if it is unbounded.
+    /// Predicts a run's end time, capped at the deadline `limit_us`. Returns `None` if no end can be predicted.
     fn end_us(
         &self,
         run: &Run,

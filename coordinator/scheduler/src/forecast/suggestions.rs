@@ -117,7 +117,7 @@ fn candidates(state: &State, run: &Run) -> Vec<Candidate> {
     candidates
 }
 
-/// Proposes time limits short enough to backfill other runs' reservations.
+/// Proposes time limits short enough for the run to use reserved GPUs and end before they are needed (backfill).
 fn time_limits(now_us: u64, run: &Run, reserved: &[Reservation]) -> Vec<Candidate> {
     reserved
         .iter()
@@ -156,7 +156,7 @@ impl Suggester<'_> {
         (*self.run.spec).clone()
     }
 
-    /// Resolves `spec` as admission would, or returns `None` if it would be rejected.
+    /// Resolves `spec` as if it were submitted. Returns `None` if the submission would be rejected.
     fn admitted(&self, spec: WorkloadSpec) -> Option<WorkloadSpec> {
         self.admitted_for(None, spec)
     }
@@ -168,7 +168,7 @@ impl Suggester<'_> {
             .map(|admitted| admitted.spec)
     }
 
-    /// Checks capacity without planning, ignoring queue order.
+    /// Returns whether there is capacity for `spec` now, without planning and ignoring the runs ahead in the queue.
     fn has_room(&self, spec: &WorkloadSpec) -> bool {
         explain_spec(self.state, spec, &self.run.tenant).tier == WaitKind::NextPlan
     }

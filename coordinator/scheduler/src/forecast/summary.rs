@@ -66,7 +66,7 @@ pub fn start_estimate(
     })
 }
 
-/// Returns the runs that will be preempted for this run, now or after their minimum run time.
+/// Returns the runs that will be preempted for run `id`, either now or once they have had their minimum run time.
 fn expected_victims(dry_run: &mut DryRun, mut plan: Plan, id: RunId) -> Option<PlannedPreemption> {
     let mut at_us = dry_run.now_us();
     for _ in 0..MAX_REPLANS {

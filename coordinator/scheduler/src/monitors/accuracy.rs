@@ -25,7 +25,7 @@ pub fn expected(score: Option<&Score>, min_accuracy: f64) -> f64 {
     trained.map_or(min_accuracy, |score| score.value)
 }
 
-/// Compares the replicas' measured accuracy with `expected`. Returns `None` if there are too few labels.
+/// Tests for an accuracy drop below `expected`. Returns `Some(None)` if there is none, `None` with too few labels.
 pub fn evaluate(replicas: &[AccuracySample], expected: f64) -> Option<Option<AccuracyDrop>> {
     let rows: f64 = replicas.iter().map(|one| one.rows).sum();
     let correct: f64 = replicas.iter().map(|one| one.accuracy * one.rows).sum();

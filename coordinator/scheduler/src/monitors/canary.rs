@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 pub const MIN_REQUESTS: u64 = 100;
 /// Timeout for a canary without user traffic. Long enough for the gateway to send both versions example inputs.
 pub const NO_TRAFFIC_TIMEOUT_S: u64 = 30;
-/// Timeout for a canary that has some user traffic, but too little for a comparison with production.
+/// How long to wait for more requests when a canary has user traffic, but too little to compare with production.
 pub const MAX_DURATION_S: u64 = 15 * 60;
 /// Minimum requests before a canary can fail for latency, so that a brief host stall is not blamed on the model.
 const MIN_LATENCY_SAMPLES: u64 = 300;

@@ -23,7 +23,7 @@ const MAX_WINDOW_US: u64 = 5 * 60 * 1_000_000;
 /// Minimum samples before an idle period can start.
 const MIN_SAMPLES: usize = 3;
 
-/// Maximum updates per command, to keep log entries small.
+/// Maximum idle status updates per command, to keep Raft log entries small.
 const MAX_UPDATES: usize = 1_024;
 
 /// A utilization reading of one device.
@@ -203,7 +203,7 @@ impl SampleWindow {
             .fold(0.0, f64::max)
     }
 
-    /// Returns the idle status to record, or `None` if the state is up to date.
+    /// Returns the run's idle period to record, `Some(None)` if it is no longer idle, or `None` if no update is due.
     fn pending_update(&self, state: &State, run: &Run) -> Option<Option<IdleInterval>> {
         let known = state.idleness(run);
         match (known, self.idle) {

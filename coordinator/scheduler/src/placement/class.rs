@@ -1,4 +1,4 @@
-//! Node layouts and free-capacity states, used to group equivalent nodes.
+//! Describes a node by its total capacity (layout) and its free capacity, so that equivalent nodes can be grouped.
 
 use std::collections::{BTreeMap, BTreeSet};
 

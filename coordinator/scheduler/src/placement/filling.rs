@@ -18,7 +18,7 @@ pub struct MixValues {
 }
 
 impl MixValues {
-    /// Prices each request shape, given the number of nodes per layout. Takes up to 0.5 s, so do not call per plan.
+    /// Prices each distinct resource request for the given node counts. Takes up to 0.5 s, so do not call per plan.
     pub(super) fn compute(
         mix: &Mix,
         nodes: &BTreeMap<LayoutId, usize>,

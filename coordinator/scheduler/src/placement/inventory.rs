@@ -33,7 +33,7 @@ pub struct Inventory {
     pub(super) catalogue: Catalogue,
     pub(super) nodes: Vec<NodeEntry>,
     pub(super) positions: BTreeMap<NodeName, u32>,
-    /// Reusable slots of removed nodes.
+    /// Indices in `nodes` that belonged to removed nodes and can be reused.
     vacant: Vec<u32>,
     pub(super) classes: Vec<NodeClass>,
     class_ids: BTreeMap<Arc<NodeState>, ClassId>,
@@ -41,7 +41,7 @@ pub struct Inventory {
     pub(super) populated: Vec<ClassId>,
     /// Classes whose nodes changed since their tie-breakers were last updated.
     dirty: Vec<ClassId>,
-    /// Nodes changed by the current dry run.
+    /// Nodes tentatively changed since [`Self::begin_dry_run`]. `None` outside a dry run.
     touched: Option<Vec<NodeName>>,
     pub(super) rankings: Vec<Ranking>,
     pub(super) ranking_ids: BTreeMap<Shape, usize>,
@@ -277,7 +277,7 @@ impl Inventory {
         })
     }
 
-    /// Allocates a distinct node to each rank of the gang. Allocates nothing unless all ranks fit.
+    /// Allocates resources for each rank of a run, each on a different node. Allocates nothing unless all ranks fit.
     pub fn take<'a>(
         &mut self,
         demand: impl Into<Shape>,

@@ -3,10 +3,10 @@
 use super::shape::Shape;
 use std::collections::BTreeMap;
 
-/// Maximum distinct request shapes. Above it, all counts are halved and shapes whose count reaches 0 are dropped.
+/// Maximum distinct resource requests counted. Beyond this, all counts are halved and those that reach 0 dropped.
 const MAX_SHAPES: usize = 4_096;
 
-/// A histogram of request shapes.
+/// Counts how often each distinct resource request ([`Shape`]) occurs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Mix {
     counts: BTreeMap<Shape, u64>,
@@ -17,7 +17,7 @@ impl Mix {
         Self::default()
     }
 
-    /// Records `ranks` requests of one shape.
+    /// Adds `ranks` occurrences of the resource request `shape`.
     pub fn observe(&mut self, shape: &Shape, ranks: u64) {
         if let Some(count) = self.counts.get_mut(shape) {
             *count = count.saturating_add(ranks);

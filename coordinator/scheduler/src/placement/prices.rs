@@ -34,7 +34,7 @@ const MAX_MISMATCH: f64 = 2.0;
 /// else bounds their price. The cap is far above the normal value of a core.
 const MAX_CORE_PRICE_MILLI: f64 = 400.0;
 const INITIAL_CORE_PRICE_MILLI: f64 = 40.0;
-/// Maximum shapes priced individually. See [`initial_prices`].
+/// Maximum distinct resource requests that get their own price. [`initial_prices`] merges or drops the rest.
 const MAX_PRICED_SHAPES: usize = 512;
 
 pub(super) fn weights(shapes: &[PricedShape], params: SolverParams) -> Vec<f64> {
@@ -57,7 +57,7 @@ pub(super) fn solver_params(shapes: &[PricedShape], temperature_milli: f64) -> S
     }
 }
 
-/// Computes the price of each shape in `mix`, given the node count of each layout.
+/// Computes the shadow price of each resource request in `mix`, given the number of nodes of each layout.
 pub(super) fn solve_prices(
     mix: &Mix,
     layouts: &[(&Layout, usize)],
@@ -92,7 +92,7 @@ pub(super) fn solve_prices(
     shapes
 }
 
-/// Scales the expected counts so that total demand equals capacity, ignoring shapes that fit no node.
+/// Scales the expected request counts so that total demand equals capacity, ignoring requests that fit no node.
 fn scale_demand(shapes: &mut [PricedShape], grids: &[(Grid, f64)], capacity_milli: f64) {
     let requested_milli: f64 = (0..)
         .zip(shapes.iter())
@@ -113,7 +113,7 @@ fn capacity_milli(layouts: &[(&Layout, usize)]) -> f64 {
         .sum()
 }
 
-/// Gives each request shape a starting price. If there are too many, merges similar shapes and drops the rarest.
+/// Gives each resource request a starting price. If there are too many, merges similar ones and drops the rarest.
 fn initial_prices(mix: &Mix) -> Vec<PricedShape> {
     let mut counts: BTreeMap<Shape, f64> = BTreeMap::new();
     for bits in [u32::MAX, 5, 4, 3] {

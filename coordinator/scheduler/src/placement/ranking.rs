@@ -15,8 +15,8 @@ pub(super) type TieBreaker = (u64, usize);
 /// Sort key of a node class: extra NVLink islands spanned, loss of node value, tie-breaker and class id.
 pub(super) type RankingEntry = (u8, i64, TieBreaker, ClassId);
 
-/// The node classes that fit one request shape, best first. A class whose tie-breaker changes gets a new entry, and its
-/// old entry becomes stale.
+/// The node classes (groups of nodes with equal free capacity) that fit one resource request, best first. A class whose
+/// tie-breaker changes gets a new entry, and its old entry becomes stale.
 #[derive(Debug, Clone)]
 pub(super) struct Ranking {
     pub shape: Shape,
@@ -43,7 +43,7 @@ impl Ranking {
         self.seen = 0;
     }
 
-    /// Returns the memory that the shape needs on each device kind.
+    /// Returns the GPU memory that this ranking's resource request needs on each kind of device.
     pub fn needs(&mut self, catalogue: &Catalogue) -> &MemoryNeeds {
         for kind in &catalogue.kinds[self.needs.len()..] {
             let need = self.shape.required_mib(&kind.model, kind.memory_mib);

@@ -12,7 +12,7 @@ use platform_spec::NodeName;
 
 /// Maximum cached rankings. The cache is cleared when full.
 const MAX_RANKINGS: usize = 1_024;
-/// Maximum nodes checked for data locality per placement.
+/// Maximum nodes considered per placement for having cached the run's image or files.
 const MAX_NEAR_NODES: usize = 64;
 
 impl Inventory {
@@ -133,7 +133,7 @@ impl Inventory {
         found
     }
 
-    /// Returns a node from `near` that scores as well as the best node, if any.
+    /// Returns a node from `near` (nodes that have cached the run's files) that ties with the best node, if any.
     fn best_near(&self, ranking: usize, near: &[NodeName]) -> Option<(ClassId, u32)> {
         let ranked = &self.rankings[ranking].ranked;
         let (islands, loss, _, _) = *ranked.first()?;
@@ -147,7 +147,7 @@ impl Inventory {
         })
     }
 
-    /// Returns the index of the shape's ranking, creating it if needed.
+    /// Returns the index of the node ranking for a resource request, creating the ranking if needed.
     pub(super) fn ranking_for(&mut self, shape: Shape) -> usize {
         if let Some(ranking) = self.ranking_ids.get(&shape) {
             return *ranking;

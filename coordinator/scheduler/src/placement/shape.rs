@@ -21,7 +21,7 @@ pub struct Shape {
     pub only_model: Option<String>,
     /// Reserved CPU, in millicores.
     pub cpu_milli: u64,
-    /// Reserved memory, MiB.
+    /// Reserved host memory, in MiB.
     pub memory_mib: u64,
     /// Runtime the node must offer.
     pub runtime: &'static str,
@@ -64,7 +64,7 @@ impl Shape {
                 .is_none_or(|only| only == device_model)
     }
 
-    /// Returns the memory that the shape uses on a device with `device_memory_mib`, in MiB.
+    /// Returns the GPU memory that this request uses on a device with `device_memory_mib` in total, in MiB.
     pub fn memory_on(&self, device_memory_mib: u64) -> u64 {
         self.demand().memory_on(device_memory_mib)
     }
@@ -90,7 +90,7 @@ impl Shape {
         u64::from(self.devices) * u64::from(self.share_milli)
     }
 
-    /// Returns the MiB needed on a GPU of the given model and size, or `None` if that GPU is unsuitable.
+    /// Returns the MiB needed on a GPU of the given model and total memory, or `None` if that GPU is unsuitable.
     pub(super) fn required_mib(&self, model: &str, memory_mib: u64) -> Option<u64> {
         let demand = self.demand();
         let need_mib = demand.memory_on(memory_mib);

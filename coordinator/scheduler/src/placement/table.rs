@@ -32,13 +32,13 @@ const MIN_SUM: f64 = 1e-300;
 /// The part of a [`Grid`] for one device kind.
 struct KindGrid {
     kind: KindId,
-    /// Distinct sizes of single-device shapes, as (device parts, CPU steps).
+    /// The distinct amounts that single-GPU requests need, as (hundredths of a GPU, CPU steps).
     cells: Vec<(usize, usize)>,
-    /// Index into `cells` for each single-device shape that accepts this kind.
+    /// Index into `cells` for each single-GPU request that accepts this kind of device.
     cell_of: Vec<Option<usize>>,
 }
 
-/// A discretized node layout, with the size of each shape on it.
+/// A node's total capacity divided into discrete GPU and CPU units, and the units that each resource request needs.
 pub(super) struct Grid {
     step_cpu_milli: f64,
     cpu_milli_per_mib: f64,
@@ -48,9 +48,9 @@ pub(super) struct Grid {
     devices: Vec<usize>,
     /// Number of devices of the most frequent kind.
     primary_count: usize,
-    /// Multi-device shapes, as (shape index, devices, CPU steps).
+    /// Requests for several GPUs, as (request index, GPU count, CPU steps).
     multi_device: Vec<(usize, usize, usize)>,
-    /// CPU-only shapes, as (shape index, CPU steps).
+    /// Requests without GPUs, as (request index, CPU steps).
     cpu_only: Vec<(usize, usize)>,
 }
 
@@ -67,9 +67,9 @@ pub(super) struct Table {
     params: SolverParams,
     /// Scale factor applied to the sums per CPU step.
     decay: f64,
-    /// Sums for one device, indexed by kind, free parts and free CPU steps.
+    /// Summed packing weights for one GPU, indexed by its kind, its free hundredths and the free CPU steps.
     partial: Vec<Vec<Vec<f64>>>,
-    /// Sums indexed by fully free devices and free CPU steps. Each row is normalized by its last element.
+    /// Summed packing weights, indexed by unused GPUs and free CPU steps. Each row is divided by its last element.
     whole: Vec<Vec<f64>>,
     /// Logarithm of the normalization factor of each row of `whole`.
     offset: Vec<f64>,
@@ -88,7 +88,7 @@ pub(super) fn parts_free(share_milli: i32, memory_mib: i64, total_mib: u64) -> u
 }
 
 impl Grid {
-    /// Builds the grid for `layout`, with the shapes that fit an empty node.
+    /// Builds the grid for `layout`, with the resource requests that fit an empty node.
     pub fn of(layout: &Layout, catalogue: &Catalogue, shapes: &[PricedShape]) -> Self {
         let cpu_milli = layout.cpu_milli as f64;
         let step_cpu_milli = (cpu_milli / CPU_STEPS).max(MIN_STEP_MILLI);
@@ -183,7 +183,7 @@ impl Grid {
         }
     }
 
-    /// Returns whether the shape at index `number` fits an empty node.
+    /// Returns whether the resource request at index `number` fits an empty node.
     pub fn fits_shape(&self, number: usize) -> bool {
         self.kinds.iter().any(|kind| kind.cell_of[number].is_some())
             || self
@@ -207,7 +207,7 @@ impl Grid {
         cells * DEVICE_PARTS as u64 * length + 3 * self.devices.len() as u64 * length * length
     }
 
-    /// Sums the weights of all packings that fit, given the weight of each request shape.
+    /// Sums the weights of all packings (combinations of requests) that fit, given the weight of each request.
     pub fn solve(&self, weights: &[f64], params: SolverParams) -> Table {
         let length = self.steps + 1;
         let decay = (-self.step_milli(params) / params.temperature_milli).exp();
@@ -280,7 +280,7 @@ impl Grid {
         sums
     }
 
-    /// Adds to `supply` the expected count of each shape on `nodes` empty nodes.
+    /// Adds to `supply` how many of each resource request `nodes` empty nodes are expected to take.
     pub fn supply(&self, table: &Table, weights: &[f64], nodes: f64, supply: &mut [f64]) {
         let length = self.steps + 1;
         let devices = self.devices.len();
@@ -461,7 +461,7 @@ impl Table {
     }
 }
 
-/// Combines the sums of two device groups that share the node's CPU.
+/// Combines the summed packing weights of two groups of GPUs that share the node's CPU.
 fn convolve(left: &[f64], right: &[f64], decay: f64) -> Vec<f64> {
     let mut sums = vec![0.0_f64; left.len()];
     for (size, step) in differences(right, decay).into_iter().enumerate() {
@@ -503,15 +503,15 @@ fn series(size: usize, weight: f64, length: usize, flow: impl Fn(usize) -> f64) 
     sum
 }
 
-/// A request shape with its expected demand and shadow price.
+/// A distinct resource request, with its expected count and its shadow price (its value to the node that takes it).
 #[derive(Debug, Clone)]
 pub(super) struct PricedShape {
     pub shape: Shape,
     /// Expected number of requests when total demand equals cluster capacity.
     pub(super) demand: f64,
-    /// This shape's fraction of all requests.
+    /// Fraction of all requests that ask for these resources.
     pub(crate) frequency: f64,
-    /// Upper bound on the price. For GPU shapes, the requested milli-GPUs.
+    /// Upper bound on the price. For a request with GPUs, this is the requested milli-GPUs.
     pub(super) max_milli: f64,
     pub(super) price_milli: f64,
 }
@@ -522,7 +522,7 @@ impl PricedShape {
         (net_milli / temperature_milli).exp() * self.frequency
     }
 
-    /// Returns the shape's milli-GPUs, rounded up to the grid.
+    /// Returns the requested milli-GPUs, with the share of each GPU rounded up to a hundredth.
     fn shape_milli_on_grid(&self) -> f64 {
         let parts = (f64::from(self.shape.share_milli) / PART_MILLI).ceil();
         f64::from(self.shape.devices) * parts * PART_MILLI

@@ -10,7 +10,7 @@ use coordinator_core::runs::Run;
 use platform_spec::{NodeName, WHOLE_DEVICE_MILLI};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A gang's size and placement preferences.
+/// How many nodes a run needs at once, and which nodes it prefers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gang<'a> {
     /// Number of ranks, each on a distinct node.
@@ -25,7 +25,7 @@ pub struct Gang<'a> {
 }
 
 impl<'a> Gang<'a> {
-    /// Returns the size and preferences of `run`.
+    /// Returns the node count and placement preferences of `run`.
     pub fn of(run: &Run, near: &'a [NodeName]) -> Self {
         Self {
             ranks: run.spec.nodes as usize,
@@ -191,7 +191,7 @@ fn find(devices: &[FreeDevice], among: &[usize], states: &[FreeDevice]) -> Vec<u
     found
 }
 
-/// Chooses up to `ranks` candidates by rack. `candidates` must be sorted best first.
+/// Chooses up to `ranks` of `candidates` (sorted best first), in the fewest racks or, if `spread`, in the most.
 pub(super) fn across_racks<T: Copy>(
     candidates: &[(Option<u32>, T)],
     ranks: usize,

@@ -17,7 +17,7 @@ pub enum Valuation {
     MixAware(Box<MixValues>),
 }
 
-/// MiB that a shape needs on each device kind, or `None` for unsuitable kinds.
+/// GPU memory in MiB that a resource request needs on each kind of device, or `None` for unsuitable kinds.
 pub(super) type MemoryNeeds = [Option<i64>];
 
 impl Valuation {

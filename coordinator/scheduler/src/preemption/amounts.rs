@@ -1,4 +1,4 @@
-//! Per-tenant totals of the GPUs that a plan's preemptors gain and its victims lose.
+//! Sums, per tenant, the GPUs that a plan's preemptions give to waiting runs and take from preempted runs.
 
 use coordinator_admission::quotas::{QuotaDimension, tenant_and_ancestors};
 use coordinator_core::runs::Run;

@@ -1,4 +1,4 @@
-//! Pool state shared by all preemptors of one plan.
+//! Tracks the preemptions planned so far in a pool, so that each search for runs to preempt sees the earlier ones.
 
 use super::amounts::TenantTotals;
 use super::occupancy::Occupancy;
@@ -18,9 +18,9 @@ pub(super) struct PreemptionContext<'a> {
     pub(super) occupancy: RefCell<Occupancy>,
     /// Tenants that have preemptible runs and may be over quota.
     pub(crate) borrowers: Vec<&'a TenantName>,
-    /// Usage that preemptors will add once their victims have exited.
+    /// Milli-GPUs per tenant that waiting runs will take once the runs preempted for them have exited.
     pub(super) promised: TenantTotals,
-    /// Usage freed by the plan's victims.
+    /// Milli-GPUs per tenant held by the runs that this plan preempts.
     pub(super) freed: TenantTotals,
     pub(super) nodes_taken: BTreeSet<NodeName>,
     /// The run that each reserved node is reserved for.

@@ -10,7 +10,7 @@ use coordinator_core::queues::{AgeBound, LAST_LEVEL, LevelSchedule};
 use coordinator_core::state::State;
 use platform_spec::NodeName;
 
-/// The cost of preempting a run, compared by tier and then by lost work.
+/// The cost of preempting a run, compared first by [`VictimOrder::tier`] and then by the work that is lost.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Loss {
     pub tier: u32,
@@ -42,12 +42,12 @@ impl VictimOrder {
 /// Which of a tenant's runs a preemptor may preempt.
 #[derive(Debug, Clone, Copy)]
 pub enum VictimRule {
-    /// In the preemptor's own tenant: runs of lower priority, or of equal priority and a GPU usage level above `level`.
+    /// The preemptor's own tenant: runs of lower priority, or of equal priority and demoted past queue tier `level`.
     Own { priority: i32, level: Option<u32> },
-    /// Any run, until the tenant stops borrowing.
+    /// Any of the tenant's runs, for as long as the tenant uses more than its quota.
     Reclaim { borrowed_milli: u64 },
-    /// Runs that exceed the tenant's fair share. If a GPU usage `level` is given, runs below that level are exempt, and
-    /// runs above it may lose all borrowed GPUs.
+    /// Runs that exceed the tenant's fair share. `level`, if set, is a queue tier reached by using GPU time: runs that
+    /// have not reached it are exempt, and runs past it may lose all borrowed GPUs.
     FairShare { spare: Surplus, level: Option<u32> },
 }
 
@@ -69,7 +69,7 @@ impl VictimRule {
         }
     }
 
-    /// Returns the maximum milli-GPUs that may be preempted, given the size of the largest run.
+    /// Returns the maximum milli-GPUs that may be preempted, given the milli-GPUs that the largest run holds.
     fn max_milli(self, largest_milli: u64) -> u64 {
         match self {
             Self::Own { .. } => u64::MAX,

@@ -32,9 +32,9 @@ pub struct VictimSearch<'a> {
     demand: &'a RankDemand,
     context: &'a PreemptionContext<'a>,
     order: VictimOrder,
-    /// Rules for the tenants that could be preempted when the search began.
+    /// For each tenant that was open to preemption when the search began, which of its runs may be preempted.
     rules: BTreeMap<&'a TenantName, VictimRule>,
-    /// Usage freed by the plan's victims, including those of this search.
+    /// Milli-GPUs per tenant held by the runs that the plan preempts, including those chosen by this search.
     pub freed: TenantTotals,
     /// Whether the search considered fair-share preemption.
     pub seeks_fair_share: bool,
@@ -181,7 +181,7 @@ impl<'a> VictimSearch<'a> {
             .then_some(VictimRule::Own { priority, level })
     }
 
-    /// Returns `false` if the run would put a leaf tenant over its quota, which rules out reclaiming.
+    /// Returns whether the run may preempt borrowers: not if its tenant has no sub-tenants and would exceed its quota.
     fn may_reclaim(&self) -> bool {
         let (own, tenants) = (&self.run.tenant, self.state.tenants());
         let wanted_milli = self
@@ -277,7 +277,7 @@ impl<'a> VictimSearch<'a> {
         node.members.iter().filter_map(|key| runs.get(&key.run))
     }
 
-    /// Returns whether the run is in `victims` or is already stopping without a preemptor.
+    /// Returns whether the run is in `victims`, or is already stopping and no preempting run waits for its GPUs.
     fn is_gone(&self, run: &Run, victims: &[Victim]) -> bool {
         victims.iter().any(|(_, id)| *id == run.id) || self.state.is_stopping_without_preemptor(run)
     }
@@ -458,7 +458,7 @@ impl<'a> VictimSearch<'a> {
         )
     }
 
-    /// Returns the device model and tenant of the first limit that the run would still exceed.
+    /// Returns the GPU model and tenant of the first hard GPU limit that the run would exceed despite the preemptions.
     fn over_limit(&self) -> Option<(Option<String>, TenantName)> {
         self.state
             .dimensions(self.pool, self.demand)
@@ -470,7 +470,7 @@ impl<'a> VictimSearch<'a> {
             })
     }
 
-    /// Returns whether lending limits let the run borrow after the planned preemptions.
+    /// Returns whether, after the planned preemptions, the run fits without the idle quota that others do not lend.
     fn can_borrow(&self, chosen: &[Victim], dimension: QuotaDimension<'_>) -> bool {
         let tenants = self.state.tenants();
         let reserved = quotas::withheld_milli(tenants, dimension, &self.run.tenant, |name| {

@@ -1,4 +1,4 @@
-//! Tests how preemptors that are waiting for their victims interact with further preemptions.
+//! Tests new preemptions that begin while a run is still waiting for the runs it preempted to exit.
 
 use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_core::runs::EndKind;

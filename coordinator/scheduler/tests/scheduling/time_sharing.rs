@@ -1,4 +1,4 @@
-//! Least-attained-service pools: time slicing between borrowing tenants, and migration of small runs.
+//! Tests pools that favor runs with little GPU time used: time slices between borrowers, and moving small runs.
 
 use coordinator_core::commands::{self, Command};
 use coordinator_core::placement::Preemption;

@@ -128,7 +128,7 @@ pub fn desired_changes(state: &State, affected: &AffectedRuns) -> BTreeMap<NodeN
     messages
 }
 
-/// Sends the result of [`full_state`] to a node.
+/// Sends a node all its assignments, and the ranks that its agent can discard. See [`full_state`].
 pub fn send_full_state(
     driver: &DriverHandle,
     sessions: &AgentSessions,

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Status, Streaming};
 
-/// Time for the agent to attach, which may include opening a connection.
+/// How long to wait for the agent to open an exec session's streams, which may require a new connection.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum time between audit records for a forwarded port. A browser opens many connections per page.
 const PORT_AUDIT_INTERVAL: Duration = Duration::from_secs(600);

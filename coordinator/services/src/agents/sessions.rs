@@ -20,9 +20,9 @@ use tonic::Status;
 /// Send queue capacity per agent. An agent that fills it is disconnected and resyncs in full, which is cheaper than an
 /// unbounded queue.
 pub const MESSAGES_IN_FLIGHT: usize = 1_024;
-/// Queue capacity per log reader, in 64 KiB chunks.
+/// Maximum 64 KiB chunks buffered for each reader of a run's log.
 const CHUNKS_IN_FLIGHT: usize = 16;
-/// Number of drained (fully uploaded) ranks to remember. Large enough that none is forgotten while a caller waits.
+/// How many ranks are remembered as fully uploaded. Large enough that none is forgotten while a caller waits.
 const MAX_DRAINED_RANKS: usize = 16_384;
 
 /// Sending half of an agent's session.
@@ -51,9 +51,9 @@ struct Shared {
     inner: Mutex<Inner>,
     /// Wakes the lease renewal loop.
     heartbeat_pending: Notify,
-    /// Incremented when a session opens or a rank is drained, to wake waiters.
+    /// Incremented to wake waiting tasks when a session opens or a rank has uploaded all its data.
     changes: watch::Sender<u64>,
-    /// See [`AgentSessions::with_send_lock`].
+    /// Held while reading the state and sending it to agents. See [`AgentSessions::with_send_lock`].
     send_lock: Mutex<()>,
     run_tokens: RunTokens,
 }
@@ -118,7 +118,7 @@ impl AgentSessions {
         }
     }
 
-    /// Sends the desired state to a node's agent.
+    /// Tells a node's agent which ranks it should be running, adding their run tokens.
     pub fn send_desired(&self, node: &NodeName, mut desired: Desired) {
         self.shared.run_tokens.issue(&mut desired);
         let level = self
@@ -155,7 +155,7 @@ impl AgentSessions {
         read_and_send()
     }
 
-    /// Queues a lease renewal. Only a node's latest heartbeat is acknowledged.
+    /// Saves a heartbeat for [`Self::renew_leases`] to acknowledge, replacing the node's previous one.
     pub fn queue_heartbeat(&self, node: &NodeName, session: u64, sent_boottime_us: u64) {
         let beat = PendingHeartbeat {
             session,
@@ -196,7 +196,7 @@ impl AgentSessions {
         inner.unsent.clear();
     }
 
-    /// Ends a node's session, which makes its agent reconnect with a hello.
+    /// Ends a node's session, so that its agent reconnects and repeats the handshake.
     pub fn end_session(&self, node: &NodeName) {
         self.inner().sessions.remove(node);
     }
@@ -217,7 +217,7 @@ impl AgentSessions {
         is_lost
     }
 
-    /// Lets a node reconnect. From now on, its reports are logged after any committed `LoseNode` entry.
+    /// Lets a node reconnect after its lease expired. Its reports then follow any committed `LoseNode` in the Raft log.
     pub fn clear_pending_loss(&self, node: &NodeName) {
         self.inner().pending_loss.remove(node);
     }
@@ -511,7 +511,7 @@ impl AgentSessions {
         self.notify_watchers();
     }
 
-    /// Returns a receiver that is notified when a session opens or a rank is drained.
+    /// Returns a receiver that is notified when a session opens or a rank has uploaded all its data.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.shared.changes.subscribe()
     }

@@ -24,10 +24,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-/// Buffered parts per outgoing copy.
+/// Maximum chunks buffered while sending a blob to another coordinator.
 const PARTS_IN_FLIGHT: usize = 4;
 
-/// Bounds `Blobs::replicated` to about 10 MB.
+/// Maximum blob hashes remembered in `Blobs::replicated`, which limits that set to about 10 MB.
 const MAX_CACHED_HASHES: usize = 100_000;
 
 /// Blob store of a standalone or clustered coordinator.
@@ -35,7 +35,7 @@ const MAX_CACHED_HASHES: usize = 100_000;
 pub struct Blobs {
     local: BlobStore,
     peers: Option<Peers>,
-    /// Hashes of blobs known to be on a majority. Cleared when repair finds missing copies.
+    /// Hashes of blobs known to be stored on a majority of coordinators. Cleared when repair finds missing copies.
     replicated: Arc<Mutex<HashSet<String>>>,
 }
 

@@ -32,7 +32,7 @@ const MAX_NAMED_FILES: usize = 100;
 #[derive(Clone)]
 pub struct Report {
     pub health: Health,
-    /// The first files without a reachable copy.
+    /// Hashes of up to `MAX_NAMED_FILES` files that no reachable coordinator has.
     pub unavailable: Vec<String>,
     pub disks: BTreeMap<u64, DiskSpace>,
     members: BTreeSet<u64>,
@@ -40,7 +40,7 @@ pub struct Report {
     expires: Instant,
 }
 
-/// Surveys and repairs the copies of all files.
+/// Finds out which coordinators store each file, and fetches the files that this coordinator lacks.
 pub struct Replication {
     own_id: u64,
     blobs: Blobs,
@@ -84,7 +84,7 @@ impl Replication {
         self.removal.lock().await
     }
 
-    /// Makes later surveys expect the files that the state and the database reference.
+    /// Loads the ids of the files that the state and the database refer to, so that missing files are noticed.
     pub async fn load_references(&self) -> Result<(), TrackingError> {
         let packages: Vec<FileId> = self.driver.read(|state| {
             let run_sources = state.runs().values().map(|run| &run.spec.source_sha256);
@@ -170,7 +170,7 @@ impl Replication {
         cached.clone()
     }
 
-    /// Runs the repair and scrub loops until the future is dropped.
+    /// Keeps fetching missing files and checking stored files for damage, until the future is dropped.
     pub async fn run(&self) {
         tokio::join!(
             self.repair_loop(),
@@ -209,7 +209,7 @@ impl Replication {
         }
     }
 
-    /// Runs one round, and returns the number of files in the cluster.
+    /// Runs one round of fetching the files that this coordinator lacks. Returns the number of files in the cluster.
     async fn repair(&self, members: &BTreeSet<u64>) -> usize {
         let (survey, disks) = self.survey(members, members).await;
         let (health, repairs) = (survey.health(), survey.repairs(self.own_id));

@@ -22,7 +22,7 @@ const RECEIPT_CONTEXT: &str = "engineersofai-platform 2026-12-23 receipts of upl
 #[derive(Debug, Clone)]
 pub struct SecretCipher {
     values: LessSafeKey,
-    /// Keyed hasher, which does not expose its key.
+    /// Keyed hasher that signs upload receipts. It does not expose its key.
     receipts: blake3::Hasher,
 }
 

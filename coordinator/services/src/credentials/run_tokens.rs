@@ -68,7 +68,7 @@ impl RunTokens {
     }
 }
 
-/// Returns a run's identity, or `None` if the epoch has ended or the user has lost access.
+/// Returns the identity that a run's token acts as, or `None` if the attempt has ended or the user has lost access.
 pub fn principal(state: &State, run: RunId, epoch: Epoch, now_us: u64) -> Option<RunPrincipal> {
     let run = state.runs().get(&run)?;
     let attempt = run.last_attempt()?;

@@ -91,7 +91,7 @@ impl SsoClient {
     }
 }
 
-/// Converts the provider's user info to the profile stored in the log.
+/// Converts the SSO provider's user info to the profile stored in the Raft log.
 pub fn profile(person: SsoIdentity) -> Box<Profile> {
     Box::new(Profile {
         subject: person.subject,

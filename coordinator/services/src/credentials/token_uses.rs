@@ -4,10 +4,10 @@ use coordinator_core::state::State;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Maximum staleness of a last-use time after a restart or leader change.
+/// How far out of date a token's last-use time can be after a restart or leader change.
 const PRECISION_US: u64 = 3_600 * 1_000_000;
 
-/// Last-use times not yet written to the log, by token id.
+/// Last-use times not yet written to the Raft log, by token id.
 #[derive(Clone, Default)]
 pub struct TokenUses(Arc<Mutex<BTreeMap<String, u64>>>);
 

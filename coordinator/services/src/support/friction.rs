@@ -8,7 +8,7 @@ const KIND: &str = "friction";
 /// Document scope shared by all users' friction events, so that one query reads them all.
 const SCOPE: &str = "";
 
-/// Stores a user's events, except those that occurred while collection was disabled.
+/// Stores the problems that a user ran into, except those that occurred while collection was disabled.
 pub async fn record(
     driver: &DriverHandle,
     tracking: &Tracking,
@@ -25,7 +25,7 @@ pub async fn record(
     rewrite(tracking, user, events).await
 }
 
-/// Adds events, and drops those that have expired.
+/// Adds `new` to a user's stored events, and drops the user's expired events.
 async fn rewrite(
     tracking: &Tracking,
     user: &str,

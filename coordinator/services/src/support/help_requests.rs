@@ -25,7 +25,7 @@ pub async fn get(tracking: &Tracking, id: u64) -> Result<Option<HelpView>, Track
         .transpose()
 }
 
-/// Stores a help request unless its id exists, and returns the stored request. `closed` closes an open request.
+/// Stores a help request unless its id exists, closes it if `closed` is given, and returns the stored request.
 pub async fn store(
     tracking: &Tracking,
     request: HelpView,

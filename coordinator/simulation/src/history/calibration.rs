@@ -27,13 +27,13 @@ pub(super) struct EstimateSample {
 pub struct Calibration {
     /// Queued runs that got no estimate.
     pub unknown: usize,
-    /// Estimates whose predicted interval extends past the end of the replayed period.
+    /// Estimates that cannot be judged: the replay ended before the run started or its predicted interval was over.
     pub open: usize,
-    /// Scored estimates, grouped by the time until the interval's midpoint.
+    /// Accuracy of the estimates, grouped by how far ahead the middle of the predicted interval was.
     pub leads: Vec<LeadTimeBucket>,
 }
 
-/// Results of estimates with a similar lead time.
+/// Accuracy of the start estimates that looked about equally far ahead.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct LeadTimeBucket {
     /// Bucket label, such as `up to 1 h`.
@@ -110,7 +110,7 @@ impl Calibration {
         }
     }
 
-    /// Returns the number of scored estimates and the number of starts within their interval.
+    /// Returns how many estimates could be judged, and how many of those runs started within the predicted interval.
     pub fn scored(&self) -> (usize, usize) {
         self.leads.iter().fold((0, 0), |(estimates, within), lead| {
             (estimates + lead.estimates, within + lead.within)

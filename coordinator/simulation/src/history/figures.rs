@@ -26,7 +26,7 @@ pub struct PeriodStats {
     pub cost_micro: u64,
 }
 
-/// One tenant's statistics in each scenario.
+/// One tenant's statistics: actual, replayed with the current quotas, and replayed with the proposed quotas.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct TenantComparison {
     /// Tenant name; empty for the total.
@@ -40,7 +40,7 @@ pub struct TenantComparison {
     pub proposed: Option<PeriodStats>,
 }
 
-/// Statistics of all tenants in each scenario.
+/// Actual and replayed statistics, per tenant and in total.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Comparison {
     pub total: TenantComparison,

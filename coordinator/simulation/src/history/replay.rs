@@ -33,7 +33,7 @@ pub struct Progress {
 pub struct ReplayResult {
     /// Simulated runs in history order; `None` for a rejected run.
     pub runs: Vec<Option<PastRun>>,
-    /// Rejection messages by history index.
+    /// Why each rejected run was rejected, keyed by its index in `History::runs`.
     pub rejected: BTreeMap<usize, String>,
     /// GPU usage and cost per tenant.
     pub charges: BTreeMap<TenantName, Charge>,
@@ -48,7 +48,7 @@ enum ReplayEvent {
     End { run: RunId, attempt: u32 },
     /// A preempted attempt exits.
     Stopped { run: RunId, attempt: u32 },
-    /// The run at this history index is cancelled.
+    /// The run at this index of `History::runs` is cancelled.
     Cancel { run: usize },
     /// Submits the run at this history index, or its whole array if the run is the first element. Runs that were
     /// running at the start of the period sort before queued runs.
@@ -59,7 +59,7 @@ struct Replay<'a> {
     history: &'a History,
     sim: DryRun,
     due: BTreeSet<(u64, ReplayEvent)>,
-    /// Simulated run ids by history index. `indexes` is the inverse.
+    /// Each run's id in the simulation, in the order of `History::runs`. `indexes` is the inverse.
     ids: Vec<Option<RunId>>,
     indexes: BTreeMap<RunId, usize>,
     by_old_id: BTreeMap<RunId, usize>,
@@ -403,7 +403,7 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Once the outbox has more than `threshold` records, adds its ledger rows to the tenants' charges.
+    /// If more than `threshold` records await export, adds the ledger rows among them to the tenants' charges.
     fn drain_outbox(&mut self, threshold: usize) {
         let state = self.sim.state();
         if state.outbox().len() <= threshold {

@@ -21,7 +21,7 @@ pub struct Cluster {
     pub nodes: Vec<ClusterNode>,
     /// Quota by tenant, in thousandths of GPUs.
     pub quota_milli: BTreeMap<String, u64>,
-    /// `(maximum gang size in GPUs, overhead per preemption)`, in ascending order.
+    /// Time that a preemption costs a run, as `(maximum GPU count of the run, overhead)`, by ascending GPU count.
     overhead_us: Vec<(u64, u64)>,
 }
 
@@ -158,7 +158,7 @@ impl Cluster {
         })
     }
 
-    /// Returns the time that a preemption adds to the remaining work of a gang of this size.
+    /// Returns the time that a preemption adds to the remaining work of a run with `gpus` GPUs.
     pub fn overhead_us(&self, gpus: u32) -> u64 {
         self.overhead_us
             .iter()

@@ -1,15 +1,15 @@
-//! Quota satisfaction and violation metrics, integrated over simulated time.
+//! Measures how much of its quota each tenant received in a simulation, and how long it waited while others borrowed.
 
 use std::collections::BTreeMap;
 
 const WHOLE_GPU_MILLI: u64 = 1_000;
 
-/// A tenant's current usage and queued demand.
+/// The GPUs that a tenant is using, and those that its queued runs request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct TenantDemand {
     pub(super) used_milli: u64,
     pub(super) waiting_milli: u64,
-    /// Demand of the smallest queued run, if any.
+    /// Milli-GPUs requested by the smallest queued run, if any.
     pub(super) min_waiting_milli: Option<u64>,
 }
 
@@ -58,9 +58,9 @@ impl DemandTracker {
 pub(super) struct QuotaAccount {
     quota_milli: u64,
     pub(super) used_gpu_milli_us: u128,
-    /// Integral of `min(quota, demand)`.
+    /// GPU time that the quota entitled the tenant to: `min(quota, demand)`, integrated over time.
     entitled_gpu_milli_us: u128,
-    /// Integral of `min(quota, usage)`.
+    /// GPU time that the tenant received within its quota: `min(quota, usage)`, integrated over time.
     satisfied_gpu_milli_us: u128,
     /// Time during which the tenant had running or queued runs.
     active_us: u64,
@@ -78,7 +78,7 @@ impl QuotaAccount {
         }
     }
 
-    /// Returns the fraction of active time in which the tenant's quota was violated.
+    /// Returns the fraction of the tenant's active time in which a run within quota waited while others borrowed.
     pub(super) fn violation_share(&self) -> f64 {
         if self.active_us == 0 {
             0.0

@@ -29,7 +29,7 @@ impl SimulatedRun {
 pub struct Outcome {
     pub runs: Vec<SimulatedRun>,
     pub preemptions: BTreeMap<PreemptionKind, u64>,
-    /// Integrals of use and demand, by tenant.
+    /// The GPU time that each tenant used, and the GPU time that its quota entitled it to.
     pub(super) fairness: Fairness,
 }
 

@@ -27,7 +27,7 @@ const MAX_PADDING_GPUS: u32 = 1_024;
 const GPU_MODEL: &str = "GPU";
 /// Gap between training the duration predictor and starting the trace, so that fair-share usage decays to zero.
 const HISTORY_GAP_US: u64 = 100 * 24 * 3_600 * 1_000_000;
-/// Outbox size at which the records, which the simulation never reads, are discarded.
+/// Records awaiting export are discarded once there are this many. The simulation never reads them.
 const MAX_OUTBOX_RECORDS: usize = 4_096;
 const PROGRESS_INTERVAL: u64 = 1_024;
 
@@ -60,7 +60,7 @@ struct Replay<'a> {
     trace_start_us: u64,
     /// Index of each distinct user and run name, the key for duration predictions.
     kinds: BTreeMap<&'a str, usize>,
-    /// GPU count of the largest node, which is the rank size for gangs.
+    /// GPU count of the largest node. Each rank of a multi-node run gets this many GPUs.
     node_gpus: u32,
     tenants: BTreeMap<&'a str, usize>,
     nodes: BTreeMap<NodeName, u32>,
@@ -68,9 +68,9 @@ struct Replay<'a> {
     indexes: BTreeMap<RunId, usize>,
     /// Scheduled completions as `(time, run, attempt)`. A preemption makes an entry stale.
     ends: BinaryHeap<Reverse<(u64, usize, u32)>>,
-    /// Unfinished gangs that are padded to full nodes.
+    /// Unfinished multi-node runs whose GPU count was rounded up to full nodes.
     padded: BTreeSet<usize>,
-    /// Extra quota per tenant that covers the padding.
+    /// GPUs added to each tenant's quota to make up for rounding its runs up to full nodes.
     raised_gpus: Vec<u64>,
     demand: Vec<DemandTracker>,
     outcome: Outcome,
@@ -330,7 +330,7 @@ fn largest_node(cluster: &Cluster) -> u32 {
     gpus.max().unwrap_or(1).max(1)
 }
 
-/// Returns the GPUs added by rounding a gang up to full nodes.
+/// Returns the GPUs added by rounding a multi-node run up to full nodes.
 fn padding_gpus(run: &TraceRun, node_gpus: u32) -> u32 {
     run.gpus.div_ceil(node_gpus) * run.gpus.min(node_gpus) - run.gpus
 }
@@ -586,7 +586,7 @@ impl Replay<'_> {
         self.demand[self.tenants[job.tenant.as_str()]].start(job.gpus);
     }
 
-    /// Raises each tenant's quota by the padding of its running gangs, and of queued gangs that are within quota.
+    /// Raises quotas by the GPUs added in rounding runs up to full nodes. Queued runs count only if within quota.
     fn adjust_quotas(&mut self) -> Result<(), Rejection> {
         let mut extra_gpus = vec![0; self.raised_gpus.len()];
         for run in &self.padded {

@@ -159,7 +159,7 @@ fn mean_s(waits: &[u64]) -> f64 {
     rounded(sum / SECOND_US / waits.len().max(1) as f64, 3)
 }
 
-/// Uses the nearest-rank method, like the reference scorer.
+/// Returns a percentile of `sorted` in seconds, by the nearest-rank method as in the traces' reference scorer.
 fn percentile_s(sorted: &[u64], percent: f64) -> f64 {
     let rank = (percent * sorted.len() as f64 / 100.0).ceil() as usize;
     let wait = sorted.get(rank.max(1) - 1).copied().unwrap_or(0);

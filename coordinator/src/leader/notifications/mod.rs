@@ -16,20 +16,20 @@ use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const SECOND_US: u64 = 1_000_000;
-/// A batch is sent once no notice has arrived for this long.
+/// A channel's pending notifications are sent together once no new one has arrived for this long.
 const DEBOUNCE_US: u64 = 3 * SECOND_US;
 const MAX_BATCH_DELAY_US: u64 = 60 * SECOND_US;
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 /// Length limit for delivery errors, which are stored in the Raft log and may quote a mail server's response.
 const MAX_ERROR_BYTES: usize = 500;
 
-/// Decides which channels are due. A new leader has no backoff state, so it tries each channel immediately.
+/// Decides when to send on each notification channel. A new leader knows no past failures, so it retries at once.
 #[derive(Debug, Default)]
 struct Pacing(BTreeMap<u64, ChannelPacing>);
 
 #[derive(Debug, Default)]
 struct ChannelPacing {
-    /// Channel revision at the last attempt.
+    /// The channel's revision at the last delivery attempt. A new revision resets the retry backoff.
     revision: u64,
     in_flight: bool,
     failures: u32,
@@ -65,7 +65,7 @@ impl Pacing {
     }
 }
 
-/// Returns whether the channel has a message to retry or a complete batch.
+/// Returns whether the channel has a message to retry, or notifications that have waited long enough to be sent.
 fn has_message(channel: &Channel, now_us: u64) -> bool {
     let waiting = channel.queue.waiting();
     let ends = waiting.front().zip(waiting.back());

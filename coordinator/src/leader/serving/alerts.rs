@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// How often to read replica metrics. Replicas compute drift about every minute, and accuracy when labels arrive.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// Metric names must match `drift_monitor.py` and `labels.py` in the SDK.
+/// Prefix of the drift metrics. These metric names must match `drift_monitor.py` and `labels.py` in the SDK.
 const PSI_PREFIX: &str = "drift/psi/";
 const LIVE_ACCURACY: &str = "live/accuracy";
 const LIVE_ROWS: &str = "live/rows";
@@ -31,7 +31,7 @@ struct MonitoredRelease {
     runs: Vec<RunId>,
     drifted: BTreeSet<String>,
     accuracy_dropped: bool,
-    /// `None` until every coordinator supports accuracy alerts.
+    /// Baseline for detecting an accuracy drop. `None` until every coordinator supports accuracy alerts.
     expected_accuracy: Option<f64>,
 }
 
@@ -81,7 +81,7 @@ fn monitored_releases(state: &State) -> Vec<MonitoredRelease> {
     releases
 }
 
-/// Returns `None` if the tracking store is unavailable.
+/// Returns the newest metric values of each replica in `runs`, or `None` if the tracking store is unavailable.
 async fn latest_metrics(tracking: &Tracking, runs: &[RunId]) -> Option<Vec<Metrics>> {
     let mut replicas = Vec::new();
     for run in runs {
@@ -95,7 +95,7 @@ async fn latest_metrics(tracking: &Tracking, runs: &[RunId]) -> Option<Vec<Metri
 }
 
 impl MonitoredRelease {
-    /// Returns a command if the set of drifted columns has changed.
+    /// Returns a command that records which input columns have drifted, or `None` if that has not changed.
     fn drift(&self, replicas: &[Metrics]) -> Option<Command> {
         let metrics = replicas.iter().flatten();
         let mut indexes = metrics
@@ -113,7 +113,7 @@ impl MonitoredRelease {
         }))
     }
 
-    /// Returns a command if accuracy has dropped or recovered.
+    /// Returns a command that records an accuracy drop or a recovery from one, or `None` if neither happened.
     fn accuracy(&self, replicas: &[Metrics]) -> Option<Command> {
         let measured = replicas.iter().filter_map(|metrics| {
             Some(AccuracySample {

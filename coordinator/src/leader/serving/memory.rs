@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long to wait for the memory metric after validation ends. It normally arrives within two seconds.
 const METRIC_TIMEOUT: Duration = Duration::from_secs(10);
-/// Must match `server/check.py` in the SDK.
+/// Metric in which a validation run reports the model's memory use. Must match `server/check.py` in the SDK.
 const MEMORY_METRIC: &str = "memory_mib";
 
 pub async fn run(leader: &Leader) {

@@ -1,4 +1,4 @@
-//! The MLflow API.
+//! Tests the MLflow-compatible API.
 
 mod access;
 mod fuzz;

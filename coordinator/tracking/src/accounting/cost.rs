@@ -64,7 +64,7 @@ impl CostBy {
 /// The totals of one group or of the entire report.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CostTotal {
-    /// The group key, or empty for rows without a value.
+    /// The value that the group shares, such as a tenant name. Empty for ledger rows that have no such value.
     pub key: String,
     pub runs: u64,
     pub gpu_milli_us: u128,
@@ -171,7 +171,7 @@ impl CostReport {
         self.through = through;
     }
 
-    /// Returns the last outbox sequence number included. The caller must add later records.
+    /// Returns the sequence number of the last accounting record in the report. The caller must add later records.
     pub fn through(&self) -> u64 {
         self.through
     }

@@ -232,7 +232,7 @@ fn ledger_row(row: LedgerColumns) -> Result<LedgerRow, sqlx::Error> {
 }
 
 impl Tracking {
-    /// Returns the sequence number of the last stored outbox record.
+    /// Returns the sequence number of the last record exported from the replicated state to this database.
     pub async fn export_watermark(&self) -> Result<u64, TrackingError> {
         Ok(watermark(&mut self.read().await?).await?)
     }

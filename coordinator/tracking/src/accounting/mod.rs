@@ -1,4 +1,4 @@
-//! Rows that the replicated state exports through its outbox: ledger, audit log, decisions, traffic and off-platform use.
+//! Stores what the replicated state exports: ledger, audit log, decisions, traffic and GPU use outside the platform.
 
 pub(crate) mod audit;
 pub(crate) mod cost;

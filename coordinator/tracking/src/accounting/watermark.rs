@@ -1,4 +1,4 @@
-//! The sequence number of the last outbox record that the database has stored.
+//! Tracks export progress: the sequence number of the last record that the database has from the replicated state.
 
 use crate::database::Transaction;
 

@@ -154,7 +154,7 @@ impl BlobStore {
             .is_none_or(|reserve| reserve.fits(size_bytes))
     }
 
-    /// The disk space, if the store has a reserve and its file system reports a size.
+    /// Returns the disk space, or `None` without [`Self::with_reserve`] or if the file system reports no size.
     pub fn space(&self) -> Option<DiskSpace> {
         let space = self.reserve.as_ref()?.space().ok();
         space.filter(|space| space.total_bytes > 0)

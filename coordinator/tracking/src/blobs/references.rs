@@ -9,7 +9,7 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 impl Tracking {
-    /// The files of runs, model versions and checkpoints.
+    /// Returns the hashes of all files that runs, model versions and checkpoints refer to.
     pub fn referenced_blobs(&self) -> BoxFuture<'_, Result<BTreeSet<BlobId>, TrackingError>> {
         Box::pin(async move {
             let mut snapshot = self.read().await?;

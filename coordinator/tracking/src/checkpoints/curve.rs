@@ -5,14 +5,14 @@ use platform_spec::checkpoints::ResumeView;
 use platform_spec::tracking::Point;
 use std::ops::Range;
 
-/// The points of one metric that later attempts have superseded.
+/// Identifies a metric's points whose steps were logged again after the run resumed from a checkpoint.
 pub(crate) struct SupersededPoints {
     /// For each resume, the time range from the checkpoint to the resume, and the lowest step logged afterwards.
     rollbacks: Vec<(Range<u64>, Option<i64>)>,
 }
 
 impl SupersededPoints {
-    /// `None` if no point of this metric can be superseded.
+    /// Creates the filter for metric `key`. Returns `None` if resuming cannot have replaced any of its points.
     pub fn new(key: &str, resumes: &[ResumeView]) -> Option<Self> {
         let rollback =
             |resume: &ResumeView| Some((resume.checkpoint.as_ref()?.saved_us..resume.at_us, None));

@@ -68,7 +68,7 @@ const SQLITE: &[Step] = &[
     VISIBILITY,
 ];
 
-/// PostgreSQL support started at schema version 3.
+/// The PostgreSQL migrations. They begin at schema version 3, when PostgreSQL support was added.
 const POSTGRES: &[Step] = &[
     (
         3,

@@ -281,7 +281,7 @@ impl Connection {
         }
     }
 
-    /// Records a commit, given the number from [`Transaction::increment_counter`].
+    /// Writes the number from [`Transaction::increment_counter`] to the file that detects lost SQLite commits.
     pub(crate) fn record_commit(&self, number: Option<i32>) {
         if let (Self::Sqlite(_, commits), Some(number)) = (self, number) {
             commits.record(number);
@@ -296,7 +296,7 @@ impl Connection {
     }
 }
 
-/// Hashes a lock name. This must never change, because different versions may write concurrently.
+/// Hashes a lock name. The hash must never change, because coordinators of different versions may share a database.
 fn lock_key(name: &str) -> i64 {
     let [a, b, c, d, e, f, g, h, ..] = <[u8; 32]>::from(Sha256::digest(name));
     i64::from_le_bytes([a, b, c, d, e, f, g, h])

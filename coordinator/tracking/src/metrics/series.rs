@@ -30,7 +30,7 @@ pub(crate) struct SeriesAppend {
     /// The series before the append, if it exists.
     pub stored: Option<StoredSeries>,
     pub points: Vec<Point>,
-    /// The new latest value. Defaults to the last of `points`.
+    /// The point to report as the metric's latest value after the append. Defaults to the last of `points`.
     pub latest: Option<Point>,
 }
 
@@ -43,7 +43,7 @@ impl SeriesAppend {
         self.old_len() + self.points.len() as u64
     }
 
-    /// Returns the point index at which merging starts, if the new points complete a small or full chunk.
+    /// If the append reaches a multiple of `SMALL_POINTS` or `CHUNK_POINTS`, returns the first point index to merge.
     fn merge_start(&self) -> Option<u64> {
         let (before, after) = (self.old_len(), self.new_len());
         let mut sizes = [CHUNK_POINTS, SMALL_POINTS].into_iter();

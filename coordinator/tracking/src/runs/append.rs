@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, HashMap};
 /// The error for records logged after the attempt lost its node. Stored results are matched against this text.
 const LATE: &str = "recorded after its attempt had lost its node";
 
-/// Stores the records above the writer's watermark and advances it.
+/// Stores the records after the writer's watermark (its last stored sequence number), and advances the watermark.
 pub(crate) async fn store(
     transaction: &mut Transaction<'_>,
     run: &str,
@@ -120,7 +120,7 @@ impl Appender<'_, '_> {
         }))
     }
 
-    /// Loads the original results of resent records, which are at or below the watermark.
+    /// Loads the original results of records that were already stored and have been sent again.
     async fn load_results(&mut self, before: u64, records: &[Record]) -> Result<(), sqlx::Error> {
         let resent = records
             .iter()
@@ -183,7 +183,7 @@ impl Appender<'_, '_> {
         series::append(self.transaction, self.run_id, buffer.open).await
     }
 
-    /// Returns whether a stored record was marked `LATE`. A following record without a timestamp is then late too.
+    /// Returns whether a record was logged after its node was lost. Later records without a timestamp then were too.
     async fn was_late(&mut self, sequence: u64) -> Result<bool, sqlx::Error> {
         let result: Option<(String,)> = self
             .transaction
@@ -249,7 +249,7 @@ impl Appender<'_, '_> {
         Ok(error)
     }
 
-    /// Counts a new metric against the run's limit. Returns false if the limit is reached.
+    /// Counts a new metric name. Returns false if the run already has the maximum number of metrics.
     async fn reserve_metric(&mut self, buffer: &mut PointBuffer) -> Result<bool, sqlx::Error> {
         let count = match buffer.metric_count {
             Some(count) => count,
@@ -433,7 +433,7 @@ impl Appender<'_, '_> {
         self.store_pairs(statement, tags).await
     }
 
-    /// Whether an SDK has opened the run.
+    /// Returns whether an SDK has reported the start of the run.
     async fn is_opened(&mut self) -> Result<bool, sqlx::Error> {
         let (status,): (String,) = self
             .transaction
@@ -529,7 +529,7 @@ impl Body {
     }
 }
 
-/// Returns the watermark after `records`, or the first sequence number after a gap as an error.
+/// Returns the last sequence number once `records` are stored. On a gap, the error is the first number after it.
 fn next_watermark(before: u64, records: &[Record]) -> Result<u64, u64> {
     let mut watermark = before;
     for record in records {
@@ -545,7 +545,7 @@ fn next_watermark(before: u64, records: &[Record]) -> Result<u64, u64> {
 #[derive(Default)]
 struct PointBuffer {
     open: Vec<SeriesAppend>,
-    /// Index into `open` for each metric name, or `None` if the metric exceeds the limit.
+    /// Index into `open` for each metric name, or `None` if the metric is dropped because the run has too many.
     slots: HashMap<String, Option<usize>>,
     /// The run's number of metrics, including new ones. Loaded when the first new metric appears.
     metric_count: Option<usize>,

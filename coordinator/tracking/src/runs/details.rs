@@ -43,7 +43,7 @@ impl Tracking {
     }
 }
 
-/// Merges the partial provenance reported by the node or the SDK. Existing values take precedence.
+/// Merges a run's provenance (Git revision, packages) from the node or the SDK. Stored values take precedence.
 pub(crate) async fn add_provenance(
     transaction: &mut Transaction<'_>,
     run: &str,

@@ -1,4 +1,4 @@
-//! Run updates from API clients that have no journal. Each call is atomic and idempotent.
+//! Run updates made by direct API calls, not through the SDK's on-disk journal. Each is atomic and idempotent.
 
 use super::{reads, visibility};
 use crate::database::{Transaction, column, placeholders};
@@ -16,7 +16,7 @@ use sqlx::AssertSqlSafe;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// MLflow tags that map to columns of the run.
+/// MLflow tags that are stored as the run's name and parent columns.
 const RUN_NAME_TAG: &str = "mlflow.runName";
 const PARENT_RUN_TAG: &str = "mlflow.parentRunId";
 
@@ -254,7 +254,7 @@ fn dedup_key(point: &Point) -> (i64, u64, u64) {
 }
 
 impl Batch {
-    /// Validates names by the same rules as journal records.
+    /// Validates metric, parameter and tag names by the same rules as for the SDK's journal records.
     fn check(&self) -> Result<(), String> {
         let metrics = self.metrics.iter().map(|(name, _)| ("metric", name));
         let params = self.params.iter().map(|(name, _)| ("parameter", name));
@@ -265,7 +265,7 @@ impl Batch {
 }
 
 impl Tracking {
-    /// Creates a run. Fails with [`TrackingError::Exists`] if it has already started.
+    /// Creates a tracked run. Fails with [`TrackingError::Exists`] if a run with this id has already started.
     pub async fn create_run(&self, run: NewRun) -> Result<(), TrackingError> {
         if !is_tracked_run(&run.run) {
             let reason = format!("invalid run id {:?}", run.run);
@@ -357,7 +357,7 @@ visibility::set_default(transaction, id, run.parent.as_deref()).await?;
         rows.into_iter().map(|row| Ok(row.summary()?)).collect()
     }
 
-    /// Deletes all runs of an experiment, or restores those that were deleted with it at `at_us`.
+    /// Soft-deletes an experiment's runs at `at_us` or, if `is_deleted` is false, restores those deleted at that time.
     pub async fn set_experiment_runs_deleted(
         &self,
         experiment: &str,

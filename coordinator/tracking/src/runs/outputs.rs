@@ -20,7 +20,7 @@ pub(crate) async fn reports(
     documents::load(transaction, REPORTS, run).await
 }
 
-/// Replaces a node's report on an attempt's output files. If the new report has no groups, only the error changes.
+/// Replaces a node's report on an attempt's output files. A new report that lists no files only updates `error`.
 pub(crate) async fn set_report(
     transaction: &mut Transaction<'_>,
     run: &str,

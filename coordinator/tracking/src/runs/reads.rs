@@ -302,7 +302,7 @@ struct StoredSeries<'a> {
 }
 
 impl StoredSeries<'_> {
-    /// Streams all points in the order logged.
+    /// Passes each point of this metric to `visit`, in the order logged.
     async fn scan(
         &self,
         snapshot: &mut Transaction<'_>,
@@ -578,7 +578,7 @@ pub(crate) const TENANT: &str = "tenant";
 
 pub(crate) const PRIVATE: &str = "private";
 
-/// Interprets the `visibility` column. Earlier releases left it null and shared only runs in an experiment.
+/// Returns whether a run is shared with its tenant. With a null `visibility` (older rows), only if in an experiment.
 pub(crate) fn is_shared(visibility: Option<&str>, experiment: &str) -> bool {
     visibility.map_or(!experiment.is_empty(), |value| value == TENANT)
 }

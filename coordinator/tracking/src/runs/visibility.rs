@@ -8,7 +8,7 @@ use crate::store::Tracking;
 /// The pseudo-tag that clients, including MLflow's, use to set the visibility. It is not stored as a tag.
 pub(crate) const TAG: &str = "platform.visibility";
 
-/// Applies [`TAG`]. An unknown value means private, so that a typo exposes nothing.
+/// Sets a run's visibility from the value of [`TAG`]. An unknown value means private, so a typo exposes nothing.
 pub(crate) async fn set(
     transaction: &mut Transaction<'_>,
     id: i64,

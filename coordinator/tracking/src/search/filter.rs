@@ -46,14 +46,14 @@ pub trait Entity {
 pub enum FieldType {
     Number,
     Text,
-    /// Compared as text, and supports `IN` even in strict mode.
+    /// An id, compared as text. Supports `IN` even if [`Grammar::is_strict`] is set.
     Id,
     /// Compared as case-insensitive text.
     Keyword,
 }
 
 impl FieldType {
-    /// Converts a literal to the case in which the field is stored.
+    /// Upper-cases a filter's literal for a `Keyword` field, and leaves other literals unchanged.
     fn normalize(self, text: String) -> String {
         match self {
             Self::Keyword => text.to_ascii_uppercase(),
@@ -204,7 +204,7 @@ fn matches_like(text: &str, pattern: &str) -> bool {
     pattern[pattern_pos..].iter().all(|rest| *rest == '%')
 }
 
-/// A conjunction of comparisons. An empty filter matches everything.
+/// A search filter: comparisons that must all hold. An empty filter matches everything.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Filter(Vec<(Field, Predicate)>);
 

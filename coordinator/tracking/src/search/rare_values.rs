@@ -7,11 +7,11 @@
 use crate::database::{Query, Transaction, placeholders};
 use sqlx::AssertSqlSafe;
 
-/// Number of rows sampled to estimate selectivity.
+/// Number of newest rows sampled to estimate how common a tag or parameter value is.
 const SAMPLE_ROWS: i64 = 1_000;
 /// Maximum number of matching runs for a value to count as rare.
 const MAX_MATCHING_RUNS: usize = 1_000;
-/// Cost of one per-run lookup, in sequentially scanned rows.
+/// Looking up one run's tag or parameter takes about as long as scanning this many rows sequentially.
 const ROWS_PER_LOOKUP: f64 = 20.0;
 const MAX_SAMPLED_EQUALITIES: usize = 4;
 

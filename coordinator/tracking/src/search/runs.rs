@@ -88,7 +88,7 @@ pub struct Candidate<'a> {
     id: i64,
     /// The run, without its tags.
     pub summary: RunSummary,
-    /// Referenced fields, sorted for binary search.
+    /// Fields that the search uses, sorted for binary search.
     fields: &'a [&'a Field],
     /// Values, in the same order as `fields`.
     values: Vec<Option<Value>>,
@@ -294,7 +294,7 @@ struct Cursor {
     /// Start time of the last run read. Together with `id`, it is the pagination key.
     started_us: i64,
     id: i64,
-    /// Row offset, used with a custom sort order.
+    /// Number of rows already read. Used as the offset when the search has a custom sort order.
     skip: u64,
 }
 

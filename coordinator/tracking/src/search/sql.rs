@@ -8,7 +8,7 @@ use super::rare_values::Equality;
 use crate::database::placeholders;
 use std::collections::HashMap;
 
-/// SQLite joins at most 64 tables. Fields beyond this limit are only compared in memory.
+/// Maximum search fields joined in SQL, as SQLite joins at most 64 tables. The rest are compared in memory.
 const MAX_JOINED_FIELDS: usize = 32;
 /// Bit pattern of `f64::INFINITY`. With the sign masked off, every NaN is greater.
 const INFINITY_BITS: i64 = 0x7ff0_0000_0000_0000;

@@ -1,4 +1,4 @@
-//! Direct writes from the API. They share the writer's transactions with journal appends and outbox exports.
+//! Runs direct API writes on the writer task, in transactions shared with journal and accounting records.
 
 use super::handle::closed;
 use super::requests::{Change, WriteRequest};
@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 /// Disk space to reserve per change, whose real size is not known in advance. Most changes are far smaller.
 const ESTIMATED_BYTES: usize = 1 << 20;
 
-/// The result of a change. The inner error rejects it and must precede any write, as the transaction is shared.
+/// Result of a direct write. Return the inner error (a rejection) before writing, as the transaction is shared.
 pub(crate) type ChangeResult<T> = Result<Result<T, TrackingError>, sqlx::Error>;
 
 struct ChangeJob<T, F> {
@@ -54,7 +54,8 @@ where
 }
 
 impl Tracking {
-    /// Runs `work` on the writer task under the cross-coordinator `lock`. If `lock` is a run id, notifies its watchers.
+    /// Runs `work` on the writer task, holding `lock` across coordinators. If `lock` names a run, notifies its
+    /// watchers.
     pub(crate) async fn change<T, F>(
         &self,
         lock: impl Into<String>,

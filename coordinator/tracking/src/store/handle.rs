@@ -67,7 +67,7 @@ impl Tracking {
         self
     }
 
-    /// Rejects users' writes that would use the Raft log's disk reserve. Ledger and audit rows are still stored.
+    /// Makes the store reject users' writes, but not ledger or audit rows, that need disk space kept for the Raft log.
     pub fn with_reserve(mut self, reserve: DiskReserve) -> Self {
         self.reserve = Some(Arc::new(reserve.with_half_headroom()));
         self
@@ -92,9 +92,10 @@ impl Tracking {
         self.is_partial
     }
 
-    /// Stores one writer's journal lines exactly once, and returns after the commit. See `docs/reference/journal.md`.
+    /// Stores the journal lines of one logging process (`writer`) exactly once, and returns after the commit. See
+    /// `docs/reference/journal.md`.
     ///
-    /// Lines at or below the writer's watermark are skipped, and their original results are returned. A gap in the
+    /// Lines whose sequence number is already stored are skipped, and their original results are returned. A gap in the
     /// sequence fails the entire call with [`TrackingError::Gap`].
     pub async fn append_journal(
         &self,
@@ -107,7 +108,7 @@ impl Tracking {
             .await
     }
 
-    /// Like [`append_journal`](Self::append_journal), for an attempt that may have ended.
+    /// Like [`append_journal`](Self::append_journal), but `fence` restricts what an ended attempt may still write.
     pub async fn append_fenced(
         &self,
         run: &str,
@@ -222,7 +223,7 @@ impl Tracking {
         response.await.map_err(|_| closed())?
     }
 
-    /// Assigns a version to a model record. Skips another tenant's model, which is rejected when it is stored.
+    /// Assigns a version number if `record` registers a model. Skips another tenant's model, which is rejected later.
     async fn assign_version(
         &self,
         run: &str,

@@ -36,7 +36,7 @@ pub(crate) struct Append {
 
 /// A type-erased write that the writer task executes.
 pub(crate) trait Change: Send {
-    /// Returns the name of the cross-coordinator lock to hold.
+    /// Returns the name of the lock that keeps other coordinators from making a conflicting write.
     fn lock(&self) -> &str;
 
     /// Executes the change, and holds its result until the transaction commits.
@@ -45,7 +45,7 @@ pub(crate) trait Change: Send {
         transaction: &'a mut Transaction<'c>,
     ) -> BoxFuture<'a, Result<(), sqlx::Error>>;
 
-    /// Replaces the result with the transaction's error.
+    /// Replaces the change's result with `error` after its transaction has failed.
     fn fail(&mut self, error: TrackingError);
 
     fn respond(self: Box<Self>);

@@ -1,4 +1,4 @@
-//! Searches for runs.
+//! Tests of run search.
 
 use crate::backends::{TestDatabase, on_each_database};
 use crate::{ana, newest, search_ids};

@@ -66,7 +66,7 @@ struct Replica<R> {
 #[derive(Debug)]
 pub struct Selection<R> {
     pub upstream: R,
-    /// Ticket to pass to [`Routing::end`].
+    /// Identifies the request. Pass it to [`Routing::end`] when the request ends.
     pub ticket: Ticket,
 }
 
@@ -91,7 +91,7 @@ pub struct RetryState {
 }
 
 impl RetryState {
-    /// Records a failed attempt. `status` is the status for the client if no other replica is left.
+    /// Records that the request failed on a replica. `status` is the client's HTTP status if no other replica is left.
     pub fn record_failure(&mut self, ticket: Ticket, status: u16) {
         self.replicas.push(ticket.replica);
         let started_us = self
@@ -107,7 +107,7 @@ impl RetryState {
         ));
     }
 
-    /// Returns the number of failed attempts.
+    /// Returns the number of replicas on which the request has failed, excluding postponed ones.
     pub fn count(&self) -> usize {
         self.replicas.len() - self.postponed.len()
     }
@@ -144,7 +144,7 @@ pub enum RouteError {
 pub struct Completion {
     /// Outcome for health tracking, or `None` if the request was cancelled.
     pub outcome: Option<Outcome>,
-    /// Status to record, or `None` if the request is retried elsewhere or should not be counted.
+    /// HTTP status for the traffic counters, or `None` if the request is retried elsewhere or should not be counted.
     pub status: Option<u16>,
     /// Time until the response headers arrived, in microseconds.
     pub latency_us: u64,
@@ -161,7 +161,7 @@ impl<R> Default for Routing<R> {
 }
 
 impl<R: Clone> Routing<R> {
-    /// Applies a new table. `resolve` creates the handle for a new replica, or returns `None` to skip it.
+    /// Applies a new routing table. `resolve` creates the handle for a new replica, or returns `None` to skip it.
     pub fn update(
         &mut self,
         table: RouteTable,
@@ -195,7 +195,7 @@ impl<R: Clone> Routing<R> {
         self.prune();
     }
 
-    /// Removes entries that are no longer served and have no in-flight requests or unreported counts.
+    /// Removes routing entries that are no longer served and have no in-flight requests or unreported traffic.
     fn prune(&mut self) {
         let newest = self.tables.last_key_value().map(|(number, _)| *number);
         self.tables
@@ -301,7 +301,7 @@ impl<R: Clone> Routing<R> {
         versions.find(|version| Some(version.route.version) == target.version)
     }
 
-    /// Returns the id of the ticket's replica, unless its model is stateful.
+    /// Returns the id of the replica that a request was sent to, or `None` if it is gone or its model is stateful.
     pub fn stateless_replica(&mut self, ticket: &Ticket) -> Option<String> {
         let version = self.version(ticket)?;
         let mut replicas = version.replicas.iter();
@@ -317,7 +317,7 @@ impl<R: Clone> Routing<R> {
         versions.find(|version| version.route.version == ticket.version)
     }
 
-    /// Returns whether any version receives shadow traffic.
+    /// Returns whether any model version receives shadow traffic: copies of production requests.
     pub fn has_shadows(&self) -> bool {
         let versions = self.models.values().flat_map(|model| &model.versions);
         versions
@@ -325,7 +325,7 @@ impl<R: Clone> Routing<R> {
             .any(|version| version.route.shadow_percent > 0)
     }
 
-    /// Selects a replica to mirror a production request to, if any. Skips a shadow version that is saturated.
+    /// Selects a replica to get a copy of a production request. `None` if no copy is due or its version is too busy.
     pub fn shadow(&mut self, target: &RequestTarget<'_>, now_us: u64) -> Option<Selection<R>> {
         let (table, newest) = self.tables.iter_mut().next_back()?;
         let model = self.models.get_mut(target.model)?;
@@ -380,7 +380,7 @@ impl<R: Clone> Routing<R> {
         probes
     }
 
-    /// Returns the index of the oldest table still in use, or `None` before the first table.
+    /// Returns the index of the oldest routing table still in use, or `None` before the first one arrives.
     pub fn oldest_active_table(&self) -> Option<u64> {
         self.tables.first_key_value().map(|(_, table)| table.index)
     }

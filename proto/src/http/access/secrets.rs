@@ -1,4 +1,4 @@
-//! Secrets of a tenant.
+//! API types for setting and listing a tenant's secrets.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,6 @@ pub struct SecretView {
 /// The secrets of a tenant.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct SecretList {
-    /// Secrets, by name.
+    /// Secrets, sorted by name.
     pub secrets: Vec<SecretView>,
 }

@@ -42,7 +42,7 @@ pub struct SignOnChanged {
 pub struct AccountView {
     /// User name.
     pub user: String,
-    /// The provider's stable id for the user.
+    /// The SSO provider's stable id for the user.
     pub subject: String,
     /// E-mail address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -64,7 +64,7 @@ pub struct AccountView {
     pub first_us: u64,
     /// Time of the latest login.
     pub last_us: u64,
-    /// Time at which the provider last confirmed the user.
+    /// Time at which the SSO provider last confirmed the user's identity.
     pub confirmed_us: u64,
 }
 
@@ -81,7 +81,7 @@ pub struct AccountList {
 pub struct AccountLink {
     /// User name. If it already exists, the identity is linked to that user.
     pub user: String,
-    /// The provider's stable id for the user.
+    /// The SSO provider's stable id for the user.
     pub subject: String,
     /// Check the request, but change nothing.
     #[serde(default)]
@@ -116,7 +116,7 @@ pub struct LoginRequest {
     pub port: Option<u16>,
 }
 
-/// A login that is waiting for the user.
+/// An SSO login that the user has yet to complete in a browser.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct LoginBegun {
     /// Provider URL for the user to open.

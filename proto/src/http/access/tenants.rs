@@ -85,7 +85,7 @@ pub struct ExceptionRequest {
 /// The tenants of the platform.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct TenantList {
-    /// Tenants, by name.
+    /// Tenants, sorted by name.
     pub tenants: Vec<TenantView>,
 }
 
@@ -135,12 +135,12 @@ pub struct QuotaView {
     pub lend_milli: Option<u64>,
     /// GPUs in use by the tenant and its descendants, in thousandths.
     pub used_milli: u64,
-    /// Time-decayed average of recent usage, in thousandths of a GPU.
+    /// The tenant's average GPU use, with recent use weighted most, in thousandths of a GPU.
     #[serde(default)]
     pub recent_milli: u64,
     /// GPUs in use above the guaranteed number, in thousandths.
     pub borrowed_milli: u64,
-    /// Guaranteed GPUs that other tenants use, in thousandths.
+    /// Part of this tenant's quota that other tenants are borrowing, in thousandths of a GPU.
     pub lent_milli: u64,
     /// GPUs requested by the tenant's own queued runs, in thousandths.
     pub waiting_milli: u64,

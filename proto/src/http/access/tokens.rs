@@ -40,7 +40,7 @@ pub struct TokenRequest {
 /// A new access token with its secret.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct TokenCreated {
-    /// The token.
+    /// Details of the token, without its secret.
     pub token: TokenView,
     /// The bearer token to send with requests. It is shown only once.
     pub secret: String,
@@ -92,7 +92,7 @@ pub struct TokenView {
     /// Time of last use. May be up to an hour stale after a coordinator restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_used_us: Option<u64>,
-    /// Whether the token is valid only while its owner has access.
+    /// Whether the token is valid only while the user who created it (`owner`) has access.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub delegated: bool,
     /// Whether the token is invalid only because its owner currently has no access.
@@ -121,7 +121,7 @@ pub struct AccessRevoked {
     pub tenant: String,
     /// Revoked tokens, sessions and invitations.
     pub tokens: Vec<TokenView>,
-    /// Paused schedules, as `TENANT/NAME`.
+    /// Schedules that the revocation paused, as `TENANT/NAME`.
     pub schedules: Vec<String>,
     /// Tokens that stay valid: those issued through the user's invitations, or created by the user as platform admin.
     pub remaining_tokens: Vec<TokenView>,

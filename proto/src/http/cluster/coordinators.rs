@@ -20,7 +20,7 @@ pub struct ClusterView {
     /// SHA-256 fingerprint of the cluster CA, in hexadecimal. Clients use it to verify the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authority: Option<String>,
-    /// Stored files and disks. Absent without a leader, and until all coordinators have feature level 16.
+    /// File replication and disk status. Absent without a leader, and until all coordinators have feature level 16.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<StorageView>,
 }
@@ -56,12 +56,12 @@ pub struct FileStoreView {
     pub disk: Option<CoordinatorDisk>,
 }
 
-/// The disk of a coordinator's files or of its log, whichever is fuller.
+/// The disk that holds a coordinator's stored files or the one that holds its Raft log, whichever is fuller.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct CoordinatorDisk {
     /// `ok`, `low`, or `full` (it accepts no files).
     pub state: String,
-    /// Free space, including the reserve.
+    /// Free space, including `reserve_bytes`.
     pub free_bytes: u64,
     /// Space reserved for the replicated log.
     pub reserve_bytes: u64,
@@ -88,7 +88,7 @@ pub struct CoordinatorView {
     pub state: String,
     /// Whether the coordinator has responded recently.
     pub heard: bool,
-    /// Upper bound on the replication lag, in log entries.
+    /// Upper bound on the number of Raft log entries by which this coordinator lags behind the leader.
     pub behind_entries: u64,
     /// Feature level that the coordinator supports.
     pub feature_level: u32,
@@ -143,7 +143,7 @@ pub struct JoinAnswer {
     pub authority: String,
     /// Addresses of all coordinators, by id.
     pub coordinators: BTreeMap<u64, String>,
-    /// Present if a coordinator joined.
+    /// Assigned id and CA key. Present only if a coordinator joined, not an agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coordinator: Option<NewCoordinator>,
 }

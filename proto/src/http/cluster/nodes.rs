@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 /// The nodes of the platform.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeList {
-    /// Nodes, by name.
+    /// Nodes, sorted by name.
     pub nodes: Vec<NodeView>,
 }
 
@@ -127,7 +127,7 @@ pub struct DeviceView {
     pub memory_used_mib: Option<u64>,
 }
 
-/// Details of a change to a node.
+/// Options for an action on a node, such as draining it or quarantining one of its devices.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NodeRequest {
@@ -137,7 +137,7 @@ pub struct NodeRequest {
     /// With `drain`: how long runs may continue before they are stopped. Defaults to 10 minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
-    /// With `quarantine` and `release`: the device, by its index on the node or its id.
+    /// When quarantining a device or releasing it from quarantine: its index on the node, or its id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub device: Option<String>,
     /// Return what would happen, without changing anything.
@@ -166,7 +166,7 @@ pub struct PoolRequest {
     /// Order of a tenant's waiting runs of equal priority: `fifo`, `shortest-predicted` or `least-attained`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order: Option<String>,
-    /// Wait after which a run moves to the front of the queue, regardless of `order`.
+    /// Waiting time after which a run overtakes others of the same tenant and priority, regardless of `order`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub age_bound_ms: Option<u64>,
     /// If `true`, the pool must exist. If `false`, it must not. Omit to create or update it.
@@ -184,7 +184,7 @@ pub struct PoolView {
     /// Order of a tenant's waiting runs of equal priority: `fifo`, `shortest-predicted` or `least-attained`.
     #[serde(default = "fifo")]
     pub order: String,
-    /// Wait after which a run moves to the front of the queue, regardless of `order`. Absent with `fifo`.
+    /// Waiting time after which a run overtakes others of the same tenant and priority. Absent with `fifo`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub age_bound_ms: Option<u64>,
     /// Number of nodes.
@@ -208,6 +208,6 @@ fn fifo() -> String {
 /// The pools of the platform.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PoolList {
-    /// Pools, by name.
+    /// Pools, sorted by name.
     pub pools: Vec<PoolView>,
 }

@@ -36,11 +36,11 @@ pub struct ChannelView {
     pub to: String,
     /// Subscribed topics.
     pub topics: Vec<String>,
-    /// `idle`, `sending`, `failing`, or `no-access` (the owner has lost access, so nothing new is queued).
+    /// `idle`, `sending`, `failing`, or `no-access` (the owner has lost access, and gets no new notifications).
     pub state: String,
     /// Number of pending notifications.
     pub waiting: usize,
-    /// Number of notifications dropped because the queue was full. Resets once a message has reported the count.
+    /// Number of notifications dropped because too many awaited delivery. Resets once a message has reported it.
     pub dropped: u64,
     /// Time of the last delivery, in microseconds since 1970.
     pub delivered_us: Option<u64>,

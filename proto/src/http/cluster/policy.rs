@@ -1,4 +1,4 @@
-//! Dry runs of a changed policy.
+//! API types for testing a proposed policy against past submissions without applying it.
 
 use platform_spec::PolicyView;
 use schemars::JsonSchema;

@@ -58,7 +58,7 @@ pub struct BudgetView {
     pub warn_at_percent: u32,
     /// Whether new runs are blocked once the budget is spent.
     pub stop: bool,
-    /// `within` the amount, `warned`, `spent` (runs still start) or `stopped` (no run starts).
+    /// `within` (below the warning threshold), `warned`, `spent` (runs still start) or `stopped` (no run starts).
     pub state: String,
     /// Start of the current period.
     pub period_start_us: u64,
@@ -67,7 +67,7 @@ pub struct BudgetView {
     pub period_end_us: Option<u64>,
     /// Amount spent in the current period, including the accrued cost of live runs.
     pub spent_micro: u64,
-    /// Hourly cost of live runs.
+    /// Hourly cost of the runs now being charged to the budget, in millionths of the currency.
     pub rate_micro_per_hour: u64,
     /// Projected spend at the end of the period, assuming that no run starts or ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -84,6 +84,6 @@ platform_spec::serialize_both_names!(BudgetView: holds_back as "blocked_runs");
 /// Budgets that the caller may read.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct BudgetList {
-    /// Budgets, by name.
+    /// Budgets, sorted by name.
     pub budgets: Vec<BudgetView>,
 }

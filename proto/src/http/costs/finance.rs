@@ -81,7 +81,7 @@ pub struct ChargebackReport {
     pub shared_cost: Option<SharedCost>,
     /// Cost centres, by name.
     pub rows: Vec<ChargebackRow>,
-    /// Shared cost that is not allocated to any cost centre.
+    /// Cost of idle GPUs and of the platform itself that is not allocated to any cost centre.
     pub kept: ChargebackRow,
     /// Sum of `rows` and `kept`.
     pub total: ChargebackRow,

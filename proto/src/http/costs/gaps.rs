@@ -40,9 +40,9 @@ impl<T: JsonSchema> JsonSchema for ReportWithGaps<T> {
 pub struct MissingRecords {
     /// Number of missing records.
     pub records: u64,
-    /// Start of the gap, or 0 if it goes back to installation.
+    /// Start of the period with missing records, or 0 if it goes back to installation.
     pub since_us: u64,
-    /// End of the gap.
+    /// End of the period with missing records.
     pub until_us: u64,
     /// Whether each coordinator has its own database. If so, those that led during the gap have the missing records.
     pub other_coordinators: bool,

@@ -1,4 +1,4 @@
-//! The cost report.
+//! API types for the report of GPU time and cost over a period.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -29,7 +29,7 @@ pub struct WasteRow {
     pub key: String,
     /// The group's total, as in the cost report.
     pub billed: GpuCost,
-    /// Time that falls in no waste category.
+    /// GPU time not counted as `starting`, `idle`, `stalled` or `lost`.
     pub useful: GpuCost,
     /// Time from allocation until the program started.
     pub starting: GpuCost,

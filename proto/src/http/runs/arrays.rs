@@ -18,7 +18,7 @@ pub struct SweepRequest {
     pub most_alive: Option<u32>,
 }
 
-/// Size of a submitted array, or of the array that a dry run would create.
+/// Number of runs and concurrency limit of a submitted array, or of the array that a dry run would create.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(remote = "ElementCount")]
 pub struct ElementCount {

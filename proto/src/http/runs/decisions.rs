@@ -29,7 +29,7 @@ pub struct DecisionView {
     pub run: Option<String>,
     /// Tenant of the run.
     pub tenant: String,
-    /// `granted`, `preempted`, `waits` or `refused`.
+    /// `granted` (the run got devices), `preempted`, `waits` or `refused` (the submission was rejected).
     pub verdict: String,
     /// With `granted` and `preempted`: number of the attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -43,7 +43,7 @@ pub struct DecisionView {
     /// With `preempted`: GPU time since the last checkpoint, in microseconds. This work is lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_gpu_us: Option<u64>,
-    /// With `waits`: the wait category, as in `tier` of the run's explanation.
+    /// With `waits`: the kind of reason, such as `over-quota`. Same values as `tier` in the run's explanation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tier: Option<String>,
     /// With `waits` and `refused`: the reason, in one sentence.
@@ -55,7 +55,7 @@ pub struct DecisionView {
     /// With `refused`: who submitted the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub actor: Option<String>,
-    /// With `granted` and `preempted`: BLAKE3 hash of the whole plan, in hexadecimal.
+    /// With `granted` and `preempted`: hexadecimal BLAKE3 hash of the scheduling plan that included this decision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<String>,
 }

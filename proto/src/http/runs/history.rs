@@ -1,4 +1,4 @@
-//! Run history, used as simulation input.
+//! API types for exporting past runs as input to a scheduling simulation.
 
 use crate::http::RunSpec;
 use platform_spec::AllocationPeriod;

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 pub struct SubmitRequest {
     /// Run specification.
     pub spec: RunSpec,
-    /// Check the request and return the plan, without submitting anything.
+    /// Check the request and return its defaults, price and queue position, without submitting anything.
     #[serde(default)]
     pub dry_run: bool,
     /// With `dry_run`: also return a start estimate. This makes the request slower.
@@ -30,7 +30,7 @@ pub struct SubmitRequest {
     pub sweep: Option<SweepRequest>,
 }
 
-/// The submitted run or array, or the plan of a dry run.
+/// The submitted run or array or, with `dry_run`, a preview of the submission.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(remote = "SubmitResponse")]
 pub struct SubmitResponse {
@@ -40,7 +40,7 @@ pub struct SubmitResponse {
     /// The array. Absent with `dry_run` and for a single run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub array: Option<ArrayView>,
-    /// Size of the array. The price and queue position in this response are for one run, not the whole array.
+    /// Number of runs in the array. The price and queue position in this response are for one run, not for all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub elements: Option<ElementCount>,
     /// The specification with all defaults filled in.
@@ -54,7 +54,7 @@ pub struct SubmitResponse {
     pub price_at_most: bool,
     /// Currency, as an ISO 4217 code.
     pub currency: String,
-    /// With `dry_run`: number of runs ahead of it in the queue.
+    /// With `dry_run`: number of runs that would be ahead of this run in the queue.
     pub queue_ahead: u64,
     /// With `dry_run`: whether the run would start immediately.
     pub starts_now: bool,
@@ -67,7 +67,7 @@ pub struct SubmitResponse {
     /// Budgets that cover the run and that the caller may read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub budgets: Vec<BudgetView>,
-    /// Violations of warn-only policy rules.
+    /// Policy rules that the run violates, but that only warn instead of rejecting it.
     pub warnings: Vec<String>,
     /// Whether the run may get simulated GPUs.
     pub simulated: bool,
@@ -138,7 +138,7 @@ pub struct RunView {
     pub unsent: Vec<UnsentView>,
 }
 
-/// A node that still has to send records of an ended run.
+/// A node that still has to upload files, metrics, models or logs of an ended run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UnsentView {
     /// Name of the node.
@@ -152,7 +152,7 @@ pub struct UnsentView {
 pub struct AttemptView {
     /// Number of the attempt, from 1.
     pub number: u32,
-    /// Fencing token that increases with each placement. Reports with an older epoch are rejected.
+    /// Number that grows each time an attempt is placed on nodes. Reports with an older number are rejected.
     pub epoch: u64,
     /// `assigned` (has devices), `preparing`, `running`, `stopping` or `ended`.
     pub state: String,
@@ -173,8 +173,9 @@ pub struct AttemptView {
     /// Human-readable end reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<String>,
-    /// Machine-readable end reason: `exited`, `signaled`, `time-limit`, `out-of-memory`, `launch-failed`, `fenced`,
-    /// `lost`, `cancelled`, `preempted`, `evicted`, `quarantined`, `idle`, `member-failed` or `stopped`.
+    /// Machine-readable end reason: `exited`, `signaled`, `time-limit`, `out-of-memory`, `launch-failed`, `fenced` (the
+    /// node lost its lease), `lost`, `cancelled`, `preempted`, `evicted`, `quarantined`, `idle`, `member-failed` or
+    /// `stopped`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end_kind: Option<String>,
     /// Ranks in order, one per node.
@@ -190,7 +191,7 @@ pub struct MemberView {
     pub state: String,
     /// Devices allocated to the rank.
     pub devices: Vec<GrantView>,
-    /// Mechanism that enforces GPU limits on the node, and its limitations.
+    /// How the node keeps the run within its GPU allocation, and what that mechanism cannot enforce.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enforcement: Option<String>,
 }
@@ -228,7 +229,7 @@ pub struct RunList {
     pub notice: Option<String>,
 }
 
-/// The state of a run after a change.
+/// One line of the stream that watches a run: the run's state after a change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct WatchLine {
     /// Raft log index at which the run had this state.
@@ -258,7 +259,7 @@ pub struct Explanation {
     /// `waiting-for-nodes`, `waiting-for-capacity`, `waiting-for-gang`, `waiting-for-reserved`, `held`, `next-plan`
     /// (about to start) or `not-waiting`.
     pub tier: String,
-    /// The reason, in one sentence.
+    /// Why the run is in this state, in one sentence.
     pub summary: String,
     /// Reasons why nodes do not fit, for example `3 of 4 nodes: model mismatch`.
     pub reasons: Vec<String>,
@@ -297,7 +298,7 @@ pub struct IdleView {
     pub cost_micro: u64,
 }
 
-/// Allows the GPUs of a run to be idle for a time.
+/// Request to temporarily exempt a run from being stopped for idle GPUs.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JustifyRequest {

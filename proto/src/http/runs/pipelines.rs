@@ -19,13 +19,13 @@ pub struct StepRequest {
     pub key: String,
     /// Hash of the step's code only.
     pub code: String,
-    /// Id of a run. A cached result is reused only if a newer run produced it.
+    /// Id of a run. If set, only cached results from runs newer than that run are reused.
     #[serde(default)]
     pub newer_than: Option<String>,
-    /// Reason for the cache hit or miss. If omitted, the newest run with the same key is reused.
+    /// Reason for the cache hit or miss. If omitted, the newest run with the same cache key is reused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache_reason: Option<String>,
-    /// With `cache_reason`: the cache candidate to reuse. If omitted, no run of another pipeline is reused.
+    /// With `cache_reason`: the run whose result to reuse. If omitted, no run of another pipeline is reused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reuse: Option<String>,
     /// Program and its arguments.
@@ -33,7 +33,7 @@ pub struct StepRequest {
     /// Blobs that the node puts into the project folder of the step.
     #[serde(default)]
     pub files: Vec<Artifact>,
-    /// Run ids of the upstream steps.
+    /// Run ids of the steps that this step depends on.
     #[serde(default)]
     pub needs: Vec<String>,
     /// External data that the step reads.
@@ -63,7 +63,7 @@ pub struct StepView {
     /// Reason for the cache hit or miss.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache_reason: Option<String>,
-    /// Run ids of the upstream steps.
+    /// Run ids of the steps that this step depends on.
     pub needs: Vec<String>,
     /// Number of attempts.
     pub attempts: usize,
@@ -99,7 +99,7 @@ pub struct PipelineView {
     pub cause: Option<String>,
     /// Number of steps so far.
     pub step_count: usize,
-    /// Number of cached steps.
+    /// Number of steps reused from other pipeline runs.
     pub cached_count: usize,
     /// Cost of the pipeline run and the steps that it started, in millionths of the currency.
     pub cost_micro: u64,

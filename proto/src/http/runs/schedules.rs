@@ -36,7 +36,7 @@ pub struct ScheduleView {
     pub tenant: String,
     /// User on whose behalf runs are submitted.
     pub owner: String,
-    /// Run specification. Environment variables are hidden from viewers.
+    /// Run specification. Environment variables are hidden from users with the `viewer` role.
     pub spec: RunSpec,
     /// Conditions that start a run.
     pub triggers: Triggers,
@@ -48,7 +48,7 @@ pub struct ScheduleView {
     /// Id of the run in progress, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current: Option<String>,
-    /// Number of starts waiting for the current run to end.
+    /// Number of triggered runs that are not submitted yet because the schedule's current run has not ended.
     pub waiting: usize,
     /// Number of consecutive failed or rejected runs.
     pub failures: u32,

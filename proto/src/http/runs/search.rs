@@ -49,9 +49,9 @@ pub struct RunMatch {
 pub struct QueueSummary {
     /// Number of runs in the state `queued`.
     pub queued: u64,
-    /// Number of runs in the state `held`, which wait for other runs.
+    /// Number of runs in the state `held`: not in the queue yet, because they wait for other runs.
     pub held: u64,
-    /// The first 50 runs: queued before held, then oldest first.
+    /// The first 50 waiting runs: state `queued` before `held`, then oldest first.
     pub runs: Vec<QueuedRun>,
 }
 

@@ -101,7 +101,8 @@ pub struct ReleaseView {
     pub detail: Option<String>,
     /// Target of the release: `staging` or `production`.
     pub goal: String,
-    /// Whether the release has reached its goal or failed permanently. Its state then changes only on request.
+    /// Whether the release has reached `goal` (staging or production) or failed for good. It then changes only on
+    /// request.
     pub settled: bool,
     /// URL of this version, `/NAME/vN`. Absent until a gateway is connected and a replica is ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -163,7 +164,7 @@ pub struct ReleaseView {
     pub usual: Vec<UsualStepView>,
 }
 
-/// Typical duration of one state in recent releases.
+/// How long recent releases typically stayed in one state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct UsualStepView {
     /// State of the release.
@@ -189,7 +190,7 @@ pub struct ReleaseStepView {
 /// A metric threshold that a model must meet, and the measured value.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MetricGateView {
-    /// Condition, for example `accuracy>=0.75`.
+    /// Condition that the metric must meet, for example `accuracy>=0.75`.
     pub needed: String,
     /// Last value logged by the training run, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -227,7 +228,7 @@ pub struct ApprovalView {
 /// Approvals that the caller may read.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ApprovalList {
-    /// Open requests first, then the newest.
+    /// Approval requests: those awaiting a decision first, then newest first.
     pub approvals: Vec<ApprovalView>,
 }
 
@@ -270,7 +271,7 @@ pub struct TrafficMinute {
     pub p99_ms: f64,
 }
 
-/// Details of a change to a deployment.
+/// Options for an action on a deployment, such as `scale` or `shadow`.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DeploymentChange {
@@ -280,7 +281,7 @@ pub struct DeploymentChange {
     /// Number of replicas. Required for `scale`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u32>,
-    /// With `shadow`: percentage of requests to mirror. Defaults to 100.
+    /// With `shadow`: percentage of production requests to copy to this version. Defaults to 100.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub percent: Option<u32>,
     /// Reason, for the audit log.

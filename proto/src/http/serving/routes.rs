@@ -78,7 +78,7 @@ pub struct TrafficReport {
     pub gateway: String,
     /// URL of the gateway, for example `http://127.0.0.1:7480`.
     pub url: String,
-    /// `index` of the route table in use. No in-flight request uses an older table.
+    /// `index` of the oldest routing table that the gateway still uses, including for in-flight requests.
     pub routes: u64,
     /// Versions with completed or in-flight requests.
     pub versions: Vec<VersionTraffic>,
@@ -96,7 +96,7 @@ pub struct VersionTraffic {
     pub requests: u64,
     /// Requests that failed: status 5xx, a broken connection or an unreachable replica.
     pub errors: u64,
-    /// Probe requests sent by the gateway.
+    /// Number of probes: requests with the model's example input that the gateway itself sent to evaluate a canary.
     pub trials: u64,
     /// Requests in progress.
     pub in_flight: u64,

@@ -85,7 +85,7 @@ pub struct CloseRequest {
 /// Onboarding buddy assignments.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct BuddyList {
-    /// Users who have a buddy.
+    /// Users with their buddies: the colleagues assigned to help them.
     pub buddies: Vec<Buddy>,
     /// Users who volunteer as buddies for newcomers.
     pub volunteers: Vec<String>,
@@ -104,7 +104,7 @@ pub struct BuddyRequest {
 /// The platform team's calendar.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct CalendarList {
-    /// The events by their next start, past ones last.
+    /// Events, sorted by their next start time, with past events last.
     pub events: Vec<CalendarView>,
 }
 

@@ -48,7 +48,7 @@ pub struct PeopleImported {
     pub changed: Vec<String>,
     /// Users marked as having left.
     pub left: Vec<String>,
-    /// Whether this is the first import. Only the first import also applies to past weeks.
+    /// Whether this is the first import. Only the first import also counts for past weeks in the adoption report.
     pub first: bool,
     /// Whether this was a dry run.
     pub dry_run: bool,

@@ -103,7 +103,7 @@ impl ModuleTree {
         &self.0
     }
 
-    /// Returns all references, except re-exports of items from descendant modules.
+    /// Returns every use of the crate's own items, except where a module re-exports an item of its descendants.
     pub fn references(&self) -> Vec<Reference<'_>> {
         let mut references = Vec::new();
         for (id, from) in self.0.iter().enumerate() {

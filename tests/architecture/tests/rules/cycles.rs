@@ -1,4 +1,4 @@
-//! Imports within a crate have no cycles. Test code does not count.
+//! Checks that the imports within each crate form no cycle, ignoring test code.
 
 use platform_architecture::assert_none;
 use platform_architecture::graph::Graph;

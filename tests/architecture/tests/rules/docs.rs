@@ -1,4 +1,4 @@
-//! Links to the docs resolve, and the docs agree with the code.
+//! Checks that links to the docs resolve, and that the docs agree with the code.
 
 use platform_architecture::assert_none;
 use platform_architecture::repository::{files, files_in, read, relative_to, try_read, words};

@@ -4,9 +4,9 @@ use platform_architecture::assert_none;
 use platform_architecture::repository::words;
 use platform_architecture::workspace::{crate_in, modules_in};
 
-/// Third-party crates that every pure crate may use.
+/// Third-party crates that every pure (deterministic, I/O-free) crate may use.
 const PURE_LIBRARIES: &str = "blake3 rmp-serde schemars serde serde_json thiserror";
-/// Each pure crate, and the further third-party crates that it may use.
+/// Each crate that must be deterministic and free of I/O, and the libraries it may use beyond `PURE_LIBRARIES`.
 const PURE_CRATES: &[(&str, &str)] = &[
     ("spec", ""),
     ("agent/core", ""),
@@ -19,7 +19,7 @@ const PURE_CRATES: &[(&str, &str)] = &[
     ("coordinator/simulation", "csv flate2"),
     ("tests/checker", ""),
 ];
-/// Folders that must be pure although the rest of their crate is not.
+/// Folders whose code must be deterministic and free of I/O, although the rest of their crate need not be.
 const PURE_FOLDERS: &[&str] = &["gateway/src/core/"];
 
 const IMPURE_NAMES: &str = "HashMap HashSet SystemTime Instant rand getrandom tokio thread stdin stdout stderr println eprintln";

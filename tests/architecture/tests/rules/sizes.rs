@@ -6,7 +6,7 @@ use platform_architecture::repository::{files_in, folder_of, read};
 use platform_architecture::workspace::crates;
 use std::collections::BTreeMap;
 
-/// Test code does not count towards this limit.
+/// Maximum number of lines in a crate, not counting test code.
 const MAX_CRATE_LINES: usize = 20_000;
 const MAX_FOLDER_FILES: usize = 20;
 const MAX_FILE_LINES: usize = 900;

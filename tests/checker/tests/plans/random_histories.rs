@@ -28,7 +28,7 @@ const NODE_KINDS: [(&str, &str); 6] = [
 const QUOTA_MODELS: [&str; 3] = ["A100-80G", "A100-40G", "T4-16G"];
 const MODELS: [&str; 4] = ["A100", "A100-80G", "T4-16G", "H100-80G"];
 
-/// Guarantee, limit and lending limit, in units of half a GPU.
+/// A tenant's guaranteed quota, usage limit and lending limit, in units of half a GPU.
 type QuotaEntry = (u8, Option<u8>, Option<u8>);
 
 /// Parent index (`None` for a root tenant), weight, and the quotas in the two pools.
@@ -48,14 +48,14 @@ struct ClusterSetup {
 /// One random event. Indices are taken modulo the number of items that exist when the step is applied.
 #[derive(Debug, Clone)]
 enum Step {
-    /// Spec, tenant index and number of copies.
+    /// Submits runs. Holds their spec, the tenant's index and the number of copies.
     Submit(Box<WorkloadSpec>, u8, u8),
     Plan,
     /// Reports a rank of an active run as running.
     StartRank(u8),
     /// Advances the clock by this many seconds.
     AdvanceClock(u16),
-    /// Rank index, and whether the rank succeeds.
+    /// Ends a rank. Holds the rank's index and whether it succeeds.
     EndRank(u8, bool),
     /// Ends every rank that is stopping.
     StopAll,
@@ -64,7 +64,7 @@ enum Step {
     Uncordon(u8),
     Drain(u8),
     Lose(u8),
-    /// Node index and a bit mask of its faulty devices.
+    /// Reports device faults. Holds the node's index and a bit mask of its faulty devices.
     Fault(u8, u8),
     Register(u8),
     SetQuota(u8, bool, Option<QuotaEntry>),
@@ -217,7 +217,7 @@ fn steps() -> impl Strategy<Value = Step> {
 
 struct History {
     state: State,
-    /// Reused across all steps, and compared with a fresh planner.
+    /// A planner that is reused across all steps. Its plans must equal those of a fresh planner.
     planner: Planner,
     now_us: u64,
     index: u64,

@@ -44,7 +44,7 @@ impl Simulation {
             .map_or(works_until_us, |stops_us| works_until_us.min(*stops_us))
     }
 
-    /// Ends due runs and plans until the plan is empty. Returns the time of the next event, if any.
+    /// Ends the runs that are due, and schedules until nothing changes. Returns the time of the next event, if any.
     fn next_us(&mut self) -> Option<u64> {
         loop {
             let due: Vec<RunId> = self

@@ -157,7 +157,7 @@ impl World {
         self.plan(m);
     }
 
-    /// Injects `Defect::LocalClock`: overwrites the timestamps of received entries with this member's clock.
+    /// If `Defect::LocalClock` is injected, overwrites the timestamps of received entries with this coordinator's time.
     fn with_local_clock(&self, m: usize, mut message: Message) -> Message {
         if self.planted == Some(Defect::LocalClock) {
             for entry in message.mut_entries().iter_mut() {
@@ -171,7 +171,7 @@ impl World {
         message
     }
 
-    /// Passes an input to the replica, or queues it while a write is in flight.
+    /// Passes an input to coordinator `m`'s Raft replica, or buffers it while a disk write is in progress.
     pub fn feed(&mut self, m: usize, input: Input) {
         let Some(running) = &mut self.members[m].running else {
             return;
@@ -203,7 +203,7 @@ impl World {
         self.process_effects(m);
     }
 
-    /// Fails the pending request for an input that the replica did not accept.
+    /// Fails the pending proposal or read that coordinator `m`'s Raft replica did not accept.
     fn reject_input(&mut self, m: usize, token: Option<u64>, leader: Option<u64>) {
         let running = self.members[m].running.as_mut();
         let pending = running.and_then(|running| running.pending.remove(&token?));
@@ -227,7 +227,7 @@ impl World {
         self.reject_input(m, token, leader);
     }
 
-    /// Persists, sends, applies and replies until the replica is idle or waiting for the disk.
+    /// Carries out the Raft replica's output (persist, send, apply, reply) until it is idle or waiting for the disk.
     pub fn process_effects(&mut self, m: usize) {
         loop {
             let Some(running) = &mut self.members[m].running else {
@@ -261,7 +261,7 @@ impl World {
         }
     }
 
-    /// Starts persisting effects. A disk error crashes the member. A full disk defers the write.
+    /// Starts writing Raft's output to disk. A disk error crashes the coordinator. A full disk defers the write.
     fn write(&mut self, m: usize, effects: Effects) {
         let member = &mut self.members[m];
         let Some(running) = &mut member.running else {
@@ -287,7 +287,7 @@ impl World {
         self.schedule_member_event(m, delay_us, MemberEvent::Written(Some(Box::new(effects))));
     }
 
-    /// Sends messages, applies entries and resolves requests once their effects are durable.
+    /// Sends Raft messages, applies log entries and answers requests, once the disk write for `effects` is durable.
     fn finish_effects(&mut self, m: usize, mut effects: Effects) {
         for message in std::mem::take(&mut effects.messages) {
             self.send_to_peer(m, message);
@@ -436,7 +436,7 @@ impl World {
     }
 }
 
-/// Returns the request token of a proposal or read.
+/// Returns the number that matches a proposal or read to its pending request, or `None` for other inputs.
 fn token(input: &Input) -> Option<u64> {
     match input {
         Input::Propose { token, .. } | Input::Read(token) => Some(*token),

@@ -309,7 +309,7 @@ impl World {
         }
     }
 
-    /// Moves the Raft membership one step towards the desired set.
+    /// Moves the Raft membership one step towards the coordinators in `desired_members`.
     pub fn reconcile_membership(&mut self, m: usize) {
         let Some(running) = &mut self.members[m].running else {
             return;
@@ -328,7 +328,7 @@ impl World {
         self.process_effects(m);
     }
 
-    /// Returns whether the leader's view of the membership matches the desired set.
+    /// Returns whether the Raft membership, as the leader sees it, matches `desired_members`.
     pub fn is_membership_converged(&self) -> bool {
         let running = self.members.iter().filter(|member| member.is_leader());
         let leader = running
@@ -488,7 +488,7 @@ impl World {
         }
     }
 
-    /// Serves a read and checks I12: it must see every write acknowledged before it was issued.
+    /// Serves a read and checks invariant I12: a read sees every write that was acknowledged before the read began.
     fn serve_read(&mut self, m: usize, call: usize, request: &Request) {
         let Some(running) = &self.members[m].running else {
             return;
@@ -520,7 +520,7 @@ impl World {
     }
 }
 
-/// Simulates a scheduler defect that ignores limits, by planning on a copy of the state without those limits.
+/// Simulates a scheduler that ignores quotas or budgets, by planning on a copy of the state without them.
 fn plan_with_bypasses(state: &State, bypasses: &[(Command, Command)], now_us: u64) -> Plan {
     let mut state = state.clone();
     for (lifted, _) in bypasses {

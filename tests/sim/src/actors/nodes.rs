@@ -355,7 +355,7 @@ impl World {
         self.step_agent(a, actions);
     }
 
-    /// Executes the core's actions, sends due heartbeats and reports, and schedules the next wake-up.
+    /// Executes the agent core's actions, sends due heartbeats and reports, and schedules the agent's next wake-up.
     fn step_agent(&mut self, a: usize, mut actions: Vec<Action>) {
         let now = self.machines[a].now(self.now_us);
         let Some(core) = &mut self.machines[a].core else {

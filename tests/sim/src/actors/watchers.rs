@@ -40,7 +40,7 @@ impl World {
         self.notify_watcher(m);
     }
 
-    /// Sends pending updates to this member's watcher.
+    /// Sends unsent updates to the client that watches coordinator `m`'s event stream.
     pub fn notify_watcher(&mut self, m: usize) {
         let Some(running) = &mut self.members[m].running else {
             return;

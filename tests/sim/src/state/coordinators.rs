@@ -35,11 +35,11 @@ pub struct Member {
 pub struct MemberProcess {
     pub replica: Replica,
     pub is_writing: bool,
-    /// Effects that could not be persisted because the disk is full.
+    /// Output of the Raft replica that could not be persisted because the disk is full.
     pub blocked_effects: Option<Effects>,
     pub inbox: Vec<Input>,
     pub pending: BTreeMap<u64, PendingRequest>,
-    /// Pending reads as (token, read index), each served once its index is applied.
+    /// Pending reads as (request number, log index). Each is served once the log is applied up to its index.
     pub reads: Vec<(u64, u64)>,
     pub next_token: u64,
     pub stamp_us: u64,
@@ -127,7 +127,7 @@ impl Member {
             .saturating_add_signed(self.clock_error_us)
     }
 
-    /// Returns whether this member believes that it is the leader.
+    /// Returns whether this coordinator believes that it is the leader.
     pub fn is_leader(&self) -> bool {
         self.running
             .as_ref()

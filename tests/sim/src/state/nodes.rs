@@ -26,7 +26,7 @@ pub struct Machine {
     pub records: BTreeMap<Key, AssignmentRecord>,
     pub epoch_and_lease: (u64, Option<Lease>),
     pub processes: BTreeMap<Key, Process>,
-    /// Exits already reported, which `Defect::EndToldOnce` never resends.
+    /// Process exits already reported to a coordinator. With `Defect::EndToldOnce`, the agent never resends them.
     pub reported_ends: BTreeSet<Key>,
 }
 

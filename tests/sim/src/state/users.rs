@@ -16,14 +16,14 @@ pub struct Call {
     pub inadmissible: Option<&'static str>,
 }
 
-/// One attempt of a call, as sent to a coordinator.
+/// One try of a user's operation (a `Call`), as sent to a coordinator.
 #[derive(Debug, Clone)]
 pub struct Request {
     /// The command to propose, or `None` for a linearizable read.
     pub command: Option<Box<Command>>,
     pub key: String,
     pub attempt: u32,
-    /// Acknowledged runs that a read must observe.
+    /// Runs that a read must see, because their submission was confirmed before the read began.
     pub must_see: Vec<RunId>,
 }
 

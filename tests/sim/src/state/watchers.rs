@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 /// Commands buffered for reconnecting watchers. Below the snapshot interval, so some watchers must reload the state.
 const WATCH_BUFFER_SIZE: usize = 48;
 
-/// Client-side state of a watch.
+/// State of the client that subscribes to a coordinator's event stream.
 #[derive(Debug, Default)]
 pub struct Watcher {
     /// Connection counter, used to ignore updates from earlier connections.

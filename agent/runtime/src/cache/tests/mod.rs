@@ -1,4 +1,4 @@
-//! Invalid archives and file lists are rejected.
+//! Tests that invalid code archives and file lists are rejected.
 
 mod files;
 mod package;

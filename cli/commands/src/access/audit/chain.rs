@@ -5,7 +5,7 @@ use cli_views::audit::ChainBreak;
 use platform_proto::http::{AuditEntry, AuditHead};
 use std::cmp::Ordering;
 
-/// Incremental verifier of the hash chain.
+/// Verifies, page by page, that each audit entry's hash covers its content and the previous entry.
 #[derive(Debug, Default)]
 pub struct ChainVerifier {
     last: Option<AuditEntry>,

@@ -137,7 +137,7 @@ async fn list(
     Ok(exit::DONE)
 }
 
-/// Exports page by page to bound memory use.
+/// Prints the matching audit entries as CSV or JSON Lines, page by page to bound memory use.
 async fn export(
     client: &Client,
     printer: &Printer,

@@ -10,7 +10,7 @@ use platform_proto::http::{AuditPage, ReportWithGaps};
 /// Entries per request, which is the server's maximum.
 pub const PAGE_SIZE: u32 = 5_000;
 
-/// Verifies every entry. Exits with 1 on a mismatch.
+/// Recomputes the hash of every audit log entry. Exits with 1 on a mismatch.
 pub async fn verify(client: &Client, printer: &Printer) -> Outcome {
     let mut chain = ChainVerifier::default();
     let bar = printer.bar(0, "checking {wide_bar} {pos} of {len} entries");

@@ -1,4 +1,4 @@
-//! Changes to the named entries of a policy, such as prices and caps.
+//! Adds and removes the named entries of a policy, such as prices and GPU memory caps.
 
 use cli_output::failure::Failure;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! `platform policy`. An update reads the policy, edits it, and writes it back only if its version is unchanged.
+//! `platform policy`: shows, tests and updates the policy. An update fails if the policy changed since it was read.
 
 mod changes;
 mod entries;

@@ -1,4 +1,4 @@
-//! `platform schedule`.
+//! `platform schedule`: manages runs that start automatically at set times, on new data, alerts or after a pipeline.
 
 mod name_conflict;
 

@@ -46,7 +46,7 @@ pub(super) fn record_origin(schedule: &ScheduleView, folder: &Path) {
     }
 }
 
-/// Returns the recorded source folder of a schedule, if it still exists.
+/// Returns the local project folder from which a schedule was created, if it was recorded and still exists.
 fn origin(schedule: &ScheduleView) -> Option<PathBuf> {
     let folder = PathBuf::from(fs::read_to_string(record_path(schedule)?).ok()?);
     folder.is_dir().then_some(folder)

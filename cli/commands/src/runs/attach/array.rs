@@ -1,4 +1,4 @@
-//! Shows the progress of an array until it ends. Ctrl-C detaches without stopping the runs.
+//! Shows the progress of an array (many runs from one submit) until it ends. Ctrl-C detaches; the runs continue.
 
 use super::follow::{RECONNECT_TIMEOUT, client_code, watch_array};
 use cli_client::Client;

@@ -27,11 +27,11 @@ pub struct FollowOptions {
     pub summary: bool,
     /// Whether the user is attaching to a run that was submitted earlier.
     pub is_attach: bool,
-    /// Uploaded files, if this process submitted the run.
+    /// The project files uploaded with the run, if this process submitted it.
     pub uploaded: Option<Arc<Listing>>,
 }
 
-/// An event from the watch or log stream to the display loop.
+/// A run's state update or log output, sent to the loop that prints it.
 #[derive(Debug)]
 pub enum Event {
     Updated(Box<WatchLine>),
@@ -56,7 +56,7 @@ pub enum ReadUntil {
     /// Up to the current end of the log.
     Now,
     Ended,
-    /// Like `Ended`, and the audit log also records that the user attached to the run.
+    /// Until the log ends, like `Ended`. The audit log also records that the user attached to the run.
     Detached,
 }
 
@@ -97,7 +97,7 @@ pub fn client_exit(run: &RunView) -> u8 {
     client_code(Some(code))
 }
 
-/// Converts a reported exit code to a process exit code.
+/// Converts an exit code that the server reported to the exit code of this CLI process.
 pub fn client_code(code: Option<i32>) -> u8 {
     // Map an out-of-range code to an error, because a plain cast could wrap it around to 0.
     u8::try_from(code.unwrap_or(125)).unwrap_or(exit::ERROR)
@@ -117,7 +117,7 @@ pub async fn watch_array(
     .await
 }
 
-/// Reads a watch stream until `is_last` accepts an item, reconnecting as needed.
+/// Reads the stream of updates at `path` until `is_last` returns true for one, reconnecting as needed.
 pub async fn watch_until<T: DeserializeOwned>(
     client: &Client,
     path: &str,
@@ -173,7 +173,7 @@ pub async fn watch(
     }
 }
 
-/// An event on a watch stream.
+/// An event on the stream of a run's state updates.
 #[derive(Debug)]
 pub enum WatchEvent {
     Line(Box<WatchLine>),

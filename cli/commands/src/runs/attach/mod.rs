@@ -138,7 +138,7 @@ async fn display_loop(
     }
 }
 
-/// Prints the run's final summary. Waits briefly for tracking data such as metrics, and omits it if it is late.
+/// Prints the run's final summary. Tracking data such as metrics is left out unless it arrives after a brief wait.
 async fn summarise(client: &Client, printer: &Printer, ended: &RunView) {
     let short_timeout_client = client.with_retry_timeout(Duration::from_millis(300));
     // For a pipeline, summarise its steps, because results and costs are recorded on them.

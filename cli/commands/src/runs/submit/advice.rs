@@ -8,7 +8,7 @@ use std::path::Path;
 
 const MAX_MODULES: usize = 100;
 const MAX_MODULE_BYTES: u64 = 1 << 20;
-/// Modules for distributed training, and the launcher for each.
+/// Python modules for distributed training, each with the program that starts its processes, such as `torchrun`.
 const FRAMEWORKS: [(&str, &str); 8] = [
     ("deepspeed", "deepspeed"),
     ("accelerate", "accelerate"),
@@ -160,7 +160,7 @@ pub fn unused_gpus(spec: &RunSpec, code: &ScriptSource) -> Option<String> {
     ))
 }
 
-/// Warns if a preemption would make the run start over.
+/// Returns a warning if the run can be preempted and appears to save no checkpoints, so that it would start over.
 pub fn unsaved_work(spec: &RunSpec, code: &ScriptSource) -> Option<String> {
     let launch = &spec.launch;
     let saves = launch.checkpoint_dir.is_some()

@@ -12,7 +12,7 @@ use std::path::{Component, Path, PathBuf};
 #[derive(Debug, Clone, PartialEq)]
 pub struct ResolvedCommand {
     pub command: Vec<String>,
-    /// The script, relative to the folder.
+    /// Path of the script, relative to the project folder.
     pub script: Option<PathBuf>,
 }
 

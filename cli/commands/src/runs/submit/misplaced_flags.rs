@@ -31,7 +31,7 @@ pub struct MisplacedFlags {
 }
 
 impl MisplacedFlags {
-    /// Finds platform flags in a command that was given without `--`.
+    /// Finds `platform run` flags among the script's arguments, in a command typed without the `--` separator.
     pub fn detect(command: &[String], resolved: &ResolvedCommand) -> MisplacedFlags {
         let run = RunArgs::augment_args(clap::Command::new("run"));
         let mut flags: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -60,7 +60,7 @@ impl MisplacedFlags {
         MisplacedFlags { script, flags }
     }
 
-    /// Returns a description of the problem and the corrected command, if `flag` is misplaced.
+    /// If `flag` was typed after the script name, returns a description of the problem and the corrected command.
     fn diagnose(&self, flag: &str) -> Option<(String, String)> {
         let typed = command_line(self.flags.get(flag)?);
         let script = &self.script;

@@ -23,7 +23,7 @@ use platform_proto::http::{SubmitRequest, SubmitResponse};
 use prepare::PreparedRun;
 use std::sync::Arc;
 
-/// Runs `platform run` without `--dev`.
+/// Submits a run to the server for `platform run`. Local execution with `--dev` is handled elsewhere.
 pub async fn run(global: &Global, printer: &Printer, args: RunArgs) -> Outcome {
     // Report problems with the folder before contacting the server.
     let prepared = prepare::prepare(args, has_separator())?;
@@ -40,14 +40,14 @@ pub fn has_separator() -> bool {
     std::env::args_os().any(|word| word == "--")
 }
 
-/// A packed folder and a submit request that passed a dry run.
+/// An archive of the project folder, and a submit request that the server accepted in a dry run.
 pub struct PlannedSubmission {
     /// Submit request, with `dry_run` set.
     pub request: SubmitRequest,
     /// Response to the dry run.
     pub plan: SubmitResponse,
     pub package: Package,
-    /// Package size, and whether the server already has the package.
+    /// Size of the code archive, and whether the server already has that archive.
     pub upload: plan_output::Upload,
     listing: Listing,
 }
@@ -122,7 +122,7 @@ pub async fn plan_with_package(
     })
 }
 
-/// Plans the run, uploads its code if needed, submits it and follows it.
+/// Checks the submission with a dry run, uploads the code if needed, then submits the run and follows it.
 async fn submit(client: &Client, printer: &Printer, prepared: PreparedRun) -> Outcome {
     let (dry_run, detach) = (prepared.args.dry_run, prepared.args.detach);
     let PlannedSubmission {

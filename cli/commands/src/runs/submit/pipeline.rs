@@ -30,7 +30,7 @@ pub struct PipelineArgs {
 }
 
 impl PipelineArgs {
-    /// Splits the pipeline name off a command that starts with `FILE.py:NAME`.
+    /// If `command` starts with `FILE.py:NAME`, stores NAME as the pipeline function and leaves only `FILE.py`.
     pub fn take_name(&mut self, command: &mut [String]) {
         let Some(first) = command.first_mut() else {
             return;
@@ -44,7 +44,7 @@ impl PipelineArgs {
         }
     }
 
-    /// Detects the pipeline in the script that `command` runs.
+    /// Finds and stores the script's `@platform.pipeline` function, unless the user named one. Fails on several.
     pub fn find(&mut self, folder: &Path, command: &[String]) -> Result<(), Failure> {
         if self.is_named {
             return Ok(());

@@ -14,11 +14,11 @@ use std::path::{Path, PathBuf};
 #[derive(Debug)]
 pub struct PreparedRun {
     pub args: RunArgs,
-    /// The spec. Its package hash is set later, after packing.
+    /// The run spec. The hash of the code archive is set later, once the files are packed.
     pub spec: RunSpec,
     /// Absolute path of the script.
     pub script: Option<PathBuf>,
-    /// Files to pack.
+    /// Project files to put in the uploaded archive.
     pub listing: Listing,
     /// Script arguments that may have been intended as platform flags.
     pub misplaced: MisplacedFlags,

@@ -1,4 +1,4 @@
-//! `platform adoption`.
+//! `platform adoption`: reports how much ML work goes through the platform rather than outside it.
 
 mod note;
 mod report;

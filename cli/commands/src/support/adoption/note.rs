@@ -8,7 +8,7 @@ use platform_proto::http::{NoteKind, NoteList, NoteRequest, NoteView};
 
 const NOTES_PATH: &str = "/v1/adoption/notes";
 
-/// Examples of `platform adoption note`.
+/// Usage examples for the help of `platform adoption note`.
 pub const EXAMPLES: &str = "\
 Examples:
   platform adoption note deployment \"fraud model on a cloud endpoint\"
@@ -49,7 +49,7 @@ pub struct NoteArgs {
     date: Option<String>,
 }
 
-/// Runs a `platform adoption note` subcommand.
+/// Adds, lists or removes notes, the manual records of activity outside the platform.
 pub async fn run(client: &Client, printer: &Printer, subcommand: Note) -> Outcome {
     let (kind, args) = match subcommand {
         Note::Deployment(args) => (NoteKind::Deployment, args),

@@ -1,4 +1,4 @@
-//! `platform adoption report`.
+//! `platform adoption report`: prints the weekly or quarterly report on how widely the platform is used.
 
 use clap::{Args, ValueEnum};
 use cli_client::{Client, parse, with_query};
@@ -49,7 +49,7 @@ enum Format {
     Csv,
 }
 
-/// Prints the report of a week or a quarter.
+/// Prints the platform adoption report for a week or a quarter.
 pub async fn run(client: &Client, printer: &Printer, args: Report) -> Outcome {
     let query = [
         ("week", args.week),

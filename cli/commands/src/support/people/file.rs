@@ -25,7 +25,7 @@ enum Column {
 }
 
 impl Column {
-    /// Matches a header cell, ignoring case, spaces and punctuation.
+    /// Returns the known column that a CSV header cell names, ignoring case, spaces and punctuation.
     fn from_header(header: &str) -> Option<Self> {
         let chars = header.chars().filter(|ch| ch.is_alphanumeric());
         Some(match chars.collect::<String>().to_lowercase().as_str() {
@@ -52,7 +52,7 @@ pub struct PeopleFile {
     pub ignored: Vec<String>,
 }
 
-/// Reads and parses a file. Errors include its path.
+/// Reads and parses a CSV list of people. Errors include the file's path.
 pub fn read(path: &Path) -> Result<PeopleFile, Failure> {
     let bytes = path.metadata().map_err(on_path("read", path))?.len();
     let parsed = match bytes > MAX_FILE_BYTES {

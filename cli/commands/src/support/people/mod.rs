@@ -175,7 +175,7 @@ async fn remove(client: &Client, printer: &Printer, args: Remove) -> Outcome {
     Ok(exit::DONE)
 }
 
-/// Removes the person from the directory. Returns their entry and a status message.
+/// Removes the person from the list of engineers. Returns their entry and a status message.
 async fn remove_entry(client: &Client, args: &Remove) -> Result<(PersonView, String), Failure> {
     let query = [
         ("forget", Some(args.forget.to_string())),

@@ -8,7 +8,7 @@ use ignore::WalkBuilder;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-/// Maximum files per model version, so that the file list fits in one 4 MiB journal record.
+/// Maximum files per model version, so that the file list fits in one 4 MiB record sent to the tracking store.
 const MAX_FILES: usize = 10_000;
 /// Tool metadata and caches that are not part of a model.
 const SKIPPED_NAMES: [&str; 5] = [

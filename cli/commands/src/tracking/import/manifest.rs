@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 
 pub const FILE: &str = "manifest.json";
 
-/// Manifest fields that are specific to one registration.
+/// Manifest fields that identify one registration of a model version, rather than describe its files.
 #[derive(Debug, Clone)]
 pub struct Registration {
     pub name: String,
@@ -71,7 +71,7 @@ pub fn with_registration(
     manifest
 }
 
-/// Returns the detected requirements. Only scikit-learn is pinned, because its pickles are version-specific.
+/// Lists the Python packages that the model needs. Only scikit-learn is pinned: its pickles are version-specific.
 pub fn requirements(plan: &LoadPlan) -> Vec<String> {
     let line = |package: &&'static str| match plan.versions.get(package) {
         Some(version) if *package == "scikit-learn" => format!("{package}=={version}"),

@@ -42,7 +42,7 @@ pub struct Import {
 }
 
 const MODEL_RECORD_SEQUENCE: u64 = 2;
-/// Maximum size of one journal request to the tracking store.
+/// Maximum size of the tracking records (the journal) sent to the server in one request.
 const MAX_JOURNAL_BYTES: usize = 4 << 20;
 
 #[derive(Debug)]
@@ -307,7 +307,7 @@ fn build_journal(
     Ok(lines)
 }
 
-/// Sends the journal and returns the new model version.
+/// Uploads the tracking records that register the model, and returns the version number that the server assigned.
 async fn send_journal(
     client: &Client,
     registration: &Registration,

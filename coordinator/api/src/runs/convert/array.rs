@@ -63,7 +63,7 @@ fn parameter(element: usize, name: &str, value: Value) -> Result<SweepParameter,
     }
 }
 
-/// Summarizes the elements that a submission creates. Returns `None` for a single run.
+/// Summarizes the runs that an array or sweep submission creates. Returns `None` for a single run.
 pub fn element_count(size: Option<usize>, request: Option<&ArrayRequest>) -> Option<ElementCount> {
     let request = request?;
     Some(ElementCount {

@@ -138,7 +138,7 @@ fn explain_missing_nodes(state: &State, run: &Run) -> Option<String> {
     Some(format!("{}; {hint}", waiting.summary))
 }
 
-/// Returns the exit code of `platform run`.
+/// Returns the exit code that `platform run` gives for a run with this outcome.
 fn cli_exit_code(outcome: &RunOutcome, end: Option<&RankEnd>) -> i32 {
     match (outcome, end.map(|end| &end.kind)) {
         (RunOutcome::Succeeded, _) => 0,

@@ -1,4 +1,4 @@
-//! How much memory replicas reserve.
+//! Tests how much memory the replicas of a deployed model reserve.
 
 use super::rollout::{deploy, phase, release, request, validate};
 use coordinator_admission::releases::DeployRequest;

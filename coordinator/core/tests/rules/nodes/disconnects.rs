@@ -1,4 +1,4 @@
-//! The `fence`, `keep` and `wait` policies for runs on a disconnected node.
+//! Tests whether runs on a disconnected node restart elsewhere (`fence`), continue (`keep`) or await it (`wait`).
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command};

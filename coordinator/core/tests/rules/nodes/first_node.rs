@@ -1,4 +1,4 @@
-//! Runs submitted before any node has joined.
+//! Tests what happens to runs that are submitted before any node has joined.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::runs::RunPhase;

@@ -1,4 +1,4 @@
-//! GPU memory reserved for the driver. The reserve applies to shared devices but not to exclusive ones.
+//! Tests that memory is reserved for the GPU driver on shared devices, but not on exclusive ones.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command};

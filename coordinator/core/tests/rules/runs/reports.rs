@@ -1,4 +1,4 @@
-//! Agent status reports and epoch fencing.
+//! Tests agents' status reports, and that reports from outdated attempts are ignored.
 
 use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command, RankReport};

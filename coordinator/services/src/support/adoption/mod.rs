@@ -24,7 +24,7 @@ use std::ops::Range;
 /// A person's imported record and SSO account.
 #[derive(Default, Clone, Copy)]
 pub struct DirectoryEntry<'a> {
-    /// Record from the imported directory.
+    /// The person's entry in the imported list of users, if any.
     pub listed: Option<&'a Person>,
     pub account: Option<&'a Account>,
 }
@@ -98,7 +98,7 @@ fn activity(user: impl ToString, at_us: u64, action: Action) -> Activity {
 }
 
 impl FactCollector {
-    /// Reads the directory, the notes and the runs for the report of a period.
+    /// Reads the users, notes and runs that the adoption report for `period` needs from the replicated state.
     pub fn from_state(state: &State, period: &Period, now_us: u64) -> Self {
         let since_us = input_since_us(period);
         let mut facts = ReportInput {

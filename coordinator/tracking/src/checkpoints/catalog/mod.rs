@@ -1,4 +1,4 @@
-//! Groups a run's shards into checkpoints, and decides which are complete and which to retain. Does no I/O.
+//! Groups shards (what one process saved) into checkpoints, and decides which are complete and which to keep. No I/O.
 
 use platform_spec::checkpoints::{
     CheckpointFile, CheckpointView, DEFAULT_RETAINED, MAX_RETAINED, RestorePlan, ResumeView, Shard,
@@ -12,7 +12,7 @@ const MAX_PENDING: usize = 64;
 /// Maximum older checkpoints that are also restored, for paths (such as `best.pt`) that the newest one lacks.
 const MAX_CARRIED_OVER: usize = 4;
 
-/// The shards of one checkpoint. Never empty.
+/// One checkpoint, as the parts (shards) that the run's processes saved. Never empty.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Checkpoint(Vec<Shard>);
 
@@ -66,7 +66,7 @@ pub(crate) struct Catalog {
     checkpoints: Vec<Checkpoint>,
     /// The newest checkpoint that was logged without a path.
     external: Option<Shard>,
-    /// The run from which the checkpoints of attempt 0 were inherited.
+    /// The run that this run resumes from. Checkpoints copied from that run are listed under attempt 0.
     origin: Option<String>,
     /// The checkpoints that the latest attempt restores, newest first. Chosen when its first node asks what to restore.
     pinned: Vec<Checkpoint>,
@@ -248,7 +248,7 @@ impl Catalog {
             .collect()
     }
 
-    /// Inherits another run's checkpoint, at most once. Returns false if that run has none.
+    /// Copies the checkpoints to resume from out of `run`'s catalog, at most once. Returns false if `run` has none.
     pub fn inherit(&mut self, run: &str, other: &Self) -> bool {
         if self.origin.is_some() {
             return true;

@@ -28,7 +28,7 @@ pub fn submitted(sequence: u64, at_us: u64) -> OutboxRecord {
     }
 }
 
-/// Returns an SQL block from the manual, expanded as by `psql --set record=RECORD`.
+/// Returns an SQL block from docs/maintain.md, expanded as by `psql --set record=RECORD`.
 fn repair_sql(block: usize, record: u64) -> AssertSqlSafe<String> {
     let statements = MANUAL.split("```sql").nth(block).unwrap();
     let statements = statements.split("```").next().unwrap();

@@ -1,4 +1,4 @@
-//! Coordinators sharing one PostgreSQL: stale leaders, journals sent through any member, and random crashes.
+//! Tests coordinators that share one PostgreSQL: stale leaders, journals sent through any of them, and crashes.
 
 use crate::accounting::audit::audit_after;
 use crate::backends::TestDatabase;
@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Number of outbox records. Every member derives the same ones from the Raft log.
+/// Number of accounting records to export. Every coordinator derives the same ones from the Raft log.
 const RECORDS: u64 = 400;
 
 fn record(sequence: u64) -> OutboxRecord {
@@ -49,7 +49,7 @@ fn leader() -> impl Strategy<Value = Leader> {
 }
 
 impl Leader {
-    /// Gives each simulated process its own runtime. Dropping a runtime aborts its tasks and connections like a crash.
+    /// Acts as the leader, with a new runtime per lifetime. Dropping one aborts tasks and connections like a crash.
     fn lead(&self, database: &Database, acknowledged: &AtomicU64) {
         let lifetimes = self.lifetimes_us.iter().copied().map(Duration::from_micros);
         for lifetime in lifetimes.chain([Duration::from_secs(60)]) {

@@ -1,4 +1,4 @@
-//! Roles with a real node and the CLI. Per-route permissions are tested in `coordinator/tests/api/authorization.rs`.
+//! Tests user roles with a real node and the CLI. `coordinator/tests/api/authorization.rs` covers each route.
 
 use platform_e2e::platform::finish;
 use platform_e2e::{HttpClient, Platform, eventually};

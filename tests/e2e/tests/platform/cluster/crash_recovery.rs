@@ -16,7 +16,7 @@ const RUNS: u64 = 50;
 const KILLS: u64 = 20;
 const POINTS: i64 = 200;
 
-/// Logs a deterministic series, slowly enough for crashes to interrupt it.
+/// A script that logs a deterministic series of metric points, slowly enough for crashes to interrupt it.
 const LOGGING_SCRIPT: &str = r#"
 import sys, time
 import engineersofai_platform as platform

@@ -334,7 +334,7 @@ fn full_disk_is_reported_and_loses_no_acknowledged_data() {
     drop(platform);
 }
 
-/// Whether the test can mount file systems. If not, reports it as skipped.
+/// Whether the test can mount file systems. If not, reports the test as skipped.
 fn require_mounts() -> bool {
     let can_mount = preconditions::can_mount();
     if !can_mount {
@@ -346,7 +346,7 @@ fn require_mounts() -> bool {
     can_mount
 }
 
-/// Mounts a file system that can be filled.
+/// Mounts a 160 MiB tmpfs on `folder`, small enough for a test to fill.
 fn small_disk(folder: &Path) -> MountGuard {
     let mut mount = Command::new("mount");
     mount.args(["-t", "tmpfs", "-o", "size=160m", "tmpfs"]);

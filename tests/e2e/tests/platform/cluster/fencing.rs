@@ -18,7 +18,7 @@ fn platform() -> Platform {
     })
 }
 
-/// Adds a node behind a proxy, in a dedicated pool of the same name.
+/// Adds a node that reaches the coordinator through a proxy. The node gets its own pool, also called `name`.
 fn join(platform: &Platform, name: &str) -> (Proxy, SecondNode) {
     let address = platform.http().address;
     let proxy = Proxy::start(address, Random::seeded(name), Duration::from_millis(3));

@@ -11,7 +11,7 @@ use std::{fs, thread};
 
 /// Number of client threads that continuously write and read one value.
 const CLIENTS: usize = 3;
-/// Free space that is below a coordinator's required minimum, but not zero.
+/// Free disk space that is below the minimum that a coordinator requires, but not zero.
 const NEARLY_FULL_MIB: u64 = 32;
 
 /// Alternates between writing a unique value and reading, until `stop` is set.

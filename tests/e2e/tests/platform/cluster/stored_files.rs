@@ -15,7 +15,7 @@ fn any_file(folder: &Path) -> PathBuf {
     file.strip_prefix(folder).unwrap().to_owned()
 }
 
-/// One coordinator and a finished run that wrote `result.txt`.
+/// Starts a cluster with one coordinator and completes a run that writes `result.txt`. Also returns the run's id.
 fn cluster_with_a_run() -> (Cluster, String) {
     let mut cluster = Cluster::start(1);
     cluster.join_node("node-7", "1xT4");

@@ -1,4 +1,4 @@
-//! Scheduled prices and budgets, from the CLI to the ledger.
+//! End-to-end tests of budgets and scheduled price changes, from the CLI to the cost ledger.
 
 use crate::runs::guardrails::assert_rejected;
 use platform_e2e::{Platform, eventually};

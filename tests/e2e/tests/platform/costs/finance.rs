@@ -60,7 +60,7 @@ fn platform_in_october() -> Platform {
     platform
 }
 
-/// Executes one run each for `nlp` and `ads`, from shortly before `at_s` until after it.
+/// Executes one run each for the tenants `nlp` and `ads`, from shortly before the Unix time `at_s` until after it.
 fn run_across(platform: &Platform, at_s: i64) {
     set_clock(platform, at_s - 2);
     let runs = [("nlp", 1000), ("ads", 333)].map(|(tenant, milli)| {
@@ -98,7 +98,7 @@ fn ledger(platform: &Platform, since_us: &Value, until_us: &Value) -> Value {
     finish(command.args([since_us.to_string(), until_us.to_string()])).json()
 }
 
-/// The sums of `BilledCost` in millionths, by `x_ChargeType`.
+/// Sums the `BilledCost` column of a FOCUS cost export by `x_ChargeType`, in millionths of the currency unit.
 fn billed(file: &str) -> BTreeMap<&'static str, i64> {
     let mut sums = BTreeMap::new();
     for line in file.lines().skip(1) {

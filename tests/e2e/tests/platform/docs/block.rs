@@ -6,7 +6,7 @@ use std::process::Command;
 
 #[derive(Debug, PartialEq)]
 pub struct Block {
-    /// Line number of the opening fence.
+    /// Line of the docs page on which the code block opens.
     pub line: usize,
     pub action: Action,
 }
@@ -22,7 +22,7 @@ pub enum Action {
     Background(String),
     /// Name and content of a file to write.
     File(String, String),
-    /// Commands that cannot run here. Only their subcommands and flags are checked.
+    /// Commands that the test cannot run. It only checks that their `platform` subcommands and flags exist.
     Check(String),
     Ignore,
 }
@@ -44,7 +44,7 @@ impl Block {
         }
     }
 
-    /// The commands that run, if any.
+    /// Returns the shell commands that the test runs for this code block, if any.
     pub fn text(&self) -> Option<&str> {
         match &self.action {
             Action::Run(text) | Action::Background(text) => Some(text),

@@ -69,7 +69,7 @@ fn pages() -> Vec<String> {
     pages
 }
 
-/// Runs a page's blocks, stopping at the first that does not behave as documented.
+/// Runs the code blocks of a docs page, stopping at the first that does not behave as documented.
 fn run(page: &str) -> Result<(), String> {
     let content = fs::read_to_string(root().join(page)).map_err(|error| error.to_string())?;
     let blocks = blocks(&content, NEEDS)?;

@@ -1,6 +1,6 @@
 //! Compares a command's output with the documented output, ignoring numbers and times.
 
-/// Units that are masked together with the preceding number.
+/// Units that are ignored, along with the number before them, when output is compared with the docs.
 const UNITS: &[&str] = &["ms", "s", "min", "m", "h", "d", "MiB", "GiB"];
 
 /// Replaces each number, time and amount with `#`, and collapses whitespace.

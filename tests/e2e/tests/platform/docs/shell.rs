@@ -33,7 +33,7 @@ const READ_ONLY_COMMANDS: &[&str] = &[
 ];
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A page's shell. Dropping it kills all processes that the page started.
+/// The shell that runs one docs page's commands. Dropping it kills all processes that they started.
 pub struct Shell {
     folder: TempDir,
     process: Child,
@@ -41,7 +41,7 @@ pub struct Shell {
     /// Maps each documented port to a free port.
     ports: BTreeMap<u16, u16>,
     steps: usize,
-    /// Whether to switch to a member's token once the platform is up.
+    /// Whether to switch from the administrator's token to one with the `member` role once the platform is up.
     as_member: bool,
 }
 
@@ -98,7 +98,7 @@ impl Shell {
         }
     }
 
-    /// Executes a block. The error describes how the result differs from the page.
+    /// Executes a code block of a docs page. The error describes how the result differs from what the page shows.
     pub fn run(&mut self, block: &Block) -> Result<(), String> {
         match &block.action {
             Action::Run(text) => {
@@ -216,7 +216,7 @@ fn node_ready_probe() -> Exchange {
     }
 }
 
-/// Gives the shell a member's token, and checks that commands use it.
+/// Returns a command that switches the shell to a token with the `member` role, and the output that confirms it.
 fn become_member() -> Exchange {
     let create = "platform tokens create --user ada --role member --quiet";
     Exchange {

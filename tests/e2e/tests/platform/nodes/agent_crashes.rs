@@ -43,14 +43,14 @@ const COVERED_ELSEWHERE: [&str; 8] = [
     "signal",
 ];
 
-/// Maximum tries to reach a crash point before it counts as missed.
+/// Maximum tries to make the agent crash at a given operation, before that crash point counts as missed.
 const MAX_TRIES: u32 = 4;
 
-/// Writes a journal record as the SDK does.
+/// Shell commands that write a tracking record to the run's journal, as the SDK does.
 const TRACK: &str = r#"writer=$PLATFORM_SPOOL/$PLATFORM_RUN_ID/w-0000000000000001; mkdir -p $writer
 echo '{"s":1,"k":"tags","tags":{"a":"b"}}' > $writer/00000001.ndjson"#;
 
-/// A workload that drives the agent through crash points, as a process or in a container.
+/// A workload, run as a process or in a container, that makes the agent perform the operations to crash it at.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Scenario {
     Exit,
@@ -71,14 +71,14 @@ enum Scenario {
     Adopt,
 }
 
-/// A run and its expected outcome, regardless of agent crashes.
+/// A run and the outcome that it must have even if the agent crashes.
 struct Run {
     id: String,
     /// File to which the run writes progress markers. A container writes them to its log instead.
     markers: PathBuf,
     state: &'static str,
     expected_output: &'static str,
-    /// Whether installer output may precede the markers.
+    /// Whether the package installer's output may precede the progress markers that the run prints.
     is_installed: bool,
     /// A process that retries `platform exec` until it succeeds.
     exec_client: Option<KillOnDrop>,
@@ -493,7 +493,7 @@ impl<'a> Node<'a> {
     }
 }
 
-/// Extracts the crash point names from the agent's source code.
+/// Extracts from the agent's source code the names of the operations at which a crash can be injected.
 fn operations() -> BTreeSet<String> {
     let agent = concat!(env!("CARGO_MANIFEST_DIR"), "/../../agent");
     let mut folders = vec![PathBuf::from(agent)];

@@ -83,7 +83,7 @@ impl GpuFixture {
             .expect("failed to write the file");
     }
 
-    /// Returns the cgroup memory limits that were set through the driver.
+    /// Returns the per-cgroup GPU memory limits that the agent has set through the fake NVML driver.
     pub fn limits(&self) -> Vec<Value> {
         self.driver.limits()
     }

@@ -45,7 +45,7 @@ for place in ("169.254.169.254", 80), (address, port):
 const HELLO_SCRIPT: &str = r#"
 if [ "$RANK" = 0 ]; then mkfifo /tmp/open; [ "$(nc -l -p "$MASTER_PORT" <>/tmp/open)" = hello ]
 else until echo hello | nc "$MASTER_ADDR" "$MASTER_PORT"; do sleep 0.1; done; fi"#;
-/// Crash points in network setup and teardown. The first `ip` call is the agent's start-up probe.
+/// Steps of network setup and teardown at which to crash the agent. Its first `ip` call is only a start-up probe.
 const CRASH_POINTS: [&str; 5] = [
     "call Docker to create a network#1",
     "configure network links with ip#2",

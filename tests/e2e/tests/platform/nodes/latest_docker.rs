@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
 
-/// Set when the test re-executes itself in a private mount namespace.
+/// Environment variable that is set when the test re-executes itself in a private mount namespace.
 const INSIDE: &str = "PLATFORM_TEST_HAS_UNIFIED_GROUPS";
 /// Mounts cgroup v2. On a v1 host the hierarchy has no controllers, but works otherwise.
 const MOUNT: &str = r#"

@@ -107,7 +107,7 @@ fn runs_that_depend_on_a_failed_run_are_cancelled_or_rejected() {
     assert_rejected(&run(&secret), 4, &[&format!("{secret} does not exist")]);
 }
 
-/// Prints its array index and parameters, then blocks until the gate file exists.
+/// A script that prints its array index and parameters, then waits until the file named by its argument exists.
 const ELEMENT: &str = r#"
 import os, pathlib, sys, time
 import engineersofai_platform as platform
@@ -127,7 +127,7 @@ fn element_folder(platform: &Platform) -> (std::path::PathBuf, String) {
     (folder, gate)
 }
 
-/// Waits until the array's view has the expected field values.
+/// Waits until the API's response for the array has the field values in `expected`.
 #[track_caller]
 fn wait_for_array(platform: &Platform, array: &str, expected: &Value) -> Value {
     let path = format!("/v1/arrays/{array}");

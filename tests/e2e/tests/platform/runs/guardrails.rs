@@ -1,4 +1,4 @@
-//! Rejections: their exit codes, and messages that state the value, the allowed values and the fix.
+//! Tests that rejected requests get the right exit code, and a message with the bad value, allowed values and fix.
 
 use platform_e2e::{CommandOutput, Platform};
 use serde_json::json;

@@ -5,7 +5,7 @@ use platform_e2e::Platform;
 use platform_e2e::wait::eventually;
 use serde_json::json;
 
-/// Waits for the warning signal, prints its name and exits with 0.
+/// A script that waits for the signal sent before the time limit, prints the signal's name and exits with 0.
 pub const SAVES_WHEN_WARNED: &str = "\
 import signal, sys
 def save(number, _):

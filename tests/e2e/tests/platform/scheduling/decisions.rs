@@ -1,4 +1,4 @@
-//! Scheduling decisions are stored, listed by run and replayed from the log.
+//! Tests that scheduling decisions are stored, can be listed by run, and can be replayed from the Raft log.
 
 use platform_e2e::{Platform, eventually};
 use serde_json::{Value, json};

@@ -32,12 +32,12 @@ pub fn script(accuracy: &str, shift: u32) -> String {
         .replace("SHIFT", &shift.to_string())
 }
 
-/// Trains and registers the next version.
+/// Trains and registers the next version of the model `flowers`.
 fn train(platform: &Platform, accuracy: &str, shift: u32) {
     train_script(platform, shift as usize + 1, &script(accuracy, shift));
 }
 
-/// Runs a script that registers this version of `flowers`.
+/// Runs a script that registers the given version of the model `flowers`.
 pub fn train_script(platform: &Platform, version: usize, script: &str) {
     let folder = platform.code(&format!("flowers-{version}"), &[("train.py", script)]);
     platform

@@ -47,7 +47,7 @@ fn save_model(platform: &Platform) -> PathBuf {
     folder
 }
 
-/// Downloads a version's files into the layout that a node uses.
+/// Downloads a model version's files into the folder layout that a node uses.
 fn download_version(platform: &Platform, version: &Value, name: &str) -> PathBuf {
     let folder = platform.folder().join(name);
     for file in version["files"].as_array().expect("files") {

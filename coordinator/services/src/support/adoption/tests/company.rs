@@ -59,7 +59,7 @@ pub enum Event {
         version: u64,
         succeeds: bool,
     },
-    /// An off-platform GPU process starts, on the hour.
+    /// A process that the platform does not manage starts using a GPU, at the start of an hour.
     Outside {
         person: u64,
         hours: u64,

@@ -115,7 +115,7 @@ impl Browser {
         }
     }
 
-    /// Logs in at the provider. Returns the address of the platform's callback, not yet opened.
+    /// Logs in at the SSO provider. Returns the platform's callback URL without requesting it.
     #[track_caller]
     pub fn authorize(&mut self, url: &str, subject: &str) -> String {
         let page = self.submit_provider_forms(url, subject);

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Once;
 
-/// Must match `tests/sso/provider.js`.
+/// The platform's OIDC client secret. Must match `tests/sso/provider.js`.
 const CLIENT_SECRET: &str = "a secret: 100%+";
 
 /// A platform and its SSO provider. Groups `nlp` and `vision` map to those tenants, and `leads` to nlp's admins.
@@ -28,7 +28,7 @@ impl Drop for SsoFixture {
     }
 }
 
-/// The folder of the provider, with its packages installed.
+/// Returns the folder of the test SSO provider, with its npm packages installed.
 fn provider_folder() -> PathBuf {
     static INSTALL: Once = Once::new();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../sso");

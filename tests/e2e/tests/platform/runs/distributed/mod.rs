@@ -112,7 +112,7 @@ fn wait_for_end(cluster: &Cluster, run: &str, expected: &str) {
     assert_eq!(state, expected, "{}", log(cluster, run));
 }
 
-/// Preempts a run once it has reached `pauses.until_stopped`.
+/// Preempts a run once its script is waiting in the `pauses.until_stopped` helper.
 fn preempt(cluster: &Cluster, run: &str) {
     wait_for_log(cluster, run, &["waiting for the stop"]);
     // Submit from another folder, so that the project's platform.toml does not apply.
@@ -177,7 +177,7 @@ fn ddp_ends_with_equal_weights_after_preemption_failover_and_node_loss() {
     assert!(tracked["first_failure"].is_null(), "{tracked:#}");
 }
 
-/// Step 6 lies between periodic checkpoints, so resuming there proves that the run saved on preemption.
+/// Checks that a preempted run resumes at step 6. No periodic checkpoint falls there, so it saved on preemption.
 fn resumes_at_step_6(line: &str) {
     let Some(cluster) = start(1, None) else {
         return;
