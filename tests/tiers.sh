@@ -13,10 +13,11 @@ DEFAULT_E2E=(
   deployments::registered_model_is_validated_staged_and_served
 )
 
-# Tests of all other crates run in the default tier, except these: they need Docker, PostgreSQL or root.
+# Tests of all other crates run in the default tier, except these: they need Docker, PostgreSQL, MinIO or root.
 SYSTEM=(
   on_postgres
   on_docker
+  on_minio
   network::firewall::tests::
   crashes::container_ignoring_sigterm_is_killed_after_agent_crash
   only_killed_but_stuck_process_counts_as_hung

@@ -71,12 +71,15 @@ pub const PEOPLE_LEVEL: u32 = 13;
 /// small runs to make room, and round-robin among runs that have waited too long.
 pub const TIME_SHARING_LEVEL: u32 = 14;
 
-/// This build's feature level. Coordinators and agents exchange it to avoid using unsupported features.
-pub const FEATURE_LEVEL: u32 = 16;
-
 /// Feature level that adds checkpoint restore, stored outputs, stall detection, and time slicing only of resumable
 /// runs.
 pub const CHECKPOINTS_LEVEL: u32 = 15;
 
 /// Feature level that adds repair of stored files, replica spreading, self-service tokens and user removal.
 pub const INTEGRITY_LEVEL: u32 = 16;
+
+/// Object storage, deletion and retention, archiving of ended runs, CA rotation and provider-specific SSO settings.
+pub const OPERATIONS_LEVEL: u32 = 17;
+
+/// This build's feature level. Coordinators and agents exchange it to avoid using unsupported features.
+pub const FEATURE_LEVEL: u32 = 17;
