@@ -7,6 +7,8 @@ use coordinator_driver::storage::{
 };
 use coordinator_replica::{RestoredState, decode_entry};
 use coordinator_services::credentials::member::{Member, MemberError, check_unused};
+use coordinator_services::credentials::secrets::random_hex;
+use platform_spec::{BucketRecord, BucketUrl};
 use raft::eraftpb::{EntryType, SnapshotMetadata};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
@@ -26,6 +28,33 @@ pub struct Summary {
     pub outbox: usize,
     /// Sequence number of the newest outbox record. A database restored with this backup must have no later record.
     pub outbox_sequence: u64,
+    /// The bucket in which the installation stored its files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bucket: Option<BucketUrl>,
+}
+
+/// Where the files of a restored installation are.
+#[derive(Debug, Clone)]
+pub enum RestoredFiles {
+    /// In the data folder. If a bucket is given, the coordinator moves them there.
+    OnDisk(Option<BucketUrl>),
+    InBucket(BucketUrl),
+}
+
+impl RestoredFiles {
+    /// Uses a new installation id, so that a trial restore cannot change the bucket of the original installation.
+    fn into_record(self) -> Result<Option<BucketRecord>, BackupError> {
+        let owner = random_hex::<16>().map_err(|error| BackupError::Rejected(error.to_string()))?;
+        let (url, is_in_use) = match self {
+            Self::OnDisk(url) => (url, false),
+            Self::InBucket(url) => (Some(url), true),
+        };
+        Ok(url.map(|url| BucketRecord {
+            url,
+            owner,
+            is_in_use,
+        }))
+    }
 }
 
 /// Errors from inspecting or restoring a backup, or from quorum recovery.
@@ -138,6 +167,7 @@ pub fn recover(data_folder: &Path, reason: &str) -> Result<Survivor, BackupError
 /// Verifies and summarizes a backup. Fails if it is corrupt or has an unsupported version.
 pub fn inspect(file: &Path) -> Result<Summary, BackupError> {
     let (_, state) = load_snapshot(file)?;
+    let bucket = state.cluster().bucket.clone();
     Ok(Summary {
         index: state.index(),
         time_us: state.time_us(),
@@ -148,6 +178,7 @@ pub fn inspect(file: &Path) -> Result<Summary, BackupError> {
         tokens: state.tokens().len(),
         outbox: state.outbox().len(),
         outbox_sequence: state.outbox_sequence(),
+        bucket: bucket.filter(|one| one.is_in_use).map(|one| one.url),
     })
 }
 
@@ -157,6 +188,7 @@ pub fn restore(
     file: &Path,
     data_folder: &Path,
     address: Option<&str>,
+    files: RestoredFiles,
 ) -> Result<Summary, BackupError> {
     let summary = inspect(file)?;
     match address {
@@ -166,6 +198,7 @@ pub fn restore(
     let (metadata, mut state) = load_snapshot(file)?;
     // Forget the old cluster's members, because their certificates come from a different CA.
     state.leave_cluster();
+    state.restore_bucket(files.into_record()?);
     state.reset_after_restore(coordinator_driver::now_us());
     let folder = data_folder.join("raft");
     save_first_snapshot(&folder, 1, &metadata, &state)?;

@@ -1,5 +1,6 @@
 //! Settings of a coordinator.
 
+use coordinator_services::blobs::bucket::FilesConfig;
 use coordinator_tracking::Database;
 use metrics_exporter_prometheus::PrometheusHandle;
 use platform_transport::Certificate;
@@ -13,6 +14,7 @@ pub struct CoordinatorConfig {
     pub data_folder: PathBuf,
     /// Database of the tracking store. Defaults to SQLite in the data folder.
     pub database: Option<Database>,
+    pub files: FilesConfig,
     /// Listen address. Must be loopback unless the coordinator is a cluster member.
     pub listen: SocketAddr,
     /// Public TLS certificate that a cluster member presents to browsers.

@@ -23,6 +23,8 @@ use coordinator_driver::{DriverConfig, DriverHandle, DriverThread};
 use coordinator_replica::ReplicaConfig;
 use coordinator_services::agents::exec::ExecSessions;
 use coordinator_services::agents::sessions;
+use coordinator_services::blobs::bucket::BucketSetting;
+pub use coordinator_services::blobs::bucket::FilesConfig;
 use coordinator_services::blobs::{Blobs, Replication};
 use coordinator_services::credentials::encryption::{self, SecretCipher};
 use coordinator_services::credentials::member::{self, Member};
@@ -46,6 +48,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Time that in-flight requests get to finish at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
+/// Maximum wait for the bucket at start-up. After that, the coordinator starts and keeps trying in the background.
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct Coordinator {
     pub address: SocketAddr,
@@ -136,7 +140,8 @@ pub async fn start(
     tracking = tracking.with_version_allocator(version_allocator(&driver));
     let local_blobs = BlobStore::open(&folder.join("blobs")).await?;
     let local_blobs = local_blobs.with_reserve(reserve("blobs")?);
-    let blobs = Blobs::new(local_blobs.clone(), peers);
+    let bucket = BucketSetting::new(config.files.clone(), driver.clone());
+    let blobs = Blobs::new(local_blobs.clone(), peers, bucket);
     let own_id = member.as_ref().map_or(1, |member| member.info.id);
     let replication = Arc::new(Replication::new(
         own_id,
@@ -145,6 +150,10 @@ pub async fn start(
         tracking.clone(),
     ));
     let tokens = LocalTokens::load_or_create(&driver, member.as_deref(), &config).await?;
+    blobs
+        .setting()
+        .check_config()
+        .map_err(|error| CoordinatorError::Start(error.to_string()))?;
     let run_tokens = RunTokens::new(&encryption::key_material(member.as_deref(), folder)?);
     let agent_sessions = sessions::AgentSessions::new(run_tokens.clone());
     let traffic = traffic::Traffic::default();
@@ -212,6 +221,7 @@ pub async fn start(
         background
             .spawn(async move { member::maintain(member, member_driver, member_shutdown).await });
     }
+    let _ = tokio::time::timeout(BUCKET_TIMEOUT, Box::pin(app.blobs.setting().poll())).await;
     let server = tokio::spawn(listener::serve(listener, tls, router, shutdown.clone()));
     tracing::info!(%address, "coordinator listening");
     Ok(Coordinator {

@@ -5,6 +5,7 @@
 
 mod adoption;
 mod amounts;
+mod buckets;
 mod dual;
 mod error;
 mod feature_levels;
@@ -21,6 +22,7 @@ pub mod tracking;
 
 pub use adoption::*;
 pub use amounts::*;
+pub use buckets::*;
 pub use error::*;
 pub use feature_levels::*;
 pub use files::*;

@@ -61,6 +61,11 @@ where
         })
     }
 
+    /// Like [`Self::external`], but reuses connections.
+    pub fn external_pooled() -> Self {
+        Self::new(Connector::external())
+    }
+
     fn build(connector: Connector, configure: impl FnOnce(&mut Builder) -> &mut Builder) -> Self {
         let mut settings = Client::builder(TokioExecutor::new());
         Self {

@@ -5,6 +5,7 @@ use agent_runtime::binds::Bind;
 use clap::{Args, Subcommand, ValueEnum};
 use cli_client::parse::{self, duration};
 use cli_output::failure::Failure;
+use platform_spec::BucketUrl;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -168,6 +169,16 @@ pub struct Coordinator {
         hide_env_values = true
     )]
     pub database: Option<String>,
+    /// Bucket for artifacts, models, checkpoints, logs and code: s3://BUCKET/PREFIX, gs://... or az://... Existing files
+    /// are moved there [default: the bucket already in use, or the data folder]
+    #[arg(
+        long,
+        global = true,
+        value_name = "URL",
+        env = "PLATFORM_FILES",
+        hide_env_values = true
+    )]
+    pub files: Option<BucketUrl>,
     /// Address to listen on; must be loopback unless in a cluster; port 0 picks a free port [default: 127.0.0.1:7477,
     /// or the advertised port on all interfaces]
     #[arg(long, global = true, value_name = "ADDR:PORT")]

@@ -7,6 +7,7 @@ pub use crate::access::commands::*;
 pub use crate::arrays::commands::*;
 pub use crate::audit::commands::*;
 pub use crate::budgets::commands::*;
+pub use crate::cluster::bucket::SetBucket;
 pub use crate::cluster::commands::*;
 pub use crate::deployments::commands::*;
 pub use crate::health::commands::*;
@@ -151,6 +152,7 @@ commands! {
     RemoveCoordinator(RemoveCoordinator) = "coordinator.remove",
     RecoverCluster(RecoverCluster) = "cluster.recover",
     AdoptRules(AdoptRules) = "cluster.rules",
+    SetBucket(SetBucket) = "storage.bucket",
     RevokeAgent(RevokeAgent) = "agent.revoke",
     Deploy(Deploy) = "deployment.deploy",
     Consent(Consent) = "deployment.consent",

@@ -66,6 +66,18 @@ impl FileLocations {
         &self.files
     }
 
+    /// Returns the number of files that `member` stores, or `None` if it did not respond.
+    pub fn count_on(&self, member: u64) -> Option<usize> {
+        self.stored.get(&member).map(BTreeSet::len)
+    }
+
+    /// Leaves out files that need no copy on the coordinators.
+    pub fn exclude(&mut self, is_excluded: impl Fn(&FileId) -> bool) {
+        for files in self.stored.values_mut().chain([&mut self.files]) {
+            files.retain(|file| !is_excluded(file));
+        }
+    }
+
     fn holders(&self, file: &FileId) -> impl Iterator<Item = u64> {
         let holding = self
             .stored

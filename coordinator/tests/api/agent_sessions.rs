@@ -31,6 +31,7 @@ struct Platform {
 async fn platform() -> Platform {
     let folder = tempfile::tempdir().unwrap();
     let config = CoordinatorConfig {
+        files: coordinator::FilesConfig::default(),
         data_folder: folder.path().join("coordinator"),
         database: None,
         listen: "127.0.0.1:0".parse().unwrap(),
@@ -606,6 +607,7 @@ async fn user_and_agent_tokens_are_not_interchangeable() {
 async fn standalone_coordinator_rejects_non_loopback_address() {
     let folder = tempfile::tempdir().unwrap();
     let config = CoordinatorConfig {
+        files: coordinator::FilesConfig::default(),
         data_folder: folder.path().join("coordinator"),
         database: None,
         listen: "0.0.0.0:0".parse().unwrap(),

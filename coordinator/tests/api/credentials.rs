@@ -52,6 +52,7 @@ async fn bootstrap_with(certificate: Option<Certificate>) -> Founder {
     drop(free);
     let member = Member::bootstrap(&data_folder, &listen.to_string()).unwrap();
     let config = CoordinatorConfig {
+        files: coordinator::FilesConfig::default(),
         data_folder,
         database: None,
         listen,

@@ -63,6 +63,7 @@ impl Platform {
 
     pub async fn start_in(folder: TempDir, database: Option<Database>) -> Self {
         let config = CoordinatorConfig {
+            files: coordinator::FilesConfig::default(),
             data_folder: folder.path().join("coordinator"),
             database,
             listen: "127.0.0.1:0".parse().unwrap(),

@@ -353,6 +353,20 @@ pub fn table(policy: &Value) -> Vec<AccessRow> {
             budget,
             Anyone(PlatformAdmin),
         ),
+        (
+            "GET",
+            "/v1/storage/files",
+            "",
+            none(),
+            Anyone(PlatformAdmin),
+        ),
+        (
+            "PUT",
+            "/v1/storage/files",
+            "",
+            json!({"url": "not a bucket"}),
+            Anyone(PlatformAdmin),
+        ),
         ("GET", "/v1/cluster", "", none(), Anyone(Viewer)),
         (
             "GET",

@@ -20,6 +20,8 @@ pub struct Cluster {
     binary: PathBuf,
     /// URL of the shared PostgreSQL database. If `None`, each coordinator uses SQLite.
     database: Option<String>,
+    /// Extra environment variables for coordinators.
+    variables: Vec<(String, String)>,
     /// Set if each process runs in its own network namespace.
     network: Option<VirtualNetwork>,
     coordinators: Vec<Coordinator>,
@@ -104,6 +106,11 @@ impl Cluster {
         Self::start_inner(earlier, count, database, None)
     }
 
+    /// Sets environment variables for the coordinators that start or restart from now on.
+    pub fn set_environment(&mut self, variables: Vec<(String, String)>) {
+        self.variables = variables;
+    }
+
     /// Uses `binary` for all later processes and commands.
     pub fn upgrade_to(&mut self, binary: PathBuf) {
         self.binary = binary;
@@ -139,6 +146,7 @@ impl Cluster {
             folder,
             binary: binary.to_owned(),
             database,
+            variables: Vec::new(),
             network,
             coordinators: Vec::new(),
             agents: Vec::new(),
@@ -236,6 +244,7 @@ impl Cluster {
             .arg(self.data(id))
             .args(["--listen", &address.to_string()])
             .env("PLATFORM_HOME", home)
+            .envs(self.variables.clone())
             .envs(self.database.iter().map(|url| ("PLATFORM_DATABASE", url)));
         self.spawn(&mut command, &format!("coordinator-{id}"))
     }

@@ -14,11 +14,13 @@ use cli_client::{Client, Global, config};
 use cli_output::failure::{Failure, Outcome, exit, on_path};
 use cli_output::tables::pairs;
 use cli_output::{Printer, amounts};
+use coordinator::backup::RestoredFiles;
 use coordinator::{Database, backup};
 use futures::StreamExt as _;
 use http_body_util::BodyExt as _;
 use indicatif::ProgressBar;
 use platform_proto::http::BackupContents;
+use platform_spec::BucketUrl;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -77,6 +79,15 @@ pub struct Restore {
         hide_env_values = true
     )]
     database: Option<String>,
+    /// Bucket for the files, such as s3://BUCKET/PREFIX [default: the data folder; for a snapshot file, the bucket that
+    /// it names]
+    #[arg(
+        long,
+        value_name = "URL",
+        env = "PLATFORM_FILES",
+        hide_env_values = true
+    )]
+    files: Option<BucketUrl>,
     /// Restore even if some files are missing or damaged
     #[arg(long)]
     allow_missing: bool,
@@ -245,8 +256,9 @@ async fn create(
         files: Vec::new(),
         unavailable: Vec::new(),
     };
+    let unavailable = BTreeSet::from_iter(&listed.unavailable);
     let mut downloads = futures::stream::iter(&listed.files)
-        .map(|sha256| save_file(client, folder, sha256, &bar))
+        .map(|sha256| save_file(client, folder, sha256, !unavailable.contains(sha256), &bar))
         .buffered(CONCURRENT_DOWNLOADS)
         .zip(futures::stream::iter(&listed.files));
     let mut file_bytes = 0;
@@ -297,11 +309,15 @@ async fn save_file(
     client: &Client,
     folder: &Path,
     sha256: &str,
+    is_available: bool,
     bar: &ProgressBar,
 ) -> Result<Option<u64>, Failure> {
     let path = blob_path(folder, sha256)?;
     if let Some(size_bytes) = intact_size(&path, sha256) {
         return Ok(Some(size_bytes));
+    }
+    if !is_available {
+        return Ok(None);
     }
     let partial = part_path(folder, sha256).with_extension("partial");
     let mut last_failure = to_failure(format!("checksum mismatch in downloaded file {sha256}"));
@@ -328,8 +344,17 @@ pub async fn restore(printer: &Printer, args: Restore) -> Outcome {
     if args.file.is_dir() {
         print(printer, &restore_folder(printer, &args, &data).await?)?;
     } else {
-        let state =
-            backup::restore(&args.file, &data, args.address.as_deref()).map_err(to_failure)?;
+        let files = match backup::inspect(&args.file).map_err(to_failure)?.bucket {
+            Some(original) => {
+                let url = args.files.clone().unwrap_or(original);
+                printer.note(&format!("the restored installation only reads {url}. If it replaces the original one, start it and run: \
+                     platform storage migrate --files {url} --take-over"));
+                RestoredFiles::InBucket(url)
+            }
+            None => RestoredFiles::OnDisk(args.files.clone()),
+        };
+        let state = backup::restore(&args.file, &data, args.address.as_deref(), files)
+            .map_err(to_failure)?;
         printer.result(&state, |_| summary_text(&state))?;
         printer.note(
             "a snapshot contains only cluster state: restore the database and the files separately",
@@ -405,6 +430,7 @@ async fn restore_folder(
         &part_path(folder, &manifest.snapshot),
         data,
         args.address.as_deref(),
+        RestoredFiles::OnDisk(args.files.clone()),
     )
     .map_err(to_failure)?;
     Ok(contents)

@@ -25,8 +25,26 @@ pub fn cells(storage: &StorageView, id: u64) -> [String; 2] {
     [missing, free].map(|cell| cell.unwrap_or_else(|| "?".to_owned()))
 }
 
+/// Describes where the files are, if a bucket is set.
+fn bucket_files(storage: &StorageView) -> Option<String> {
+    let bucket = storage.bucket.as_ref()?;
+    let count = bucket
+        .files
+        .map_or("?".to_owned(), |count| count.to_string());
+    Some(
+        match storage
+            .files
+            .saturating_sub(bucket.files.unwrap_or(0) + storage.unavailable)
+        {
+            0 => format!("{count} in {}", bucket.url),
+            waiting => format!("{count} in {}, {waiting} waiting on disk", bucket.url),
+        },
+    )
+}
+
 pub fn standalone_fields(storage: &StorageView) -> Vec<(&'static str, String)> {
-    let mut fields = vec![("files", storage.files.to_string())];
+    let files = bucket_files(storage).unwrap_or_else(|| storage.files.to_string());
+    let mut fields = vec![("files", files)];
     for (_, disk) in disks(storage) {
         fields.push(("disk free", free_space(disk)));
         fields.push(("reserved for the log", bytes(disk.reserve_bytes)));
@@ -47,9 +65,11 @@ pub fn files(storage: &StorageView) -> String {
     let problems: Vec<String> = problems
         .map(|(count, label)| format!("{count} {label}"))
         .collect();
-    match problems.is_empty() {
-        true => format!("{}, fully replicated", storage.files),
-        false => format!("{}: {}", storage.files, problems.join(", ")),
+    match (bucket_files(storage), problems.is_empty()) {
+        (Some(files), true) => files,
+        (Some(files), false) => format!("{files}; {}", problems.join(", ")),
+        (None, true) => format!("{}, fully replicated", storage.files),
+        (None, false) => format!("{}: {}", storage.files, problems.join(", ")),
     }
 }
 
@@ -78,6 +98,13 @@ pub fn warnings(storage: &StorageView) -> String {
             bytes(disk.free_bytes),
             bytes(disk.reserve_bytes)
         );
+    }
+    if let Some(problem) = storage
+        .bucket
+        .as_ref()
+        .and_then(|bucket| bucket.problem.as_ref())
+    {
+        text += &format!("\nwarning: cannot store files in the bucket: {problem}\n");
     }
     if storage.unavailable > 0 {
         text += &format!(

@@ -69,6 +69,7 @@ pub async fn run(global: &Global, printer: &Printer, args: Coordinator) -> Outco
         database,
         listen,
         certificate,
+        files: coordinator::FilesConfig::from_env(args.files),
         lease: args.lease,
         local_user: local_user(),
         metrics: Some(init_metrics()?),

@@ -16,6 +16,7 @@ use cli_output::tables::pairs;
 use cli_output::{Paint, Printer};
 use coordinator::CoordinatorConfig;
 use platform_proto::http::NodeView;
+use platform_spec::BucketUrl;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -48,6 +49,15 @@ pub struct Up {
     /// Data folder [default: $PLATFORM_HOME/data]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
+    /// Bucket for artifacts, models, checkpoints, logs and code: s3://BUCKET/PREFIX, gs://... or az://... Existing files
+    /// are moved there [default: the bucket already in use, or the data folder]
+    #[arg(
+        long,
+        value_name = "URL",
+        env = "PLATFORM_FILES",
+        hide_env_values = true
+    )]
+    pub files: Option<BucketUrl>,
     /// Loopback address to listen on; port 0 picks a free port
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:7477")]
     pub listen: SocketAddr,
@@ -82,6 +92,7 @@ pub async fn run(printer: &Printer, args: Up) -> Outcome {
         database: None,
         listen: args.listen,
         certificate: None,
+        files: coordinator::FilesConfig::from_env(args.files),
         lease: args.lease,
         local_user: local_user(),
         metrics: Some(init_metrics()?),

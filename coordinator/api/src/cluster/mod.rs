@@ -1,6 +1,7 @@
 //! Coordinators, nodes and their agents, and the settings of the cluster.
 
 pub(crate) mod agents;
+pub(crate) mod bucket;
 mod convert;
 pub(crate) mod members;
 pub(crate) mod nodes;

@@ -13,7 +13,7 @@ use platform_spec::{INTEGRITY_LEVEL, Role};
 use std::collections::BTreeSet;
 
 /// Returns the coordinators that respond to heartbeats. Requests to the others would time out.
-fn reachable(status: &GroupStatus) -> BTreeSet<u64> {
+pub(super) fn reachable(status: &GroupStatus) -> BTreeSet<u64> {
     let responding = status
         .members
         .iter()
@@ -65,8 +65,10 @@ pub async fn view(app: &App, role: Role) -> Option<StorageView> {
         missing_files: *missing,
         disk: disks.get(id).map(disk_view),
     });
+    let in_bucket = report.bucket.as_ref().and_then(|bucket| bucket.files);
     Some(StorageView {
-        files: health.total,
+        files: health.total + in_bucket.unwrap_or(0),
+        bucket: report.bucket,
         under_replicated: health.under_replicated,
         single_copy: health.single_copy,
         unavailable: health.unavailable,
@@ -89,7 +91,11 @@ pub async fn check_removal(app: &App, status: &GroupStatus, id: u64) -> Result<(
         return Ok(());
     };
     let references = app.replication.load_references().await;
-    let (survey, _) = app.replication.survey(&members, &reachable(status)).await;
+    let (mut survey, _) = app.replication.survey(&members, &reachable(status)).await;
+    let references = match app.blobs.subtract_bucket(&mut survey).await {
+        Ok(_) => references.map_err(|error| ("database", error.to_string())),
+        Err(error) => Err(("bucket", error.to_string())),
+    };
     let mut remaining = voters(status, &members);
     remaining.retain(|voter| *voter != id);
     let wait = "wait until `platform cluster status` shows no under-replicated files";
@@ -109,9 +115,9 @@ pub async fn check_removal(app: &App, status: &GroupStatus, id: u64) -> Result<(
                 .to_owned(),
             "check the other coordinators with `platform cluster status`, and try again".to_owned(),
         ),
-        (Ok(()), Err(error)) if !survey.health().missing.contains_key(&id) => (
+        (Ok(()), Err((store, error))) if !survey.health().missing.contains_key(&id) => (
             format!("may have the last copy of some files; the check failed: {error}"),
-            "try again when the database is available".to_owned(),
+            format!("try again when the {store} is available"),
         ),
         (Ok(()), _) => return Ok(()),
     };
@@ -144,7 +150,8 @@ pub async fn files(Call { app, identity }: Call) -> Result<Json<BackupContents>,
     })?;
     app.replication.load_references().await?;
     let reachable = reachable(&app.driver.status().await?);
-    let (survey, _) = app.replication.survey(&members, &reachable).await;
+    let (mut survey, _) = app.replication.survey(&members, &reachable).await;
+    let in_bucket = app.blobs.subtract_bucket(&mut survey).await?;
     // Each stored file is on a majority of coordinators, so the list is complete only if a majority responded.
     let responded = survey.health().missing.len();
     if responded < write_quorum(members.len()) {
@@ -155,7 +162,13 @@ pub async fn files(Call { app, identity }: Call) -> Result<Json<BackupContents>,
         return Err(ApiError::unavailable(message).hint("platform cluster status"));
     }
     Ok(Json(BackupContents {
-        files: survey.files().iter().map(|file| hex(file)).collect(),
+        files: survey
+            .files()
+            .iter()
+            .chain(in_bucket.keys())
+            .map(|file| hex(file))
+            .collect(),
+        unavailable: survey.unavailable().map(|file| hex(file)).collect(),
         partial_database: app.tracking.is_partial() && members.len() > 1,
     }))
 }

@@ -6,7 +6,7 @@ use super::builder::{Describe, Operation, Routes, routes};
 use super::health::{health, prometheus};
 use super::openapi::document;
 use crate::access::{audit, invitations, logins, offboarding, secrets, sessions, sso, tokens};
-use crate::cluster::{members, nodes, notifications, settings, storage};
+use crate::cluster::{bucket, members, nodes, notifications, settings, storage};
 use crate::costs::{budgets, finance, report, waste};
 use crate::runs::{
     arrays, decisions, exec, handlers as runs, history, logs, outputs, pipelines, queue, schedules,
@@ -362,6 +362,11 @@ pub fn authenticated_routes() -> Routes {
         read_database = GET "/v1/cluster/database", Anyone(PlatformAdmin) => storage::database;
         /// List all stored files, for a backup
         list_stored_files = GET "/v1/cluster/files", Anyone(PlatformAdmin) => storage::files;
+        /// Count the files in the bucket and on the coordinators' disks
+        count_files = GET "/v1/storage/files", Anyone(PlatformAdmin) => bucket::counts;
+        /// Store all files in a bucket
+        /// Existing files are moved in the background. The response is 409 if another installation uses the prefix.
+        set_bucket = PUT "/v1/storage/files", Anyone(PlatformAdmin) => bucket::attach;
         /// Remove a coordinator from the cluster
         /// The response is 409 if it has, or may have, the last copy of a file.
         remove_coordinator = DELETE "/v1/cluster/coordinators/{coordinator}", Anyone(PlatformAdmin) => members::remove;

@@ -1,5 +1,6 @@
 //! Cluster membership, join tokens and the feature level.
 
+pub(crate) mod bucket;
 pub(crate) mod commands;
 mod rules;
 mod types;

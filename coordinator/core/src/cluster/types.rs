@@ -1,6 +1,6 @@
 //! Coordinators, join tokens and credentials.
 
-use platform_spec::NodeName;
+use platform_spec::{BucketRecord, NodeName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -12,6 +12,9 @@ pub struct Cluster {
     pub feature_level: u32,
     /// Last assigned coordinator id. Ids are never reused.
     pub last_coordinator: u64,
+    /// The bucket for files. Without one, they are stored on the coordinators' disks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bucket: Option<BucketRecord>,
     /// Coordinators by id. Empty in standalone mode.
     pub coordinators: BTreeMap<u64, Coordinator>,
     /// Unused join tokens, by the BLAKE3 of their secret.

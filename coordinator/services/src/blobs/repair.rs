@@ -2,13 +2,14 @@
 //!
 //! This file does the I/O. The rules are in `coordinator_replica::files`.
 
-use super::{Blobs, FetchOutcome, scrub};
+use super::{Blobs, FetchOutcome, mover, scrub};
 use coordinator_driver::DriverHandle;
 use coordinator_driver::peers::inventory;
 use coordinator_replica::files::{FileId, FileLocations, Health};
 use coordinator_tracking::{DiskSpace, Tracking, TrackingError, blob_id, hex};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use platform_proto::http::BucketView;
 use platform_spec::INTEGRITY_LEVEL;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,6 +21,8 @@ const MIN_PAUSE: Duration = Duration::from_secs(3);
 const PAUSE_PER_FILE: Duration = Duration::from_micros(500);
 /// Pause between repair rounds on a standalone coordinator, where a round only updates the metrics.
 const STANDALONE_PAUSE: Duration = Duration::from_secs(60);
+/// Additional pause while the bucket works. A round then only updates the metrics, and providers bill for listings.
+const BUCKET_PAUSE: Duration = Duration::from_secs(300);
 const MEMBERSHIP_POLL: Duration = Duration::from_millis(250);
 const REFERENCES_INTERVAL: Duration = Duration::from_secs(3600);
 const LIST_TIMEOUT: Duration = Duration::from_secs(45);
@@ -31,7 +34,9 @@ const MAX_NAMED_FILES: usize = 100;
 /// File and disk health, as shown by `platform cluster status`.
 #[derive(Clone)]
 pub struct Report {
+    /// Health of the files that are not in the bucket.
     pub health: Health,
+    pub bucket: Option<BucketView>,
     /// Hashes of up to `MAX_NAMED_FILES` files that no reachable coordinator has.
     pub unavailable: Vec<String>,
     pub disks: BTreeMap<u64, DiskSpace>,
@@ -151,11 +156,22 @@ impl Replication {
         };
         if !cached.as_ref().is_some_and(is_current) {
             let started = Instant::now();
-            let (survey, disks) = self.survey(&members, &reachable).await;
-            let lifetime =
-                Duration::from_secs((survey.files().len() / FILES_PER_CACHED_SECOND) as u64);
+            let (mut survey, disks) = self.survey(&members, &reachable).await;
+            let listed = self.blobs.subtract_bucket(&mut survey).await;
+            let in_bucket = listed.as_ref().ok().map(BTreeMap::len);
+            let setting = self.blobs.setting();
+            let bucket = setting.url().map(|url| BucketView {
+                url: url.into(),
+                files: in_bucket,
+                problem: setting
+                    .problem()
+                    .or(listed.err().map(|error| error.to_string())),
+            });
+            let files = survey.files().len() + in_bucket.unwrap_or(0);
+            let lifetime = Duration::from_secs((files / FILES_PER_CACHED_SECOND) as u64);
             *cached = Some(Report {
                 health: survey.health(),
+                bucket,
                 unavailable: survey
                     .unavailable()
                     .take(MAX_NAMED_FILES)
@@ -175,6 +191,8 @@ impl Replication {
         tokio::join!(
             self.repair_loop(),
             self.references_loop(),
+            self.blobs.setting.run(),
+            mover::run(&self.blobs),
             scrub::run(&self.blobs)
         );
     }
@@ -203,18 +221,32 @@ impl Replication {
             if self.blobs.peers.is_none() {
                 sleep(STANDALONE_PAUSE).await;
             }
-            while Instant::now() < next && self.members() == members {
+            while self.members() == members {
+                let extra = if self.uses_bucket().await {
+                    BUCKET_PAUSE
+                } else {
+                    Duration::ZERO
+                };
+                if Instant::now() >= next + extra {
+                    break;
+                }
                 sleep(MEMBERSHIP_POLL).await;
             }
         }
     }
 
+    async fn uses_bucket(&self) -> bool {
+        matches!(self.blobs.writable_bucket().await, Ok(Some(_)))
+    }
+
     /// Runs one round of fetching the files that this coordinator lacks. Returns the number of files in the cluster.
     async fn repair(&self, members: &BTreeSet<u64>) -> usize {
-        let (survey, disks) = self.survey(members, members).await;
+        let (mut survey, disks) = self.survey(members, members).await;
+        let listed = self.blobs.subtract_bucket(&mut survey).await;
+        let total = survey.files().len() + listed.map_or(0, |listed| listed.len());
         let (health, repairs) = (survey.health(), survey.repairs(self.own_id));
         drop(survey);
-        metrics::gauge!("coordinator_files").set(health.total as f64);
+        metrics::gauge!("coordinator_files").set(total as f64);
         metrics::gauge!("coordinator_files_under_replicated").set(health.under_replicated as f64);
         metrics::gauge!("coordinator_files_unavailable").set(health.unavailable as f64);
         let disk = disks.get(&self.own_id);
@@ -224,10 +256,10 @@ impl Replication {
         if health.under_replicated + health.unavailable > 0 {
             self.blobs.replicated_hashes().clear();
         }
-        if !disk.is_some_and(DiskSpace::is_full) {
+        if !disk.is_some_and(DiskSpace::is_full) && !self.uses_bucket().await {
             self.pull(repairs).await;
         }
-        health.total
+        total
     }
 
     async fn pull(&self, repairs: Vec<(FileId, Vec<u64>)>) {
@@ -248,7 +280,7 @@ impl Replication {
             match copies.next().await {
                 Some(Ok(FetchOutcome::Stored)) => copied += 1,
                 // Report nothing here: files that stay missing appear in the cluster status.
-                Some(Ok(FetchOutcome::Remote { .. } | FetchOutcome::Missing)) => {}
+                Some(Ok(FetchOutcome::Remote { .. } | FetchOutcome::Missing { .. })) => {}
                 Some(Err(error)) => last_error = Some(error),
                 None => break,
             }

@@ -32,7 +32,9 @@ async fn pass(blobs: &Blobs) -> Result<(), BlobError> {
     files.rotate_left(start);
     for file in files {
         let sha256 = hex(&file);
-        if let Err(error) = read(blobs, &sha256).await {
+        if let Err(error) = read(blobs, &sha256).await
+            && !matches!(error, BlobError::NotFound(_))
+        {
             metrics::counter!("coordinator_scrub_errors_total").increment(1);
             let repaired = matches!(blobs.fetch(&sha256).await, Ok(FetchOutcome::Stored));
             tracing::error!(sha256, repaired, %error, "integrity check found an unreadable file");

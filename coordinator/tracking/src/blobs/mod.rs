@@ -56,7 +56,7 @@ pub enum BlobError {
     /// The blob is corrupt on disk. It has been quarantined and can be uploaded again.
     #[error(
         "blob {sha256} was damaged on disk and cannot be read: upload the file again, or restore {file} in \
-         the artifact store folder from a backup"
+         the artifact store from a backup"
     )]
     Damaged { sha256: String, file: String },
     #[error("blob {0} not found")]
@@ -310,6 +310,14 @@ impl BlobStore {
             Ok(()) => Ok(true),
             Err(BlobError::Damaged { .. } | BlobError::NotFound(_)) => Ok(false),
             Err(error) => Err(error),
+        }
+    }
+
+    /// Deletes a blob that is now stored elsewhere.
+    pub async fn remove_moved(&self, sha256: &str) -> Result<(), BlobError> {
+        match self.store.delete(&location(sha256)?).await {
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Coordinator cluster status, membership and joining.
 
+use super::bucket::BucketView;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -42,6 +43,9 @@ pub struct StorageView {
     pub may_fail: usize,
     /// File store status of each coordinator that responded.
     pub coordinators: Vec<FileStoreView>,
+    /// The bucket, if one is set. The files in it count as fully replicated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bucket: Option<BucketView>,
 }
 
 /// The file store of one coordinator.
@@ -72,6 +76,9 @@ pub struct CoordinatorDisk {
 pub struct BackupContents {
     /// SHA-256 of every file that is stored or referenced.
     pub files: Vec<String>,
+    /// Those of the files that have no reachable copy.
+    #[serde(default)]
+    pub unavailable: Vec<String>,
     /// Whether the coordinators share no database, so that a dump has only the leader's part.
     pub partial_database: bool,
 }

@@ -1,10 +1,12 @@
 //! Coordinators, nodes and platform-wide settings.
 
+mod bucket;
 mod coordinators;
 mod nodes;
 mod notifications;
 mod policy;
 
+pub use bucket::*;
 pub use coordinators::*;
 pub use nodes::*;
 pub use notifications::*;
