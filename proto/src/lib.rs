@@ -23,3 +23,6 @@ pub mod peer {
 
 /// Version of the agent protocol that this build speaks.
 pub const AGENT_PROTOCOL_VERSION: u32 = 1;
+
+/// Metadata key of a gRPC error which says that the coordinator is up, but cannot reach the store that has a file.
+pub const STORE_OUTAGE_HEADER: &str = "platform-store-outage";

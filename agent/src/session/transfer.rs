@@ -23,6 +23,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// How long to retry downloads, so that a leader election does not fail a launch and count against the node.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+const OUTAGE_RETRY_DELAY: Duration = Duration::from_secs(3);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TransferError {
@@ -333,7 +334,19 @@ impl BlobSource for TransferClient {
                 if written > before {
                     last_progress = Instant::now();
                 }
-                if !wait_for_retry(&status, last_progress).await {
+                // Wait for as long as the store is down. Another node would fail too, and so would every queued run.
+                if status
+                    .metadata()
+                    .contains_key(platform_proto::STORE_OUTAGE_HEADER)
+                {
+                    tracing::warn!(
+                        sha256,
+                        cause = status.message(),
+                        "waiting for the file store"
+                    );
+                    tokio::time::sleep(OUTAGE_RETRY_DELAY).await;
+                    last_progress = Instant::now();
+                } else if !wait_for_retry(&status, last_progress).await {
                     return Err(failed(status));
                 }
             }

@@ -36,6 +36,7 @@ pub const PAGES: &[(&str, f64, &str)] = pages! {
     "security.md" = OTHERS,
     "serve.md" = USERS,
     "sign-on.md" = OTHERS,
+    "storage.md" = OTHERS,
     "support.md" = OTHERS,
     "troubleshooting.md" = USERS,
 };

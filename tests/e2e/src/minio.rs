@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 const USER: &str = "tester";
 const PASSWORD: &str = "tester-secret";
-/// Executes `start` and `stop` commands from stdin, and cleans up when the pipe closes.
+/// Executes commands from stdin, and cleans up when the pipe closes.
 const SUPERVISOR_SCRIPT: &str = r#"
 folder=$(mktemp -d -t platform-minio-XXXXXX) server=
 while read -r word; do
@@ -21,6 +21,7 @@ while read -r word; do
       minio server "$folder/data" --certs-dir "$folder/certs" --address "$1" --quiet >>"$folder/log" 2>&1 &
       server=$!
       ;;
+    STOP | CONT) kill -"$word" "$server" ;;
     stop) kill -KILL "$server"; wait "$server" 2>/dev/null; server= ;;
   esac
 done
@@ -125,6 +126,15 @@ impl Minio {
         eventually("MinIO has stopped", || {
             TcpStream::connect(self.address).err()
         });
+    }
+
+    /// Suspends the server, so that requests hang until [`Self::thaw`].
+    pub fn freeze(&self) {
+        self.send_command("STOP");
+    }
+
+    pub fn thaw(&self) {
+        self.send_command("CONT");
     }
 
     /// Starts the server and waits until it serves the bucket.

@@ -560,6 +560,13 @@ fn blob_status(error: BlobError) -> Status {
             Status::invalid_argument(error.to_string())
         }
         BlobError::TooLarge { .. } => Status::out_of_range(error.to_string()),
+        BlobError::Unavailable(_) => {
+            let mut status = Status::unavailable(error.to_string());
+            status
+                .metadata_mut()
+                .insert(platform_proto::STORE_OUTAGE_HEADER, 1_u32.into());
+            status
+        }
         other => Status::unavailable(other.to_string()),
     }
 }

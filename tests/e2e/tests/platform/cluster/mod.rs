@@ -1,5 +1,6 @@
 //! Operating a cluster: replication, failures, system services and upgrades.
 
+mod buckets;
 mod crash_recovery;
 mod faults;
 mod fencing;
