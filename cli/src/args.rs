@@ -39,6 +39,7 @@ use cli_commands::serving::approvals::Approvals;
 use cli_commands::serving::deploy::Deploy;
 use cli_commands::serving::deployments::Deployments;
 use cli_commands::serving::predict::{Label, Predict};
+use cli_commands::storage::Storage;
 use cli_commands::support::adoption::Adoption;
 use cli_commands::support::calendar::Calendar;
 use cli_commands::support::friction::Friction;
@@ -179,6 +180,9 @@ pub enum Command {
     /// Manage node pools
     #[command(subcommand)]
     Pools(Pools),
+    /// Show, free and move stored data
+    #[command(subcommand)]
+    Storage(Storage),
     /// Manage tenants
     #[command(subcommand)]
     Tenants(Tenants),

@@ -12,6 +12,7 @@ use cli_commands::projects::{new, start, templates};
 use cli_commands::runs::list::list;
 use cli_commands::runs::{self, artifacts, cancel, decisions, exec, logs, rerun, submit};
 use cli_commands::serving::{approvals, deploy, deployments, predict};
+use cli_commands::storage;
 use cli_commands::support::{adoption, alerts, calendar, friction, notifications, people};
 use cli_commands::tracking::models;
 use cli_daemon::args::{Agent, AgentCommand, Service};
@@ -78,6 +79,7 @@ pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome 
 
         Command::Cluster(verb) => run(cluster::run(global, printer, verb)),
         Command::Nodes(verb) => run(nodes::run(&client()?, printer, verb)),
+        Command::Storage(verb) => run(storage::run(&client()?, printer, verb)),
         Command::Pools(verb) => run(pools::run(&client()?, printer, verb)),
         Command::Tenants(verb) => run(tenants::run(&client()?, printer, verb)),
         Command::Quotas(verb) => run(quotas::run(&client()?, printer, verb)),

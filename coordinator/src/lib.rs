@@ -5,6 +5,7 @@
 
 pub mod backup;
 mod config;
+mod database;
 mod error;
 pub mod leader;
 mod local_tokens;
@@ -125,16 +126,20 @@ pub async fn start(
     if let Some(peers) = &peers {
         peers.attach(driver.clone());
     }
-    let local_database = Database::sqlite(&folder.join("tracking"));
-    let mut tracking = Tracking::open(config.database.as_ref().unwrap_or(&local_database)).await?;
-    if member.is_some() && config.database.is_none() {
+    let is_only_coordinator = member.as_ref().is_none_or(|member| {
+        member.info.coordinators.len() <= 1
+            && driver.read(|state| state.cluster().coordinators.len() <= 1)
+    });
+    let mut tracking = database::open(&config, is_only_coordinator).await?;
+    let is_sqlite = !tracking.database().is_postgres();
+    if member.is_some() && is_sqlite {
         tracing::warn!(
             "the coordinators of this cluster share no database, so each has only the experiments and costs \
              recorded while it was leader; start them all with the same --database"
         );
         tracking = tracking.into_partial();
     }
-    if config.database.is_none() {
+    if is_sqlite {
         tracking = tracking.with_reserve(reserve("tracking")?);
     }
     tracking = tracking.with_version_allocator(version_allocator(&driver));

@@ -6,6 +6,7 @@
 mod adoption;
 mod amounts;
 mod buckets;
+pub mod database_move;
 mod dual;
 mod error;
 mod feature_levels;

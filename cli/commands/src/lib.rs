@@ -9,6 +9,7 @@ pub mod pipelines;
 pub mod projects;
 pub mod runs;
 pub mod serving;
+pub mod storage;
 pub mod support;
 pub mod tracking;
 

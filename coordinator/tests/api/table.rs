@@ -367,6 +367,20 @@ pub fn table(policy: &Value) -> Vec<AccessRow> {
             json!({"url": "not a bucket"}),
             Anyone(PlatformAdmin),
         ),
+        (
+            "GET",
+            "/v1/storage/database-move",
+            "",
+            none(),
+            Anyone(PlatformAdmin),
+        ),
+        (
+            "POST",
+            "/v1/storage/database-move",
+            "",
+            json!({"url": "not a database"}),
+            Anyone(PlatformAdmin),
+        ),
         ("GET", "/v1/cluster", "", none(), Anyone(Viewer)),
         (
             "GET",

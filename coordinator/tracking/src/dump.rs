@@ -4,10 +4,11 @@
 //! The format is JSON Lines: the schema version; for each table its name and columns, then one array per row; and
 //! finally the row count, whose absence reveals a truncated dump. Binary values are hexadecimal.
 
-use crate::database::{Database, SCHEMA_VERSION, Transaction, Value, column, tables};
+use crate::database::{Database, SCHEMA_VERSION, Transaction, column, tables};
 use crate::error::TrackingError;
 use crate::store::Tracking;
 use crate::store::handle::closed;
+use crate::table_rows::{ROWS_PER_INSERT, advance_identities, columns_of, insert, select_as_json};
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use futures::stream::BoxStream;
@@ -19,7 +20,6 @@ use std::io::BufRead;
 use tokio::sync::mpsc;
 
 const CHUNK_BYTES: usize = 256 << 10;
-const ROWS_PER_INSERT: usize = 200;
 
 #[derive(Deserialize)]
 #[serde(untagged)]
@@ -28,60 +28,6 @@ enum DumpLine {
     Table { table: String, columns: Vec<String> },
     Start { schema: i64 },
     End { rows: u64 },
-}
-
-struct Column {
-    name: String,
-    sql_type: String,
-    is_identity: bool,
-}
-
-impl Column {
-    fn select(&self) -> String {
-        let name = &self.name;
-        match self.sql_type.as_str() {
-            "blob" => format!("hex(\"{name}\")"),
-            "bytea" => format!("encode(\"{name}\", 'hex')"),
-            _ => format!("\"{name}\""),
-        }
-    }
-
-    fn parse(&self, value: Json) -> Option<Value<'static>> {
-        Some(match (self.sql_type.as_str(), value) {
-            ("text", Json::Null) => Value::Text(None),
-            ("text", Json::String(text)) => Value::Text(Some(text.into())),
-            ("bigint" | "integer", Json::Null) => Value::Integer(None),
-            ("bigint" | "integer", number) => number.as_i64()?.into(),
-            ("boolean", Json::Bool(flag)) => flag.into(),
-            ("boolean", number) => (number.as_i64()? != 0).into(),
-            ("blob" | "bytea", Json::String(digits)) => hex::decode(digits).ok()?.into(),
-            _ => return None,
-        })
-    }
-}
-
-/// Returns a table's columns, or none if the table does not exist in this schema version.
-async fn columns_of(
-    transaction: &mut Transaction<'_>,
-    table: &str,
-) -> Result<Vec<Column>, sqlx::Error> {
-    let sql = match transaction {
-        Transaction::Sqlite(_) => {
-            "SELECT name, lower(type), 'NO' FROM pragma_table_info($1) ORDER BY cid"
-        }
-        Transaction::Postgres(_) => {
-            "SELECT attname::text, format_type(atttypid, NULL), CASE attidentity WHEN '' THEN 'NO' ELSE 'YES' END \
-             FROM pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped ORDER BY attnum"
-        }
-    };
-    let rows: Vec<(String, String, String)> =
-        transaction.query(sql).bind(table).fetch_all().await?;
-    let columns = rows.into_iter().map(|(name, sql_type, identity)| Column {
-        name,
-        sql_type,
-        is_identity: identity == "YES",
-    });
-    Ok(columns.collect())
 }
 
 fn invalid(cause: impl std::fmt::Display) -> TrackingError {
@@ -125,17 +71,7 @@ async fn write_dump(
         let columns = columns_of(&mut snapshot, table).await?;
         let names: Vec<&String> = columns.iter().map(|column| &column.name).collect();
         chunk += &format!("{}\n", json!({"table": table, "columns": names}));
-        let values = columns
-            .iter()
-            .map(Column::select)
-            .collect::<Vec<_>>()
-            .join(", ");
-        let sql = match snapshot {
-            Transaction::Sqlite(_) => format!("SELECT json_array({values}) FROM {table}"),
-            Transaction::Postgres(_) => {
-                format!("SELECT json_build_array({values})::text FROM {table}")
-            }
-        };
+        let sql = select_as_json(&snapshot, table, &columns);
         let mut rows = snapshot.query(AssertSqlSafe(sql)).fetch::<(String,)>();
         while let Some((row,)) = rows.try_next().await? {
             count += 1;
@@ -300,36 +236,6 @@ async fn load_table(
         }
     };
     insert(transaction, table, names, values).await?;
-    for Column { name, .. } in known.iter().filter(|column| column.is_identity) {
-        let sql = format!(
-            "SELECT setval(pg_get_serial_sequence('{table}', '{name}'), MAX({name})) FROM {table}"
-        );
-        transaction.query(AssertSqlSafe(sql)).execute().await?;
-    }
+    advance_identities(transaction, table, &known).await?;
     Ok(next)
-}
-
-async fn insert(
-    transaction: &mut Transaction<'_>,
-    table: &str,
-    names: &[String],
-    values: Vec<Value<'static>>,
-) -> Result<(), sqlx::Error> {
-    if values.is_empty() {
-        return Ok(());
-    }
-    let keep_ids = match transaction {
-        Transaction::Sqlite(_) => "",
-        Transaction::Postgres(_) => "OVERRIDING SYSTEM VALUE",
-    };
-    let rows = transaction.rows(values.len() / names.len(), names.len());
-    let names = names.join("\", \"");
-    let query = transaction.query(AssertSqlSafe(format!(
-        "INSERT INTO {table} (\"{names}\") {keep_ids} VALUES {rows}"
-    )));
-    values
-        .into_iter()
-        .fold(query, |query, value| query.bind(value))
-        .execute()
-        .await
 }

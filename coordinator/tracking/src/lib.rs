@@ -28,6 +28,8 @@ mod registry;
 mod runs;
 pub mod search;
 mod store;
+mod table_rows;
+mod to_postgres;
 mod views;
 mod writer;
 

@@ -103,6 +103,7 @@ impl Writer {
     /// Commits a group of writes and replies to each. Returns the reply channel of a close request, if any.
     async fn store(&mut self, group: &mut Vec<WriteRequest>) -> Option<oneshot::Sender<()>> {
         let mut closing = None;
+        let mut pause = None;
         let mut replies = Vec::with_capacity(group.len());
         let mut runs = BTreeSet::new();
         let mut ops = Vec::with_capacity(group.len());
@@ -128,6 +129,7 @@ impl Writer {
                     });
                     replies.push(PendingReply::Change(change));
                 }
+                WriteRequest::Pause(request) => pause = Some(request),
                 // Defer closing, so that later writes in the same group are still committed.
                 WriteRequest::Close { reply } => closing = Some(reply),
             }
@@ -159,6 +161,12 @@ impl Writer {
         for run in runs {
             // Ignore a send error, which only means that there are no subscribers.
             let _ = self.changed.send(run);
+        }
+        if let Some(pause) = pause
+            && pause.paused.send(()).is_ok()
+            && let Ok((database, connection)) = pause.resume.await
+        {
+            (self.database, self.connection) = (database, Some(connection));
         }
         closing
     }
@@ -298,7 +306,7 @@ impl Tracking {
                 changed: changed.clone(),
             };
             tokio::spawn(writer.run(queue));
-            Ok(Self::new(database.readers(), outage_rx, writes, changed))
+            Ok(Self::new(database, outage_rx, writes, changed))
         })
     }
 }

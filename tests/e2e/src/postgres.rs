@@ -124,6 +124,27 @@ impl Postgres {
         )
     }
 
+    /// Starts PgBouncer with its default pool settings. Add `&port=6432` to a database's URL to connect through it.
+    pub fn start_pgbouncer(&self) -> PgBouncer {
+        let folder = self.folder.display();
+        let mut settings = format!(
+            "[databases]\n* = host={folder}\n[pgbouncer]\nunix_socket_dir = {folder}\nauth_file = {folder}/users\n"
+        );
+        if rustix::process::geteuid().is_root() {
+            settings += &format!("user = {UNPRIVILEGED_USER}\n");
+        }
+        let file = self.folder.join("pgbouncer.ini");
+        let child = fs::write(self.folder.join("users"), "\"platform\" \"p/4ss\"\n")
+            .and_then(|()| fs::write(&file, settings))
+            .and_then(|()| Command::new("pgbouncer").arg("--quiet").arg(&file).spawn());
+        let pooler =
+            PgBouncer(child.unwrap_or_else(|error| panic!("cannot start PgBouncer: {error}")));
+        eventually("PgBouncer listens", || {
+            self.folder.join(".s.PGSQL.6432").exists().then_some(())
+        });
+        pooler
+    }
+
     /// Drops a database. Each takes 8 MB, and property tests create many.
     pub fn remove(&self, url: &str) {
         let name = url.split(['/', '?']).nth(3).unwrap_or_default();
@@ -177,6 +198,16 @@ impl Postgres {
     fn is_ready(&self) -> bool {
         let mut ready = Command::new(self.programs.join("pg_isready"));
         finish(ready.arg("--quiet").arg("--host").arg(&self.folder)).code == 0
+    }
+}
+
+/// A running connection pooler, which stops when dropped.
+pub struct PgBouncer(Child);
+
+impl Drop for PgBouncer {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }
 

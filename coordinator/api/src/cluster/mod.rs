@@ -3,6 +3,7 @@
 pub(crate) mod agents;
 pub(crate) mod bucket;
 mod convert;
+pub(crate) mod database_move;
 pub(crate) mod members;
 pub(crate) mod nodes;
 pub(crate) mod notifications;

@@ -6,7 +6,7 @@ use super::builder::{Describe, Operation, Routes, routes};
 use super::health::{health, prometheus};
 use super::openapi::document;
 use crate::access::{audit, invitations, logins, offboarding, secrets, sessions, sso, tokens};
-use crate::cluster::{bucket, members, nodes, notifications, settings, storage};
+use crate::cluster::{bucket, database_move, members, nodes, notifications, settings, storage};
 use crate::costs::{budgets, finance, report, waste};
 use crate::runs::{
     arrays, decisions, exec, handlers as runs, history, logs, outputs, pipelines, queue, schedules,
@@ -360,6 +360,10 @@ pub fn authenticated_routes() -> Routes {
         /// Download a consistent dump of the database
         /// `platform cluster backup create` saves it after the snapshot.
         read_database = GET "/v1/cluster/database", Anyone(PlatformAdmin) => storage::database;
+        /// Start or resume moving the database from SQLite to PostgreSQL
+        move_database = POST "/v1/storage/database-move", Anyone(PlatformAdmin) => database_move::start;
+        /// Show the progress of moving the database
+        show_database_move = GET "/v1/storage/database-move", Anyone(PlatformAdmin) => database_move::status;
         /// List all stored files, for a backup
         list_stored_files = GET "/v1/cluster/files", Anyone(PlatformAdmin) => storage::files;
         /// Count the files in the bucket and on the coordinators' disks

@@ -12,6 +12,7 @@ mod timeouts;
 pub(crate) use commit_counter::CommitCounter;
 pub(crate) use migrations::{SCHEMA_VERSION, tables};
 pub(crate) use query::{Query, Value, column, placeholders, record};
+pub(crate) use timeouts::timeout_after;
 
 use crate::error::TrackingError;
 use commit_counter::{check, increment};
@@ -30,9 +31,13 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
-use timeouts::{timeout_after, timeout_error, with_timeout};
+use timeouts::{timeout_error, with_timeout};
 
 const SQLITE_FILE: &str = "tracking.sqlite";
+/// File next to a SQLite database with the URL of the PostgreSQL database that has replaced it.
+const MOVED_FILE: &str = "moved-to";
+/// Table that exists in a PostgreSQL database while a move from SQLite is unfinished.
+pub(crate) const MOVE_MARKER: &str = "unfinished_move";
 /// Read connections per coordinator. With one writer each, three coordinators use 15 of PostgreSQL's default 100.
 const MAX_READERS: u32 = 4;
 /// Timeout for acquiring a read connection or connecting to PostgreSQL.
@@ -61,7 +66,8 @@ pub struct Database(Backend);
 #[derive(Clone)]
 enum Backend {
     Sqlite(PathBuf),
-    Postgres(Box<PgConnectOptions>),
+    /// The options, and the URL that they were parsed from.
+    Postgres(Box<PgConnectOptions>, String),
 }
 
 impl Database {
@@ -107,19 +113,88 @@ impl Database {
             Some(_) => options,
             None => options.application_name("platform coordinator"),
         };
-        Ok(Self(Backend::Postgres(Box::new(
-            options.disable_statement_logging(),
-        ))))
+        // PgBouncer rejects `extra_float_digits`. No column is a float.
+        let options = options.extra_float_digits(None).disable_statement_logging();
+        Ok(Self(Backend::Postgres(Box::new(options), url.to_owned())))
+    }
+
+    pub fn is_postgres(&self) -> bool {
+        matches!(self.0, Backend::Postgres(..))
+    }
+
+    /// Returns whether this is a SQLite database whose file exists.
+    pub fn has_file(&self) -> bool {
+        matches!(&self.0, Backend::Sqlite(folder) if folder.join(SQLITE_FILE).exists())
+    }
+
+    /// Returns the PostgreSQL database to which this SQLite database was moved, if any.
+    pub fn moved_to(&self) -> Result<Option<Self>, TrackingError> {
+        let Backend::Sqlite(folder) = &self.0 else {
+            return Ok(None);
+        };
+        let path = folder.join(MOVED_FILE);
+        match std::fs::read_to_string(&path) {
+            Ok(url) => Self::postgres(url.trim()).map(Some),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(TrackingError::Unusable(format!(
+                "{}: {error}",
+                path.display()
+            ))),
+        }
+    }
+
+    /// Durably records a move, so that a restart without `--database` does not return to the outdated SQLite file.
+    pub(crate) fn record_move(&self, target: &Self) -> Result<(), TrackingError> {
+        let (Backend::Sqlite(folder), Backend::Postgres(_, url)) = (&self.0, &target.0) else {
+            return Err(TrackingError::Invalid(format!(
+                "cannot move {self} to {target}"
+            )));
+        };
+        let path = folder.join(MOVED_FILE);
+        let write = || {
+            // Temporary files have mode 0600, which protects the password in the URL.
+            let file = tempfile::NamedTempFile::new_in(folder)?;
+            std::fs::write(&file, url)?;
+            file.as_file().sync_all()?;
+            file.persist(&path)?;
+            std::fs::File::open(folder)?.sync_all()
+        };
+        write().map_err(|error| {
+            // The store stays on SQLite, so a restart must too.
+            let _ = std::fs::remove_file(&path);
+            TrackingError::Unavailable(format!("failed to write {}: {error}", path.display()))
+        })
+    }
+
+    /// Checks that PostgreSQL accepts connections and has the right encoding, without creating tables.
+    pub(crate) async fn check_usable(&self) -> Result<(), TrackingError> {
+        if let Backend::Postgres(options, _) = &self.0 {
+            let connection = connect_postgres(options)
+                .await
+                .map_err(|error| error.with_database(self))?;
+            with_timeout(connection.close()).await?;
+        }
+        Ok(())
     }
 
     /// Returns whether a connection error may be temporary, so that the platform can keep running meanwhile.
     pub(crate) fn is_transient(&self, error: &TrackingError) -> bool {
-        matches!(self.0, Backend::Postgres(_)) && !matches!(error, TrackingError::Unusable(_))
+        self.is_postgres() && !matches!(error, TrackingError::Unusable(_))
     }
 
     /// Opens the write connection and applies all migrations.
     pub(crate) async fn connect(&self) -> Result<Connection, TrackingError> {
-        self.connect_at(i64::MAX).await
+        let mut connection = self.connect_at(i64::MAX).await?;
+        if let Connection::Postgres(postgres) = &mut connection {
+            let has_marker = sqlx::query_scalar::<_, bool>("SELECT to_regclass($1) IS NOT NULL")
+                .bind(MOVE_MARKER);
+            if with_timeout(has_marker.fetch_one(postgres)).await? {
+                return Err(TrackingError::Unusable(format!(
+                    "{self} holds an unfinished copy of a SQLite database; finish it with `platform storage migrate --database URL`"
+                )));
+            }
+        }
+        Ok(connection)
     }
 
     /// Opens the write connection and applies migrations up to `version`.
@@ -149,10 +224,10 @@ impl Database {
                     .await
                     .map_err(|error: TrackingError| error.with_database(self))
             }
-            Backend::Postgres(options) => {
-                let mut connection = timeout_after(CONNECT_TIMEOUT, options.connect())
+            Backend::Postgres(options, _) => {
+                let mut connection = connect_postgres(options)
                     .await
-                    .map_err(|error| TrackingError::from(error).with_database(self))?;
+                    .map_err(|error| error.with_database(self))?;
                 // Have the server roll back a stalled coordinator's transaction, which would block the other writers.
                 with_timeout(connection.execute("SET idle_in_transaction_session_timeout = '10s'"))
                     .await?;
@@ -180,7 +255,7 @@ impl Database {
                     .after_release(|connection, _| Box::pin(has_no_transaction(connection)))
                     .connect_lazy_with(sqlite_options(folder).read_only(true)),
             ),
-            Backend::Postgres(options) => ReadPool::Postgres(
+            Backend::Postgres(options, _) => ReadPool::Postgres(
                 PgPoolOptions::new()
                     .min_connections(0)
                     .max_connections(MAX_READERS)
@@ -190,6 +265,19 @@ impl Database {
             ),
         }
     }
+}
+
+/// Connects, and rejects a database that is not UTF-8: it would fail on the first character that its encoding lacks.
+async fn connect_postgres(options: &PgConnectOptions) -> Result<PgConnection, TrackingError> {
+    let mut connection = timeout_after(CONNECT_TIMEOUT, options.connect()).await?;
+    let encoding: String =
+        with_timeout(sqlx::query_scalar("SHOW server_encoding").fetch_one(&mut connection)).await?;
+    if encoding != "UTF8" {
+        return Err(TrackingError::Unusable(format!(
+            "its encoding is {encoding}, but UTF-8 is required; create it with: CREATE DATABASE NAME ENCODING 'UTF8' TEMPLATE template0"
+        )));
+    }
+    Ok(connection)
 }
 
 /// Runs migrations with `run_direct`, because the future of `run` cannot be proven `Send`.
@@ -226,7 +314,7 @@ impl fmt::Display for Database {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
             Backend::Sqlite(folder) => write!(formatter, "SQLite in {}", folder.display()),
-            Backend::Postgres(options) => write!(
+            Backend::Postgres(options, _) => write!(
                 formatter,
                 "postgres://{}:{}/{}",
                 options

@@ -136,6 +136,7 @@ impl<'c> Query<'c> {
     }
 }
 
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Value<'v> {
     Integer(Option<i64>),
     Bool(bool),

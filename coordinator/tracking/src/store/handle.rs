@@ -1,7 +1,7 @@
 //! The store handle: one write connection owned by a task, and a pool of read connections.
 
 use super::requests::{Append, WriteRequest};
-use crate::database::{ReadPool, Transaction};
+use crate::database::{Database, ReadPool, Transaction};
 use crate::disk_reserve::Reservation;
 use crate::error::TrackingError;
 use crate::journal::{self, Body, Record};
@@ -11,6 +11,7 @@ use crate::{DiskReserve, MAX_CALL_BYTES};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use platform_spec::OutboxRecord;
+use platform_spec::database_move::DatabaseMove;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, broadcast, mpsc, oneshot, watch};
@@ -30,7 +31,9 @@ pub type VersionAllocator = Arc<
 /// The tracking store. Cheap to clone. Dropping the last clone flushes pending writes and closes it.
 #[derive(Clone)]
 pub struct Tracking {
-    readers: ReadPool,
+    /// The database and its read connections. Replaced when the store moves to PostgreSQL.
+    backend: watch::Sender<(Database, ReadPool)>,
+    pub(crate) database_move: watch::Sender<DatabaseMove>,
     /// The connection error, while the database is unavailable.
     outage: watch::Receiver<Option<TrackingError>>,
     writes: mpsc::Sender<WriteRequest>,
@@ -43,13 +46,14 @@ pub struct Tracking {
 
 impl Tracking {
     pub(crate) fn new(
-        readers: ReadPool,
+        database: &Database,
         outage: watch::Receiver<Option<TrackingError>>,
         writes: mpsc::Sender<WriteRequest>,
         changed: broadcast::Sender<String>,
     ) -> Self {
         Self {
-            readers,
+            backend: watch::Sender::new((database.clone(), database.readers())),
+            database_move: watch::Sender::default(),
             outage,
             writes,
             pending: Arc::new(Semaphore::new(MAX_PENDING_BYTES >> 10)),
@@ -78,6 +82,7 @@ impl Tracking {
         let admitted = self
             .reserve
             .as_ref()
+            .filter(|_| self.is_local())
             .map(|reserve| reserve.admit(2 * bytes as u64));
         admitted.transpose().map_err(|_| TrackingError::DiskFull)
     }
@@ -89,7 +94,23 @@ impl Tracking {
 
     /// Returns whether other coordinators hold part of the ledger and audit log.
     pub fn is_partial(&self) -> bool {
-        self.is_partial
+        self.is_partial && self.is_local()
+    }
+
+    fn is_local(&self) -> bool {
+        !self.backend.borrow().0.is_postgres()
+    }
+
+    pub fn database(&self) -> Database {
+        self.backend.borrow().0.clone()
+    }
+
+    fn readers(&self) -> ReadPool {
+        self.backend.borrow().1.clone()
+    }
+
+    pub(crate) fn switch_readers(&self, database: Database, readers: ReadPool) {
+        self.backend.send_replace((database, readers));
     }
 
     /// Stores the journal lines of one logging process (`writer`) exactly once, and returns after the commit. See
@@ -285,7 +306,7 @@ impl Tracking {
             // Ignore an error, which only means that the writer task has already exited.
             let _ = done.await;
         }
-        self.readers.close().await;
+        self.readers().close().await;
     }
 
     /// Starts a read transaction. Fails immediately during a known outage.
@@ -293,7 +314,7 @@ impl Tracking {
         if let Some(outage) = &*self.outage.borrow() {
             return Err(outage.clone());
         }
-        Ok(self.readers.begin().await?)
+        Ok(self.readers().begin().await?)
     }
 
     pub(crate) async fn write(&self, write: WriteRequest) -> Result<(), TrackingError> {

@@ -1,6 +1,6 @@
 //! Requests to the writer task, and the names of the locks that they take.
 
-use crate::database::Transaction;
+use crate::database::{Connection, Database, Transaction};
 use crate::error::TrackingError;
 use crate::journal::Record;
 use crate::views::{AppendResult, AttemptFence, Author};
@@ -20,9 +20,18 @@ pub(crate) enum WriteRequest {
         reply: oneshot::Sender<Result<u64, TrackingError>>,
     },
     Change(Box<dyn Change>),
+    Pause(Pause),
     Close {
         reply: oneshot::Sender<()>,
     },
+}
+
+/// Holds back all writes while the store switches to another database.
+pub(crate) struct Pause {
+    /// Signalled once all earlier writes have finished.
+    pub paused: oneshot::Sender<()>,
+    /// The database to continue with. If the sender is dropped, the writer continues with its current one.
+    pub resume: oneshot::Receiver<(Database, Connection)>,
 }
 
 pub(crate) struct Append {

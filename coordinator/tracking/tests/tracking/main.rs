@@ -10,6 +10,7 @@ mod ended_attempts;
 mod journal;
 mod journal_properties;
 mod search;
+mod to_postgres;
 mod volume;
 
 use bytes::Bytes;

@@ -2,6 +2,7 @@
 
 mod buckets;
 mod crash_recovery;
+mod database_move;
 mod faults;
 mod fencing;
 mod partitions;

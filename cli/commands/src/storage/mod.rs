@@ -1,0 +1,48 @@
+//! `platform storage`.
+
+mod database;
+
+use clap::{Args, Subcommand};
+use cli_client::Client;
+use cli_output::Printer;
+use cli_output::failure::Outcome;
+use serde_json::json;
+
+/// `platform storage`.
+#[derive(Debug, Subcommand)]
+pub enum Storage {
+    /// Move the files to a bucket, or the database to PostgreSQL
+    #[command(
+        after_help = "The platform keeps running. If a move is interrupted, run the command again to resume it."
+    )]
+    Migrate(Migrate),
+}
+
+/// Options of `platform storage migrate`.
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("target").required(true).multiple(true))]
+pub struct Migrate {
+    /// Empty PostgreSQL database: postgres://USER:PASSWORD@HOST/NAME, or - to read the URL from standard input
+    #[arg(long, value_name = "URL", group = "target")]
+    database: Option<String>,
+    /// Check the target and show what would be moved
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Runs a `platform storage` subcommand.
+pub async fn run(client: &Client, printer: &Printer, command: Storage) -> Outcome {
+    match command {
+        Storage::Migrate(args) => migrate(client, printer, args).await,
+    }
+}
+
+async fn migrate(client: &Client, printer: &Printer, args: Migrate) -> Outcome {
+    let mut report = json!({"dry_run": args.dry_run});
+    if let Some(url) = &args.database {
+        report["database"] =
+            json!(database::migrate_database(client, printer, url, args.dry_run).await?);
+    }
+    // Each move has printed its own text.
+    printer.finish(&report, |_| String::new())
+}
