@@ -11,6 +11,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 
+/// For a body up to this declared length, the headers are forwarded only once the body begins. Servers write the two
+/// separately, and a request whose replica dies in between can be retried only if the client has received nothing.
+const MAX_AWAITED_BYTES: u64 = 64 << 10;
+
 /// A response body for the client.
 pub enum ResponseBody {
     Buffered(Bytes),
@@ -51,7 +55,11 @@ impl ResponseBody {
             read_timeout,
             permit: None,
         };
-        let first = poll_fn(|context| Poll::Ready(stream.next(context))).await;
+        let length = stream.body.size_hint().exact();
+        let first = match length.is_some_and(|length| length <= MAX_AWAITED_BYTES) {
+            true => Poll::Ready(poll_fn(|context| stream.next(context)).await),
+            false => poll_fn(|context| Poll::Ready(stream.next(context))).await,
+        };
         match first {
             Poll::Pending => {
                 if let Some(connection) = &mut stream.connection {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -260,6 +260,43 @@ fn disconnecting_replica(folder: &Path, name: &str, reads: bool) -> ReplicaRoute
     ReplicaRoute {
         id: name.to_owned(),
         endpoint: format!("unix:{}", socket.display()),
+    }
+}
+
+#[tokio::test]
+async fn request_is_retried_if_replica_dies_between_headers_and_body() {
+    let folder = tempfile::tempdir().unwrap();
+    let coordinator = MockCoordinator::start().await;
+    let good = MockReplica::start(folder.path(), "good");
+    let socket = folder.path().join("dying");
+    let listener = UnixListener::bind(&socket).unwrap();
+    let dying = tokio::spawn(async move {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        stream
+            .read_buf(&mut Vec::with_capacity(4096))
+            .await
+            .unwrap();
+        let head = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n";
+        stream.write_all(head).await.unwrap();
+        // Let the gateway read the headers before the connection closes.
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    });
+    let route = ReplicaRoute {
+        id: "dying".to_owned(),
+        endpoint: format!("unix:{}", socket.display()),
+    };
+    coordinator.serve_routes(vec![VersionRoute {
+        version: 1,
+        weight_percent: 100,
+        canary: false,
+        stateful: false,
+        asleep: false,
+        shadow_percent: 0,
+        replicas: vec![route, good.route()],
+    }]);
+    let running = TestGateway::start(config(&coordinator)).await;
+    while !dying.is_finished() {
+        assert_eq!(running.caller.get("/churn").await.body, "{}");
     }
 }
 
