@@ -1,11 +1,14 @@
 //! `platform storage`.
 
 mod database;
+mod files;
 
 use clap::{Args, Subcommand};
 use cli_client::Client;
 use cli_output::Printer;
 use cli_output::failure::Outcome;
+use platform_proto::http::BucketRequest;
+use platform_spec::BucketUrl;
 use serde_json::json;
 
 /// `platform storage`.
@@ -22,6 +25,13 @@ pub enum Storage {
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("target").required(true).multiple(true))]
 pub struct Migrate {
+    /// Bucket for the files: s3://BUCKET/PREFIX, gs://... or az://... The coordinators need its credentials
+    #[arg(long, value_name = "URL", group = "target")]
+    files: Option<BucketUrl>,
+    /// Use the prefix although another installation owns it, as after a restore. Files that only the other one refers
+    /// to will be deleted
+    #[arg(long, requires = "files")]
+    take_over: bool,
     /// Empty PostgreSQL database: postgres://USER:PASSWORD@HOST/NAME, or - to read the URL from standard input
     #[arg(long, value_name = "URL", group = "target")]
     database: Option<String>,
@@ -39,6 +49,14 @@ pub async fn run(client: &Client, printer: &Printer, command: Storage) -> Outcom
 
 async fn migrate(client: &Client, printer: &Printer, args: Migrate) -> Outcome {
     let mut report = json!({"dry_run": args.dry_run});
+    if let Some(url) = &args.files {
+        let request = BucketRequest {
+            url: url.to_string(),
+            take_over: args.take_over,
+            dry_run: args.dry_run,
+        };
+        report["files"] = json!(files::migrate_files(client, printer, &request).await?);
+    }
     if let Some(url) = &args.database {
         report["database"] =
             json!(database::migrate_database(client, printer, url, args.dry_run).await?);
