@@ -242,3 +242,23 @@ fn runs_continue_during_database_outage_and_their_costs_are_recorded_afterwards(
     assert!(log.contains("tracking store"), "{log}");
     assert!(!log.contains("4ss"), "the password is in the log: {log}");
 }
+
+#[test]
+fn restart_with_an_empty_postgres_database_keeps_the_history() {
+    let Some(server) = Postgres::shared() else {
+        return;
+    };
+    let mut pair = ProcessPair::start();
+    let spec = json!({"name": "a", "command": ["true"], "gpus": 1, "tags": {"team": "nlp"}});
+    pair.home.wait_for_end(&pair.home.submit("a", &spec));
+    kill(&mut pair.coordinator);
+    let database = server.database();
+    pair.database = Some(database.clone());
+    pair.start_coordinator();
+    let query = |sql| server.sql(&database, sql).expect(0).trim().to_owned();
+    eventually("the ledger has the run", || {
+        (query("SELECT COUNT(*) FROM ledger") == "1").then_some(())
+    });
+    assert_eq!(query("SELECT MIN(entry_sequence) FROM audit"), "1");
+    pair.home.cli(&["audit", "verify"]).expect(0);
+}
