@@ -52,6 +52,7 @@ impl RestoredFiles {
         Ok(url.map(|url| BucketRecord {
             url,
             owner,
+            previous_owner: None,
             is_in_use,
         }))
     }

@@ -102,8 +102,17 @@ pub struct BucketRecord {
     pub url: BucketUrl,
     /// Random id of the installation. It may change the bucket only while the owner marker there has the same id.
     pub owner: String,
+    /// The id before the last renewal. The marker still has it if that renewal was interrupted.
+    pub previous_owner: Option<String>,
     /// Whether files may be in the bucket. Until then the bucket is not read, and another one can be chosen.
     pub is_in_use: bool,
+}
+
+impl BucketRecord {
+    /// Whether an owner marker names this installation.
+    pub fn matches(&self, marker: &str) -> bool {
+        self.owner == marker || self.previous_owner.as_deref() == Some(marker)
+    }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{BucketRecord, OPERATIONS_LEVEL};
 use serde::{Deserialize, Serialize};
 
-/// Choose the bucket, or start using it. A bucket that is in use cannot be replaced.
+/// Choose the bucket, start using it, or renew its owner id. A bucket that is in use cannot be replaced.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SetBucket {
     pub bucket: BucketRecord,
@@ -18,8 +18,10 @@ impl CommandHandler for SetBucket {
     }
 
     fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
-        let current = state.cluster.bucket.as_ref();
-        if let Some(current) = current.filter(|one| one.is_in_use && **one != self.bucket) {
+        let current = state.cluster.bucket.as_ref().filter(|one| one.is_in_use);
+        if let Some(current) =
+            current.filter(|one| one.url != self.bucket.url || !self.bucket.is_in_use)
+        {
             let message = format!("the files are already stored in {}", current.url);
             return Err(Rejection::new(RejectionKind::Conflict, message));
         }

@@ -4,6 +4,9 @@
 //! to repeat: record its URL with a new installation id, write that id to the owner marker, and record that it is in
 //! use. After that the marker is polled. If it is missing, the endpoint is wrong or the bucket was emptied, so reads
 //! fail instead of reporting files as missing. If it has another id, the bucket is only read.
+//!
+//! A single coordinator renews the id at each start. An earlier copy of its data folder is then no longer the owner, so
+//! it cannot collect newer files as garbage.
 
 use super::objects::Bucket;
 use crate::credentials::secrets::random_hex;
@@ -120,6 +123,10 @@ impl BucketSetting {
         self.driver.read(|state| state.cluster().bucket.clone())
     }
 
+    fn is_owner(&self, marker: &str) -> bool {
+        self.record().is_some_and(|record| record.matches(marker))
+    }
+
     fn in_use(&self) -> Option<BucketRecord> {
         self.record().filter(|record| record.is_in_use)
     }
@@ -199,7 +206,8 @@ impl BucketSetting {
                  platform storage migrate --files {url} --take-over"
             ))
         })?;
-        bucket.is_foreign = owner != record.owner;
+        // Read the state again, because the id may have been renewed during the request.
+        bucket.is_foreign = !self.is_owner(&owner);
         Ok(bucket)
     }
 
@@ -230,7 +238,7 @@ impl BucketSetting {
         }
         let bucket = self.open(url)?;
         let is_foreign = match read_owner(&bucket).await? {
-            Some(owner) => self.record().is_none_or(|record| record.owner != owner),
+            Some(owner) => !self.is_owner(&owner),
             None if !take_over && self.checked().await?.is_some() => false,
             // Files of unknown origin would be collected as garbage.
             None => bucket.has_blobs().await?,
@@ -251,15 +259,18 @@ impl BucketSetting {
         let _attaching = self.attaching.lock().await;
         let bucket = self.check_attach(url, take_over).await?;
         bucket.check_writable().await?;
-        if take_over || self.in_use().is_none() {
+        if let Some(record) = self.in_use() {
+            if take_over {
+                self.renew(&bucket, record, actor).await?;
+            }
+        } else {
             let mut record = match self.record().filter(|record| record.url == *url) {
                 Some(record) => record,
                 None => {
-                    let owner = random_hex::<16>()
-                        .map_err(|error| AttachError::Unavailable(error.to_string()))?;
                     let record = BucketRecord {
                         url: url.clone(),
-                        owner,
+                        owner: new_owner()?,
+                        previous_owner: None,
                         is_in_use: false,
                     };
                     self.propose(actor, record.clone()).await?;
@@ -279,6 +290,37 @@ impl BucketSetting {
         }
         self.checked().await?;
         Ok(())
+    }
+
+    /// Replaces the installation id, first in the state and then in the marker.
+    async fn renew(
+        &self,
+        bucket: &Bucket,
+        mut record: BucketRecord,
+        actor: &str,
+    ) -> Result<(), AttachError> {
+        // If the marker has the previous id, only the second step remains.
+        if record.previous_owner.is_none() || read_owner(bucket).await? != record.previous_owner {
+            record.previous_owner = Some(std::mem::replace(&mut record.owner, new_owner()?));
+            self.propose(actor, record.clone()).await?;
+        }
+        match bucket.claim(&record.owner, PutMode::Overwrite).await? {
+            true => Ok(()),
+            false => Err(AttachError::Foreign(record.url)),
+        }
+    }
+
+    async fn renew_after_start(&self) -> Result<(), AttachError> {
+        let _attaching = self.attaching.lock().await;
+        let is_single = self
+            .driver
+            .read(|state| state.cluster().coordinators.len() <= 1);
+        match (self.checked().await?, self.in_use()) {
+            (Some(bucket), Some(record)) if is_single && !bucket.is_foreign => {
+                self.renew(&bucket, record, LEADER).await
+            }
+            _ => Ok(()),
+        }
     }
 
     async fn propose(&self, actor: &str, bucket: BucketRecord) -> Result<(), AttachError> {
@@ -314,6 +356,11 @@ impl BucketSetting {
         while !self.poll().await {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
+        while let Err(error) = self.renew_after_start().await {
+            tracing::debug!(%error, "failed to renew the bucket's owner marker");
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            self.poll().await;
+        }
         // A coordinator that has just joined did not know the cluster's bucket when it started.
         if let Err(error) = self.check_config() {
             tracing::error!("ignoring --files: {error}");
@@ -328,6 +375,10 @@ impl BucketSetting {
             .await;
         }
     }
+}
+
+fn new_owner() -> Result<String, AttachError> {
+    random_hex::<16>().map_err(|error| AttachError::Unavailable(error.to_string()))
 }
 
 async fn read_owner(bucket: &Bucket) -> Result<Option<String>, BlobError> {

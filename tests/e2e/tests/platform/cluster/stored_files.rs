@@ -59,6 +59,15 @@ fn copies_are_repaired_and_last_copy_is_protected() {
             .count();
         (cluster.status()?["storage"]["unavailable"] == 1 && deleted == 0).then_some(())
     });
+    cluster
+        .cli(&[
+            "cluster",
+            "backup",
+            "create",
+            "../partial",
+            "--allow-missing",
+        ])
+        .expect(0);
     let rejected = cluster.cli(&["cluster", "remove", "3", "--yes"]);
     assert!(
         rejected.code != 0 && rejected.stderr.contains("last copy of 1 "),
