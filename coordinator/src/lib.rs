@@ -24,6 +24,7 @@ use coordinator_driver::{DriverConfig, DriverHandle, DriverThread};
 use coordinator_replica::ReplicaConfig;
 use coordinator_services::agents::exec::ExecSessions;
 use coordinator_services::agents::sessions;
+use coordinator_services::archive::Archive;
 use coordinator_services::blobs::bucket::BucketSetting;
 pub use coordinator_services::blobs::bucket::FilesConfig;
 use coordinator_services::blobs::{Blobs, Replication};
@@ -61,6 +62,7 @@ pub struct Coordinator {
     /// Token for local gateways, in standalone mode.
     pub gateway_token: Option<String>,
     driver: DriverHandle,
+    tracking: Tracking,
     thread: Option<DriverThread>,
     tasks: JoinSet<()>,
     server: JoinHandle<()>,
@@ -235,6 +237,7 @@ pub async fn start(
         agent_token: tokens.agent,
         gateway_token: tokens.gateway,
         driver,
+        tracking: app.tracking.clone(),
         thread: Some(thread),
         tasks: background,
         server,
@@ -258,6 +261,14 @@ impl Coordinator {
     /// Returns a handle for reading the state and proposing commands without the API.
     pub fn driver(&self) -> &DriverHandle {
         &self.driver
+    }
+
+    /// Returns access to all runs, archived or not.
+    pub fn archive(&self) -> Archive<'_> {
+        Archive {
+            driver: &self.driver,
+            tracking: &self.tracking,
+        }
     }
 
     /// Returns the number of unfinished runs. They continue across a coordinator restart.

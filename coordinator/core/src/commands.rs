@@ -4,6 +4,7 @@
 //! fields are stored in the log, so neither may change, and a new field needs a default.
 
 pub use crate::access::commands::*;
+pub use crate::archive::commands::*;
 pub use crate::arrays::commands::*;
 pub use crate::audit::commands::*;
 pub use crate::budgets::commands::*;
@@ -87,6 +88,7 @@ commands! {
     NoteUse(NoteUse) = "run.use",
     NoteStall(NoteStall) = "run.stall",
     Justify(Justify) = "run.justify",
+    ArchiveRuns(ArchiveRuns) = "run.archive",
     SubmitArray(SubmitArray) = "array.submit",
     CancelArray(CancelArray) = "array.cancel",
     SubmitStep(SubmitStep) = "pipeline.step",

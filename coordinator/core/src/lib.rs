@@ -12,6 +12,7 @@
 //! - `commands.rs`: its log commands, with their feature levels and audit records.
 
 pub mod access;
+pub mod archive;
 pub mod arrays;
 pub mod audit;
 pub mod budgets;

@@ -177,8 +177,8 @@ struct RunInfo<'a> {
 }
 
 fn info<'a>(app: &App, state: &Replicated, run: &'a RunSummary) -> RunInfo<'a> {
-    let end = inferred_end(app, state, &run.run, &run.status);
-    let status = match (run.status.as_str(), end) {
+    let end = inferred_end(app, state, run);
+    let status = match (run.status.as_str(), &end) {
         (_, Some((_, end))) if end.kind.is_success() => "FINISHED",
         (_, Some(_)) | ("failed", None) => "FAILED",
         ("finished", None) => "FINISHED",

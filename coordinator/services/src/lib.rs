@@ -3,6 +3,7 @@
 //! Nothing here handles HTTP requests or depends on leadership.
 
 pub mod agents;
+pub mod archive;
 pub mod blobs;
 pub mod channels;
 pub mod credentials;

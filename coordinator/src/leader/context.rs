@@ -4,6 +4,7 @@ use coordinator_core::commands::Command;
 use coordinator_core::state::State;
 use coordinator_driver::{AppliedCommand, DriverHandle, ProposeError};
 use coordinator_services::agents::sessions::AgentSessions;
+use coordinator_services::archive::Archive;
 use coordinator_services::credentials::encryption::SecretCipher;
 use coordinator_services::credentials::sso::SsoClient;
 use coordinator_services::credentials::token_uses::TokenUses;
@@ -26,6 +27,14 @@ pub(crate) struct Leader {
 }
 
 impl Leader {
+    /// Returns access to all runs, archived or not.
+    pub fn archive(&self) -> Archive<'_> {
+        Archive {
+            driver: &self.driver,
+            tracking: &self.tracking,
+        }
+    }
+
     pub fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
         self.driver.read(read)
     }

@@ -2,6 +2,7 @@
 //!
 //! Each task is a loop that reads the state and proposes commands. None has state that must survive failover.
 
+mod archiver;
 mod clock;
 mod context;
 mod decisions;
@@ -44,6 +45,7 @@ const TASKS: &[LeaderTask] = &[
     |leader| sso_refresh::run(leader).boxed(),
     |leader| token_uses::run(leader).boxed(),
     |leader| exporter::run(leader).boxed(),
+    |leader| archiver::run(leader).boxed(),
     |leader| clock::run(leader).boxed(),
     |leader| support::assign_buddies(leader).boxed(),
     |leader| support::record_friction(leader).boxed(),

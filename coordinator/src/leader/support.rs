@@ -13,6 +13,7 @@ use coordinator_reports::friction::{FrictionCause, FrictionEvent};
 use coordinator_services::support::calendar::WEEK_US;
 use coordinator_services::support::newcomers::{self, Person};
 use coordinator_services::support::{friction, help_requests};
+use coordinator_tracking::TrackingError;
 use platform_spec::{PEOPLE_LEVEL, Role, RunId, UserName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -146,6 +147,9 @@ pub async fn record_friction(leader: &Leader) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let now_us = coordinator_driver::now_us();
+        if first_runs.read_archive(leader).await.is_err() {
+            continue;
+        }
         let mut found = leader.read(|state| {
             let mut found = first_runs.failed(state);
             found.extend(abandoned(state));
@@ -197,10 +201,32 @@ fn event(at_us: u64, command: &str, cause: FrictionCause) -> FrictionEvent {
 #[derive(Default)]
 struct FirstRuns {
     read_through: Option<RunId>,
+    archive_read_through: u64,
     by_user: BTreeMap<UserName, RunId>,
 }
 
 impl FirstRuns {
+    /// Notes the first runs that were archived before this leader read them, so that no later run is taken for one.
+    async fn read_archive(&mut self, leader: &Leader) -> Result<(), TrackingError> {
+        let through = leader.read(State::archived_through);
+        let read_through = self.read_through.unwrap_or(RunId(0));
+        if through <= read_through || through.0 == self.archive_read_through {
+            return Ok(());
+        }
+        for (user, id) in leader.tracking.first_archived_runs(read_through).await? {
+            if let Ok(user) = UserName::new(&user) {
+                self.note(user, id);
+            }
+        }
+        self.archive_read_through = through.0;
+        Ok(())
+    }
+
+    fn note(&mut self, user: UserName, id: RunId) {
+        let first = self.by_user.entry(user).or_insert(id);
+        *first = id.min(*first);
+    }
+
     fn failed(&mut self, state: &State) -> Vec<(UserName, FrictionEvent)> {
         let after = self.read_through.map_or(Bound::Unbounded, Bound::Excluded);
         for (id, run) in state
@@ -210,7 +236,7 @@ impl FirstRuns {
         {
             self.read_through = Some(*id);
             if run.spec.serving.is_none() {
-                self.by_user.entry(run.user.clone()).or_insert(*id);
+                self.note(run.user.clone(), *id);
             }
         }
         let failed = self.by_user.iter().filter_map(|(user, id)| {

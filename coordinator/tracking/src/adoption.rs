@@ -2,14 +2,27 @@
 
 use crate::database::column;
 use crate::error::TrackingError;
+use crate::runs::reads::{LOGGED, RUN_NUMBER, in_list};
 use crate::store::Tracking;
 use futures::TryStreamExt as _;
-use platform_spec::without_tenant;
+use platform_spec::{RunId, without_tenant};
+use sqlx::AssertSqlSafe;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Selects runs opened by a script, excluding nested and imported runs.
-const LOGGED: &str = "FROM tracked_run r WHERE parent IS NULL AND status <> 'unknown' AND NOT EXISTS \
-    (SELECT 1 FROM run_tag t WHERE t.run_id = r.id AND t.name = 'platform.import.origin')";
+const IDS_PER_QUERY: usize = 10_000;
+
+/// What the database knows about submitted runs, summarized so that its size does not depend on their number.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RunActivity {
+    /// Each user's last archived submission before each boundary.
+    pub submissions: Vec<(String, u64)>,
+    /// Each boundary, with the numbers of logged and of unlogged archived experiments from there to the next.
+    pub experiments: Vec<(u64, u64, u64)>,
+    /// Those of the given runs that `experiments` already includes.
+    pub archived: BTreeSet<RunId>,
+    /// Those of the given runs whose script opened a tracked run.
+    pub logged: BTreeSet<RunId>,
+}
 
 /// Logins and deployments since the platform was installed, each as user and time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -23,7 +36,6 @@ pub struct Milestones {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoggedRun {
-    pub run: String,
     pub user: String,
     pub started_us: u64,
 }
@@ -40,8 +52,8 @@ impl Tracking {
             .query(
                 // The second pattern matches the `detail` format of earlier releases.
                 "SELECT at_us, actor, action, subject FROM audit \
-                 WHERE action IN ('user.login', 'deployment.deploy') OR (action = 'release.step' \
-                 AND (detail LIKE '{\"phase\":\"staged\"%' OR detail LIKE 'phase=staged%')) ORDER BY sequence",
+                 WHERE action IN ('user.login', 'deployment.deploy', 'release.step') AND (action <> 'release.step' \
+                 OR (detail LIKE '{\"phase\":\"staged\"%' OR detail LIKE 'phase=staged%')) ORDER BY sequence",
             )
             .fetch_all()
             .await?;
@@ -68,22 +80,75 @@ impl Tracking {
         Ok(result)
     }
 
-    /// Returns the runs started since `since_us`, and each user's last off-platform run before that, with an empty id.
+    /// Summarizes the archived runs between sorted `boundaries`, which are starts of days, and looks up `runs`.
+    pub async fn run_activity(
+        &self,
+        boundaries: &[u64],
+        runs: &[RunId],
+    ) -> Result<RunActivity, TrackingError> {
+        let starts = [0].iter().chain(boundaries);
+        let spans = starts.zip(boundaries.iter().chain(&[u64::MAX]));
+        let spans: Vec<String> = spans
+            .map(|(since, until)| format!("({}, {})", column(*since), column(*until)))
+            .collect();
+        let spans = format!(
+            "spans (since_us, until_us) AS (VALUES {})",
+            spans.join(", ")
+        );
+        // The recursion jumps from user to user in the index. `DISTINCT` would read every run.
+        let submissions = format!(
+            "WITH RECURSIVE {spans}, users (name) AS (SELECT MIN(user_name) FROM archived_run UNION ALL \
+             SELECT (SELECT MIN(user_name) FROM archived_run WHERE user_name > name) FROM users \
+             WHERE name IS NOT NULL) \
+             SELECT DISTINCT name, (SELECT MAX(submitted_us) FROM archived_run WHERE user_name = name \
+             AND submitted_us < until_us) FROM users, spans WHERE name IS NOT NULL"
+        );
+        let experiments = format!(
+            "WITH {spans} SELECT CAST(since_us AS BIGINT), CAST(SUM(logged) AS BIGINT), CAST(SUM(unlogged) AS BIGINT) \
+             FROM spans CROSS JOIN archived_experiments \
+             WHERE since_us > 0 AND slot_us >= since_us AND slot_us < until_us GROUP BY since_us"
+        );
+        // Use one snapshot, or a run that is archived meanwhile could be missed or counted twice.
+        let mut snapshot = self.read().await?;
+        let mut found = RunActivity::default();
+        let query = snapshot.query(AssertSqlSafe(submissions));
+        for (user, at_us) in query.fetch_all::<(String, Option<i64>)>().await? {
+            found.submissions.extend(at_us.map(|us| (user, us as u64)));
+        }
+        let query = snapshot.query(AssertSqlSafe(experiments));
+        for (at_us, logged, unlogged) in query.fetch_all::<(i64, i64, i64)>().await? {
+            found
+                .experiments
+                .push((at_us as u64, logged as u64, unlogged as u64));
+        }
+        for runs in runs.chunks(IDS_PER_QUERY) {
+            let ids = in_list(runs.iter().map(|run| column(run.0)));
+            let archived = format!("SELECT run FROM archived_run WHERE run IN {ids}");
+            let logged = format!("SELECT {RUN_NUMBER} {LOGGED} AND {RUN_NUMBER} IN {ids}");
+            for (sql, set) in [(archived, &mut found.archived), (logged, &mut found.logged)] {
+                let query = snapshot.query(AssertSqlSafe(sql)).uncached();
+                let rows: Vec<(i64,)> = query.fetch_all().await?;
+                set.extend(rows.into_iter().map(|(run,)| RunId(run as u64)));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the runs tracked outside the platform since `since_us`, and each user's last one before that.
     pub async fn logged_runs(&self, since_us: u64) -> Result<Vec<LoggedRun>, TrackingError> {
         let statement = format!(
-            "SELECT run, user_name, started_us {LOGGED} AND started_us >= $1 UNION ALL \
-             SELECT '', user_name, MAX(started_us) {LOGGED} AND started_us < $1 AND run NOT LIKE 'run-%' \
+            "SELECT user_name, started_us {LOGGED} AND {RUN_NUMBER} IS NULL AND started_us >= $1 UNION ALL \
+             SELECT user_name, MAX(started_us) {LOGGED} AND {RUN_NUMBER} IS NULL AND started_us < $1 \
              GROUP BY user_name"
         );
-        let rows: Vec<(String, String, i64)> = self
+        let rows: Vec<(String, i64)> = self
             .read()
             .await?
-            .query(sqlx::AssertSqlSafe(statement))
+            .query(AssertSqlSafe(statement))
             .bind(column(since_us))
             .fetch_all()
             .await?;
-        let logged = |(run, user, started_us): (String, String, i64)| LoggedRun {
-            run,
+        let logged = |(user, started_us): (String, i64)| LoggedRun {
             user,
             started_us: started_us as u64,
         };

@@ -37,7 +37,7 @@ pub use accounting::audit::AuditFilter;
 pub use accounting::cost::{CostBy, CostReport, CostTotal};
 pub use accounting::decisions::StoredDecision;
 pub use accounting::gaps::AccountingGap;
-pub use adoption::{LoggedRun, Milestones, OffPlatformHours};
+pub use adoption::{LoggedRun, Milestones, OffPlatformHours, RunActivity};
 pub use blobs::{BlobError, BlobId, BlobStore, Inventory, PutOutcome, blob_id, hex};
 pub use database::Database;
 pub use disk_reserve::{DiskReserve, DiskSpace};
@@ -48,6 +48,7 @@ pub use limits::{MAX_CALL_BYTES, MAX_KEYS_PER_RUN, MAX_NAME_BYTES, MAX_SERIES_PO
 pub use metrics::points::CHUNK_POINTS;
 pub use names::{check_not_log, is_tracked_run};
 pub use registry::NewVersion;
+pub use runs::archive::{ArchiveFilter, ArchivedRun, RunKind};
 pub use runs::details::RunDetails;
 pub use runs::edits::{Batch, NewRun, RunUpdate};
 pub use store::{Tracking, VersionAllocator};

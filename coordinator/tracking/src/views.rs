@@ -72,6 +72,8 @@ pub struct RunSummary {
     pub is_deleted: bool,
     /// Whether the run's tenant may read it. Applies only to runs outside the platform.
     pub is_shared: bool,
+    /// The submitted run as stored in the archive, if it is there.
+    pub archived: Option<String>,
 }
 
 /// All tracked data of a run except its metric history.

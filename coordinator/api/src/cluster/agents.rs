@@ -303,8 +303,9 @@ impl AgentService for AgentServer {
         let agent = self.authenticate(&request)?;
         let GetRestorePlanRequest { key, epoch } = request.into_inner();
         let key = key_from_proto(&key.unwrap_or_default());
-        let restore =
-            RestoreRequest::new(&self.app, key, Epoch(epoch)).ok_or_else(|| stale_epoch(epoch))?;
+        let restore = RestoreRequest::new(&self.app, key, Epoch(epoch))
+            .await?
+            .ok_or_else(|| stale_epoch(epoch))?;
         self.check_session(&agent, &restore.node, key)?;
         restore.plan(&self.app).await.map(Response::new)
     }
@@ -373,7 +374,7 @@ impl AgentService for AgentServer {
                 request.writer
             )));
         }
-        let (author, node, permission) = self.app.driver.read(|state| {
+        let found = self.app.archive().read_run(key.run, |state| {
             let stale = || stale_epoch(request.epoch);
             let permission = state.recording_right(key, Epoch(request.epoch));
             let permission = permission.ok_or_else(stale)?;
@@ -387,7 +388,8 @@ impl AgentService for AgentServer {
                 tenant: run.tenant.to_string(),
             };
             Ok::<_, Status>((author, member.node.clone(), permission))
-        })?;
+        });
+        let (author, node, permission) = found.await.map_err(tracking_status)??;
         self.check_session(&agent, &node, key)?;
         let past = AttemptFence {
             until_us: permission
@@ -405,6 +407,11 @@ impl AgentService for AgentServer {
                 request.lines.into(),
                 past,
             )
+            .await
+            .map_err(tracking_status)?;
+        self.app
+            .archive()
+            .note_upload(key.run)
             .await
             .map_err(tracking_status)?;
         Ok(Response::new(AppendJournalResponse {

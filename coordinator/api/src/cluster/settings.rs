@@ -8,6 +8,7 @@ use axum::extract::{Path, State};
 use coordinator_core::commands::{self, Command, ParentChange, QuotaChange};
 use coordinator_core::state::State as Replicated;
 use coordinator_scheduler::forecast;
+use coordinator_services::archive::ArchiveFilter;
 use coordinator_services::time_zone;
 use platform_proto::http::{
     ExceptionRequest, ExceptionView, PolicyTest, PolicyTested, PolicyView, PoolList, PoolRequest,
@@ -355,11 +356,20 @@ pub async fn test_policy(
     Json(request): Json<PolicyTest>,
 ) -> Result<Json<PolicyTested>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
+    let since_us = request.since_us;
+    let scan = app.archive().scan(ArchiveFilter {
+        ended_since_us: Some(since_us),
+        ..ArchiveFilter::default()
+    });
+    // Skip runs that a deployment started. The deployment's releases are checked instead.
+    let mut scan =
+        scan.matching(|_, run| run.submitted_us >= since_us && run.spec.serving.is_none());
+    let recent = scan.take(MAX_POLICY_TEST_RUNS).await?;
     app.driver.read(|state| {
         let policy = Policy::from_wire(request.policy, state.policy(), time_zone::look_up)?;
         state.check_policy(&policy)?;
         let (checked, rejected) =
-            state.dry_run_policy(&policy, request.since_us, MAX_POLICY_TEST_RUNS, |spec| {
+            state.dry_run_policy(&policy, recent.iter().map(|record| &record.run), |spec| {
                 Ok(check_loader(&spec.environment)?)
             });
         let rejected = rejected.into_iter().map(|one| RefusedUnderPolicy {

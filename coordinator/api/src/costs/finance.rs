@@ -12,6 +12,7 @@ use coordinator_finance::{
     CentreCost, Month, ServingRuns, Statement, discount_spans, focus_csv, focus_parquet,
     price_spans,
 };
+use coordinator_services::archive::{ArchiveFilter, RunKind};
 use coordinator_services::time_zone::look_up;
 use platform_proto::http::{
     ChargebackReport, ChargebackRow, DiscountPeriod, PriceHistory, PricePeriod, ReportWithGaps,
@@ -175,7 +176,7 @@ async fn load_statement(
             .allowed("year and month, as in 2026-11")
     })?;
     let tenants = identity.visible_tenants();
-    let (mut statement, unstored) = app.driver.read(|state| {
+    let (month, currency, unstored) = app.driver.read(|state| {
         require_price_history(state)?;
         let now_us = coordinator_driver::now_us().max(state.time_us());
         let policy = state.policy();
@@ -188,16 +189,23 @@ async fn load_statement(
         if current_rules == Some(true) {
             month.rules = ChargebackRules::of(&policy.finance, state.tenants());
         }
-        let served: ServingRuns = state
-            .past_runs(month.start_us)
-            .filter_map(|run| {
-                let version = run.spec.serving?.version;
-                Some((run.id, (run.spec.name.clone(), version)))
-            })
-            .collect();
-        let statement = Statement::new(month, policy.currency.clone(), served, tenants.is_none());
-        Ok((statement, PendingLedgerRows::from_state(state, now_us)))
+        let unstored = PendingLedgerRows::from_state(state, now_us);
+        Ok((month, policy.currency.clone(), unstored))
     })?;
+    let mut scan = app.archive().scan(ArchiveFilter {
+        kind: Some(RunKind::Serving),
+        ended_since_us: Some(month.start_us),
+        ..ArchiveFilter::default()
+    });
+    let mut served = ServingRuns::new();
+    while let Some(record) = scan.try_next().await? {
+        let (id, spec) = (record.run.id, record.run.spec);
+        served.extend(
+            spec.serving
+                .map(|serving| (id, (spec.name.clone(), serving.version))),
+        );
+    }
+    let mut statement = Statement::new(month, currency, served, tenants.is_none());
     let window = (statement.month.start_us, statement.month.until_us);
     let add = &mut |row: &_| statement.add(row);
     let stored = app

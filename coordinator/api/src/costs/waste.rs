@@ -4,10 +4,18 @@ use super::report::{self, CostQuery};
 use crate::server::{ApiError, App, Call};
 use axum::Json;
 use axum::extract::Query;
+use coordinator_core::costs::Waste;
+use coordinator_core::runs::Run;
+use coordinator_services::archive::ArchiveFilter;
 use coordinator_tracking::{CostReport, CostTotal};
 use platform_proto::http::{GpuCost, ReportWithGaps, WasteReport, WasteRow};
 use platform_spec::{LedgerRow, RunId, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
+
+const PAGE_RUNS: usize = 500;
+
+/// The kind, start and end of each wasted period, by run and attempt.
+type WastedPeriods = BTreeMap<(RunId, u32), Vec<(Waste, u64, u64)>>;
 
 /// GET /v1/cost/waste. Splits costs into useful time and kinds of waste, for the same tenants as GET /v1/cost.
 pub async fn waste(
@@ -19,23 +27,15 @@ pub async fn waste(
     let tenants = identity.visible_tenants();
     let grouping = report::grouping(&app, &by, (since_us, until_us), tenants.as_ref()).await?;
     let (pending, currency) = report::read_state(&app);
-    let saved = checkpoint_times(&app, since_us, tenants.as_ref()).await?;
+    let wasted = wasted_periods(&app, (since_us, until_us), tenants.as_ref()).await?;
 
     let mut billed = CostReport::new(grouping, since_us, until_us);
     // One cost report per `Waste` variant, indexed by that variant.
     let mut parts: [CostReport; 4] = std::array::from_fn(|_| billed.clone());
     let mut add = |row: &LedgerRow| {
         billed.add(row);
-        let periods = app.driver.read(|state| {
-            let run = state.runs().get(&row.run)?;
-            let attempt = run.attempt(row.attempt)?;
-            let saved_us = match saved.get(&row.run.to_string()) {
-                Some(by_attempt) => by_attempt.get(&row.attempt).copied(),
-                None => attempt.checkpointed_us,
-            };
-            Some(run.waste(attempt, saved_us))
-        });
-        for (kind, start_us, end_us) in periods.into_iter().flatten() {
+        let periods = wasted.get(&(row.run, row.attempt));
+        for &(kind, start_us, end_us) in periods.into_iter().flatten() {
             parts[kind as usize].add_within(row, start_us, end_us);
         }
     };
@@ -77,27 +77,45 @@ pub async fn waste(
     app.with_gaps(since_us, report).await
 }
 
-/// Returns the time of each interrupted attempt's last checkpoint. The replicated state alone cannot tell: it misses
-/// checkpoints saved during shutdown, and does not know whether a checkpoint was uploaded.
-async fn checkpoint_times(
+async fn wasted_periods(
     app: &App,
-    since_us: u64,
+    (since_us, until_us): (u64, u64),
     tenants: Option<&BTreeSet<TenantName>>,
-) -> Result<BTreeMap<String, BTreeMap<u32, u64>>, ApiError> {
-    let runs: Vec<String> = app.driver.read(|state| {
-        state
-            .past_runs_after(RunId(0), since_us)
-            .filter(|run| tenants.is_none_or(|tenants| tenants.contains(&run.tenant)))
-            .filter(|run| {
-                run.attempts
-                    .iter()
-                    .any(|attempt| run.was_interrupted(attempt))
-            })
-            .map(|run| run.id.to_string())
-            .collect()
+) -> Result<WastedPeriods, ApiError> {
+    let mut scan = app.archive().scan(ArchiveFilter {
+        tenants: tenants.cloned(),
+        ended_since_us: Some(since_us),
+        oldest_first: true,
+        ..ArchiveFilter::default()
     });
-    let runs: Vec<&str> = runs.iter().map(String::as_str).collect();
-    Ok(app.tracking.checkpoint_times(&runs).await?)
+    let mut wasted = WastedPeriods::new();
+    loop {
+        let records = scan.take(PAGE_RUNS).await?;
+        let mut runs: Vec<Run> = records.into_iter().map(|record| record.run).collect();
+        runs.retain(|run| run.submitted_us <= until_us);
+        if runs.is_empty() {
+            return Ok(wasted);
+        }
+        // Ask the database when interrupted attempts last saved. A run's own record misses checkpoints saved during
+        // shutdown, and does not say whether a checkpoint was uploaded.
+        let was_interrupted = |run: &&Run| run.attempts.iter().any(|one| run.was_interrupted(one));
+        let names: Vec<String> = runs
+            .iter()
+            .filter(was_interrupted)
+            .map(|run| run.id.to_string())
+            .collect();
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        let saved = app.tracking.checkpoint_times(&names).await?;
+        for run in &runs {
+            for attempt in &run.attempts {
+                let saved_us = match saved.get(&run.id.to_string()) {
+                    Some(by_attempt) => by_attempt.get(&attempt.number).copied(),
+                    None => attempt.checkpointed_us,
+                };
+                wasted.insert((run.id, attempt.number), run.waste(attempt, saved_us));
+            }
+        }
+    }
 }
 
 fn amount(total: &CostTotal) -> GpuCost {

@@ -12,7 +12,8 @@ use coordinator_core::arrays::Array;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::State as Replicated;
 use platform_proto::http::{ArrayView, CancelRequest};
-use platform_spec::{ArrayId, Role};
+use platform_spec::{ArrayId, Role, RunId};
+use std::ops::Range;
 use std::time::Duration;
 
 /// Minimum time between updates to a watching client. Thousands of an array's runs may change each second.
@@ -41,15 +42,31 @@ pub async fn show(
     Call { app, identity }: Call,
     Path(array): Path<String>,
 ) -> Result<Json<ArrayView>, ApiError> {
-    view(&app, &identity, array_id(&array)?).map(Json)
+    view(&app, &identity, array_id(&array)?).await.map(Json)
 }
 
-fn view(app: &App, identity: &Identity, id: ArrayId) -> Result<ArrayView, ApiError> {
-    app.driver.read(|state| {
-        let array = visible_array(state, identity, id)?;
-        let now_us = coordinator_driver::now_us();
-        Ok(array::array_view(state, identity, array, now_us))
-    })
+/// Returns the ids of an array's runs, if the caller may see the array.
+pub(super) async fn run_ids(
+    app: &App,
+    identity: &Identity,
+    id: ArrayId,
+) -> Result<Range<RunId>, ApiError> {
+    let ids = |state: &Replicated| visible_array(state, identity, id).map(Array::runs);
+    app.archive().read_run(id.first_run(), ids).await?
+}
+
+pub(super) async fn view(
+    app: &App,
+    identity: &Identity,
+    id: ArrayId,
+) -> Result<ArrayView, ApiError> {
+    app.archive()
+        .read_run(id.first_run(), |state| {
+            let array = visible_array(state, identity, id)?;
+            let now_us = coordinator_driver::now_us();
+            Ok(array::array_view(state, identity, array, now_us))
+        })
+        .await?
 }
 
 /// GET /v1/arrays/{array}/watch. Streams the array's state as it changes, until all its runs have ended.
@@ -58,7 +75,7 @@ pub async fn watch(
     Path(array): Path<String>,
 ) -> Result<JsonLines<ArrayView>, ApiError> {
     let id = array_id(&array)?;
-    view(&app, &identity, id)?;
+    view(&app, &identity, id).await?;
     Ok(JsonLines::new(
         MAX_BUFFERED_LINES,
         move |lines| async move { follow(&app, &identity, id, &lines).await },
@@ -75,7 +92,7 @@ async fn follow(
     let mut last: Option<ArrayView> = None;
     loop {
         applied.borrow_and_update();
-        let mut current = view(app, identity, id)?;
+        let mut current = view(app, identity, id).await?;
         let ended = current.ended_us.is_some();
         if ended {
             let runs = |state: &Replicated| {
@@ -87,7 +104,7 @@ async fn follow(
                 sent = pending_uploads::wait_for_uploads(app, runs) => sent?,
                 () = lines.closed() => return Ok(()),
             }
-            current = view(app, identity, id)?;
+            current = view(app, identity, id).await?;
         }
         if ended || last.as_ref().is_none_or(|last| differs(last, &current)) {
             if !lines.send_json(&current).await? || ended {
@@ -124,15 +141,17 @@ pub async fn cancel(
 ) -> Result<Json<ArrayView>, ApiError> {
     identity.require(Role::Member)?;
     let id = array_id(&array)?;
-    app.driver.read(|state| {
-        let array = visible_array(state, &identity, id)?;
-        identity.require_owner(state, &array.into())
-    })?;
+    app.archive()
+        .read_runs(&[id.first_run()], |runs| {
+            let array = visible_array(runs.state_of(id.first_run()), &identity, id)?;
+            identity.require_owner(runs.state, &array.into())
+        })
+        .await??;
     let command = Command::CancelArray(commands::CancelArray {
         array: id,
         reason: request.reason,
     });
     app.propose(&identity, key.validate()?, command).await?;
     tracing::info!(array = %id, user = %identity.user, "cancelled");
-    view(&app, &identity, id).map(Json)
+    view(&app, &identity, id).await.map(Json)
 }

@@ -4,8 +4,9 @@ use crate::server::{ApiError, App};
 use crate::tracking::pending_uploads;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
+use coordinator_services::archive::Runs;
 use platform_proto::agent::GetRestorePlanResponse;
-use platform_spec::{Epoch, NodeName, RankKey, TenantName};
+use platform_spec::{Epoch, NodeName, RankKey, RunId, TenantName};
 use tonic::Status;
 
 /// Maximum wait for an earlier attempt's checkpoint upload. The new attempt holds its GPUs while it waits.
@@ -23,8 +24,13 @@ pub struct RestoreRequest {
 
 impl RestoreRequest {
     /// Builds the restore request for a rank. Returns `None` if `epoch` is stale.
-    pub fn new(app: &App, key: RankKey, epoch: Epoch) -> Option<Self> {
-        app.driver.read(|state| {
+    pub async fn new(app: &App, key: RankKey, epoch: Epoch) -> Result<Option<Self>, Status> {
+        let source: Option<RunId> = app.driver.read(|state| {
+            let launch = &state.runs().get(&key.run)?.spec.launch;
+            launch.resume_from.as_ref()?.parse().ok()
+        });
+        let request = app.archive().read_runs(source.as_slice(), |runs| {
+            let state = runs.state;
             let run = state
                 .runs()
                 .get(&key.run)
@@ -32,7 +38,7 @@ impl RestoreRequest {
             let attempt = run.last_attempt()?;
             let resume_from = run.spec.launch.resume_from.as_ref();
             let source = resume_from
-                .map(|name| find_source_run(state, name, &run.tenant).ok_or_else(|| name.clone()))
+                .map(|name| find_source_run(runs, name, &run.tenant).ok_or_else(|| name.clone()))
                 .transpose();
             let mut candidates = source.iter().flatten().copied().chain([run]);
             Some(Self {
@@ -42,7 +48,8 @@ impl RestoreRequest {
                 uploading_node: candidates.find_map(|run| uploading_node(app, state, run)),
                 source: source.map(|run| run.map(|run| run.id.to_string())),
             })
-        })
+        });
+        request.await.map_err(unavailable)
     }
 
     pub async fn plan(self, app: &App) -> Result<GetRestorePlanResponse, Status> {
@@ -89,10 +96,8 @@ fn no_checkpoint(run: &str) -> String {
     format!("{run} has no complete checkpoint to resume from")
 }
 
-fn find_source_run<'a>(state: &'a State, name: &str, tenant: &TenantName) -> Option<&'a Run> {
-    state
-        .runs()
-        .get(&name.parse().ok()?)
+fn find_source_run<'a>(runs: Runs<'a>, name: &str, tenant: &TenantName) -> Option<&'a Run> {
+    runs.get(name.parse().ok()?)
         .filter(|run| run.tenant == *tenant)
 }
 
@@ -119,11 +124,12 @@ pub async fn check_resume_source(
     name: &str,
     tenant: &TenantName,
 ) -> Result<(), ApiError> {
-    let may_save_more = app.driver.read(|state| {
-        let run = find_source_run(state, name, tenant)?;
-        Some(!run.is_ended() || uploading_node(app, state, run).is_some())
+    let source = name.parse::<RunId>().ok();
+    let may_save_more = app.archive().read_runs(source.as_slice(), |runs| {
+        let run = find_source_run(runs, name, tenant)?;
+        Some(!run.is_ended() || uploading_node(app, runs.state, run).is_some())
     });
-    let may_save_more = may_save_more.ok_or_else(|| {
+    let may_save_more = may_save_more.await?.ok_or_else(|| {
         ApiError::not_found(format!(
             "cannot resume from {name}: no such run in tenant {tenant}"
         ))

@@ -27,8 +27,9 @@ pub async fn for_run(
     Path(run): Path<String>,
 ) -> Result<Json<ReportWithGaps<DecisionList>>, ApiError> {
     let id = run_id(&run)?;
-    app.driver
-        .read(|state| visible_run(state, &identity, id).map(|_| ()))?;
+    app.archive()
+        .read_run(id, |state| visible_run(state, &identity, id).map(|_| ()))
+        .await??;
     let mut stored = app.tracking.decisions_of(id, MAX_PAGE_SIZE).await?;
     // The list includes decisions about runs that this run preempted. Keep only those that the caller may see.
     stored.retain(|stored| {

@@ -1,6 +1,5 @@
 //! Exec and port forwarding into a live run, over a bidirectional stream of [`platform_proto::frames`].
 
-use super::handlers::visible_run;
 use crate::server::auth::{HandlesTokenExpiry, token_invalidated};
 use crate::server::params::run_id;
 use crate::server::streaming::{BodySender, OctetStream};
@@ -36,10 +35,7 @@ pub async fn exec(
 ) -> Result<OctetStream, ApiError> {
     identity.require(Role::Member)?;
     let id = run_id(&run)?;
-    app.driver.read(|state| {
-        let run = visible_run(state, &identity, id)?;
-        identity.require_owner(state, &run.into())
-    })?;
+    app.owned_run(&identity, id).await?;
     let mut incoming = MessageReader::new(body.into_data_stream());
     let first_frame =
         tokio::time::timeout(FIRST_FRAME_TIMEOUT, incoming.next::<ExecRequest>()).await;

@@ -1,7 +1,7 @@
 //! Handlers that submit, list, show, explain and cancel runs.
 
 use super::convert::{array, run};
-use super::{arrays, checkpoints, start_estimates};
+use super::{archived, arrays, checkpoints, start_estimates};
 use crate::costs::budgets;
 use crate::server::params::{self, DEFAULT_PAGE, MAX_PAGE_SIZE, page_size, run_id};
 use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
@@ -14,6 +14,7 @@ use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::{Event, State as Replicated};
 use coordinator_scheduler::explain::{WaitKind, explain_spec, held, pool_with_room};
 use coordinator_scheduler::forecast::Start;
+use coordinator_services::archive::{ArchiveFilter, Scan};
 use platform_proto::http::{
     CancelRequest, Explanation, JustifyRequest, RunList, RunSpec, RunView, SubmitRequest,
     SubmitResponse,
@@ -44,6 +45,17 @@ pub fn visible_run<'a>(
 }
 
 impl App {
+    /// Returns a run, archived or not, if the caller may change it.
+    pub(crate) async fn owned_run(&self, identity: &Identity, id: RunId) -> Result<Run, ApiError> {
+        self.archive()
+            .read_runs(&[id], |runs| {
+                let run = visible_run(runs.state_of(id), identity, id)?;
+                identity.require_owner(runs.state, &run.into())?;
+                Ok(run.clone())
+            })
+            .await?
+    }
+
     /// Parses a spec and checks that the caller may submit it.
     pub(crate) fn authorize_spec(
         &self,
@@ -102,13 +114,16 @@ pub async fn submit(
     spec.precedes_nodes =
         app.supports(FIRST_NODE_LEVEL) && app.driver.read(|state| state.nodes().is_empty());
     let array = array::array_request(request.array.as_deref(), request.sweep)?;
+    let tenant = spec.tenant.as_ref().unwrap_or(&identity.tenant);
+    let notes = archived::settle_dependencies(&app, &mut spec.after, tenant).await?;
     if let Some(source) = &spec.launch.resume_from {
-        let tenant = spec.tenant.as_ref().unwrap_or(&identity.tenant);
         Box::pin(checkpoints::check_resume_source(&app, source, tenant)).await?;
     }
     if request.dry_run {
         let plan = plan(&app, &identity, spec, array.as_ref(), request.outlook);
-        return plan.await.map(Json);
+        let mut plan = plan.await?;
+        plan.warnings.extend(notes);
+        return Ok(Json(plan));
     }
     app.require_package(&identity, &spec).await?;
     let (spec, role) = (Box::new(spec), Some(identity.role));
@@ -139,28 +154,33 @@ pub async fn submit(
         }
         _ => None,
     });
-    let (submitted, warnings) = submitted.ok_or_else(IdempotencyKey::reused)?;
+    let (submitted, mut warnings) = submitted.ok_or_else(IdempotencyKey::reused)?;
+    warnings.extend(notes);
     tracing::debug!(%submitted, user = %identity.user, "submitted");
-    app.driver.read(|state| {
-        let (id, created) = match submitted {
-            Submission::Run(run) => (run, None),
-            Submission::Array(id) => (
-                id.first_run(),
-                Some(arrays::visible_array(state, &identity, id)?),
-            ),
-        };
-        let run = visible_run(state, &identity, id)?;
-        let now_us = coordinator_driver::now_us();
-        let size = created.map(|created| created.size as usize);
-        let run_view = || run::run_view(state, &identity, run, now_us);
-        Ok(Json(SubmitResponse {
-            run: created.is_none().then(run_view),
-            array: created.map(|created| array::array_view(state, &identity, created, now_us)),
-            elements: array::element_count(size, array.as_ref()),
-            warnings,
-            ..base_response(state, &identity, &run.tenant, &run.spec)
-        }))
-    })
+    let (id, array_id) = match submitted {
+        Submission::Run(run) => (run, None),
+        Submission::Array(id) => (id.first_run(), Some(id)),
+    };
+    // A repeated request may return a run that has been archived since.
+    app.archive()
+        .read_runs(&[id], |runs| {
+            let state = runs.state_of(id);
+            let created = array_id
+                .map(|id| arrays::visible_array(state, &identity, id))
+                .transpose()?;
+            let run = visible_run(state, &identity, id)?;
+            let now_us = coordinator_driver::now_us();
+            let size = created.map(|created| created.size as usize);
+            let run_view = || run::run_view(state, &identity, run, now_us);
+            Ok(Json(SubmitResponse {
+                run: created.is_none().then(run_view),
+                array: created.map(|created| array::array_view(state, &identity, created, now_us)),
+                elements: array::element_count(size, array.as_ref()),
+                warnings,
+                ..base_response(runs.state, &identity, &run.tenant, &run.spec)
+            }))
+        })
+        .await?
 }
 
 async fn plan(
@@ -327,54 +347,79 @@ pub async fn list(
         tag,
         tagged_by_script: tracked.collect(),
     };
-    app.driver.read(|state| {
-        let range = match array {
-            None => RunId(0)..before,
-            Some(id) => {
-                let runs = arrays::visible_array(state, &identity, id)?.runs();
-                runs.start.min(before)..runs.end.min(before)
-            }
-        };
-        let runs = state.runs().range(range).rev().map(|(_, run)| run);
-        let runs = runs.filter(|run| identity.may_see(&run.tenant) && filter.matches(run));
-        let page = page(state, &identity, runs, limit, query.collapse);
-        Ok(Json(RunList { notice, ..page }))
-    })
+    let range = match array {
+        None => RunId(0)..before,
+        Some(id) => {
+            let runs = arrays::run_ids(&app, &identity, id).await?;
+            runs.start..runs.end.min(before)
+        }
+    };
+    let scan = app.archive().scan(ArchiveFilter {
+        range: Some(range),
+        tenants: identity.visible_tenants(),
+        user: query.user.clone(),
+        outcome: query.state.clone(),
+        tag: tag.map(|(key, value)| (key.to_owned(), value.to_owned())),
+        ..ArchiveFilter::default()
+    });
+    let mut scan = scan.matching(|_, run| filter.matches(run));
+    let wants_ended = matches!(
+        query.state.as_deref(),
+        None | Some("succeeded" | "failed" | "cancelled")
+    );
+    if !wants_ended {
+        scan.skip_archived();
+    }
+    let mut page = page(&app, &identity, &mut scan, limit, query.collapse).await;
+    page.notice = page.notice.or(notice);
+    if wants_ended && page.notice.is_none() && page.next.is_none() {
+        let warning = Box::pin(archived::loss_warning(&app, 0)).await;
+        page.notice = warning.unwrap_or_else(|error| Some(error.body.message));
+    }
+    Ok(Json(page))
 }
 
 /// Returns the first `limit` runs. With `collapse`, each array is listed as a single item instead of its runs.
-fn page<'a>(
-    state: &Replicated,
+async fn page(
+    app: &App,
     identity: &Identity,
-    runs: impl Iterator<Item = &'a Run>,
+    scan: &mut Scan<'_>,
     limit: usize,
     collapse: bool,
 ) -> RunList {
     let now_us = coordinator_driver::now_us();
     let mut page = RunList::default();
-    let (mut last, mut shown) = (None::<RunId>, None);
-    for run in runs {
-        let element = run.element.as_ref().filter(|_| collapse);
-        let array = element.and_then(|element| state.arrays().get(&element.array));
-        if array.is_some_and(|array| shown == Some(array.id)) {
-            continue;
-        }
+    let mut last = RunId(0);
+    while let Some(found) = scan.try_next().await.transpose() {
+        let record = match found {
+            Ok(record) => record,
+            Err(error) => {
+                page.notice = Some(format!("archived runs are not listed: {error}"));
+                scan.skip_archived();
+                continue;
+            }
+        };
         if page.runs.len() + page.arrays.len() == limit {
-            page.next = last.map(|last| last.to_string());
+            page.next = Some(last.to_string());
             break;
         }
-        match array {
-            Some(array) => {
-                let view = array::array_view(state, identity, array, now_us);
-                page.arrays.push(view);
-                shown = Some(array.id);
-                // The next page starts before the array's first element.
-                last = Some(array.id.first_run());
+        let run = &record.run;
+        if let Some(element) = run.element.as_ref().filter(|_| collapse) {
+            // Continue before the array's first element.
+            last = element.array.first_run();
+            scan.skip_from(last);
+            match arrays::view(app, identity, element.array).await {
+                Ok(view) => page.arrays.push(view),
+                Err(error) => page.notice = Some(error.body.message),
             }
-            None => {
-                page.runs.push(run::run_view(state, identity, run, now_us));
-                last = Some(run.id);
-            }
+        } else {
+            last = run.id;
+            page.runs.push(app.driver.read(|state| {
+                let excerpt = state
+                    .is_archived(run.id)
+                    .then(|| state.excerpt([record.clone()]));
+                run::run_view(excerpt.as_ref().unwrap_or(state), identity, run, now_us)
+            }));
         }
     }
     page
@@ -386,13 +431,15 @@ pub async fn show(
     Path(run): Path<String>,
 ) -> Result<Json<RunView>, ApiError> {
     let id = run_id(&run)?;
-    app.driver.read(|state| {
-        let run = visible_run(state, &identity, id)?;
-        Ok(Json(RunView {
-            unsent: pending_uploads::view(&app, state, id),
-            ..run::run_view(state, &identity, run, coordinator_driver::now_us())
-        }))
-    })
+    app.archive()
+        .read_run(id, |state| {
+            let run = visible_run(state, &identity, id)?;
+            Ok(Json(RunView {
+                unsent: pending_uploads::view(&app, state, id),
+                ..run::run_view(state, &identity, run, coordinator_driver::now_us())
+            }))
+        })
+        .await?
 }
 
 /// GET /v1/runs/{run}/explain. Explains why a run is waiting, is running or has ended.
@@ -401,42 +448,49 @@ pub async fn explain(
     Path(run): Path<String>,
 ) -> Result<Json<Explanation>, ApiError> {
     let id = run_id(&run)?;
-    let is_queued = app.driver.read(|state| {
-        visible_run(state, &identity, id)
-            .map(|run| run.phase == RunPhase::Queued && !state.is_held(run))
-    })?;
+    let is_queued = app
+        .archive()
+        .read_run(id, |state| {
+            visible_run(state, &identity, id)
+                .map(|run| run.phase == RunPhase::Queued && !state.is_held(run))
+        })
+        .await??;
     let estimate = if is_queued {
         start_estimates::for_run(&app, id).await?
     } else {
         None
     };
-    app.driver.read(|state| {
-        let run = visible_run(state, &identity, id)?;
-        let now_us = coordinator_driver::now_us();
-        // Use the wall clock, because the Raft log's time advances only when an entry is written.
-        let mut waiting = held(state, run, now_us)
-            .unwrap_or_else(|| coordinator_scheduler::explain::explain(state, run));
-        if let Some(estimate) = &estimate {
-            waiting = waiting.with_estimate(estimate);
-        }
-        if run.phase == RunPhase::Queued {
-            waiting.reasons.extend(explain_priority(&run.spec));
-        }
-        let view = run::run_view(state, &identity, run, now_us);
-        Ok(Json(Explanation {
-            run: view.id,
-            state: view.state,
-            tier: waiting.tier.as_str().to_owned(),
-            summary: match (waiting.tier, view.detail) {
-                (WaitKind::NotWaiting, Some(detail)) => format!("{}: {detail}", waiting.summary),
-                _ => waiting.summary,
-            },
-            reasons: waiting.reasons,
-            queue_ahead: state.queues().ahead(run).unwrap_or(0),
-            outlook: estimate,
-            hint: waiting.hint,
-        }))
-    })
+    app.archive()
+        .read_run(id, |state| {
+            let run = visible_run(state, &identity, id)?;
+            let now_us = coordinator_driver::now_us();
+            // Use the wall clock, because the Raft log's time advances only when an entry is written.
+            let mut waiting = held(state, run, now_us)
+                .unwrap_or_else(|| coordinator_scheduler::explain::explain(state, run));
+            if let Some(estimate) = &estimate {
+                waiting = waiting.with_estimate(estimate);
+            }
+            if run.phase == RunPhase::Queued {
+                waiting.reasons.extend(explain_priority(&run.spec));
+            }
+            let view = run::run_view(state, &identity, run, now_us);
+            Ok(Json(Explanation {
+                run: view.id,
+                state: view.state,
+                tier: waiting.tier.as_str().to_owned(),
+                summary: match (waiting.tier, view.detail) {
+                    (WaitKind::NotWaiting, Some(detail)) => {
+                        format!("{}: {detail}", waiting.summary)
+                    }
+                    _ => waiting.summary,
+                },
+                reasons: waiting.reasons,
+                queue_ahead: state.queues().ahead(run).unwrap_or(0),
+                outlook: estimate,
+                hint: waiting.hint,
+            }))
+        })
+        .await?
 }
 
 /// POST /v1/runs/{run}/cancel. Cancels a waiting or active run.
@@ -448,10 +502,7 @@ pub async fn cancel(
 ) -> Result<Json<RunView>, ApiError> {
     identity.require(Role::Member)?;
     let id = run_id(&run)?;
-    app.driver.read(|state| {
-        let run = visible_run(state, &identity, id)?;
-        identity.require_owner(state, &run.into())
-    })?;
+    app.owned_run(&identity, id).await?;
     let command = Command::Cancel(commands::Cancel {
         run: id,
         reason: request.reason,
@@ -470,10 +521,7 @@ pub async fn justify(
 ) -> Result<Json<RunView>, ApiError> {
     identity.require(Role::Member)?;
     let id = run_id(&run)?;
-    app.driver.read(|state| {
-        let run = visible_run(state, &identity, id)?;
-        identity.require_owner(state, &run.into())
-    })?;
+    app.owned_run(&identity, id).await?;
     if request.dry_run {
         return app.driver.read(|state| {
             let for_ms = state.check_justification(id, &request.reason, request.for_ms)?;

@@ -1,5 +1,6 @@
 //! Exports a period's runs and initial state for quota simulations. Paging avoids holding the state lock for long.
 
+use super::archived;
 use super::convert::history;
 use crate::server::params::run_id;
 use crate::server::streaming::OctetStream;
@@ -9,6 +10,7 @@ use axum::extract::Query;
 use coordinator_core::arrays::Array;
 use coordinator_core::state::State as Replicated;
 use coordinator_replica::write_snapshot;
+use coordinator_services::archive::ArchiveFilter;
 use platform_proto::http::HistoryPage;
 use platform_spec::{ArrayId, Role, RunId};
 use raft::eraftpb::SnapshotMetadata;
@@ -16,7 +18,6 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// Runs per page. Reading a page locks the state for a few milliseconds.
 const PAGE_RUNS: usize = 1_000;
 
 /// Selects the period and page of the history.
@@ -47,28 +48,32 @@ pub async fn page(
         .allowed("a 'since' before 'until'"));
     }
     let after = query.after.as_deref().map(run_id).transpose()?;
-    let page = app.driver.read(|state| {
-        let mut past = state
-            .past_runs_after(after.unwrap_or(RunId(0)), since_us)
-            .take_while(|run| run.submitted_us < until_us);
-        let runs: Vec<_> = past
-            .by_ref()
-            .take(PAGE_RUNS)
-            .map(|run| Replicated::past_run(run, since_us, until_us))
-            .collect();
-        let arrays: BTreeMap<ArrayId, &Array> = runs
-            .iter()
-            .filter_map(|run| state.arrays().get_key_value(&run.array?))
-            .map(|(id, array)| (*id, array))
-            .collect();
-        let next = past.next().and(runs.last()).map(|last| last.id.to_string());
-        HistoryPage {
-            runs: runs.iter().map(history::run_to_http).collect(),
-            arrays: arrays.into_values().map(history::array_to_http).collect(),
-            next,
-        }
+    if let Some(warning) = archived::loss_warning(&app, since_us).await? {
+        return Err(
+            ApiError::not_found(warning).hint("choose a later period, or restore the database")
+        );
+    }
+    let first = after.map_or(0, |id| id.0.saturating_add(1));
+    let mut scan = app.archive().scan(ArchiveFilter {
+        range: Some(RunId(first)..RunId(u64::MAX)),
+        ended_since_us: Some(since_us),
+        oldest_first: true,
+        ..ArchiveFilter::default()
     });
-    Ok(Json(page))
+    let mut records = scan.take(PAGE_RUNS + 1).await?;
+    records.retain(|record| record.run.submitted_us < until_us);
+    let next = (records.len() > PAGE_RUNS).then(|| records[PAGE_RUNS - 1].run.id.to_string());
+    records.truncate(PAGE_RUNS);
+    let arrays = records.iter().filter_map(|record| record.array.as_ref());
+    let arrays: BTreeMap<ArrayId, &Array> = arrays.map(|(array, _)| (array.id, array)).collect();
+    let runs = records
+        .iter()
+        .map(|record| Replicated::past_run(&record.run, since_us, until_us));
+    Ok(Json(HistoryPage {
+        runs: runs.map(|run| history::run_to_http(&run)).collect(),
+        arrays: arrays.into_values().map(history::array_to_http).collect(),
+        next,
+    }))
 }
 
 /// Selects the time of the snapshot.

@@ -39,20 +39,23 @@ pub async fn logs(
     Query(query): Query<LogQuery>,
 ) -> Result<OctetStream, ApiError> {
     let id = run_id(&run)?;
-    let is_own = app.driver.read(|state| {
-        let run = visible_run(state, &identity, id)?;
-        match query.attempt {
-            Some(number) if number == 0 || run.attempt(number).is_none() => {
-                Err(ApiError::not_found(format!("{id} has no attempt {number}"))
-                    .allowed(format!("1 to {}", run.attempts.len())))
+    let is_own = app
+        .archive()
+        .read_run(id, |state| {
+            let run = visible_run(state, &identity, id)?;
+            match query.attempt {
+                Some(number) if number == 0 || run.attempt(number).is_none() => {
+                    Err(ApiError::not_found(format!("{id} has no attempt {number}"))
+                        .allowed(format!("1 to {}", run.attempts.len())))
+                }
+                _ if query.member.is_some_and(|member| member >= run.spec.nodes) => Err(
+                    ApiError::not_found(format!("{id} has no rank {}", query.member.unwrap_or(0)))
+                        .allowed(format!("0 to {}", run.spec.nodes - 1)),
+                ),
+                _ => Ok(identity.owns(&run.user, run.submitter_tenant())),
             }
-            _ if query.member.is_some_and(|member| member >= run.spec.nodes) => Err(
-                ApiError::not_found(format!("{id} has no rank {}", query.member.unwrap_or(0)))
-                    .allowed(format!("0 to {}", run.spec.nodes - 1)),
-            ),
-            _ => Ok(identity.owns(&run.user, run.submitter_tenant())),
-        }
-    })?;
+        })
+        .await??;
     let follow = query.follow.unwrap_or(false);
     let is_audited = query.attach.unwrap_or(false) || !is_own;
     let body = BodySender::body(MAX_BUFFERED_CHUNKS, move |chunks| async move {
@@ -155,7 +158,7 @@ impl LogStreamer<'_> {
         loop {
             applied.borrow_and_update();
             sessions.borrow_and_update();
-            let found = self.locate()?;
+            let found = self.locate().await?;
             let mut missing = "the run has not been assigned to a node yet".to_owned();
             if let Some((key, node, ended)) = found {
                 if ended && let Some(sha256) = self.stored_log_sha256(key).await? {
@@ -205,8 +208,8 @@ impl LogStreamer<'_> {
 
     /// Returns the rank's key, its node and whether the rank has ended. The first attempt found is reused by later
     /// calls.
-    fn locate(&mut self) -> Result<Option<(RankKey, NodeName, bool)>, ApiError> {
-        let found = self.app.driver.read(|state| {
+    async fn locate(&mut self) -> Result<Option<(RankKey, NodeName, bool)>, ApiError> {
+        let found = self.app.archive().read_run(self.id, |state| {
             let run = state.runs().get(&self.id)?;
             let attempt = match self.attempt {
                 Some(number) => run.attempt(number)?,
@@ -220,6 +223,7 @@ impl LogStreamer<'_> {
             };
             Some((key, member.node.clone(), member.phase == RankPhase::Ended))
         });
+        let found = found.await?;
         if let Some((key, ..)) = &found {
             self.attempt = Some(key.attempt);
         }

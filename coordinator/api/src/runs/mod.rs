@@ -1,5 +1,6 @@
 //! Submitted work: runs, arrays, pipelines and schedules.
 
+mod archived;
 pub(crate) mod arrays;
 pub(crate) mod checkpoints;
 pub(crate) mod convert;

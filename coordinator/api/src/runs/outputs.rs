@@ -1,6 +1,5 @@
 //! Asks nodes to upload a run's output files that were held back for exceeding the size limit.
 
-use super::handlers::visible_run;
 use crate::server::params::run_id;
 use crate::server::{ApiError, Call};
 use axum::Json;
@@ -18,11 +17,7 @@ pub async fn upload(
 ) -> Result<Json<HeldOutputs>, ApiError> {
     identity.require(Role::Member)?;
     let id = run_id(&run)?;
-    let run = app.driver.read(|state| {
-        let run = visible_run(state, &identity, id)?;
-        identity.require_owner(state, &run.into())?;
-        Ok::<_, ApiError>(run.clone())
-    })?;
+    let run = app.owned_run(&identity, id).await?;
     let request = |report: &OutputReport| {
         let attempt = run.attempt(report.attempt)?;
         let key = RankKey {

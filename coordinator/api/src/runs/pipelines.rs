@@ -10,9 +10,10 @@ use axum::Json;
 use axum::extract::{Path, Query};
 use coordinator_core::commands::{Command, DecideModel, SubmitStep};
 use coordinator_core::costs::run_ledger_rows;
-use coordinator_core::pipelines::{ModelDecision, Pipeline};
+use coordinator_core::pipelines::{ModelDecision, Pipeline, full_key};
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::{Event, State};
+use coordinator_services::archive::{ArchiveFilter, RunKind, Runs};
 use platform_proto::http::{
     CacheCandidates, EndedSteps, Lineage, ModelDecisionRequest, ModelDecisionView, PipelineList,
     PipelineView, StepRequest, StepView,
@@ -20,6 +21,7 @@ use platform_proto::http::{
 use platform_spec::{INTEGRITY_LEVEL, LedgerRow, ModelName, RunId};
 use schemars::JsonSchema;
 use serde::Deserialize;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Long-poll timeout for finished steps. Must be below the Python SDK's 15-second request timeout.
@@ -58,9 +60,11 @@ fn cost_micro(state: &State, run: &Run) -> u64 {
 }
 
 /// Builds a step's view as seen by `pipeline`. A step that another pipeline started is shown as cached.
-fn step_view(state: &State, pipeline: RunId, id: RunId, needs: &[RunId]) -> Option<StepView> {
+fn step_view(runs: Runs<'_>, pipeline: RunId, id: RunId, needs: &[RunId]) -> Option<StepView> {
+    let state = runs.state_of(id);
     let (run, step) = (state.runs().get(&id)?, state.pipelines().steps.get(&id)?);
-    let used = state
+    let used = runs
+        .state_of(pipeline)
         .pipelines()
         .runs
         .get(&pipeline)
@@ -97,9 +101,10 @@ fn decision_view(decision: &ModelDecision) -> ModelDecisionView {
 }
 
 /// Builds a pipeline's view without its steps.
-fn summary(state: &State, identity: &Identity, run: &Run, pipeline: &Pipeline) -> PipelineView {
+fn summary(runs: Runs<'_>, identity: &Identity, run: &Run, pipeline: &Pipeline) -> PipelineView {
+    let state = runs.state_of(run.id);
     let is_own = |id: &&RunId| {
-        state
+        runs.state_of(**id)
             .pipelines()
             .steps
             .get(id)
@@ -109,7 +114,7 @@ fn summary(state: &State, identity: &Identity, run: &Run, pipeline: &Pipeline) -
         .steps
         .keys()
         .filter(is_own)
-        .filter_map(|id| state.runs().get(id));
+        .filter_map(|id| runs.get(*id));
     let run = run::run_view(state, identity, run, coordinator_driver::now_us());
     PipelineView {
         name: pipeline.name.clone(),
@@ -125,6 +130,74 @@ fn summary(state: &State, identity: &Identity, run: &Run, pipeline: &Pipeline) -
         decisions: pipeline.decisions.iter().map(decision_view).collect(),
         run,
     }
+}
+
+/// Calls `read` with a pipeline and all its steps, any of which may be archived.
+async fn read_pipeline<T>(
+    app: &App,
+    identity: &Identity,
+    id: RunId,
+    read: impl FnOnce(Runs<'_>, &Run, &Pipeline) -> T,
+) -> Result<T, ApiError> {
+    let pipeline = |state: &State| {
+        visible_pipeline(state, identity, id).map(|(run, one)| (run.clone(), one.clone()))
+    };
+    let (run, pipeline) = app.archive().read_run(id, pipeline).await??;
+    let ids: Vec<RunId> = pipeline.steps.keys().copied().chain([id]).collect();
+    let result = app
+        .archive()
+        .read_runs(&ids, |runs| read(runs, &run, &pipeline));
+    Ok(result.await?)
+}
+
+async fn load_summary(app: &App, identity: &Identity, id: RunId) -> Result<PipelineView, ApiError> {
+    read_pipeline(app, identity, id, |runs, run, pipeline| {
+        summary(runs, identity, run, pipeline)
+    })
+    .await
+}
+
+/// Returns a state with the pipeline and the runs that it could reuse for a step, and the step's full cache key.
+async fn load_cache(
+    app: &App,
+    pipeline: &Run,
+    key: &str,
+    image: Option<&str>,
+) -> Result<(Box<State>, String), ApiError> {
+    let key = full_key(key, image, &pipeline.spec);
+    let mut scan = app.archive().scan(ArchiveFilter {
+        tenants: Some([pipeline.tenant.clone()].into()),
+        outcome: Some("succeeded".to_owned()),
+        step_key: Some(key.clone()),
+        ..ArchiveFilter::default()
+    });
+    let mut records = scan.take(usize::MAX).await?;
+    app.driver.read(|state| {
+        records.push(state.run_record(pipeline));
+        Ok((Box::new(state.excerpt(records)), key))
+    })
+}
+
+/// Returns the run to reuse for a step if it is archived, in which case the state machine cannot find it.
+async fn archived_hit(app: &App, step: &SubmitStep) -> Result<Option<RunId>, ApiError> {
+    let pipeline = app.driver.read(|state| {
+        let pipeline = state.runs().get(&step.pipeline);
+        pipeline
+            .filter(|_| state.archived_through() > RunId(0))
+            .cloned()
+    });
+    let Some(pipeline) = pipeline else {
+        return Ok(None);
+    };
+    let (cache, key) = load_cache(app, &pipeline, &step.key, step.options.image.as_deref()).await?;
+    let hit = cache.find_cached_step(
+        pipeline.id,
+        &pipeline.tenant,
+        &key,
+        step.newer_than,
+        |run| step.accepts(*run),
+    );
+    Ok(hit.filter(|id| app.driver.read(|state| state.is_archived(*id))))
 }
 
 /// Filters for listing pipeline runs.
@@ -143,21 +216,20 @@ pub async fn list(
     Query(query): Query<ListQuery>,
 ) -> Result<Json<PipelineList>, ApiError> {
     let limit = page_size(query.limit)?;
-    Ok(Json(app.driver.read(|state| {
-        let matches_name = |(_, one): &(&RunId, &Pipeline)| {
-            query.name.as_ref().is_none_or(|name| *name == one.name)
-        };
-        let all = state.pipelines().runs.iter().rev().filter(matches_name);
-        let listed = all.filter_map(|(id, one)| Some((state.runs().get(id)?, one)));
-        let listed = listed
-            .filter(|(run, _)| identity.may_see(&run.tenant))
-            .take(limit);
-        PipelineList {
-            pipelines: listed
-                .map(|(run, one)| summary(state, &identity, run, one))
-                .collect(),
+    let mut scan = app.archive().scan(ArchiveFilter {
+        kind: Some(RunKind::Pipeline),
+        tenants: identity.visible_tenants(),
+        ..ArchiveFilter::default()
+    });
+    let mut pipelines = Vec::new();
+    while pipelines.len() < limit
+        && let Some(record) = scan.try_next().await?
+    {
+        if query.name.is_none() || query.name == record.pipeline.map(|one| one.name) {
+            pipelines.push(load_summary(&app, &identity, record.run.id).await?);
         }
-    })))
+    }
+    Ok(Json(PipelineList { pipelines }))
 }
 
 /// GET /v1/pipelines/{run}. Shows a pipeline run with its steps.
@@ -166,18 +238,18 @@ pub async fn show(
     Path(run): Path<String>,
 ) -> Result<Json<PipelineView>, ApiError> {
     let id = run_id(&run)?;
-    app.driver.read(|state| {
-        let (run, pipeline) = visible_pipeline(state, &identity, id)?;
+    read_pipeline(&app, &identity, id, |runs, run, pipeline| {
         let mut steps: Vec<_> = pipeline.steps.iter().collect();
         steps.sort_unstable_by_key(|(_, used)| used.position);
         let steps = steps
             .into_iter()
-            .filter_map(|(step, used)| step_view(state, id, *step, &used.needs));
-        Ok(Json(PipelineView {
+            .filter_map(|(step, used)| step_view(runs, id, *step, &used.needs));
+        Json(PipelineView {
             steps: steps.collect(),
-            ..summary(state, &identity, run, pipeline)
-        }))
+            ..summary(runs, &identity, run, pipeline)
+        })
     })
+    .await
 }
 
 /// The step to look up.
@@ -197,20 +269,30 @@ pub async fn cache_candidates(
     Query(query): Query<CacheQuery>,
 ) -> Result<Json<CacheCandidates>, ApiError> {
     let id = run_id(&run)?;
-    app.driver.read(|state| {
-        let run = visible_run(state, &identity, id)?;
-        if !state.cluster().supports(INTEGRITY_LEVEL) {
-            // Return 404, like an older coordinator without this route.
-            return Err(ApiError::not_found(
-                "step cache lookups are unavailable until all coordinators are upgraded",
-            ));
-        }
-        let runs = state.cache_candidates(run, &query.key, query.image.as_deref());
-        let steps = runs.filter_map(|step| step_view(state, id, step, &[]));
-        Ok(Json(CacheCandidates {
-            steps: steps.take(MAX_CANDIDATES).collect(),
-        }))
-    })
+    let run = app
+        .archive()
+        .read_run(id, |state| visible_run(state, &identity, id).cloned())
+        .await??;
+    if !app.supports(INTEGRITY_LEVEL) {
+        // Return 404, like an older coordinator without this route.
+        return Err(ApiError::not_found(
+            "step cache lookups are unavailable until all coordinators are upgraded",
+        ));
+    }
+    let image = query.image.as_deref();
+    let (cache, _) = load_cache(&app, &run, &query.key, image).await?;
+    let ids: Vec<RunId> = cache
+        .cache_candidates(&run, &query.key, image)
+        .take(MAX_CANDIDATES)
+        .collect();
+    let steps = app.archive().read_runs(&ids, |runs| {
+        ids.iter()
+            .filter_map(|step| step_view(runs, id, *step, &[]))
+            .collect()
+    });
+    Ok(Json(CacheCandidates {
+        steps: steps.await?,
+    }))
 }
 
 /// POST /v1/pipelines/{run}/steps. Submits a step as a new run, or reuses a run with the same cache key.
@@ -249,7 +331,7 @@ pub async fn submit_step(
                 .await?,
         ),
     };
-    let command = Command::SubmitStep(SubmitStep {
+    let mut step = SubmitStep {
         pipeline,
         pipeline_name: request.pipeline,
         function: request.function,
@@ -264,14 +346,19 @@ pub async fn submit_step(
         needs: needs.clone(),
         data: request.data,
         options: Box::new(request.options),
-    });
+        archived: None,
+    };
+    step.archived = Box::pin(archived_hit(&app, &step)).await?;
+    let command = Command::SubmitStep(step);
     let events = app.propose(&identity, key.validate()?, command).await?;
-    let step = events.iter().find_map(|event| match event {
-        Event::StepTaken { run, .. } => app
-            .driver
-            .read(|state| step_view(state, pipeline, *run, &needs)),
+    let id = events.iter().find_map(|event| match event {
+        Event::StepTaken { run, .. } => Some(*run),
         _ => None,
     });
+    let step = app
+        .archive()
+        .read_runs(id.as_slice(), |runs| step_view(runs, pipeline, id?, &needs))
+        .await?;
     step.map(Json).ok_or_else(IdempotencyKey::reused)
 }
 
@@ -300,7 +387,7 @@ pub async fn ended(
     loop {
         applied.borrow_and_update();
         sessions.borrow_and_update();
-        let steps = finished_steps(&app, &identity, id, &among)?;
+        let steps = finished_steps(&app, &identity, id, &among).await?;
         if !steps.is_empty() {
             return Ok(Json(EndedSteps { steps }));
         }
@@ -313,28 +400,35 @@ pub async fn ended(
     }
 }
 
-fn finished_steps(
+async fn finished_steps(
     app: &App,
     identity: &Identity,
     id: RunId,
     among: &[RunId],
 ) -> Result<Vec<StepView>, ApiError> {
-    app.driver.read(|state| {
-        let (_, pipeline) = visible_pipeline(state, identity, id)?;
-        let mut ended = Vec::new();
-        for step in among {
-            let used = pipeline.steps.get(step);
-            let used =
-                used.ok_or_else(|| ApiError::invalid(format!("{step} is not a step of {id}")))?;
-            let is_over = !state.live().contains(step);
-            if is_over
-                && !pending_uploads::is_uploading(app, state, visible_run(state, identity, *step)?)
-            {
-                ended.extend(step_view(state, id, *step, &used.needs));
+    app.archive()
+        .read_runs(&[among, &[id]].concat(), |runs| {
+            let state = runs.state;
+            let (_, pipeline) = visible_pipeline(runs.state_of(id), identity, id)?;
+            let mut ended = Vec::new();
+            for step in among {
+                let used = pipeline.steps.get(step);
+                let used =
+                    used.ok_or_else(|| ApiError::invalid(format!("{step} is not a step of {id}")))?;
+                let is_over = !state.live().contains(step);
+                if is_over
+                    && !pending_uploads::is_uploading(
+                        app,
+                        state,
+                        visible_run(runs.state_of(*step), identity, *step)?,
+                    )
+                {
+                    ended.extend(step_view(runs, id, *step, &used.needs));
+                }
             }
-        }
-        Ok(ended)
-    })
+            Ok(ended)
+        })
+        .await?
 }
 
 /// POST /v1/pipelines/{run}/decisions. Records the outcome of a pipeline's attempt to deploy a model.
@@ -384,26 +478,75 @@ pub async fn lineage(
         deployments::find_model_version(&app, &model, query.version.or(production)).await?;
     let training_run = app.tracking.run(&version.run).await?;
     deployments::owning_tenant(&app, &identity, &registered, training_run.as_ref())?;
-    app.driver.read(|state| {
-        let run = permissions::platform_run(&version.run)
-            .and_then(|id| visible_run(state, &identity, id).ok());
-        let pipelines = state.pipelines();
-        let pipeline_id = run
-            .and_then(|run| pipelines.steps.get(&run.id))
-            .map(|step| step.pipeline);
-        let steps = run.map(|run| pipelines.lineage(run.id)).unwrap_or_default();
-        let steps = steps
-            .into_iter()
-            .filter_map(|id| step_view(state, pipeline_id?, id, pipelines.needs(id)));
-        let pipeline = pipeline_id.and_then(|id| visible_pipeline(state, &identity, id).ok());
-        Ok(Json(Lineage {
-            model,
-            version: version.version,
-            in_production: production == Some(version.version),
-            run: run.map(|run| run::run_view(state, &identity, run, coordinator_driver::now_us())),
-            pipeline: pipeline.map(|(run, one)| summary(state, &identity, run, one)),
-            steps: steps.collect(),
-            tracked_run: version.run,
-        }))
-    })
+    let mut lineage = Lineage {
+        model,
+        version: version.version,
+        in_production: production == Some(version.version),
+        run: None,
+        pipeline: None,
+        steps: Vec::new(),
+        tracked_run: version.run,
+    };
+    let Some(id) = permissions::platform_run(&lineage.tracked_run) else {
+        return Ok(Json(lineage));
+    };
+    let pipeline = app.archive().read_run(id, |state| {
+        let run = visible_run(state, &identity, id).ok()?;
+        lineage.run = Some(run::run_view(
+            state,
+            &identity,
+            run,
+            coordinator_driver::now_us(),
+        ));
+        Some(state.pipelines().steps.get(&id)?.pipeline)
+    });
+    if let Some(pipeline) = pipeline.await? {
+        let upstream = upstream_steps(&app, id).await?;
+        let ids: Vec<RunId> = upstream.keys().copied().chain([pipeline]).collect();
+        let is_visible = app.archive().read_runs(&ids, |runs| {
+            lineage.steps = upstream
+                .iter()
+                .filter_map(|(id, needs)| step_view(runs, pipeline, *id, needs))
+                .collect();
+            visible_pipeline(runs.state_of(pipeline), &identity, pipeline).is_ok()
+        });
+        if is_visible.await? {
+            lineage.pipeline = Some(load_summary(&app, &identity, pipeline).await?);
+        }
+    }
+    Ok(Json(lineage))
+}
+
+/// Returns a step and all steps upstream of it, each with the steps whose results are its direct inputs.
+async fn upstream_steps(app: &App, last: RunId) -> Result<BTreeMap<RunId, Vec<RunId>>, ApiError> {
+    let (mut found, mut pending) = (BTreeMap::new(), vec![last]);
+    while !pending.is_empty() {
+        // A step's inputs are recorded in the pipeline that started it.
+        let origins = app
+            .archive()
+            .read_runs(&pending, |runs| {
+                let origin = |id: &RunId| {
+                    Some((*id, runs.state_of(*id).pipelines().steps.get(id)?.pipeline))
+                };
+                pending
+                    .iter()
+                    .filter_map(origin)
+                    .collect::<BTreeMap<_, _>>()
+            })
+            .await?;
+        let pipelines: Vec<RunId> = origins.values().copied().collect();
+        pending.clear();
+        app.archive()
+            .read_runs(&pipelines, |runs| {
+                for (id, origin) in origins {
+                    let pipeline = runs.state_of(origin).pipelines().runs.get(&origin);
+                    let needs = pipeline.and_then(|one| Some(one.steps.get(&id)?.needs.clone()));
+                    pending.extend(needs.iter().flatten());
+                    found.insert(id, needs.unwrap_or_default());
+                }
+            })
+            .await?;
+        pending.retain(|id| !found.contains_key(id));
+    }
+    Ok(found)
 }

@@ -1,6 +1,6 @@
 //! Filters, sorts and counts all runs as one list.
 //!
-//! The replicated state has the submitted runs, and the database has what scripts recorded. A query such as "failed
+//! The state or the archive has the submitted runs, and the database has what scripts recorded. A query such as "failed
 //! runs with a low loss, by cost" needs both, so this module joins them. The query syntax is that of tracked runs.
 
 use super::arrays;
@@ -11,6 +11,7 @@ use axum::Json;
 use coordinator_core::costs::run_ledger_rows;
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
+use coordinator_services::archive::{ArchiveFilter, decode};
 use coordinator_tracking::search::{
     Candidate, Entity, Field, FieldType, FieldValue, Filter, Grammar, Order, RUN_GRAMMAR,
     RunSearch, compare, format_param,
@@ -66,20 +67,25 @@ impl<'a> JoinedRun<'a> {
         }
     }
 
-    fn from_tracked(app: &App, state: &'a State, tracked: &'a Candidate<'a>, now_us: u64) -> Self {
+    fn from_tracked(
+        app: &App,
+        state: &State,
+        submitted: Option<&'a Run>,
+        tracked: &'a Candidate<'a>,
+        now_us: u64,
+    ) -> Self {
         let summary = &tracked.summary;
-        if let Some(run) = submitted(state, &summary.run) {
+        if let Some(run) = submitted {
             return Self {
                 tracked: Some(tracked),
                 ..Self::from_submitted(&summary.run, run, now_us)
             };
         }
-        let (status, ended_us) =
-            match handlers::inferred_end(app, state, &summary.run, &summary.status) {
-                Some((at_us, end)) if end.kind.is_success() => ("finished", Some(at_us)),
-                Some((at_us, _)) => ("failed", Some(at_us)),
-                None => (summary.status.as_str(), summary.ended_us),
-            };
+        let (status, ended_us) = match handlers::inferred_end(app, state, summary) {
+            Some((at_us, end)) if end.kind.is_success() => ("finished", Some(at_us)),
+            Some((at_us, _)) => ("failed", Some(at_us)),
+            None => (summary.status.as_str(), summary.ended_us),
+        };
         Self {
             id: &summary.run,
             submitted: None,
@@ -162,10 +168,6 @@ impl Entity for JoinedRun<'_> {
     }
 }
 
-fn submitted<'a>(state: &'a State, id: &str) -> Option<&'a Run> {
-    state.runs().get(&id.parse::<RunId>().ok()?)
-}
-
 /// A matching run, reduced to its sort key so that all matches fit in memory.
 struct Hit {
     id: String,
@@ -185,6 +187,8 @@ impl Entity for Hit {
 struct Search {
     /// Filter that restricts the database query to the requested run IDs.
     scope: Filter,
+    /// The submitted runs among the requested IDs.
+    ids: Option<Vec<RunId>>,
     array: Option<Range<RunId>>,
     filter: Filter,
     /// Free-text query, in lower case.
@@ -193,8 +197,8 @@ struct Search {
 }
 
 impl Search {
-    fn new(
-        state: &State,
+    async fn new(
+        app: &App,
         identity: &Identity,
         request: RunSearchRequest,
     ) -> Result<Self, ApiError> {
@@ -207,12 +211,16 @@ impl Search {
             return Err(error.allowed(format!("at most {MAX_IDS}")));
         }
         let array = match &request.array {
-            Some(id) => Some(arrays::visible_array(state, identity, params::array_id(id)?)?.runs()),
+            Some(id) => Some(arrays::run_ids(app, identity, params::array_id(id)?).await?),
             None => None,
         };
         let filter = Filter::parse(&request.filter.unwrap_or_default(), &grammar);
         let order = Order::parse(request.sort.as_deref().unwrap_or("created desc"), &grammar);
         Ok(Self {
+            ids: request
+                .runs
+                .as_ref()
+                .map(|ids| ids.iter().filter_map(|id| id.parse().ok()).collect()),
             scope: request.runs.map(Filter::from_run_ids).unwrap_or_default(),
             array,
             filter: filter.map_err(ApiError::invalid)?,
@@ -261,32 +269,52 @@ impl Search {
             .collect();
         let mut hits: Vec<Hit> = Vec::new();
         let mut visited: BTreeSet<RunId> = BTreeSet::new();
+        // A run that is archived during the search would be in neither the state nor the database's snapshot.
+        let ended: HashMap<RunId, Run> = app.driver.read(|state| {
+            let may_leave = |run: &&Run| run.is_ended() && !app.tracking.is_partial();
+            state
+                .runs()
+                .values()
+                .filter(may_leave)
+                .map(|run| (run.id, run.clone()))
+                .collect()
+        });
         let visit = |batch: &[Candidate<'_>]| {
-            app.driver.read(|state| {
-                for tracked in batch {
+            for tracked in batch {
+                let id = tracked.summary.run.parse::<RunId>().ok();
+                // Decode without holding the state's lock. The scan below reports a damaged record.
+                let archived = id.and_then(|_| decode(tracked.summary.archived.as_ref()?).ok());
+                app.driver.read(|state| {
+                    let submitted = id
+                        .and_then(|id| state.runs().get(&id).or(ended.get(&id)))
+                        .or(archived.as_ref().map(|record| &record.run));
                     if permissions::may_see_run(state, identity, &tracked.summary) {
-                        let mut run = JoinedRun::from_tracked(app, state, tracked, now_us);
+                        let mut run =
+                            JoinedRun::from_tracked(app, state, submitted, tracked, now_us);
                         run.submitted.take_if(|run| !identity.may_see(&run.tenant));
                         visited.extend(run.submitted.map(|run| run.id));
                         hits.extend(self.hit(&run));
                     }
-                }
-            });
+                });
+            }
         };
         app.tracking
             .scan(self.scope.clone(), &fields, visit)
             .await?;
-        app.driver.read(|state| {
-            for run in state.runs().values().rev() {
-                if !visited.contains(&run.id) && identity.may_see(&run.tenant) {
-                    let id = run.id.to_string();
-                    let run = JoinedRun::from_submitted(&id, run, now_us);
-                    if self.scope.matches(&run) {
-                        hits.extend(self.hit(&run));
-                    }
-                }
-            }
+        let scan = app.archive().scan(ArchiveFilter {
+            range: self.array.clone(),
+            ids: self.ids.clone(),
+            tenants: identity.visible_tenants(),
+            ..ArchiveFilter::default()
         });
+        let mut untracked = scan.matching(|_, run| !visited.contains(&run.id));
+        while let Some(record) = untracked.try_next().await? {
+            let id = record.run.id.to_string();
+            let run = JoinedRun::from_submitted(&id, &record.run, now_us);
+            if self.scope.matches(&run) {
+                hits.extend(self.hit(&run));
+            }
+        }
         // Runs of one array share a creation time, so break those ties. Other ties keep the order of `GET
         // /v1/tracking`.
         if self.order.field == Field::Attribute("created") {
@@ -303,9 +331,7 @@ pub async fn find(
     Json(request): Json<RunSearchRequest>,
 ) -> Result<Json<ReportWithGaps<RunMatches>>, ApiError> {
     let limit = params::page_size(request.limit)?;
-    let search = app
-        .driver
-        .read(|state| Search::new(state, &identity, request))?;
+    let search = Search::new(&app, &identity, request).await?;
     let now_us = coordinator_driver::now_us();
     let hits = Box::pin(search.hits(&app, &identity, now_us)).await?;
     let total = hits.len() as u64;
@@ -322,21 +348,26 @@ pub async fn find(
             .await?
             .runs
         {
-            recorded.insert(run.summary.run.clone(), handlers::tracked_view(run));
+            recorded.insert(run.summary.run.clone(), run);
         }
     }
-    let runs = app.driver.read(|state| {
+    let submitted: Vec<RunId> = ids.iter().filter_map(|id| id.parse().ok()).collect();
+    let runs = app.archive().read_runs(&submitted, |all| {
         let runs = ids.iter().map(|id| RunMatch {
-            run: submitted(state, id)
+            run: id
+                .parse()
+                .ok()
+                .and_then(|id| all.get(id))
                 .filter(|run| identity.may_see(&run.tenant))
-                .map(|run| run::run_view(state, &identity, run, now_us)),
+                .map(|run| run::run_view(all.state_of(run.id), &identity, run, now_us)),
             tracked: recorded
                 .remove(id)
-                .map(|run| handlers::with_inferred_end(&app, state, run)),
+                .map(|run| handlers::with_inferred_end(&app, all.state, run)),
         });
         // Skip runs that were deleted after they matched the search.
         runs.filter(|one| one.run.is_some() || one.tracked.is_some())
             .collect()
     });
+    let runs = runs.await?;
     app.with_gaps(0, RunMatches { runs, total }).await
 }

@@ -45,8 +45,9 @@ pub async fn watch(
         true => SETTLING_DELAY,
         false => LEGACY_SETTLING_DELAY,
     };
-    app.driver
-        .read(|state| visible_run(state, &identity, id).map(|_| ()))?;
+    app.archive()
+        .read_run(id, |state| visible_run(state, &identity, id).map(|_| ()))
+        .await??;
     Ok(JsonLines::new(
         MAX_BUFFERED_LINES,
         move |lines| async move { follow(&app, &identity, id, timeout, &lines).await },
@@ -68,7 +69,7 @@ async fn follow(
     let mut metrics_due = true;
     loop {
         applied.borrow_and_update();
-        let mut line = view(app, identity, id)?;
+        let mut line = view(app, identity, id).await?;
         if line.run.ended_us.is_some() {
             return finish(app, identity, id, last.as_ref(), timeout, lines).await;
         }
@@ -156,7 +157,7 @@ async fn ended_line(
     last: Option<&WatchLine>,
     is_settling: bool,
 ) -> Result<WatchLine, ApiError> {
-    let mut line = view(app, identity, id)?;
+    let mut line = view(app, identity, id).await?;
     if let Some(last) = last {
         line.metrics.clone_from(&last.metrics);
         line.progress.clone_from(&last.progress);
@@ -175,18 +176,20 @@ fn differs(last: &WatchLine, line: &WatchLine) -> bool {
         || last.progress != line.progress
 }
 
-fn view(app: &App, identity: &Identity, id: RunId) -> Result<WatchLine, ApiError> {
-    app.driver.read(|state| {
-        let run = visible_run(state, identity, id)?;
-        Ok(WatchLine {
-            index: state.index(),
-            run: RunView {
-                unsent: pending_uploads::view(app, state, id),
-                ..run::run_view(state, identity, run, coordinator_driver::now_us())
-            },
-            metrics: std::collections::BTreeMap::new(),
-            progress: None,
-            is_settling: false,
+async fn view(app: &App, identity: &Identity, id: RunId) -> Result<WatchLine, ApiError> {
+    app.archive()
+        .read_run(id, |state| {
+            let run = visible_run(state, identity, id)?;
+            Ok(WatchLine {
+                index: state.index(),
+                run: RunView {
+                    unsent: pending_uploads::view(app, state, id),
+                    ..run::run_view(state, identity, run, coordinator_driver::now_us())
+                },
+                metrics: std::collections::BTreeMap::new(),
+                progress: None,
+                is_settling: false,
+            })
         })
-    })
+        .await?
 }

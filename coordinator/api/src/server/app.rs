@@ -12,6 +12,7 @@ use coordinator_driver::DriverHandle;
 use coordinator_scheduler::decisions::from_rejection;
 use coordinator_services::agents::exec::ExecSessions;
 use coordinator_services::agents::sessions::AgentSessions;
+use coordinator_services::archive::Archive;
 use coordinator_services::blobs::{Blobs, Replication};
 use coordinator_services::credentials::encryption::SecretCipher;
 use coordinator_services::credentials::member::Member;
@@ -68,6 +69,14 @@ impl std::ops::Deref for App {
 impl App {
     pub fn new(parts: AppState) -> Self {
         Self(Arc::new(parts))
+    }
+
+    /// Returns access to all runs, archived or not.
+    pub fn archive(&self) -> Archive<'_> {
+        Archive {
+            driver: &self.driver,
+            tracking: &self.tracking,
+        }
     }
 
     /// Proposes a command on behalf of a caller. Returns an error if the state machine rejects the command.

@@ -223,7 +223,7 @@ pub async fn deploy(
     let tenant = owning_tenant(&app, &identity, &registered, training_run.as_ref())?;
     let files = ReplicaFiles::new(&version);
     let deploy_request =
-        build_deploy_request(&app, request, &version, training_run.as_ref(), &files)?;
+        build_deploy_request(&app, request, &version, training_run.as_ref(), &files).await?;
     app.driver.read(|state| {
         let known = state.deployments().get(&model);
         let known =
@@ -331,7 +331,7 @@ pub fn owning_tenant(
 }
 
 /// Combines a client's request with the model's registry and tracking data.
-fn build_deploy_request(
+async fn build_deploy_request(
     app: &App,
     request: DeploymentRequest,
     version: &ModelVersion,
@@ -340,7 +340,9 @@ fn build_deploy_request(
 ) -> Result<DeployRequest, ApiError> {
     let overrides = overrides_from_http(request.overrides)?;
     let model = ModelName::new(&request.model)?;
-    let (source_sha256, mut tags, threshold) = app.driver.read(|state| {
+    let id = permissions::platform_run(&version.run);
+    let inherited = app.archive().read_runs(id.as_slice(), |runs| {
+        let state = runs.state;
         // A promotion inherits the staged release's overrides, which may select another metric for the quality check.
         let deployment = state.deployments().get(&model);
         let staged = deployment
@@ -349,10 +351,10 @@ fn build_deploy_request(
         let effective = staged.map_or(&overrides, |release| &release.spec.request.overrides);
         let threshold = effective.threshold.clone();
         let threshold = threshold.unwrap_or_else(|| default_threshold(&state.policy().serving));
-        let run = permissions::platform_run(&version.run).and_then(|id| state.runs().get(&id));
+        let run = id.and_then(|id| runs.get(id));
         let charged = |run: &Run| (run.spec.source_sha256.clone(), run.spec.tags.clone());
         let mut known = run.map(charged).unwrap_or_default();
-        if run.is_some_and(|run| state.pipelines().steps.contains_key(&run.id)) {
+        if id.is_some_and(|id| runs.state_of(id).pipelines().steps.contains_key(&id)) {
             // Drop these tags, so that serving is not charged to the pipeline or step that trained the model.
             known
                 .1
@@ -367,6 +369,7 @@ fn build_deploy_request(
         tags.extend(known.1);
         (known.0, tags, threshold)
     });
+    let (source_sha256, mut tags, threshold) = inherited.await?;
     let score = training_run.and_then(|training_run| {
         let metrics = training_run.metrics.iter();
         let metrics = metrics.map(|(name, latest)| (name.as_str(), latest.point.value));

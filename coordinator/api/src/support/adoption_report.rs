@@ -9,7 +9,8 @@ use coordinator_core::state::{Event, State};
 use coordinator_reports::adoption::{
     CostAvoided, Period, PeriodError, PeriodReport, input_since_us, markdown,
 };
-use coordinator_services::support::adoption::{FactCollector, saved_by_sharing};
+use coordinator_services::archive::{ArchiveFilter, RunKind};
+use coordinator_services::support::adoption::{FactCollector, SharingSavings};
 use coordinator_services::support::friction;
 use coordinator_services::time_zone;
 use platform_spec::{HOUR_US, LEADER, PEOPLE_LEVEL, Role};
@@ -71,12 +72,19 @@ pub async fn report(
     let with_names = identity.role.includes(Role::PlatformAdmin) && query.names != Some(false);
     let mut report = compute(&app, &period, now_us, with_names).await?;
     if period.is_quarter() {
+        let (range, mut savings) = (period.range(), SharingSavings::default());
+        let mut scan = app.archive().scan(ArchiveFilter {
+            kind: Some(RunKind::SharesGpu),
+            ended_since_us: Some(range.start),
+            ..ArchiveFilter::default()
+        });
+        while let Some(record) = scan.try_next().await? {
+            savings.add(&record.run, &range, now_us);
+        }
         report.cost_avoided = Some(CostAvoided {
             deployments: report.counts.platform_deployments,
             per_deployment_micro: query.deployment_cost_micro,
-            ..app
-                .driver
-                .read(|state| saved_by_sharing(state, &period, now_us))
+            ..app.driver.read(|state| savings.total(state))
         });
     }
     Ok(Json(report))

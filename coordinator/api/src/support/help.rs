@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use coordinator_core::commands::{ChangeSupport, Command, Notify};
 use coordinator_core::notifications::{Audience, Topic};
 use coordinator_reports::friction::FrictionCause;
+use coordinator_services::archive::ArchiveFilter;
 use coordinator_services::support::help_requests;
 use platform_proto::http::{AskRequest, CloseRequest, HelpClosed, HelpList, HelpRun, HelpView};
 use platform_spec::{LEADER, Role, RunId, ServingRole, TenantName, UserName};
@@ -40,27 +41,32 @@ impl Call {
     }
 
     /// Returns the caller's latest run, ignoring serving replicas, which start automatically.
-    fn last_run(&self) -> Option<RunId> {
-        self.app.driver.read(|state| {
-            let mut runs = state.runs().values().rev();
-            let last = runs.find(|run| {
-                let is_replica = run
-                    .spec
-                    .serving
-                    .is_some_and(|serving| serving.part == ServingRole::Replica);
-                !is_replica
-                    && self.identity.owns(&run.user, run.submitter_tenant())
-                    && self.identity.may_see(&run.tenant)
-            });
-            last.map(|run| run.id)
-        })
+    async fn last_run(&self) -> Result<Option<RunId>, ApiError> {
+        let scan = self.app.archive().scan(ArchiveFilter {
+            user: Some(self.identity.user.to_string()),
+            ..ArchiveFilter::default()
+        });
+        let mut scan = scan.matching(|_, run| {
+            let is_replica = run
+                .spec
+                .serving
+                .is_some_and(|serving| serving.part == ServingRole::Replica);
+            !is_replica
+                && self.identity.owns(&run.user, run.submitter_tenant())
+                && self.identity.may_see(&run.tenant)
+        });
+        Ok(scan.try_next().await?.map(|record| record.run.id))
     }
 
     /// Copies a run's details for a help request, through the regular handlers so that the caller's permissions apply.
     async fn snapshot_run(&self, id: RunId) -> Result<HelpRun, ApiError> {
-        let name = self.app.driver.read(|state| {
-            handlers::visible_run(state, &self.identity, id).map(|run| run.spec.name.clone())
-        })?;
+        let name = self
+            .app
+            .archive()
+            .read_run(id, |state| {
+                handlers::visible_run(state, &self.identity, id).map(|run| run.spec.name.clone())
+            })
+            .await??;
         let Json(explanation) = handlers::explain(self.duplicate(), Path(id.to_string())).await?;
         let (log, log_error) =
             match tokio::time::timeout(LOG_TIMEOUT, logs::tail(self.duplicate(), id, LOG_BYTES))
@@ -153,7 +159,7 @@ pub async fn ask(
     }
     let id = match body.run.as_deref() {
         None => None,
-        Some("last") => call.last_run(),
+        Some("last") => call.last_run().await?,
         Some(run) => Some(params::run_id(run)?),
     };
     let run = match id {

@@ -11,6 +11,7 @@ use axum::body::Body;
 use axum::extract::Path;
 use axum::http::{Method, StatusCode, header};
 use bytes::Bytes;
+use coordinator_services::archive::ArchiveFilter;
 use coordinator_tracking::{BlobError, TrackingError};
 use futures::TryStreamExt;
 use platform_proto::http::{Artifact, FileList};
@@ -58,7 +59,8 @@ pub async fn get(
         app.may_read_blob(&identity, &sha256).await.unwrap_or(false)
             && app.blobs.exists(&sha256).await?
     } else {
-        app.may_read_blob(&identity, &sha256).await? || app.is_visible_package(&identity, &sha256)
+        app.may_read_blob(&identity, &sha256).await?
+            || app.is_visible_package(&identity, &sha256).await?
     };
     let size_bytes = match is_readable {
         true => app.blobs.size(&sha256).await?,
@@ -139,16 +141,21 @@ impl App {
             return Ok(self.blobs.exists(sha256).await?);
         }
         Ok(self.has_uploaded(&identity.tenant, sha256).await?
-            || self.is_visible_package(identity, sha256) && self.blobs.exists(sha256).await?)
+            || self.is_visible_package(identity, sha256).await?
+                && self.blobs.exists(sha256).await?)
     }
 
-    fn is_visible_package(&self, identity: &Identity, sha256: &str) -> bool {
-        self.driver.read(|state| {
-            let mut runs = state.runs().values();
-            runs.any(|run| {
-                run.spec.source_sha256.as_deref() == Some(sha256) && identity.may_see(&run.tenant)
-            })
-        })
+    async fn is_visible_package(
+        &self,
+        identity: &Identity,
+        sha256: &str,
+    ) -> Result<bool, TrackingError> {
+        let mut runs = self.archive().scan(ArchiveFilter {
+            source_sha256: Some(sha256.to_owned()),
+            tenants: identity.visible_tenants(),
+            ..ArchiveFilter::default()
+        });
+        Ok(runs.try_next().await?.is_some())
     }
 
     /// Whether the caller may read a blob. Does not consider the source packages of runs, which would take a full scan.

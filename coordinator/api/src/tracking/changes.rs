@@ -3,9 +3,10 @@
 //! A tenant sees its runs, experiments and models. Only their owner and the tenant's administrators change them. Every
 //! change is audited, except what owners log: metrics, parameters, tags and new files.
 
-use super::permissions::platform_run;
+use super::permissions::submitted_run;
 use crate::server::{ApiError, Call, Ownership};
 use coordinator_core::commands::{AuditChange, Command};
+use coordinator_core::runs::Run;
 use coordinator_tracking::RunSummary;
 use platform_spec::tracking::Artifact;
 use platform_spec::{Role, TenantName, UserName};
@@ -42,7 +43,10 @@ impl Resource {
 impl Call {
     /// Returns a tracked run's ownership. The owner is its submitter, or else the first user who logged to it.
     pub fn run_resource(&self, run: &RunSummary) -> Resource {
-        self.submitted_resource(&run.run).unwrap_or_else(|| {
+        let submitted = self.app.driver.read(|state| {
+            submitted_run(state, run).map(|found| self.submitted_resource(&run.run, &found))
+        });
+        submitted.unwrap_or_else(|| {
             // Runs from the platform's first version have no tenant. Match them by user name, if the caller's name is
             // unique.
             let is_callers = run.tenant.is_empty()
@@ -61,20 +65,16 @@ impl Call {
     }
 
     /// Returns the ownership of a submitted run, which may not be in the database yet.
-    pub fn submitted_resource(&self, tracked: &str) -> Option<Resource> {
-        let id = platform_run(tracked)?;
-        self.app.driver.read(|state| {
-            let run = state.runs().get(&id)?;
-            // A run token has the run's tenant, even if an administrator from another tenant submitted the run.
-            let users_tenant = match self.identity.run() == Some(id) {
-                true => &run.tenant,
-                false => run.submitter_tenant(),
-            };
-            Some(Resource {
-                users_tenant: users_tenant.to_string(),
-                ..Resource::new(tracked, run.user.as_str(), run.tenant.as_str())
-            })
-        })
+    pub fn submitted_resource(&self, tracked: &str, run: &Run) -> Resource {
+        // A run token has the run's tenant, even if an administrator from another tenant submitted the run.
+        let users_tenant = match self.identity.run() == Some(run.id) {
+            true => &run.tenant,
+            false => run.submitter_tenant(),
+        };
+        Resource {
+            users_tenant: users_tenant.to_string(),
+            ..Resource::new(tracked, run.user.as_str(), run.tenant.as_str())
+        }
     }
 
     pub fn owns(&self, resource: &Resource) -> bool {

@@ -1,7 +1,9 @@
 //! Handlers for tracked runs, metrics and models. The SDK sends their data as journals (append-only record logs).
 
 use super::pending_uploads;
-use super::permissions::{check_access, is_workload_writer, may_see_run, platform_run};
+use super::permissions::{
+    check_access, is_workload_writer, may_see_run, platform_run, submitted_run,
+};
 use crate::server::params::array_id;
 use crate::server::{ApiError, App, Call, Identity};
 use axum::Json;
@@ -50,23 +52,25 @@ pub async fn append(
         .allowed("'w-' followed by 16 hexadecimal digits"));
     }
     let existing = check_access(app, identity, &tracked).await?;
+    let id = platform_run(&tracked);
+    let submitted = app
+        .archive()
+        .read_runs(id.as_slice(), |runs| {
+            Some(call.submitted_resource(&tracked, runs.get(id?)?))
+        })
+        .await?;
     let resource = match &existing {
         Some(run) => Some(call.run_resource(&run.summary)),
-        None => call.submitted_resource(&tracked),
+        None => submitted.clone(),
     };
     if let Some(resource) = resource {
         call.authorize_logging(&resource).await?;
     }
     let mut has_files = false;
-    let tenant = platform_run(&tracked).and_then(|id| {
-        app.driver
-            .read(|state| Some(state.runs().get(&id)?.tenant.clone()))
-    });
+
     let author = store::Author {
         user: identity.user.to_string(),
-        tenant: tenant
-            .unwrap_or_else(|| identity.tenant.clone())
-            .to_string(),
+        tenant: submitted.map_or_else(|| identity.tenant.to_string(), |run| run.tenant),
     };
     let outcome = app
         .tracking
@@ -75,6 +79,9 @@ pub async fn append(
             app.inaccessible_blobs(identity, hashes)
         })
         .await?;
+    if let Some(id) = id {
+        app.archive().note_upload(id).await?;
+    }
     if let Some(existing) = existing.filter(|_| has_files) {
         let before = existing
             .artifacts
@@ -192,12 +199,18 @@ impl App {
         search: &store::search::RunSearch,
         array: Option<ArrayId>,
     ) -> Result<store::search::SearchPage, TrackingError> {
+        let first = array.map(ArrayId::first_run);
+        let elements = self
+            .archive()
+            .read_runs(first.as_slice(), |runs| {
+                Some(runs.state_of(first?).arrays().get(&array?)?.runs())
+            })
+            .await?;
         let sees = |runs: &[&store::RunSummary]| {
             self.driver.read(|state| {
                 let is_in_array = |run: &store::RunSummary| {
-                    let run = platform_run(&run.run).and_then(|id| state.runs().get(&id));
-                    let element = run.and_then(|run| run.element.as_ref());
-                    array.is_none() || element.map(|element| element.array) == array
+                    let pair = elements.as_ref().zip(platform_run(&run.run));
+                    array.is_none() || pair.is_some_and(|(ids, id)| ids.contains(&id))
                 };
                 let runs = runs.iter();
                 runs.map(|run| is_in_array(run) && may_see_run(state, identity, run))
@@ -218,7 +231,7 @@ pub async fn list(
     let found = app.search_runs(&identity, &search, array).await?;
     let next = next_cursor(&search, &found);
     let runs = app.driver.read(|state| {
-        let runs = found.runs.into_iter().map(tracked_view);
+        let runs = found.runs.into_iter();
         runs.map(|run| with_inferred_end(&app, state, run))
             .collect()
     });
@@ -236,45 +249,50 @@ pub async fn show(
         return Err(app.with_gap_hint(unknown).await);
     };
     let details = app.tracking.details(&tracked).await?;
+    let (git, view) = app.driver.read(|state| {
+        let git = submitted_run(state, &run.summary).and_then(|run| run.spec.launch.git.clone());
+        (git, with_inferred_end(&app, state, run))
+    });
     let mut run = TrackedRun {
         checkpoints: details.checkpoints,
         resumes: details.resumes,
         outputs: details.outputs,
         provenance: details.provenance,
         first_failure: details.first_failure,
-        ..tracked_view(run)
+        ..view
     };
-    let run = app.driver.read(|state| {
-        let submitted = platform_run(&tracked).and_then(|id| state.runs().get(&id));
-        if let Some(git) = submitted.and_then(|run| run.spec.launch.git.clone()) {
-            run.provenance.get_or_insert_default().git = Some(*git);
-        }
-        with_inferred_end(&app, state, run)
-    });
+    if let Some(git) = git {
+        run.provenance.get_or_insert_default().git = Some(*git);
+    }
     Ok(Json(run))
 }
 
 /// Returns when and how a run ended, if its script was killed before closing the tracked run. Returns `None` while
 /// retries or uploads are pending, since the script may have recorded a more specific reason.
-pub fn inferred_end<'a>(
+pub fn inferred_end(
     app: &App,
-    state: &'a Replicated,
-    tracked: &str,
-    status: &str,
-) -> Option<(u64, &'a RankEnd)> {
-    let id = platform_run(tracked).filter(|_| status == "running")?;
-    let run = state.runs().get(&id)?;
+    state: &Replicated,
+    tracked: &store::RunSummary,
+) -> Option<(u64, RankEnd)> {
+    if tracked.status != "running" {
+        return None;
+    }
+    let run = submitted_run(state, tracked)?;
     let is_over = matches!(run.phase, RunPhase::Ended { .. });
-    let is_over = is_over && !pending_uploads::is_uploading(app, state, run);
+    let is_over = is_over && !pending_uploads::is_uploading(app, state, &run);
     let attempt = run.last_attempt().filter(|_| is_over)?;
-    Some((attempt.ended_us?, attempt.end.as_ref()?))
+    Some((attempt.ended_us?, attempt.end.clone()?))
 }
 
 /// Marks the tracked run of a killed script as ended, using the outcome of its platform run.
-pub(crate) fn with_inferred_end(app: &App, state: &Replicated, tracked: TrackedRun) -> TrackedRun {
-    match inferred_end(app, state, &tracked.run, &tracked.status) {
-        Some((ended_us, end)) => closed_by(tracked, ended_us, end),
-        None => tracked,
+pub(crate) fn with_inferred_end(
+    app: &App,
+    state: &Replicated,
+    tracked: store::TrackedRun,
+) -> TrackedRun {
+    match inferred_end(app, state, &tracked.summary) {
+        Some((ended_us, end)) => closed_by(tracked_view(tracked), ended_us, &end),
+        None => tracked_view(tracked),
     }
 }
 
@@ -433,7 +451,7 @@ fn summary_view(run: store::RunSummary) -> TrackedRun {
     }
 }
 
-pub(crate) fn tracked_view(run: store::TrackedRun) -> TrackedRun {
+fn tracked_view(run: store::TrackedRun) -> TrackedRun {
     TrackedRun {
         params: run.params,
         metrics: latest_view(run.metrics),

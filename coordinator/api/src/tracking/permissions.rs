@@ -1,13 +1,30 @@
 //! Ids of tracked runs, and who may see them.
 
 use crate::server::{ApiError, App, Identity};
+use coordinator_core::runs::Run;
 use coordinator_core::state::State as Replicated;
+use coordinator_services::archive::decode;
 use coordinator_tracking as store;
 use platform_spec::{Role, RunId};
+use std::borrow::Cow;
 
 /// Returns the submitted run that a tracked run belongs to, if any.
 pub fn platform_run(tracked: &str) -> Option<RunId> {
     tracked.split('.').next()?.parse().ok()
+}
+
+/// Returns the submitted run that a tracked run belongs to, from the state or from the archive.
+pub fn submitted_run<'a>(
+    state: &'a Replicated,
+    tracked: &store::RunSummary,
+) -> Option<Cow<'a, Run>> {
+    if let Some(run) = state.runs().get(&platform_run(&tracked.run)?) {
+        return Some(Cow::Borrowed(run));
+    }
+    let record = decode(tracked.archived.as_ref()?);
+    let record =
+        record.inspect_err(|error| tracing::error!(%error, run = tracked.run, "damaged archive"));
+    Some(Cow::Owned(record.ok()?.run))
 }
 
 pub fn check_tracked_name(tracked: &str) -> Result<(), ApiError> {
@@ -46,6 +63,7 @@ pub fn may_see_unshared_run(
     tenant: &str,
 ) -> bool {
     match platform_run(run) {
+        Some(id) if state.is_archived(id) => identity.may_see_named(tenant),
         Some(id) => {
             let run = state.runs().get(&id);
             run.is_some_and(|run| identity.may_see(&run.tenant))
@@ -72,13 +90,17 @@ pub async fn check_access(
     };
     let existing = app.tracking.run(tracked).await?;
     // A run tracked outside the platform belongs to the first user who logs data to it.
-    let is_visible = app.driver.read(|state| match &existing {
-        Some(run) => may_see_run(state, identity, &run.summary),
-        None => {
-            platform_run(tracked).is_none()
-                || may_see_unshared_run(state, identity, tracked, "", "")
+    let is_visible = match (&existing, platform_run(tracked)) {
+        (Some(run), _) => app
+            .driver
+            .read(|state| may_see_run(state, identity, &run.summary)),
+        (None, Some(id)) => {
+            let may_see =
+                |state: &Replicated| may_see_unshared_run(state, identity, tracked, "", "");
+            app.archive().read_run(id, may_see).await?
         }
-    });
+        (None, None) => true,
+    };
     if is_visible {
         Ok(existing)
     } else {

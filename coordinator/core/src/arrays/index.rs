@@ -2,10 +2,11 @@
 
 use crate::runs::RunOutcome;
 use platform_spec::RunId;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The number of an array's runs in each state, and their accumulated cost.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ArrayProgress {
     /// The array's runs that are kept out of the queue by its concurrency limit or its dependencies.
     pub(super) held: BTreeSet<RunId>,

@@ -181,21 +181,17 @@ impl State {
         by: &str,
         reason: Option<&String>,
     ) -> ApplyResult {
-        let Some(array) = self.arrays.get(&id).cloned() else {
-            return Err(unknown_array(id));
-        };
-        if self
-            .derived
-            .array_progress
-            .get(&id)
-            .is_some_and(ArrayProgress::is_finished)
-        {
+        let progress = self.array_progress(id);
+        if progress.is_some_and(ArrayProgress::is_finished) || self.is_archived(id.first_run()) {
             return Err(
                 Rejection::new(RejectionKind::Conflict, format!("{id} has already ended")).hint(
                     format!("see the results with: platform runs list --array {id}"),
                 ),
             );
         }
+        let Some(array) = self.arrays.get(&id).cloned() else {
+            return Err(unknown_array(id));
+        };
         let cancellation = Cancellation {
             by: by.to_owned(),
             reason: reason.cloned(),

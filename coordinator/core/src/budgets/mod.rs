@@ -1,5 +1,6 @@
 //! Spending limits per calendar period.
 
+mod archived;
 pub(crate) mod commands;
 mod rules;
 mod types;

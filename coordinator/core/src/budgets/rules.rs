@@ -280,7 +280,7 @@ impl State {
     fn build_budget_account(&self, budget: Budget) -> BudgetAccount {
         let zone = &self.policy.time_zone;
         let mut meter = BudgetMeter::new(&budget, zone, self.time_us, 0, 0);
-        let (spent, rate) = self.charged_to(&budget.scope, meter.period_start_us);
+        let (spent, rate) = self.charged_to(&budget, meter.period_start_us);
         meter = BudgetMeter::new(&budget, zone, self.time_us, spent, rate);
         if let Some(known) = self.budgets.accounts.get(&budget.name)
             && known.meter.period_start_us == meter.period_start_us
@@ -297,13 +297,13 @@ impl State {
         }
     }
 
-    /// Returns what the runs in `scope` have spent since `since_us`, and their current spending rate, in charge units.
-    pub(crate) fn charged_to(&self, scope: &BudgetScope, since_us: u64) -> (u128, u128) {
-        let (mut spent, mut rate) = (0_u128, 0_u128);
+    /// Returns what a budget's runs have spent since `since_us`, and their current spending rate, in charge units.
+    pub(crate) fn charged_to(&self, budget: &Budget, since_us: u64) -> (u128, u128) {
+        let (mut spent, mut rate) = (self.archived_charge(budget), 0_u128);
         for run in self
             .runs
             .values()
-            .filter(|run| self.is_in_budget_scope(run, scope))
+            .filter(|run| self.is_in_budget_scope(run, &budget.scope))
         {
             for attempt in &run.attempts {
                 for member in &attempt.members {

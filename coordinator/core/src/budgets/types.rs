@@ -78,7 +78,7 @@ impl BudgetPeriod {
 
     /// Returns the start and end of the period containing `at_us`, in Unix microseconds. The end is `None` for `Once`
     /// and for the last period of the year 9999.
-    fn window(self, zone: &Zone, at_us: u64, created_us: u64) -> (u64, Option<u64>) {
+    pub(super) fn window(self, zone: &Zone, at_us: u64, created_us: u64) -> (u64, Option<u64>) {
         let date = zone.date(at_us);
         let (start_us, end_us) = match self {
             Self::Once => return (created_us, None),

@@ -21,7 +21,7 @@ enum DependencyStatus {
     Pending,
     /// An unfinished array with a failed or cancelled element.
     Failing,
-    /// The dependency succeeded or was deleted. Had a deleted run failed, its dependents would already be cancelled.
+    /// The dependency succeeded or is archived. Had it failed, runs that need its success would already be cancelled.
     Succeeded,
     Failed,
 }
@@ -86,7 +86,7 @@ impl State {
     }
 
     /// Checks that each dependency belongs to `tenant` and can still be met.
-    pub(crate) fn check_dependencies(
+    pub fn check_dependencies(
         &self,
         after: &[Dependency],
         tenant: &TenantName,

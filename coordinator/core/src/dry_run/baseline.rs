@@ -5,7 +5,7 @@ use crate::costs::run_ledger_rows;
 use crate::nodes::{Node, NodeCondition};
 use crate::runs::{Run, RunPhase};
 use crate::state::State;
-use platform_spec::{Policy, RunId, RunPolicy, TagMode};
+use platform_spec::{Policy, RunPolicy, TagMode};
 use std::sync::Arc;
 
 impl State {
@@ -16,13 +16,14 @@ impl State {
     /// `at_us`. Tag checks and run defaults are turned off, because the replayed runs were already admitted.
     pub fn replay_baseline(&self, at_us: u64) -> Self {
         let was_in_use = |node: &Node| {
-            self.past_runs(at_us).any(|run| {
-                run.attempts
-                    .iter()
-                    .filter(|attempt| attempt.ended_us.is_none_or(|ended_us| ended_us >= at_us))
-                    .flat_map(|attempt| &attempt.members)
-                    .any(|member| member.node == node.description.name)
-            })
+            self.archive.node_used_us.get(&node.description.name) >= Some(&at_us)
+                || self.past_runs(at_us).any(|run| {
+                    run.attempts
+                        .iter()
+                        .filter(|attempt| attempt.ended_us.is_none_or(|ended_us| ended_us >= at_us))
+                        .flat_map(|attempt| &attempt.members)
+                        .any(|member| member.node == node.description.name)
+                })
         };
         let mut baseline = Self {
             index: self.index,
@@ -55,9 +56,12 @@ impl State {
         baseline
     }
 
-    /// Returns the runs that had not ended by `since_us`, in submission order.
+    /// Returns the unarchived runs that had not ended by `since_us`, in submission order.
     pub fn past_runs(&self, since_us: u64) -> impl Iterator<Item = &Run> {
-        self.past_runs_after(RunId(0), since_us)
+        self.runs.values().filter(move |run| match run.phase {
+            RunPhase::Ended { at_us, .. } => at_us >= since_us,
+            RunPhase::Held | RunPhase::Queued | RunPhase::Active => true,
+        })
     }
 
     /// Summarizes a run for replay, with its charge from `since_us` to `until_us`.
@@ -73,16 +77,5 @@ impl State {
         // Simulated runs save no checkpoints, so record explicitly whether the real run could be restarted.
         past.spec.launch.allow_restart = run.is_restartable();
         past
-    }
-
-    /// Like [`Self::past_runs`], but only for ids above `after`.
-    pub fn past_runs_after(&self, after: RunId, since_us: u64) -> impl Iterator<Item = &Run> {
-        self.runs
-            .range(RunId(after.0.saturating_add(1))..)
-            .map(|(_, run)| run)
-            .filter(move |run| match run.phase {
-                RunPhase::Ended { at_us, .. } => at_us >= since_us,
-                RunPhase::Held | RunPhase::Queued | RunPhase::Active => true,
-            })
     }
 }

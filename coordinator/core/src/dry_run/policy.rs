@@ -1,6 +1,7 @@
 //! Evaluates a proposed policy against recent submissions.
 
 use crate::audit;
+use crate::runs::Run;
 use crate::state::State;
 use coordinator_admission::{AdmissionContext, Rejection, releases, runs};
 use platform_spec::{Policy, TenantName, UserName, WorkloadSpec};
@@ -16,14 +17,13 @@ pub struct DryRunRejection {
 }
 
 impl State {
-    /// Rechecks all active releases, and the newest `max_runs` runs since `since_us`, against `policy`. Returns how
+    /// Rechecks all active releases, and the `recent` runs, against `policy`. Returns how
     /// many were checked and which would be rejected. Runs in containers must also pass `check_container`. The
     /// submitter's role is not checked, because runs do not store it.
-    pub fn dry_run_policy(
+    pub fn dry_run_policy<'a>(
         &self,
         policy: &Policy,
-        since_us: u64,
-        max_runs: usize,
+        recent: impl Iterator<Item = &'a Run>,
         check_container: impl Fn(&WorkloadSpec) -> Result<(), Rejection>,
     ) -> (usize, Vec<DryRunRejection>) {
         let context = |tenant: &TenantName| {
@@ -32,12 +32,7 @@ impl State {
         };
         let mut rejected = Vec::new();
         let mut evaluated = 0;
-        let recent = self.runs.values().rev();
-        // Skip runs that a deployment started. The deployment's releases are checked instead.
-        let recent = recent
-            .take_while(|run| run.submitted_us >= since_us)
-            .filter(|run| run.spec.serving.is_none());
-        for run in recent.take(max_runs) {
+        for run in recent {
             let Some(context) = context(&run.tenant) else {
                 continue;
             };

@@ -6,7 +6,7 @@
 use super::commands::DeviceUse;
 use crate::budgets::format_money;
 use crate::costs::last_attempt_cost_micro;
-use crate::runs::{Cancellation, Run, RunPhase, StopReason, unknown_run};
+use crate::runs::{Cancellation, Run, RunPhase, StopReason, absent_run};
 use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{
@@ -162,7 +162,7 @@ impl State {
         reason: &str,
         for_ms: Option<u64>,
     ) -> Result<u64, Rejection> {
-        let run = self.runs.get(&id).ok_or_else(|| unknown_run(id))?;
+        let run = self.runs.get(&id).ok_or_else(|| absent_run(self, id))?;
         if run.is_ended() {
             return Err(Rejection::new(
                 RejectionKind::Conflict,

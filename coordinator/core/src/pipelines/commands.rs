@@ -40,6 +40,9 @@ pub struct SubmitStep {
     /// The run from another pipeline that the client has chosen to reuse. Applies only if `cache_reason` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reuse: Option<RunId>,
+    /// An archived run to reuse. The leader has looked it up in the database, by the same rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archived: Option<RunId>,
     pub command: Vec<String>,
     /// SHA-256 of the input file manifest.
     pub files_sha256: Option<String>,
@@ -50,6 +53,11 @@ pub struct SubmitStep {
 }
 
 impl SubmitStep {
+    /// Whether the client allows this run from another pipeline to be reused.
+    pub fn accepts(&self, run: RunId) -> bool {
+        self.cache_reason.is_none() || self.reuse == Some(run)
+    }
+
     fn check(&self, state: &State) -> Result<(), Rejection> {
         for name in [&self.pipeline_name, &self.function] {
             check_function_name(name)
@@ -132,6 +140,7 @@ impl SubmitStep {
 impl CommandHandler for SubmitStep {
     fn feature_level(&self) -> u32 {
         match self.cache_reason {
+            _ if self.archived.is_some() => platform_spec::OPERATIONS_LEVEL,
             Some(_) => INTEGRITY_LEVEL,
             None => PIPELINES_LEVEL,
         }
@@ -147,33 +156,33 @@ impl CommandHandler for SubmitStep {
         );
         let spec = self.spec(&driver.spec)?;
         let key = full_key(&self.key, self.options.image.as_deref(), &driver.spec);
-        let accepts = |run: &RunId| self.cache_reason.is_none() || self.reuse == Some(*run);
+        let accepts = |run: &RunId| self.accepts(*run);
         let mut events = Vec::new();
-        let run =
-            match state.find_cached_step(self.pipeline, &tenant, &key, self.newer_than, accepts) {
-                Some(run) => run,
-                None => {
-                    // Skip the role check: the step inherits the pipeline's priority, which was checked at submission.
-                    let admitted = state.admit(&tenant, None, spec)?;
-                    let run = state.new_run(Arc::new(admitted.spec), &tenant, &user, None);
-                    state.set_home_tenant(run, home);
-                    state.queue(run);
-                    let step = Step {
-                        pipeline: self.pipeline,
-                        key,
-                        function: self.function.clone(),
-                        code: self.code.clone(),
-                        data: self.data.clone(),
-                    };
-                    state.pipelines.add_step(run, step);
-                    events.push(Event::RunQueued {
-                        run,
-                        again: false,
-                        warnings: admitted.warnings,
-                    });
-                    run
-                }
-            };
+        let cached = state.find_cached_step(self.pipeline, &tenant, &key, self.newer_than, accepts);
+        let run = match self.archived.or(cached) {
+            Some(run) => run,
+            None => {
+                // Skip the role check: the step inherits the pipeline's priority, which was checked at submission.
+                let admitted = state.admit(&tenant, None, spec)?;
+                let run = state.new_run(Arc::new(admitted.spec), &tenant, &user, None);
+                state.set_home_tenant(run, home);
+                state.queue(run);
+                let step = Step {
+                    pipeline: self.pipeline,
+                    key,
+                    function: self.function.clone(),
+                    code: self.code.clone(),
+                    data: self.data.clone(),
+                };
+                state.pipelines.add_step(run, step);
+                events.push(Event::RunQueued {
+                    run,
+                    again: false,
+                    warnings: admitted.warnings,
+                });
+                run
+            }
+        };
         let pipeline = state
             .pipelines
             .get_or_create(self.pipeline, &self.pipeline_name);

@@ -50,7 +50,7 @@ impl State {
     }
 
     /// Finds a run to reuse for a step: the run that this pipeline used before, or else the newest acceptable run.
-    pub(super) fn find_cached_step(
+    pub fn find_cached_step(
         &self,
         pipeline: RunId,
         tenant: &TenantName,

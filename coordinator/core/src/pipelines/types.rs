@@ -5,7 +5,7 @@
 use crate::runs::{Run, RunOutcome, RunPhase};
 use platform_spec::{DataSource, ModelName, RunId, ScheduleName, WorkloadSpec};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The steps and deployments of a pipeline run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -52,7 +52,7 @@ pub struct ModelDecision {
     pub reason: Option<String>,
 }
 
-/// All pipelines and steps, including ended ones.
+/// All pipelines and steps that are not archived.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Pipelines {
     pub runs: BTreeMap<RunId, Pipeline>,
@@ -64,7 +64,7 @@ pub struct Pipelines {
 
 impl Pipelines {
     pub(crate) fn is_empty(&self) -> bool {
-        self.runs.is_empty()
+        self.runs.is_empty() && self.steps.is_empty()
     }
 
     pub(crate) fn reindex(&mut self) {
@@ -86,25 +86,6 @@ impl Pipelines {
     pub(super) fn add_step(&mut self, run: RunId, step: Step) {
         self.by_key.entry(step.key.clone()).or_default().push(run);
         self.steps.insert(run, step);
-    }
-
-    /// Returns the steps whose results are direct inputs of this step.
-    pub fn needs(&self, run: RunId) -> &[RunId] {
-        let step = self.steps.get(&run);
-        let used = step.and_then(|step| self.runs.get(&step.pipeline)?.steps.get(&run));
-        used.map_or(&[], |used| &used.needs)
-    }
-
-    /// Returns a step and all its transitive upstream steps, oldest first.
-    pub fn lineage(&self, run: RunId) -> BTreeSet<RunId> {
-        let mut found = BTreeSet::new();
-        let mut pending = vec![run];
-        while let Some(run) = pending.pop() {
-            if self.steps.contains_key(&run) && found.insert(run) {
-                pending.extend(self.needs(run));
-            }
-        }
-        found
     }
 }
 
@@ -139,7 +120,7 @@ pub(super) fn can_succeed(run: &Run) -> bool {
 }
 
 /// Hashes the client's cache key with the image, environment and secret names.
-pub(super) fn full_key(key: &str, image: Option<&str>, pipeline_spec: &WorkloadSpec) -> String {
+pub fn full_key(key: &str, image: Option<&str>, pipeline_spec: &WorkloadSpec) -> String {
     let image = image.or(pipeline_spec.image.as_deref());
     let parts = (
         key,

@@ -146,14 +146,10 @@ impl State {
 
     pub(crate) fn cancel(&mut self, id: RunId, by: &str, reason: Option<String>) -> ApplyResult {
         let Some(run) = self.runs.get_mut(&id) else {
-            return Err(unknown_run(id));
+            return Err(absent_run(self, id));
         };
         match run.phase {
-            RunPhase::Ended { .. } => Err(Rejection::new(
-                RejectionKind::Conflict,
-                format!("{id} has already ended"),
-            )
-            .hint(format!("see the result with: platform runs show {id}"))),
+            RunPhase::Ended { .. } => Err(already_ended(id)),
             RunPhase::Held | RunPhase::Queued => {
                 let spec = run.spec.clone();
                 let by = by.to_owned();
@@ -176,7 +172,7 @@ impl State {
     /// Emits the event for a `platform exec` session if the rank is running. The API layer handles authorization.
     pub(crate) fn record_exec(&mut self, id: RunId, member: u32) -> ApplyResult {
         let Some(run) = self.runs.get(&id) else {
-            return Err(unknown_run(id));
+            return Err(absent_run(self, id));
         };
         let members = run
             .last_attempt()
@@ -315,7 +311,15 @@ fn attempt_end(attempt: &Attempt, is_by_time: bool) -> RankEnd {
         })
 }
 
-pub(crate) fn unknown_run(id: RunId) -> Rejection {
+fn already_ended(id: RunId) -> Rejection {
+    Rejection::new(RejectionKind::Conflict, format!("{id} has already ended"))
+        .hint(format!("see the result with: platform runs show {id}"))
+}
+
+pub(crate) fn absent_run(state: &State, id: RunId) -> Rejection {
+    if state.is_archived(id) {
+        return already_ended(id);
+    }
     Rejection::new(RejectionKind::NotFound, format!("{id} does not exist"))
         .hint("see the runs with: platform runs list")
 }

@@ -3,6 +3,7 @@
 use super::derived::DerivedIndexes;
 use super::event::Event;
 use crate::access::Token;
+use crate::archive::ArchiveSummary;
 use crate::arrays::Array;
 use crate::budgets::Budgets;
 use crate::cluster::Cluster;
@@ -45,7 +46,7 @@ pub struct State {
     pub(crate) pools: BTreeMap<PoolName, Pool>,
     pub(crate) tenants: TenantTree,
     pub(crate) nodes: BTreeMap<NodeName, Node>,
-    /// All runs, including ended ones.
+    /// All runs that are not archived, including ended ones.
     pub(crate) runs: BTreeMap<RunId, Run>,
     /// Runs that have not ended.
     pub(crate) live: BTreeSet<RunId>,
@@ -61,6 +62,8 @@ pub struct State {
     pub(crate) recent: fair_share::RecentUseByPool,
     #[serde(default)]
     pub(crate) arrays: BTreeMap<ArrayId, Array>,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) archive: ArchiveSummary,
     #[serde(default, skip_serializing_if = "Pipelines::is_empty")]
     pub(crate) pipelines: Pipelines,
     #[serde(default, skip_serializing_if = "Support::is_empty")]
@@ -134,6 +137,7 @@ impl Default for State {
             history: RunHistory::default(),
             recent: BTreeMap::new(),
             arrays: BTreeMap::new(),
+            archive: ArchiveSummary::default(),
             pipelines: Pipelines::default(),
             support: Support::default(),
             schedules: BTreeMap::new(),
@@ -204,7 +208,7 @@ impl State {
         &self.nodes
     }
 
-    /// All runs, including ended ones.
+    /// All runs that are not archived, including ended ones.
     pub fn runs(&self) -> &BTreeMap<RunId, Run> {
         &self.runs
     }
@@ -276,6 +280,7 @@ impl State {
             history: RunHistory::default(),
             recent: self.recent.clone(),
             arrays: self.arrays.clone(),
+            archive: ArchiveSummary::default(),
             pipelines: Pipelines::default(),
             support: Support::default(),
             schedules: BTreeMap::new(),

@@ -238,7 +238,7 @@ impl State {
         let mut violations = Vec::new();
         for account in self.budgets() {
             let meter = &account.meter;
-            let charged = self.charged_to(&account.budget.scope, meter.period_start_us);
+            let charged = self.charged_to(&account.budget, meter.period_start_us);
             let counted = (meter.spent(self.time_us), meter.rate());
             let is_spent = counted.0 >= account.budget.amount_charge();
             if counted != charged || meter.reached != is_spent {

@@ -7,7 +7,7 @@ use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope};
 use coordinator_core::commands::{self, Command, Entry, ParentChange, QuotaChange};
 use coordinator_core::costs;
 use coordinator_core::nodes::DeviceGrants;
-use coordinator_core::runs::{DeviceGrant, EndKind};
+use coordinator_core::runs::{DeviceGrant, EndKind, Run};
 use coordinator_core::state::{Event, State};
 use coordinator_fixtures::*;
 use coordinator_scheduler::{Plan, Planner, plan};
@@ -46,6 +46,7 @@ struct History {
     next_sequence: u64,
     /// Planner reused across all steps. `World` creates a new one for each plan.
     planner: Planner,
+    archived: Vec<Run>,
 }
 
 impl History {
@@ -82,6 +83,7 @@ impl History {
             exported_charge: 0,
             next_sequence: 1,
             planner: Planner::default(),
+            archived: Vec::new(),
         }
     }
 
@@ -222,6 +224,7 @@ impl History {
             .state
             .runs()
             .values()
+            .chain(&self.archived)
             .flat_map(|run| costs::run_ledger_rows(run, self.world.now_us))
             .map(|row| row.gpu_milli_us())
             .sum();
@@ -308,6 +311,44 @@ impl History {
                 "a fresh plan was rejected: {event:?}"
             );
         }
+    }
+
+    /// Archives runs, and asserts that their records are complete and that queues and new budgets do not notice.
+    fn archive(&mut self, bits: u8) {
+        self.apply(Command::Tick);
+        let before = self.world.state.clone();
+        let mut command = commands::ArchiveRuns::default();
+        command.runs.extend(
+            before
+                .runs()
+                .keys()
+                .filter(|id| (bits >> (id.0 % 8)) & 1 == 1),
+        );
+        self.apply(Command::ArchiveRuns(command.clone()));
+        let after = &self.world.state;
+        for run in before
+            .runs()
+            .values()
+            .filter(|run| after.is_archived(run.id))
+        {
+            assert!(run.is_ended() && command.runs.contains(&run.id), "{run:?}");
+            let record = before.run_record(run);
+            let stored = serde_json::to_string(&record).unwrap();
+            let excerpt = after.excerpt([serde_json::from_str(&stored).unwrap()]);
+            assert_eq!(excerpt.run_record(&excerpt.runs()[&run.id]), record);
+            self.archived.push(run.clone());
+        }
+        for budget in (0..12).map(|pick| budget(pick, 100, true)) {
+            assert_eq!(
+                after.preview_budget(&budget),
+                before.preview_budget(&budget)
+            );
+        }
+        assert_eq!(after.queues(), before.queues());
+        assert_eq!(
+            after.replay_baseline(0).nodes(),
+            before.replay_baseline(0).nodes()
+        );
     }
 
     fn execute(&mut self, step: Step) {
@@ -521,6 +562,7 @@ impl History {
             Step::Budget(pick, Some((amount, stop))) => Command::SetBudget(commands::SetBudget {
                 budget: Box::new(budget(pick, amount, stop)),
             }),
+            Step::Archive(bits) => return self.archive(bits),
             Step::PassTime => Command::Tick,
             Step::Acknowledge(back) => Command::AcknowledgeOutbox(commands::AcknowledgeOutbox {
                 through: (self.next_sequence - 1).saturating_sub(u64::from(back % 8)),

@@ -43,6 +43,8 @@ pub enum Step {
     /// Sets a budget. Fields: which budget, then its amount and whether it blocks runs. `None` removes the budget.
     Budget(u8, Option<(u16, bool)>),
     Acknowledge(u8),
+    /// Tries to archive the runs, ended or not, whose id modulo 8 is a set bit.
+    Archive(u8),
     PassTime,
 }
 
@@ -201,6 +203,7 @@ pub fn steps() -> impl Strategy<Value = Step> {
         2 => (any_u8(), proptest::option::weighted(0.8, (1_u16..20_000, prop::bool::weighted(0.3))))
             .prop_map(|(which, budget)| Step::Budget(which, budget)),
         1 => any_u8().prop_map(Step::Acknowledge),
+        2 => prop_oneof![any_u8(), Just(u8::MAX)].prop_map(Step::Archive),
         2 => Just(Step::PassTime),
     ]
 }

@@ -277,9 +277,16 @@ fn policy_dry_run_checks_past_runs_without_changing_state() {
     let mut policy = world.state.policy().clone();
     policy.gpu_memory_caps_mib.insert("bert".to_owned(), 20_000);
     let rejected = |since_us| {
-        let (checked, rejected) = world
-            .state
-            .dry_run_policy(&policy, since_us, 100, |_| Ok(()));
+        let (checked, rejected) = world.state.dry_run_policy(
+            &policy,
+            world
+                .state
+                .runs()
+                .values()
+                .rev()
+                .filter(|run| run.submitted_us >= since_us && run.spec.serving.is_none()),
+            |_| Ok(()),
+        );
         let rejected: Vec<String> = rejected.into_iter().map(|one| one.subject).collect();
         (checked, rejected)
     };

@@ -59,9 +59,11 @@ impl AdoptionCounts {
             let notes = notes.iter().filter(|note| within(&note.at_us));
             notes.map(|note| note.count).sum()
         };
-        let experiments = |is_logged: bool| {
+        let experiments = |is_logged: bool| -> u64 {
             let all = facts.experiments.iter();
-            count(all.filter(|one| one.is_logged == is_logged && within(&one.at_us)))
+            all.filter(|one| one.is_logged == is_logged && within(&one.at_us))
+                .map(|one| one.count)
+                .sum()
         };
         let (last_week, recent) = (period.last_week(), period.recent());
         let active = active_users(facts, &recent);

@@ -77,12 +77,13 @@ impl Action {
     }
 }
 
-/// An experiment that the platform ran or recorded.
+/// Experiments that the platform ran or recorded.
 #[derive(Debug, Clone, Copy)]
 pub struct Experiment {
     /// Start time, in Unix microseconds.
     pub at_us: u64,
     pub is_logged: bool,
+    pub count: u64,
 }
 
 /// A manually recorded count of events.

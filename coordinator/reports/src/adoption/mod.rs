@@ -26,7 +26,7 @@ pub use html::html;
 pub use markdown::markdown;
 pub use outside::{GpuSession, sessions};
 pub use period::{Period, PeriodError, date_of, start_us};
-pub use report::{PeriodReport, input_since_us};
+pub use report::{PeriodReport, boundaries_us, input_since_us};
 pub use savings::CostAvoided;
 
 const MINUTE_US: u64 = 60_000_000;

@@ -10,6 +10,7 @@ use super::period::{Period, date_of};
 use super::savings::CostAvoided;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The adoption report of a week or a quarter.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -47,6 +48,18 @@ pub fn input_since_us(period: &Period) -> u64 {
     // Load enough earlier data to recognize GPU sessions that already were services before the first week.
     let start_us = starts.min().unwrap_or(0);
     start_us.saturating_sub(SERVICE_HOURS * HOUR_US)
+}
+
+/// Returns the sorted starts and ends of all ranges in which the report counts runs. Between two of them, it needs only
+/// the number of experiments and each user's last run.
+pub fn boundaries_us(period: &Period) -> Vec<u64> {
+    let counted = period
+        .trend()
+        .into_iter()
+        .chain([period.previous(), period.clone()]);
+    let with_weeks = counted.flat_map(|one| one.weeks().into_iter().chain([one]));
+    let times = with_weeks.flat_map(|one| [one.recent().start, one.range().start, one.range().end]);
+    Vec::from_iter(times.collect::<BTreeSet<u64>>())
 }
 
 impl PeriodReport {

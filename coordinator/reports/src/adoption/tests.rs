@@ -29,7 +29,11 @@ fn team() -> ReportInput {
         action,
     };
     let (this_us, before_us) = (monday_us(), monday_us() - DAY_US);
-    let experiment = |at_us, is_logged| Experiment { at_us, is_logged };
+    let experiment = |at_us, is_logged| Experiment {
+        at_us,
+        is_logged,
+        count: 1,
+    };
     let mut engineers: Vec<Engineer> = (1..=3).map(engineer).collect();
     engineers[2].team = Some("<b>[x](y)\n# z".to_owned());
     engineers[2].os_users = vec!["e3".to_owned()];

@@ -14,7 +14,8 @@ impl Tracking {
         Box::pin(async move {
             let mut snapshot = self.read().await?;
             let sql = "SELECT sha256 FROM artifact UNION ALL SELECT files FROM model_version \
-                       UNION ALL SELECT body FROM document WHERE kind = 'checkpoints'";
+                       UNION ALL SELECT body FROM document WHERE kind = 'checkpoints' \
+                       UNION ALL SELECT DISTINCT source_sha256 FROM archived_run WHERE source_sha256 IS NOT NULL";
             let mut rows = snapshot.query(sql).fetch::<(String,)>();
             let mut found = BTreeSet::new();
             while let Some((text,)) = rows.try_next().await? {

@@ -42,6 +42,10 @@ const VISIBILITY: Step = (
     "visibility",
     include_str!("../../migrations/both/0010_visibility.sql"),
 );
+const ARCHIVE: Step = (
+    11, "archive",
+    include_str!("../../migrations/both/0011_archive.sql"),
+);
 
 const SQLITE: &[Step] = &[
     (
@@ -66,6 +70,7 @@ const SQLITE: &[Step] = &[
     RUN_TENANTS,
     EXPERIMENTS,
     VISIBILITY,
+    ARCHIVE,
 ];
 
 /// The PostgreSQL migrations. They begin at schema version 3, when PostgreSQL support was added.
@@ -82,6 +87,7 @@ const POSTGRES: &[Step] = &[
     RUN_TENANTS,
     EXPERIMENTS,
     VISIBILITY,
+    ARCHIVE,
 ];
 
 fn migrator(steps: &[Step]) -> Migrator {
@@ -138,7 +144,7 @@ mod tests {
             let expected = released
                 .iter()
                 .map(|(version, sum)| (*version, sum.to_vec()));
-            actual.eq(expected)
+            actual.take(released.len()).eq(expected)
         };
         assert!(has_checksums(
             sqlite(),

@@ -1,6 +1,7 @@
 //! Tracked runs: writes from journals and from the API, and reads.
 
 pub(crate) mod append;
+pub(crate) mod archive;
 pub(crate) mod details;
 pub(crate) mod edits;
 pub(crate) mod outputs;

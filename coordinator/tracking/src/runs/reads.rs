@@ -15,10 +15,40 @@ use std::collections::{BTreeMap, HashMap};
 /// Maximum number of runs whose tags, parameters and metrics are loaded by one statement.
 const LOAD_BATCH_SIZE: usize = 1_000;
 
+macro_rules! run_number {
+    () => {
+        "CASE WHEN substr(r.run, 1, 4) = 'run-' THEN CAST(substr(r.run, 5, \
+         length(substr(r.run, 5, 18)) - length(ltrim(substr(r.run, 5, 18), '0123456789'))) AS BIGINT) END"
+    };
+}
+
+/// The tenant of `tracked_run r`. The archive also knows it for runs that an older version recorded without one.
+macro_rules! run_tenant {
+    () => {
+        concat!(
+            "COALESCE((SELECT tenant FROM archived_run WHERE run = ",
+            run_number!(),
+            "), r.tenant)"
+        )
+    };
+}
+
+/// The number of the submitted run to which `tracked_run r` belongs, or null. Must match `tracked_run_by_number`.
+pub(crate) const RUN_NUMBER: &str = run_number!();
+
+/// Selects runs opened by a script, excluding nested and imported runs.
+pub(crate) const LOGGED: &str = "FROM tracked_run r WHERE parent IS NULL AND status <> 'unknown' AND NOT EXISTS \
+    (SELECT 1 FROM run_tag t WHERE t.run_id = r.id AND t.name = 'platform.import.origin')";
+
 /// The `SELECT` clause for queries on `tracked_run r`.
-pub(crate) const RUN_COLUMNS: &str = "SELECT r.id, r.run, r.user_name, r.tenant, r.name, r.parent, r.status, \
-                                      r.started_us, r.ended_us, r.error, r.context, r.progress_done, \
-                                      r.progress_total, r.experiment, r.deleted_us, r.visibility";
+pub(crate) const RUN_COLUMNS: &str = concat!(
+    "SELECT r.id, r.run, r.user_name, r.name, r.parent, r.status, r.started_us, r.ended_us, r.error, r.context, \
+     r.progress_done, r.progress_total, r.experiment, r.deleted_us, r.visibility, ",
+    run_tenant!(),
+    " AS tenant, (SELECT body FROM archived_run WHERE run = ",
+    run_number!(),
+    ") AS archived"
+);
 
 impl Tracking {
     /// Returns all data of a run except its metric history, or `None` if nothing was recorded.
@@ -108,20 +138,24 @@ impl Tracking {
     pub async fn referrers(&self, sha256: &str) -> Result<Vec<BlobReferrer>, TrackingError> {
         let mut snapshot = self.read().await?;
         let from_runs: Vec<(String, String, String, String)> = snapshot
-            .query(
-                "SELECT DISTINCT r.run, r.user_name, r.tenant, COALESCE(r.visibility, '') FROM artifact a \
-                 JOIN tracked_run r ON r.id = a.run_id WHERE a.sha256 = $1",
-            )
+            .query(concat!(
+                "SELECT DISTINCT r.run, r.user_name, ",
+                run_tenant!(),
+                ", COALESCE(r.visibility, '') FROM artifact a \
+                 JOIN tracked_run r ON r.id = a.run_id WHERE a.sha256 = $1"
+            ))
             .bind(sha256)
             .fetch_all()
             .await?;
         // Scan each version's JSON file list. This is fast enough, since there are far fewer models than runs.
         let from_models: Vec<(String, String, String, String)> = snapshot
-            .query(
-                "SELECT r.run, r.user_name, r.tenant, m.tenant FROM model_version v \
+            .query(concat!(
+                "SELECT r.run, r.user_name, ",
+                run_tenant!(),
+                ", m.tenant FROM model_version v \
                  JOIN tracked_run r ON r.id = v.run_id JOIN model m ON m.name = v.name \
-                 WHERE v.files LIKE $1",
-            )
+                 WHERE v.files LIKE $1"
+            ))
             .bind(&format!("%\"{sha256}\"%"))
             .fetch_all()
             .await?;
@@ -385,16 +419,18 @@ record! {
         pub experiment: String,
         pub deleted_us: Option<i64>,
         pub visibility: Option<String>,
+        pub archived: Option<String>,
     }
 }
 
 impl RunRow {
-    pub(crate) const COLUMNS: usize = 16;
+    pub(crate) const COLUMNS: usize = 17;
 
     /// Converts the row to a summary without tags.
     pub(crate) fn summary(self) -> Result<RunSummary, sqlx::Error> {
         Ok(RunSummary {
             run: self.run,
+            archived: self.archived,
             name: self.name,
             parent: self.parent,
             status: self.status,

@@ -178,7 +178,10 @@ fn policy_dry_run_reports_runs_that_could_not_start_with_new_default_image() {
     let mut world = with_runtimes(&["process"]);
     let run = world.submit(spec());
     let policy = with_default(world.state.policy(), IMAGE);
-    let (checked, rejected) = world.state.dry_run_policy(&policy, 0, 100, |_| Ok(()));
+    let (checked, rejected) =
+        world
+            .state
+            .dry_run_policy(&policy, world.state.runs().values().rev(), |_| Ok(()));
     let rejected: Vec<String> = rejected.into_iter().map(|one| one.subject).collect();
     assert_eq!((checked, rejected), (1, vec![run.to_string()]));
 
@@ -187,9 +190,11 @@ fn policy_dry_run_reports_runs_that_could_not_start_with_new_default_image() {
     world.set_policy(|policy| *policy = with_default(policy, IMAGE));
     world.submit(spec());
     world.join(node(&["process"]));
-    let (checked, rejected) = world
-        .state
-        .dry_run_policy(&Policy::default(), 0, 100, |_| Ok(()));
+    let (checked, rejected) = world.state.dry_run_policy(
+        &Policy::default(),
+        world.state.runs().values().rev(),
+        |_| Ok(()),
+    );
     assert!(checked == 1 && rejected.is_empty(), "{rejected:?}");
 }
 

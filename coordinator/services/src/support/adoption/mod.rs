@@ -12,13 +12,13 @@ use coordinator_core::sso::Account;
 use coordinator_core::state::State;
 use coordinator_reports::adoption::{
     Action, Activity, CostAvoided, Engineer, Experiment, ManualEntry, Period, ReportInput,
-    input_since_us, sessions,
+    boundaries_us, input_since_us, sessions,
 };
 use coordinator_tracking::{Tracking, TrackingError};
 use platform_spec::{
     HOUR_US, NoteKind, Role, RunId, UserName, WHOLE_DEVICE_MILLI, cost_micro, gpu_milli_us,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// A person's imported record and SSO account.
@@ -74,12 +74,13 @@ impl DirectoryEntry<'_> {
 }
 
 /// A started run that may count as an experiment.
-struct RunStart {
+#[derive(Clone, Copy)]
+pub(crate) struct RunStart {
     run: RunId,
-    at_us: u64,
-    held_gpu: bool,
+    pub at_us: u64,
+    pub held_gpu: bool,
     /// Whether the run is a pipeline, whose steps and results are tracked without any call in the user's code.
-    is_pipeline: bool,
+    pub is_pipeline: bool,
 }
 
 /// Collects report inputs in two steps, so that the state lock is not held during database queries.
@@ -87,6 +88,7 @@ pub struct FactCollector {
     facts: ReportInput,
     started: Vec<RunStart>,
     window: Range<u64>,
+    boundaries: Vec<u64>,
 }
 
 fn activity(user: impl ToString, at_us: u64, action: Action) -> Activity {
@@ -131,7 +133,9 @@ impl FactCollector {
             });
         }
         let (mut started, mut earlier) = (Vec::new(), BTreeMap::new());
-        for run in state.runs().values().filter(|run| is_user_run(state, run)) {
+        let steps = &state.pipelines().steps;
+        let is_users = |run: &&Run| is_user_run(run, steps.contains_key(&run.id));
+        for run in state.runs().values().filter(is_users) {
             if run.submitted_us < since_us {
                 earlier.insert(&run.user, run.submitted_us);
             } else {
@@ -150,15 +154,17 @@ impl FactCollector {
             started,
             // Read past the end of the period to detect GPU use that was still ongoing.
             window: since_us..period.range().end.saturating_add(2 * HOUR_US),
+            boundaries: boundaries_us(period),
         }
     }
 
-    /// Adds logins, deployments, tracked runs, requests for help and the GPU use outside the platform.
+    /// Adds logins, deployments, tracked and archived runs, requests for help and the GPU use outside the platform.
     pub async fn with_store(self, tracking: &Tracking) -> Result<ReportInput, TrackingError> {
         let Self {
             mut facts,
             started,
             window,
+            boundaries,
         } = self;
         let milestones = tracking.milestones().await?;
         for (events, action) in [
@@ -171,28 +177,37 @@ impl FactCollector {
                 .activity
                 .extend(events.map(|(user, at_us)| activity(user, at_us, action)));
         }
-        let mut logged = BTreeSet::new();
+        let mut add_experiments = |at_us, is_logged, count| {
+            facts.experiments.push(Experiment {
+                at_us,
+                is_logged,
+                count,
+            })
+        };
         for tracked in tracking.logged_runs(window.start).await? {
             let at_us = tracked.started_us;
-            let base = tracked.run.split('.').next().unwrap_or_default();
-            if let Ok(run) = base.parse::<RunId>() {
-                logged.insert(run);
-            } else {
-                facts
-                    .activity
-                    .push(activity(tracked.user, at_us, Action::Log));
-                let is_logged = true;
-                facts.experiments.push(Experiment { at_us, is_logged });
-            }
+            facts
+                .activity
+                .push(activity(tracked.user, at_us, Action::Log));
+            add_experiments(at_us, true, 1);
+        }
+        let ids: Vec<RunId> = started.iter().map(|start| start.run).collect();
+        let stored = tracking.run_activity(&boundaries, &ids).await?;
+        // Runs go first: of two actions at the same time, the report names the one that is later in the list.
+        let submissions = stored.submissions.into_iter();
+        facts.activity.splice(
+            ..0,
+            submissions.map(|(user, at_us)| activity(user, at_us, Action::Run)),
+        );
+        for (at_us, logged, unlogged) in stored.experiments {
+            add_experiments(at_us, true, logged);
+            add_experiments(at_us, false, unlogged);
         }
         for start in started {
-            let (at_us, is_logged) = (
-                start.at_us,
-                start.is_pipeline || logged.contains(&start.run),
-            );
+            let is_logged = start.is_pipeline || stored.logged.contains(&start.run);
             // Do not count a run as an experiment if it used no GPU and logged nothing.
-            if is_logged || start.held_gpu {
-                facts.experiments.push(Experiment { at_us, is_logged });
+            if (is_logged || start.held_gpu) && !stored.archived.contains(&start.run) {
+                add_experiments(start.at_us, is_logged, 1);
             }
         }
         for ((os_user, _, _), hours) in tracking
@@ -208,12 +223,12 @@ impl FactCollector {
 }
 
 /// Returns `false` for platform-created runs: replicas, validations, pipeline steps and data checks.
-fn is_user_run(state: &State, run: &Run) -> bool {
+pub(crate) fn is_user_run(run: &Run, is_step: bool) -> bool {
     let is_check = run.spec.command.iter().any(|arg| arg == CHECK_MODULE);
-    run.spec.serving.is_none() && !is_check && !state.pipelines().steps.contains_key(&run.id)
+    run.spec.serving.is_none() && !is_check && !is_step
 }
 
-fn start_of(run: &Run) -> Option<RunStart> {
+pub(crate) fn start_of(run: &Run) -> Option<RunStart> {
     let attempt = run
         .attempts
         .iter()
@@ -226,26 +241,37 @@ fn start_of(run: &Run) -> Option<RunStart> {
     })
 }
 
-/// Returns the GPU time and cost that fractional-GPU runs saved in a period, at their ledger prices.
-pub fn saved_by_sharing(state: &State, period: &Period, now_us: u64) -> CostAvoided {
-    let Range { start, end } = period.range();
-    let runs = state
-        .past_runs(start)
-        .filter(|run| run.spec.gpu_share_milli.is_some());
-    let rows = runs.flat_map(|run| run_ledger_rows(run, now_us));
-    let (mut left_milli_us, mut sharing_micro) = (0, 0_u64);
-    for row in rows.filter_map(|row| row.clipped(start, end)) {
-        let rest_milli = WHOLE_DEVICE_MILLI.saturating_sub(row.share_milli);
-        let left = gpu_milli_us(rest_milli, row.start_us, row.end_us);
-        left_milli_us += left;
-        sharing_micro =
-            sharing_micro.saturating_add(cost_micro(left, row.price_per_gpu_hour_micro));
+/// The GPU time and cost that fractional-GPU runs saved, at their ledger prices.
+#[derive(Default)]
+pub struct SharingSavings {
+    left_milli_us: u128,
+    micro: u64,
+}
+
+impl SharingSavings {
+    /// Adds what a run saved within `range`.
+    pub fn add(&mut self, run: &Run, range: &Range<u64>, now_us: u64) {
+        if run.spec.gpu_share_milli.is_none() {
+            return;
+        }
+        let rows = run_ledger_rows(run, now_us).into_iter();
+        for row in rows.filter_map(|row| row.clipped(range.start, range.end)) {
+            let rest_milli = WHOLE_DEVICE_MILLI.saturating_sub(row.share_milli);
+            let left = gpu_milli_us(rest_milli, row.start_us, row.end_us);
+            self.left_milli_us += left;
+            self.micro = self
+                .micro
+                .saturating_add(cost_micro(left, row.price_per_gpu_hour_micro));
+        }
     }
-    CostAvoided {
-        currency: state.policy().currency.clone(),
-        shared_gpu_us: u64::try_from(left_milli_us / u128::from(WHOLE_DEVICE_MILLI))
-            .unwrap_or(u64::MAX),
-        sharing_micro,
-        ..CostAvoided::default()
+
+    pub fn total(&self, state: &State) -> CostAvoided {
+        CostAvoided {
+            currency: state.policy().currency.clone(),
+            shared_gpu_us: u64::try_from(self.left_milli_us / u128::from(WHOLE_DEVICE_MILLI))
+                .unwrap_or(u64::MAX),
+            sharing_micro: self.micro,
+            ..CostAvoided::default()
+        }
     }
 }

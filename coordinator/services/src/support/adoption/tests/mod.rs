@@ -4,7 +4,7 @@ mod company;
 mod expected;
 mod player;
 
-use super::{FactCollector, saved_by_sharing};
+use super::{FactCollector, SharingSavings};
 use company::{Event, HOUR, WEEKS, events, monday};
 use coordinator_reports::adoption::{AdoptionCounts, Period, PeriodReport, markdown};
 use player::Player;
@@ -23,6 +23,7 @@ async fn weekly_reports_match_reference_implementation() {
             player.play(*at_us, event);
         }
         player.flush().await;
+        player.archive().await;
         let period = Period::week("last", now_us, &zone).unwrap();
         let collector = FactCollector::from_state(&player.state, &period, now_us);
         let facts = collector.with_store(&player.tracking).await.unwrap();
@@ -83,7 +84,12 @@ async fn weekly_reports_match_reference_implementation() {
     let report = PeriodReport::of(&facts, &quarter, true);
     assert_eq!(report.counts, expected::fourth_quarter(&events));
     assert_eq!(report.trend, reported[12..]);
-    let saved = saved_by_sharing(&player.state, &quarter, now_us);
+    assert!(player.archived.len() > 100);
+    let mut savings = SharingSavings::default();
+    for run in player.state.runs().values().chain(&player.archived) {
+        savings.add(run, &quarter.range(), now_us);
+    }
+    let saved = savings.total(&player.state);
     let halves_us = events.iter().map(|(at_us, event)| match event {
         Event::Run {
             gpu_milli: 500,

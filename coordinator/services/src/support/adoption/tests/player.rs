@@ -1,10 +1,11 @@
 //! Applies the synthetic events to a real state machine and exports them to a real database.
 
 use super::company::{Event, FOUNDERS, HOUR, NoteCategory, user};
+use crate::archive::{Limits, encode};
 use crate::support::help_requests;
 use coordinator_core::commands::{self, Command, Entry, RankReport};
 use coordinator_core::people::{AdoptionNote, PersonDetails, Tenure};
-use coordinator_core::runs::{EndKind, RankEnd};
+use coordinator_core::runs::{EndKind, RankEnd, Run};
 use coordinator_core::state::{self, State};
 use coordinator_scheduler::plan;
 use coordinator_tracking::{Author, Database, Tracking};
@@ -23,6 +24,7 @@ const ADMINISTRATOR: u64 = 0;
 pub struct Player {
     pub state: State,
     pub tracking: Tracking,
+    pub archived: Vec<Run>,
     _folder: TempDir,
     now_us: u64,
     listed: BTreeSet<u64>,
@@ -66,6 +68,7 @@ impl Player {
             state: State::default(),
             tracking: Tracking::open(&database).await.unwrap(),
             _folder: folder,
+            archived: Vec::new(),
             now_us: 0,
             listed: (1..=FOUNDERS).collect(),
             runs: BTreeMap::new(),
@@ -73,6 +76,25 @@ impl Player {
             local_runs: 0,
             pending_help: Vec::new(),
         }
+    }
+
+    /// Archives all but the newest runs. Some stay in both places, as after a leader failed between the two steps.
+    pub async fn archive(&mut self) {
+        let limits = Limits {
+            max_runs: 10,
+            ..Limits::DEFAULT
+        };
+        let (mut rows, mut command) = (Vec::new(), commands::ArchiveRuns::default());
+        for id in limits.due(&self.state, self.now_us, |_| true) {
+            let run = &self.state.runs()[&id];
+            rows.push(encode(&self.state.run_record(run)).unwrap());
+            if !id.0.is_multiple_of(7) {
+                command.runs.insert(id);
+                self.archived.push(run.clone());
+            }
+        }
+        self.tracking.store_archived(rows).await.unwrap();
+        self.apply(Command::ArchiveRuns(command));
     }
 
     /// Writes pending data to the database, as the exporter, relays and API would.

@@ -1,0 +1,57 @@
+//! Keeps the charges of archived runs, so that a budget that is set or recounted later includes them.
+
+use super::types::{Budget, BudgetPeriod, BudgetScope};
+use crate::costs::closed_ledger_rows;
+use crate::runs::Run;
+use crate::state::State;
+use coordinator_admission::quotas::tenant_and_ancestors;
+use std::collections::BTreeMap;
+
+impl State {
+    /// Returns the current period's key and start. A calendar period keeps its key if the time zone changes.
+    fn current_period(&self, period: BudgetPeriod, created_us: u64) -> (String, u64) {
+        let zone = &self.policy.time_zone;
+        let (start_us, _) = period.window(zone, self.time_us, created_us);
+        match period {
+            BudgetPeriod::Once => (format!("once {start_us}"), start_us),
+            _ => (zone.date(start_us).start_us().to_string(), start_us),
+        }
+    }
+
+    /// Adds the runs' charges to every current period. Later periods begin after these runs have ended.
+    pub(crate) fn keep_charges(&mut self, runs: &[Run]) {
+        use BudgetPeriod::{Month, Quarter, Week};
+        let set = self.budgets().map(|one| &one.budget);
+        let periods: BTreeMap<String, u64> = set
+            .map(|budget| self.current_period(budget.period, budget.created_us))
+            .chain([Week, Month, Quarter].map(|period| self.current_period(period, 0)))
+            .collect();
+        let charges = &mut self.archive.charges;
+        charges.retain(|key, _| periods.contains_key(key));
+        for (key, start_us) in periods {
+            let totals = charges.entry(key).or_default();
+            let rows = runs.iter().flat_map(closed_ledger_rows);
+            for row in rows.filter_map(|row| row.clipped(start_us, u64::MAX)) {
+                let charge = row.gpu_milli_us() * u128::from(row.price_per_gpu_hour_micro);
+                let tags = row.tags.into_iter();
+                let tags = tags.map(|(key, value)| BudgetScope::Tag { key, value });
+                for scope in tags.chain([BudgetScope::Tenant(row.tenant)]) {
+                    *totals.entry(scope.to_string()).or_default() += charge;
+                }
+            }
+        }
+    }
+
+    pub(super) fn archived_charge(&self, budget: &Budget) -> u128 {
+        let (key, _) = self.current_period(budget.period, budget.created_us);
+        let charge = |scope: &BudgetScope| self.archive.charges.get(&key)?.get(&scope.to_string());
+        let BudgetScope::Tenant(top) = &budget.scope else {
+            return charge(&budget.scope).copied().unwrap_or(0);
+        };
+        let tenants = self.tenants.keys();
+        tenants
+            .filter(|name| tenant_and_ancestors(&self.tenants, name).any(|one| one.name == *top))
+            .filter_map(|name| charge(&BudgetScope::Tenant(name.clone())))
+            .sum()
+    }
+}
