@@ -212,7 +212,7 @@ fn step_shared_by_two_pipelines_runs_once_and_is_cancelled_only_when_both_fail()
 }
 
 #[test]
-fn lineage_includes_cached_ancestors_but_not_unrelated_steps() {
+fn inputs_of_cached_step_stay_with_the_pipeline_that_started_it() {
     let mut world = world();
     let first = nightly(&mut world);
     let data = submit_step(&mut world, step(first, "data"));
@@ -240,8 +240,9 @@ fn lineage_includes_cached_ancestors_but_not_unrelated_steps() {
         },
     );
     let pipelines = world.state.pipelines();
-let steps = &pipelines.runs[&pipelines.steps[&last].pipeline].steps;
-assert_eq!(steps[&last].needs, [chosen]); assert_eq!(steps[&chosen].needs, [data]);
+    let needs = |run| &pipelines.runs[&pipelines.steps[&run].pipeline].steps[&run].needs;
+    assert_eq!(*needs(last), [chosen]);
+    assert_eq!(*needs(chosen), [data]);
 }
 
 #[test]
