@@ -172,7 +172,7 @@ pub fn inspect(file: &Path) -> Result<Summary, BackupError> {
     Ok(Summary {
         index: state.index(),
         time_us: state.time_us(),
-        runs: state.runs().len(),
+        runs: state.runs().len() + state.archived_count() as usize,
         live_runs: state.live().len(),
         nodes: state.nodes().len(),
         tenants: state.tenants().keys().count(),

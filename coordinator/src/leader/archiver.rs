@@ -11,24 +11,31 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// A batch of this size suggests a backlog, so the next one follows at once.
 const BACKLOG_RUNS: usize = 1_000;
 
+/// Number of archived runs after which a snapshot is taken, since a restart would load them all from the old one.
+const SNAPSHOT_RUNS: usize = 10_000;
+
 pub async fn run(leader: &Leader) {
     let may_leave = |state: &State, run: &Run| !awaits_uploads(leader, state, run);
+    let mut since_snapshot = 0;
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        loop {
-            match leader
-                .archive()
-                .move_batch(Limits::DEFAULT, may_leave)
-                .await
-            {
-                Ok(BACKLOG_RUNS..) => {}
-                Ok(_) => break,
-                Err(error) => {
-                    tracing::warn!(%error, "failed to archive ended runs; will retry");
-                    break;
-                }
-            }
+        let moved = leader.archive().move_batch(Limits::DEFAULT, may_leave);
+        let moved = moved.await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to archive ended runs; will retry");
+            0
+        });
+        since_snapshot += moved;
+        if moved >= BACKLOG_RUNS {
+            continue;
         }
+        let kept = leader.read(|state| state.runs().len() - state.live().len());
+        if since_snapshot >= SNAPSHOT_RUNS
+            && kept < SNAPSHOT_RUNS
+            && leader.driver.snapshot().await.is_ok()
+        {
+            since_snapshot = 0;
+        }
+        metrics::gauge!("coordinator_unarchived_runs").set(kept as f64);
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -3,6 +3,7 @@
 mod access;
 mod agent_sessions;
 mod aliases;
+mod archive;
 mod authorization;
 mod console_sessions;
 mod credentials;

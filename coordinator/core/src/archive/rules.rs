@@ -9,11 +9,20 @@ use std::collections::BTreeSet;
 impl State {
     /// Returns the highest archived id, or 0 if there is none. Lower ids may still be in the state.
     pub fn archived_through(&self) -> RunId {
-        RunId(self.archive.highest_run)
+        RunId(self.archive.ids.values().next_back().copied().unwrap_or(0))
+    }
+
+    pub fn archived_count(&self) -> u64 {
+        self.archive
+            .ids
+            .iter()
+            .map(|(from, to)| to - from + 1)
+            .sum()
     }
 
     pub fn is_archived(&self, id: RunId) -> bool {
-        (1..=self.archive.highest_run).contains(&id.0) && !self.runs.contains_key(&id)
+        let range = self.archive.ids.range(..=id.0).next_back();
+        range.is_some_and(|(_, last)| id.0 <= *last)
     }
 
     /// Returns the `accepted` ended runs that no rule reads any more. Each group is a single run or a whole array.
@@ -53,7 +62,7 @@ impl State {
         let runs: Vec<Run> = ids.iter().filter_map(|id| self.runs.remove(id)).collect();
         self.keep_charges(&runs);
         for run in runs {
-            self.archive.highest_run = self.archive.highest_run.max(run.id.0);
+            self.archive.insert(run.id.0);
             self.pipelines.runs.remove(&run.id);
             self.pipelines.steps.remove(&run.id);
             if let Some(element) = run.element {

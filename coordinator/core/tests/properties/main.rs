@@ -344,6 +344,9 @@ impl History {
                 before.preview_budget(&budget)
             );
         }
+        assert_eq!(after.archived_count(), self.archived.len() as u64);
+        assert!(self.archived.iter().all(|run| after.is_archived(run.id)));
+        assert!(after.runs().keys().all(|id| !after.is_archived(*id)));
         assert_eq!(after.queues(), before.queues());
         assert_eq!(
             after.replay_baseline(0).nodes(),

@@ -85,12 +85,11 @@ impl Archive<'_> {
 
     /// Returns how many archived runs the database lacks, for example because it was replaced.
     pub async fn count_missing(self) -> Result<u64, TrackingError> {
-        let (through, kept) = self.driver.read(|state| {
-            let through = state.archived_through();
-            (through, state.runs().range(..=through).count() as u64)
-        });
+        let (through, expected) = self
+            .driver
+            .read(|state| (state.archived_through(), state.archived_count()));
         let stored = self.tracking.count_archived(through).await?;
-        Ok(through.0.saturating_sub(kept + stored))
+        Ok(expected.saturating_sub(stored))
     }
 
     /// Returns those of the runs that the database has.

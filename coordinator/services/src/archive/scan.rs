@@ -26,6 +26,7 @@ pub struct Scan<'a> {
     page: BTreeMap<RunId, RunRecord>,
     page_runs: usize,
     reads_database: bool,
+    has_begun: bool,
 }
 
 impl<'a> Archive<'a> {
@@ -39,6 +40,7 @@ impl<'a> Archive<'a> {
             page: BTreeMap::new(),
             page_runs: FIRST_PAGE_RUNS,
             reads_database: true,
+            has_begun: false,
         })
     }
 }
@@ -88,6 +90,9 @@ impl<'a> Scan<'a> {
 
     async fn read_page(&mut self) -> Result<(), TrackingError> {
         let Archive { driver, tracking } = self.archive;
+        if !std::mem::replace(&mut self.has_begun, true) {
+            self.skip_earlier_runs().await?;
+        }
         let mut covered = self.remaining.clone();
         let (kept, through) =
             driver.read(|state| (self.read_state(state), state.archived_through()));
@@ -103,7 +108,11 @@ impl<'a> Scan<'a> {
                 archived.push(decode(&body)?);
             }
             self.narrow(&mut covered, &archived);
-            driver.read(|state| archived.retain(|record| (self.predicate)(state, &record.run)));
+            driver.read(|state| {
+                archived.retain(|RunRecord { run, .. }| {
+                    state.is_archived(run.id) && (self.predicate)(state, run)
+                })
+            });
         }
         let records = archived
             .into_iter()
@@ -116,6 +125,24 @@ impl<'a> Scan<'a> {
             false => self.remaining.end = covered.start,
         }
         self.page_runs = PAGE_RUNS.min(2 * self.page_runs);
+        Ok(())
+    }
+
+    /// Turns the filter's earliest end time into a lowest id, so that the database need not read all older runs.
+    async fn skip_earlier_runs(&mut self) -> Result<(), TrackingError> {
+        let Some(since_us) = self.filter.ended_since_us else {
+            return Ok(());
+        };
+        let Archive { driver, tracking } = self.archive;
+        let (kept, through) = driver.read(|state| {
+            let kept = state.past_runs(since_us).next().map(|run| run.id);
+            (kept, state.archived_through())
+        });
+        if through > RunId(0) {
+            let archived = tracking.first_archived_since(since_us).await?;
+            let first = kept.into_iter().chain(archived).min().unwrap_or(through);
+            self.remaining.start = first.clamp(self.remaining.start, self.remaining.end);
+        }
         Ok(())
     }
 

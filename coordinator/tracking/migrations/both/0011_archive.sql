@@ -18,10 +18,11 @@ CREATE TABLE archived_run (
     body          TEXT    NOT NULL -- JSON object
 );
 CREATE INDEX archived_run_by_tenant ON archived_run (tenant, run);
-CREATE INDEX archived_run_by_user ON archived_run (user_name, submitted_us);
+CREATE INDEX archived_run_by_user ON archived_run (user_name, run);
+CREATE INDEX archived_run_by_submission ON archived_run (user_name, submitted_us);
 CREATE INDEX archived_run_by_start ON archived_run (started_us, is_logged, held_gpu);
 CREATE INDEX archived_run_by_end ON archived_run (ended_us, run);
-CREATE INDEX archived_run_by_source ON archived_run (source_sha256, tenant);
+CREATE INDEX archived_run_by_source ON archived_run (source_sha256, tenant, run);
 CREATE INDEX archived_run_by_step ON archived_run (step_key, tenant, run) WHERE step_key IS NOT NULL;
 CREATE INDEX archived_pipeline ON archived_run (run) WHERE is_pipeline;
 

@@ -171,6 +171,18 @@ impl Tracking {
         Ok(rows.into_iter().map(|(body,)| body).collect())
     }
 
+    /// Returns the lowest id of the archived runs that ended at or after `since_us`.
+    pub async fn first_archived_since(
+        &self,
+        since_us: u64,
+    ) -> Result<Option<RunId>, TrackingError> {
+        let mut snapshot = self.read().await?;
+        // `+ 0` makes both databases use the index of end times, rather than read runs from the lowest id on.
+        let query = snapshot.query("SELECT MIN(run + 0) FROM archived_run WHERE ended_us >= $1");
+        let (run,): (Option<i64>,) = query.bind(column(since_us)).fetch_one().await?;
+        Ok(run.map(|run| RunId(run as u64)))
+    }
+
     /// Counts the archived runs with ids up to `through`.
     pub async fn count_archived(&self, through: RunId) -> Result<u64, TrackingError> {
         let mut snapshot = self.read().await?;

@@ -1,6 +1,7 @@
 //! Integration tests of the tracking store: journals, accounting, blobs and crash recovery.
 
 mod accounting;
+mod archive;
 mod backends;
 mod blobs;
 mod dump;
