@@ -1,8 +1,9 @@
 // A real OpenID Connect provider for tests/e2e/tests/platform/access/sso: node provider.js REDIRECT_URL PEOPLE_FILE
 //
 // PEOPLE_FILE maps subjects to their claims, and is read at every request, so a test changes groups or removes a person by
-// writing it. While a file PEOPLE_FILE.down exists, every request fails. The login form accepts any password. It prints
-// its issuer URL when it is ready.
+// writing it. While a file PEOPLE_FILE.down exists, every request fails. While PEOPLE_FILE.token exists, the token
+// endpoint responds with the [status, body] in it. The login form accepts any password. It prints its issuer URL when it
+// is ready.
 
 import { generateKeyPairSync } from "node:crypto";
 import { existsSync, readFileSync } from "node:fs";
@@ -22,6 +23,11 @@ const provider = new Provider(issuer, {
     client_secret: "a secret: 100%+",
     redirect_uris: [redirect],
     grant_types: ["authorization_code", "refresh_token", "urn:ietf:params:oauth:grant-type:device_code"],
+  }, {
+    client_id: "terminal",
+    token_endpoint_auth_method: "none",
+    response_types: [],
+    grant_types: ["refresh_token", "urn:ietf:params:oauth:grant-type:device_code"],
   }],
   jwks: { keys: [privateKey.export({ format: "jwk" })] },
   cookies: { keys: ["for tests"] },
@@ -40,7 +46,15 @@ provider.use(async (context, next) => {
     context.status = 503;
     return;
   }
+  if (context.path === "/token" && existsSync(`${peopleFile}.token`)) {
+    [context.status, context.body] = JSON.parse(readFileSync(`${peopleFile}.token`, "utf8"));
+    return;
+  }
   await next();
+  // Like Okta, reject a request that names the client twice.
+  if (context.get("authorization") && context.oidc?.body?.client_id) {
+    [context.status, context.body] = [400, { error: "multiple_client_credentials" }];
+  }
   // Clients wait 5 seconds between polls unless they are told otherwise.
   if (context.body?.device_code) context.body.interval = 1;
 });

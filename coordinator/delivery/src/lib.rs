@@ -7,20 +7,25 @@ mod addresses;
 mod error;
 mod mail;
 mod message;
+mod oauth;
 mod signature;
 mod webhook;
 
 pub use addresses::{AllowedNetworks, parse_network};
-pub use error::DeliveryError;
+pub use error::{DeliveryError, Retry};
 pub use mail::MailServer;
 pub use message::{Message, Notice};
+pub use oauth::OAuthClient;
 
+use error::with_timeout;
 use serde::{Deserialize, Serialize};
 use signature::SigningKey;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Timeout for one delivery attempt, including DNS lookups and redirects.
-const DELIVERY_TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout for one webhook request, including DNS lookups and redirects.
+const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(20);
+/// Pause between the cards of one message, to stay below the rate limit of Teams.
+const CARD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Administrator settings that apply to all destinations.
 #[derive(Default)]
@@ -49,6 +54,10 @@ pub enum Destination {
     Slack {
         url: String,
     },
+    /// The webhook of a Microsoft Teams workflow.
+    Teams {
+        url: String,
+    },
     /// A webhook signed according to the Standard Webhooks specification.
     Webhook {
         url: String,
@@ -68,10 +77,12 @@ impl Destination {
     /// Fails if it is malformed, its host does not resolve or is not allowed, or no mail server is configured.
     pub async fn check(&self, settings: &Settings) -> Result<String, DeliveryError> {
         match self {
-            Self::Slack { url } => with_timeout(webhook::check(url, &settings.allowed)).await,
+            Self::Slack { url } | Self::Teams { url } => {
+                with_timeout(WEBHOOK_TIMEOUT, webhook::check(url, &settings.allowed)).await
+            }
             Self::Webhook { url, secret } => {
                 SigningKey::parse(secret)?;
-                with_timeout(webhook::check(url, &settings.allowed)).await
+                with_timeout(WEBHOOK_TIMEOUT, webhook::check(url, &settings.allowed)).await
             }
             Self::Email { address } => {
                 let address = mail::parse_address(address)?;
@@ -92,11 +103,12 @@ pub async fn deliver(
     message: &Message,
 ) -> Result<(), DeliveryError> {
     let mut headers = vec![("webhook-id", message.key.clone())];
-    let (url, body) = match destination {
+    let (url, bodies) = match destination {
         Destination::Email { address } => {
-            return with_timeout(settings.mail_server()?.send(address, message)).await;
+            return settings.mail_server()?.send(address, message).await;
         }
-        Destination::Slack { url } => (url, message.slack_json()),
+        Destination::Slack { url } => (url, vec![message.slack_json()]),
+        Destination::Teams { url } => (url, message.teams_json()),
         Destination::Webhook { url, secret } => {
             let body = message.webhook_json();
             // Sign with the current time, not the message's: receivers reject old signatures as replays.
@@ -105,17 +117,15 @@ pub async fn deliver(
             let signature = SigningKey::parse(secret)?.sign(&message.key, now_s, &body);
             headers.push(("webhook-timestamp", now_s.to_string()));
             headers.push(("webhook-signature", signature));
-            (url, body)
+            (url, vec![body])
         }
     };
-    with_timeout(webhook::post(url, &settings.allowed, &headers, body.into())).await
-}
-
-async fn with_timeout<T>(
-    work: impl Future<Output = Result<T, DeliveryError>>,
-) -> Result<T, DeliveryError> {
-    let timeout_error =
-        || DeliveryError::new(format!("timed out after {} s", DELIVERY_TIMEOUT.as_secs()));
-    let result = tokio::time::timeout(DELIVERY_TIMEOUT, work).await;
-    result.map_err(|_| timeout_error())?
+    for (index, body) in bodies.into_iter().enumerate() {
+        if index > 0 {
+            tokio::time::sleep(CARD_INTERVAL).await;
+        }
+        let post = webhook::post(url, &settings.allowed, &headers, body.into());
+        with_timeout(WEBHOOK_TIMEOUT, post).await?;
+    }
+    Ok(())
 }

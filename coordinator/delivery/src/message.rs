@@ -1,9 +1,13 @@
-//! Renders a message as plain text, Slack JSON or webhook JSON. Rendering is deterministic, so retries are identical.
+//! Renders a message as plain text, or as JSON for Slack, Teams or a webhook. Retries render identically.
 
 use serde_json::{Value, json};
 
 /// Inserted to break up chat markup without changing the visible text.
 const ZERO_WIDTH_SPACE: char = '\u{200b}';
+/// Size limit for the blocks of one Adaptive Card. Teams rejects messages of more than about 28 KB.
+const MAX_CARD_BYTES: usize = 20_000;
+/// A block of this length fits in a card even if JSON needs six bytes for each character.
+const MAX_BLOCK_CHARS: usize = 3_000;
 
 /// The notices that are delivered together.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -11,7 +15,7 @@ pub struct Message {
     /// Idempotency key of letters, digits and `_`, constant across retries.
     pub key: String,
     pub at_us: u64,
-    /// Number of earlier notices dropped because the notification channel's delivery queue was full.
+    /// Number of earlier notices dropped because the queue was full or the receiver rejected them.
     pub dropped: u64,
     /// The notices, oldest first.
     pub notices: Vec<Notice>,
@@ -43,7 +47,7 @@ impl Message {
         }
         if self.dropped > 0 {
             parts.push(format!(
-                "Earlier notifications that were dropped because the queue was full: {}",
+                "Earlier notifications that could not be delivered: {}",
                 self.dropped
             ));
         }
@@ -58,6 +62,28 @@ impl Message {
             .to_string()
     }
 
+    /// Renders as many Adaptive Cards as the text needs. Teams does not interpret Markdown in a `TextRun`.
+    pub(crate) fn teams_json(&self) -> Vec<String> {
+        let (mut cards, mut blocks, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut spacing = "None";
+        for line in self.plain_text().lines() {
+            for part in Vec::from_iter(line.chars()).chunks(MAX_BLOCK_CHARS) {
+                let run = json!({"type": "TextRun", "text": String::from_iter(part)});
+                let block = json!({"type": "RichTextBlock", "spacing": spacing, "inlines": [run]});
+                let block_bytes = block.to_string().len();
+                if bytes + block_bytes > MAX_CARD_BYTES {
+                    cards.push(teams_card(&std::mem::take(&mut blocks)));
+                    bytes = 0;
+                }
+                bytes += block_bytes;
+                blocks.push(block);
+            }
+            spacing = if line.is_empty() { "Medium" } else { "None" };
+        }
+        cards.push(teams_card(&blocks));
+        cards
+    }
+
     pub(crate) fn webhook_json(&self) -> String {
         let notice = |notice: &Notice| {
             json!({
@@ -70,6 +96,15 @@ impl Message {
         json!({"type": "platform.notifications", "timestamp": timestamp(self.at_us), "data": data})
             .to_string()
     }
+}
+
+fn teams_card(blocks: &[Value]) -> String {
+    let card = json!({
+        "$schema": "http://adaptivecards.io/schemas/adaptive-card.json", "type": "AdaptiveCard", "version": "1.2",
+        "body": blocks,
+    });
+    let attachment = json!({"contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": card});
+    json!({"type": "message", "attachments": [attachment]}).to_string()
 }
 
 fn timestamp(at_us: u64) -> String {
@@ -121,7 +156,7 @@ mod tests {
         assert_eq!(message(&["a"], 0).plain_text(), "a\ndetails");
         assert_eq!(
             message(&["a", "b"], 3).plain_text(),
-            "2 notifications\n\nEarlier notifications that were dropped because the queue was full: 3\n\n\
+            "2 notifications\n\nEarlier notifications that could not be delivered: 3\n\n\
              a\ndetails\n\nb\ndetails"
         );
     }
@@ -147,5 +182,23 @@ mod tests {
         let data = json!({"key": "msg_1", "dropped": 0, "notifications": [notice]});
         let expected = json!({"type": "platform.notifications", "timestamp": "1970-01-01T00:00:02Z", "data": data});
         assert_eq!(body, expected);
+    }
+
+    #[test]
+    fn long_teams_message_is_split_into_cards_without_losing_text() {
+        assert_eq!(message(&["a", "b"], 0).teams_json().len(), 1);
+        let long = message(&[&"ö\"".repeat(9_000), &"line\n".repeat(500)], 0);
+        let mut text = String::new();
+        for card in long.teams_json() {
+            assert!(card.len() < 28_000, "{}", card.len());
+            let card: Value = serde_json::from_str(&card).unwrap();
+            for block in card["attachments"][0]["content"]["body"]
+                .as_array()
+                .unwrap()
+            {
+                text += block["inlines"][0]["text"].as_str().unwrap();
+            }
+        }
+        assert_eq!(text, long.plain_text().replace('\n', ""));
     }
 }

@@ -4,12 +4,14 @@
 //! rebinding to an internal address.
 
 use crate::addresses::AllowedNetworks;
-use crate::error::DeliveryError;
+use crate::error::{DeliveryError, Retry};
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HOST, LOCATION, USER_AGENT};
+use http::header::{CONTENT_TYPE, HOST, LOCATION, RETRY_AFTER, USER_AGENT};
 use http::response::Parts;
 use http::{Request, StatusCode};
 use http_body_util::Full;
+use jiff::Timestamp;
+use jiff::fmt::rfc2822::DateTimeParser;
 use platform_transport::{external_client_config, request_once};
 use rustls::pki_types::ServerName;
 use std::fmt::Display;
@@ -24,6 +26,8 @@ const MAX_REDIRECTS: usize = 3;
 const MAX_URL_BYTES: usize = 2_000;
 /// Connect timeout for each of a host's addresses, so that there is time to try another if the first hangs.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Upper limit for `Retry-After`, so that a wrong value cannot stop a channel for good.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(24 * 3_600);
 
 static TLS: LazyLock<TlsConnector> = LazyLock::new(|| Arc::new(external_client_config()).into());
 
@@ -127,6 +131,23 @@ async fn post_once(
     response.map_err(|error| failed(url, "no response from", &error))
 }
 
+/// Interprets a failed response. Other 4xx statuses are retried, since a proxy or a wrong secret often causes them.
+fn retry(response: &Parts, now: Timestamp) -> Retry {
+    let delay = || {
+        let text = response.headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
+        if let Ok(seconds) = text.parse() {
+            return Duration::try_from_secs_f64(seconds).ok();
+        }
+        let date = DateTimeParser::new().parse_timestamp(text).ok()?;
+        Duration::try_from(date.duration_since(now)).ok()
+    };
+    match response.status {
+        StatusCode::GONE => Retry::Never,
+        StatusCode::PAYLOAD_TOO_LARGE if delay().is_none() => Retry::NotThisMessage,
+        _ => Retry::After(delay().unwrap_or_default().min(MAX_RETRY_AFTER)),
+    }
+}
+
 /// Posts a body, following redirects, and succeeds on a 2xx response.
 ///
 /// Only 307 and 308 are followed. Other redirects switch to GET and often lead to a login page, whose 200 would count
@@ -151,7 +172,10 @@ pub async fn post(
             }
             (status, _) => {
                 let message = format!("{} returned {status}", authority(&url));
-                return Err(DeliveryError::new(message));
+                return Err(DeliveryError {
+                    retry: retry(&response, Timestamp::now()),
+                    ..DeliveryError::new(message)
+                });
             }
         }
     }
@@ -294,6 +318,31 @@ mod tests {
         ] {
             let error = parse(url, None).unwrap_err();
             assert!(!format!("{error:?}").contains("s3cret"), "{error:?}");
+        }
+    }
+
+    #[test]
+    fn reads_retry_after_and_final_statuses() {
+        let after = |seconds| Retry::After(Duration::from_secs(seconds));
+        for (status, header, expected) in [
+            (429, "30", after(30)),
+            (503, "Thu, 01 Jan 1970 00:02:00 GMT", after(60)),
+            (503, "Thu, 01 Jan 1970 00:00:00 GMT", after(0)),
+            (429, "9999999999", Retry::After(MAX_RETRY_AFTER)),
+            (429, "-1", after(0)),
+            (404, "soon", after(0)),
+            (410, "30", Retry::Never),
+            (413, "", Retry::NotThisMessage),
+        ] {
+            let response = http::Response::builder()
+                .status(status)
+                .header(RETRY_AFTER, header);
+            let (response, ()) = response.body(()).unwrap().into_parts();
+            assert_eq!(
+                retry(&response, Timestamp::from_second(60).unwrap()),
+                expected,
+                "{status} {header}"
+            );
         }
     }
 }

@@ -45,6 +45,15 @@ impl MlflowError {
         Self::new(StatusCode::BAD_REQUEST, "RESOURCE_ALREADY_EXISTS", message)
     }
 
+    /// Returns the error that makes clients upload a file in one request. Older clients match its exact text.
+    pub fn no_multipart_upload() -> Self {
+        Self::new(
+            StatusCode::NOT_IMPLEMENTED,
+            "NOT_IMPLEMENTED",
+            "Multipart upload is not supported for the current artifact repository",
+        )
+    }
+
     /// Returns the error code that makes clients fall back to an older endpoint.
     pub fn no_endpoint() -> Self {
         Self::new(

@@ -38,11 +38,8 @@ pub fn routes() -> ExtraRoutes {
     let authenticated = Router::new()
         .nest("/api/{api}/mlflow", service(tracking_routes()))
         .nest("/ajax-api/{api}/mlflow", service(tracking_routes()))
-        .nest("/api/{api}/mlflow-artifacts", service(artifact_routes()))
-        .nest(
-            "/ajax-api/{api}/mlflow-artifacts",
-            service(artifact_routes()),
-        )
+        .nest("/api/{api}/mlflow-artifacts", artifact_service())
+        .nest("/ajax-api/{api}/mlflow-artifacts", artifact_service())
         .route("/get-artifact", get(artifacts::download));
     // Serve these routes without authentication, because clients use them to identify the server.
     let public = Router::new()
@@ -52,6 +49,13 @@ pub fn routes() -> ExtraRoutes {
         authenticated,
         public,
     }
+}
+
+fn artifact_service() -> Router<App> {
+    let unsupported = on(MethodFilter::POST, async || {
+        MlflowError::no_multipart_upload()
+    });
+    service(artifact_routes()).route("/mpu/{*path}", unsupported)
 }
 
 fn service(routes: Vec<Route>) -> Router<App> {

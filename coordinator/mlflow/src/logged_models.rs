@@ -43,6 +43,12 @@ const GRAMMAR: Grammar = Grammar {
     is_strict: true,
 };
 
+/// Returns the id in `models:/ID`. A registered model's name may look like an id, but a version or alias follows it.
+pub fn id_in_uri(uri: &str) -> Option<&str> {
+    let id = uri.strip_prefix("models:/")?;
+    (id.starts_with(ID_PREFIX) && !id.contains(['/', '@'])).then_some(id)
+}
+
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct ModelMetric {
     key: String,

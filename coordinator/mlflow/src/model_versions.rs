@@ -128,10 +128,7 @@ async fn resolve_source(
     } else if let Some(path) = source.strip_prefix("runs:/") {
         let (run, path) = path.split_once('/').unwrap_or((path, ""));
         ArtifactPath::parse(&format!("0/{run}/artifacts/{path}"))?
-    } else if let Some(id) = source
-        .strip_prefix("models:/")
-        .filter(|id| id.starts_with(logged_models::ID_PREFIX))
-    {
+    } else if let Some(id) = logged_models::id_in_uri(source) {
         Some(ArtifactPath {
             owner: Owner::Model(id.to_owned()),
             path: String::new(),
@@ -349,10 +346,7 @@ pub async fn delete(Args(call, args): Args<VersionRef>) -> Result<Json<Value>, M
 pub async fn download_uri(Args(call, args): Args<VersionRef>) -> Result<Json<Value>, MlflowError> {
     let (_, version) = find_version(&call, &args.name, args.number()).await?;
     let source = version.source();
-    let id = source
-        .strip_prefix("models:/")
-        .filter(|id| id.starts_with(logged_models::ID_PREFIX));
-    let uri = match id {
+    let uri = match logged_models::id_in_uri(&source) {
         Some(id) => logged_models::find(&call, id).await?.location().to_owned(),
         None => source,
     };

@@ -5,9 +5,11 @@ use crate::credentials::secrets::RandomError;
 use coordinator_core::notifications::{Channel, ChannelMessage};
 use coordinator_core::state::State;
 use coordinator_delivery::{
-    AllowedNetworks, DeliveryError, Destination, MailServer, Message, Notice, Settings,
+    AllowedNetworks, DeliveryError, Destination, MailServer, Message, Notice, OAuthClient, Settings,
 };
-use platform_spec::TenantName;
+use platform_spec::{MailOAuth, TenantName};
+
+pub use coordinator_delivery::Retry;
 
 /// Label under which the mail password is encrypted. No run can request it, as secret names cannot contain `/`.
 const PASSWORD_LABEL: &str = "notifications/mail-password";
@@ -33,6 +35,14 @@ pub fn encrypt_password(cipher: &SecretCipher, password: &str) -> Result<Vec<u8>
     encrypt(cipher, PASSWORD_LABEL, password)
 }
 
+pub fn oauth_client(stored: MailOAuth) -> OAuthClient {
+    OAuthClient {
+        token_url: stored.token_url,
+        client_id: stored.client_id,
+        scope: stored.scope,
+    }
+}
+
 /// Returns the delivery settings. Omits a mail server whose password was encrypted by another cluster.
 pub fn settings(state: &State, cipher: &SecretCipher) -> Settings {
     let stored = state.notifications();
@@ -50,6 +60,7 @@ pub fn settings(state: &State, cipher: &SecretCipher) -> Settings {
             security: mail.security.clone(),
             from: mail.from.clone(),
             login,
+            oauth: mail.oauth.clone().map(oauth_client),
         })
     });
     let allowed = AllowedNetworks::new(stored.allowed_networks.iter().map(String::as_str));

@@ -1,14 +1,8 @@
-//! Verifies ID tokens and extracts the user's identity from provider-specific claims.
+//! Extracts the user's identity from provider-specific claims.
 
 use crate::ClientRegistration;
 use crate::SsoError::{self, Invalid};
-use openidconnect::core::{
-    CoreGenderClaim, CoreIdTokenVerifier, CoreJsonWebKeySet, CoreJweContentEncryptionAlgorithm,
-    CoreJwsSigningAlgorithm,
-};
-use openidconnect::{AdditionalClaims, ClientId, IdToken, IssuerUrl, Nonce};
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// Maximum groups per user, because the groups are written to the replicated log on every refresh.
@@ -27,45 +21,10 @@ pub struct SsoIdentity {
     pub groups: BTreeSet<String>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-struct OtherClaims {
-    #[serde(flatten)]
-    all: Map<String, Value>,
-}
-
-impl AdditionalClaims for OtherClaims {}
-
-type SignedIdToken = IdToken<
-    OtherClaims,
-    CoreGenderClaim,
-    CoreJweContentEncryptionAlgorithm,
-    CoreJwsSigningAlgorithm,
->;
-
-/// Verifies an ID token's signature, issuer, audience, expiry and nonce (if one was sent) and returns its claims.
-pub(crate) fn verify(
-    registration: &ClientRegistration,
-    keys: Value,
-    id_token: &str,
-    nonce: Option<&str>,
-) -> Result<Value, SsoError> {
-    let invalid = |error: &dyn std::fmt::Display| {
-        Invalid(format!("invalid ID token from the provider: {error}"))
-    };
-    let keys: CoreJsonWebKeySet = serde_json::from_value(keys).map_err(|error| invalid(&error))?;
-    let issuer = IssuerUrl::new(registration.issuer.clone()).map_err(|error| invalid(&error))?;
-    let client = ClientId::new(registration.client_id.clone());
-    // Omit the client secret, so that only the provider's public-key signatures are accepted, never `none` or HMAC.
-    let verifier = CoreIdTokenVerifier::new_public_client(client, issuer, keys).allow_any_alg();
-    let signed: SignedIdToken = id_token.parse().map_err(|error| invalid(&error))?;
-    let check_nonce = |found: Option<&Nonce>| match nonce {
-        Some(sent) if found.is_none_or(|found| found.secret() != sent) => {
-            Err("the nonce belongs to another login".to_owned())
-        }
-        _ => Ok(()),
-    };
-    let claims = signed.claims(&verifier, check_nonce);
-    serde_json::to_value(claims.map_err(|error| invalid(&error))?).map_err(|error| invalid(&error))
+/// Reads the id of a user or group, which some providers send as a number.
+pub(crate) fn identifier(value: &Value) -> Option<String> {
+    let text = value.as_str().map(str::to_owned);
+    text.or_else(|| value.as_u64().map(|number| number.to_string()))
 }
 
 /// Looks up a claim by name, falling back to a dotted path such as `realm_access.roles`.
@@ -82,18 +41,25 @@ pub(crate) fn parse_identity(
     claims: &Value,
 ) -> Result<SsoIdentity, SsoError> {
     let text = |name: &str| {
-        let text = claim(claims, name)?.as_str()?;
+        let text = identifier(claim(claims, name)?)?;
         let is_plain = (1..=255).contains(&text.len()) && !text.chars().any(char::is_control);
-        is_plain.then(|| text.to_owned())
+        is_plain.then_some(text)
     };
     let groups_claim = &registration.groups_claim;
+    let is_omitted = claims["_claim_names"].get(groups_claim).is_some()
+        || groups_claim == "groups" && claims.get("hasgroups").is_some_and(|has| *has != false);
     let groups: BTreeSet<String> = match claim(claims, groups_claim) {
+        None | Some(Value::Null) if is_omitted => {
+            return Err(Invalid(format!(
+                "the provider left out the claim {groups_claim:?}, as Entra ID does for too many groups (over 200); \
+                 configure it to send only the groups that are assigned to the application"
+            )));
+        }
         // Accept a missing claim (a user without groups) and a plain string (how some providers send one group).
         None | Some(Value::Null) => BTreeSet::new(),
         Some(Value::String(group)) => BTreeSet::from([group.clone()]),
         Some(Value::Array(groups)) if groups.len() <= MAX_GROUPS => {
-            let names = groups.iter().filter_map(Value::as_str);
-            names.map(str::to_owned).collect()
+            groups.iter().filter_map(identifier).collect()
         }
         Some(_) => {
             return Err(Invalid(format!(
@@ -118,19 +84,13 @@ pub(crate) fn parse_identity(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
     use serde_json::json;
 
     fn registration(groups_claim: &str) -> ClientRegistration {
         ClientRegistration {
-            issuer: "https://id.example".to_owned(),
-            client_id: "platform".to_owned(),
-            client_secret: None,
-            redirect_url: String::new(),
-            scopes: Vec::new(),
-            prompt: String::new(),
             user_claim: "preferred_username".to_owned(),
             groups_claim: groups_claim.to_owned(),
+            ..ClientRegistration::default()
         }
     }
 
@@ -139,6 +99,7 @@ mod tests {
         let claims = json!({
             "sub": "1", "groups": ["a", "b"], "one": "a", "realm_access": {"roles": ["c"]},
             "https://example.com/groups": ["d"], "many": vec!["x"; MAX_GROUPS + 1], "odd": 7,
+            "ids": [7, "8"], "_claim_names": {"elsewhere": "src1"},
         });
         let groups = |name| {
             let groups = parse_identity(&registration(name), &claims).ok()?.groups;
@@ -152,6 +113,8 @@ mod tests {
             ("absent", Some("")),
             ("many", None),
             ("odd", None),
+            ("ids", Some("7 8")),
+            ("elsewhere", None),
         ] {
             assert_eq!(groups(name).as_deref(), expected, "{name}");
         }
@@ -167,22 +130,5 @@ mod tests {
         assert_eq!(ana.email.as_deref(), Some("a@corp.example"));
         let bob = read(json!({"sub": "2", "email": "bob@corp.example", "email_verified": false}));
         assert_eq!((bob.suggested_name.as_str(), bob.email), ("bob", None));
-    }
-
-    #[test]
-    fn rejects_id_token_not_signed_by_provider() {
-        let part = |value: Value| BASE64_URL_SAFE_NO_PAD.encode(value.to_string());
-        let claims = part(json!({
-            "iss": "https://id.example", "aud": "platform", "sub": "1", "iat": 1, "exp": 99_999_999_999_u64,
-        }));
-        for algorithm in ["none", "HS256", "RS256"] {
-            let token = format!("{}.{claims}.AAAA", part(json!({"alg": algorithm})));
-            let result = verify(&registration("groups"), json!({"keys": []}), &token, None);
-            let message = result.unwrap_err().to_string();
-            assert!(
-                message.contains("Signature verification failed"),
-                "{algorithm}: {message}"
-            );
-        }
     }
 }

@@ -1,18 +1,26 @@
 //! OpenID Connect client: authorization code flow with PKCE, device code flow and token refresh.
 //!
 //! This crate only reports the identity that the provider asserts. It stores nothing and makes no access decisions.
-//! `openidconnect` verifies ID tokens but does not send the requests: its device flow blocks until the user responds,
+//! `openidconnect` verifies signatures but does not send the requests: its device flow blocks until the user responds,
 //! and a coordinator must not hold login state in memory.
 
 mod claims;
+mod error;
+mod id_token;
 mod provider;
 mod requests;
 
 pub use claims::SsoIdentity;
-pub use provider::{CodeSecrets, DeviceLogin, DevicePoll, Grant, Provider, RefreshOutcome};
+pub use error::{SsoError, Verdict};
+pub use provider::{
+    CodeSecrets, DeviceLogin, DevicePoll, Grant, Provider, RefreshOutcome, check_auth_params,
+};
 pub use requests::{check_issuer, check_public_url};
 
+use std::collections::BTreeMap;
+
 /// The platform's OIDC client registration and claim mapping.
+#[derive(Default)]
 pub struct ClientRegistration {
     /// Issuer URL, exactly as the provider reports it.
     pub issuer: String,
@@ -24,60 +32,10 @@ pub struct ClientRegistration {
     pub scopes: Vec<String>,
     /// The `prompt` parameter for browser logins. Omitted if empty.
     pub prompt: String,
+    /// Additional parameters of the request that starts a login.
+    pub auth_params: BTreeMap<String, String>,
+    /// Whether to avoid requesting a refresh token.
+    pub online_only: bool,
     pub user_claim: String,
     pub groups_claim: String,
-}
-
-/// A failure to authenticate a user with the provider.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum SsoError {
-    #[error("the provider rejected the request: {code}{}", if description.is_empty() { String::new() } else { format!(" ({description})") })]
-    Rejected {
-        /// The error code, such as `invalid_grant`.
-        code: String,
-        /// The provider's explanation. It may be empty.
-        description: String,
-    },
-    /// A URL or a response failed validation.
-    #[error("{0}")]
-    Invalid(String),
-    /// The provider is unreachable or returned a server error.
-    #[error("{0}")]
-    Unavailable(String),
-}
-
-impl SsoError {
-    /// Creates an OAuth error. Truncates the strings and strips control characters, since they are logged and shown.
-    pub fn rejected(code: &str, description: &str) -> Self {
-        let sanitize = |text: &str| {
-            let printable = text.chars().filter(|letter| !letter.is_control());
-            printable.take(300).collect()
-        };
-        Self::Rejected {
-            code: sanitize(code),
-            description: sanitize(description),
-        }
-    }
-
-    /// Returns whether the provider rejected the user, as opposed to, for example, an expired client secret.
-    pub fn is_user_rejected(&self) -> bool {
-        matches!(self, Self::Rejected { code, .. } if code == "invalid_grant" || code == "access_denied")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_oauth_grant_errors_count_as_provider_rejecting_the_user() {
-        let rejected = SsoError::rejected("invalid_grant", "user\u{1b} is\n disabled");
-        assert!(rejected.is_user_rejected());
-        assert_eq!(
-            rejected.to_string(),
-            "the provider rejected the request: invalid_grant (user is disabled)"
-        );
-        assert!(!SsoError::rejected("invalid_client", "").is_user_rejected());
-        assert!(!SsoError::Unavailable("invalid_grant".to_owned()).is_user_rejected());
-    }
 }

@@ -1,20 +1,48 @@
 //! OIDC flows: discovery, browser login, device login and refresh.
 
-use crate::ClientRegistration;
 use crate::SsoError::{self, Invalid, Rejected};
 use crate::claims::{self, SsoIdentity};
+use crate::id_token::{self, seconds};
 use crate::requests::{ProviderHttpClient, endpoint};
+use crate::{ClientRegistration, Verdict};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use openidconnect::url::{Url, form_urlencoded};
 use openidconnect::{Nonce, PkceCodeChallenge};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 const DISCOVERY_TTL: Duration = Duration::from_secs(300);
 /// Scopes to request if supported. Some providers reject a login that requests an unknown scope.
-const DESIRED_SCOPES: [&str; 4] = ["profile", "email", "groups", "offline_access"];
+const DESIRED_SCOPES: [&str; 4] = ["profile", "email", "groups", OFFLINE_SCOPE];
+const OFFLINE_SCOPE: &str = "offline_access";
+/// Parameters that the flows depend on, or that have a setting of their own.
+const RESERVED_PARAMS: [&str; 13] = [
+    "client_id",
+    "client_secret",
+    "code_challenge",
+    "code_challenge_method",
+    "nonce",
+    "prompt",
+    "redirect_uri",
+    "request",
+    "request_uri",
+    "response_mode",
+    "response_type",
+    "scope",
+    "state",
+];
+/// Size limit for all additional parameters, which must fit in a URL.
+const MAX_PARAMS_BYTES: usize = 2_000;
+
+/// Where a request carries the client's id and secret. Okta rejects a request that has the id in both places.
+#[derive(Clone, Copy)]
+enum ClientAuth {
+    Header,
+    Form,
+}
 
 #[derive(Deserialize)]
 struct DiscoveryDocument {
@@ -27,6 +55,21 @@ struct DiscoveryDocument {
     scopes_supported: Option<Vec<String>>,
     #[serde(default)]
     token_endpoint_auth_methods_supported: Vec<String>,
+}
+
+impl DiscoveryDocument {
+    fn client_auth(&self) -> ClientAuth {
+        let methods = &self.token_endpoint_auth_methods_supported;
+        match methods.is_empty() || methods.iter().any(|one| one == "client_secret_basic") {
+            true => ClientAuth::Header,
+            false => ClientAuth::Form,
+        }
+    }
+
+    fn offers_scope(&self, scope: &str) -> bool {
+        let offered = self.scopes_supported.as_ref();
+        offered.is_none_or(|offered| offered.iter().any(|one| one == scope))
+    }
 }
 
 /// The nonce and PKCE verifier that bind the provider's response to one browser login.
@@ -50,7 +93,9 @@ pub struct DeviceLogin {
 
 /// A completed login.
 pub struct Grant {
-    pub identity: SsoIdentity,
+    /// The verified claims of the ID token, and those of the userinfo endpoint if it was needed.
+    pub claims: Value,
+    pub identity: Result<SsoIdentity, SsoError>,
     pub refresh_token: Option<String>,
 }
 
@@ -60,12 +105,13 @@ pub enum DevicePoll {
     Pending,
     /// The login is still pending, and the client must poll less often.
     SlowDown,
-    Done(Grant),
+    Done(Box<Grant>),
 }
 
 /// The result of checking a user's identity again with their refresh token.
 pub struct RefreshOutcome {
-    pub identity: Result<SsoIdentity, SsoError>,
+    /// `None` if the provider accepted the refresh token, but sent neither an ID token nor the user's groups.
+    pub identity: Result<Option<SsoIdentity>, (Verdict, SsoError)>,
     /// Rotated refresh token. Store it even if `identity` is an error, since the old token may be spent.
     pub refresh_token: Option<String>,
 }
@@ -92,24 +138,56 @@ fn required(response: &Value, name: &str) -> Result<String, SsoError> {
 fn scope(registration: &ClientRegistration) -> String {
     let others = registration.scopes.iter().map(String::as_str);
     let others = others.filter(|scope| *scope != "openid");
+    let others = others.filter(|scope| !registration.online_only || *scope != OFFLINE_SCOPE);
     Vec::from_iter(["openid"].into_iter().chain(others)).join(" ")
+}
+
+/// Validates the additional parameters of login requests.
+pub fn check_auth_params(params: &BTreeMap<String, String>) -> Result<(), SsoError> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
+    for name in params.keys() {
+        if name.is_empty() || !name.bytes().all(is_plain) {
+            return Err(Invalid(format!(
+                "invalid parameter name {name:?}: use letters, digits, '_', '-' and '.'"
+            )));
+        }
+        if RESERVED_PARAMS.contains(&name.as_str()) {
+            return Err(Invalid(format!(
+                "the parameter {name:?} is reserved; the platform controls {}",
+                RESERVED_PARAMS.join(", ")
+            )));
+        }
+    }
+    match params
+        .iter()
+        .map(|(name, value)| name.len() + value.len())
+        .sum::<usize>()
+    {
+        ..=MAX_PARAMS_BYTES => Ok(()),
+        bytes => Err(Invalid(format!(
+            "the parameters have {bytes} bytes; the limit is {MAX_PARAMS_BYTES}"
+        ))),
+    }
 }
 
 impl Provider {
     /// Fetches the OIDC discovery document of `issuer`, and returns the `DESIRED_SCOPES` that the provider supports.
     pub async fn probe(&self, issuer: &str) -> Result<Vec<String>, SsoError> {
         let discovery = self.discover(issuer).await?;
-        let offered = discovery.scopes_supported.as_ref();
         let useful = DESIRED_SCOPES.into_iter().map(str::to_owned);
         Ok(useful
-            .filter(|scope| offered.is_none_or(|offered| offered.contains(scope)))
+            .filter(|scope| discovery.offers_scope(scope))
             .collect())
     }
 
     async fn discover(&self, issuer: &str) -> Result<Arc<DiscoveryDocument>, SsoError> {
         let base = issuer.trim_end_matches('/');
         let url = endpoint(issuer, &format!("{base}/.well-known/openid-configuration"))?;
-        let document = self.http.send(&url, None, None).await?;
+        let document = match self.http.send(&url, None, None).await {
+            // A refresh must not mistake this for a rejection of the user.
+            Err(error @ Rejected { .. }) => return Err(Invalid(format!("{url}: {error}"))),
+            result => result?,
+        };
         let discovery: DiscoveryDocument = serde_json::from_value(document).map_err(|error| {
             Invalid(format!(
                 "invalid OpenID discovery document at {url}: {error}"
@@ -144,22 +222,43 @@ impl Provider {
         }
     }
 
+    /// Posts a form as the client. Falls back to the other authentication method, because discovery lists the methods
+    /// of the provider, which may allow only one of them for each client.
     async fn post(
         &self,
         registration: &ClientRegistration,
-        discovery: &DiscoveryDocument,
+        preferred: ClientAuth,
         url: &str,
         fields: &[(&str, &str)],
     ) -> Result<Value, SsoError> {
         let url = endpoint(&registration.issuer, url)?;
-        let methods = &discovery.token_endpoint_auth_methods_supported;
-        let supports_basic =
-            methods.is_empty() || methods.iter().any(|one| one == "client_secret_basic");
+        let first = match self.post_once(registration, preferred, &url, fields).await {
+            Err(error) if registration.client_secret.is_some() && error.may_be_client_auth() => {
+                error
+            }
+            result => return result,
+        };
+        let other = match preferred {
+            ClientAuth::Header => ClientAuth::Form,
+            ClientAuth::Form => ClientAuth::Header,
+        };
+        match self.post_once(registration, other, &url, fields).await {
+            Err(second) if second.may_be_client_auth() => Err(first),
+            result => result,
+        }
+    }
+
+    async fn post_once(
+        &self,
+        registration: &ClientRegistration,
+        auth: ClientAuth,
+        url: &Url,
+        fields: &[(&str, &str)],
+    ) -> Result<Value, SsoError> {
         let (id, mut fields) = (registration.client_id.as_str(), fields.to_vec());
-        fields.push(("client_id", id));
         let mut authorization = None;
-        match &registration.client_secret {
-            Some(secret) if supports_basic => {
+        match (registration.client_secret.as_deref(), auth) {
+            (Some(secret), ClientAuth::Header) => {
                 // RFC 6749, section 2.3.1: form-encode the client id and secret before using them for Basic auth.
                 let encoded = |text: &str| {
                     String::from_iter(form_urlencoded::byte_serialize(text.as_bytes()))
@@ -167,13 +266,15 @@ impl Provider {
                 let login = format!("{}:{}", encoded(id), encoded(secret));
                 authorization = Some(format!("Basic {}", BASE64_STANDARD.encode(login)));
             }
-            Some(secret) => fields.push(("client_secret", secret)),
-            None => {}
+            (Some(secret), ClientAuth::Form) => {
+                fields.extend([("client_id", id), ("client_secret", secret)])
+            }
+            (None, _) => fields.push(("client_id", id)),
         }
         let form = form_urlencoded::Serializer::new(String::new())
             .extend_pairs(fields)
             .finish();
-        self.http.send(&url, authorization, Some(form)).await
+        self.http.send(url, authorization, Some(form)).await
     }
 
     async fn request_tokens(
@@ -182,18 +283,23 @@ impl Provider {
         fields: &[(&str, &str)],
     ) -> Result<Value, SsoError> {
         let discovery = self.discovery(&registration.issuer).await?;
-        self.post(registration, &discovery, &discovery.token_endpoint, fields)
-            .await
+        self.post(
+            registration,
+            discovery.client_auth(),
+            &discovery.token_endpoint,
+            fields,
+        )
+        .await
     }
 
-    /// Extracts the identity from a token response. Only a refresh, where `subject` is known, may omit the ID token.
-    async fn identity(
+    /// Collects the claims for a token response. Only a refresh, where `subject` is known, may omit the ID token.
+    async fn claims(
         &self,
         registration: &ClientRegistration,
         tokens: &Value,
         nonce: Option<&str>,
         subject: Option<&str>,
-    ) -> Result<SsoIdentity, SsoError> {
+    ) -> Result<Value, SsoError> {
         let issuer = &registration.issuer;
         let discovery = self.discovery(issuer).await?;
         let mut claims = match subject {
@@ -202,12 +308,13 @@ impl Provider {
                 // Fetch the keys every time, so that key rotation needs no special handling.
                 let url = endpoint(issuer, &discovery.jwks_uri)?;
                 let keys = self.http.send(&url, None, None).await?;
-                claims::verify(registration, keys, &required(tokens, "id_token")?, nonce)?
+                id_token::verify(registration, keys, &required(tokens, "id_token")?, nonce)?
             }
         };
         let subject_mismatch =
             || Invalid("the identity provider's response is for a different user".to_owned());
-        if subject.is_some_and(|subject| claims["sub"] != subject) {
+        let claimed = claims::identifier(&claims["sub"]);
+        if subject.is_some() && claimed.as_deref() != subject {
             return Err(subject_mismatch());
         }
         // Many providers put only the subject into the ID token, so fetch missing claims from the userinfo endpoint.
@@ -223,7 +330,7 @@ impl Provider {
             let bearer = format!("Bearer {}", required(tokens, "access_token")?);
             let url = endpoint(issuer, url)?;
             let userinfo = self.http.send(&url, Some(bearer), None).await?;
-            if userinfo["sub"] != claims["sub"] {
+            if claims::identifier(&userinfo["sub"]) != claimed {
                 return Err(subject_mismatch());
             }
             for (name, value) in userinfo.as_object().into_iter().flatten() {
@@ -232,7 +339,7 @@ impl Provider {
                 }
             }
         }
-        claims::parse_identity(registration, &claims)
+        Ok(claims)
     }
 
     async fn grant(
@@ -241,8 +348,10 @@ impl Provider {
         tokens: &Value,
         nonce: Option<&str>,
     ) -> Result<Grant, SsoError> {
+        let claims = self.claims(registration, tokens, nonce, None).await?;
         Ok(Grant {
-            identity: self.identity(registration, tokens, nonce, None).await?,
+            identity: claims::parse_identity(registration, &claims),
+            claims,
             refresh_token: text(tokens, "refresh_token"),
         })
     }
@@ -274,6 +383,16 @@ impl Provider {
             url.query_pairs_mut()
                 .append_pair("prompt", &registration.prompt);
         }
+        // Google has no scope for refresh tokens, and issues one for this parameter. Other providers must ignore it.
+        let mut params = registration.auth_params.clone();
+        if registration.online_only {
+            params.remove("access_type");
+        } else if !discovery.offers_scope(OFFLINE_SCOPE) {
+            params
+                .entry("access_type".to_owned())
+                .or_insert_with(|| "offline".to_owned());
+        }
+        url.query_pairs_mut().extend_pairs(params);
         Ok((url.into(), secrets))
     }
 
@@ -305,17 +424,24 @@ impl Provider {
             return Ok(None);
         };
         let scope = scope(registration);
+        let mut fields = vec![("scope", scope.as_str())];
+        for (name, value) in &registration.auth_params {
+            fields.push((name, value));
+        }
+        // Dex ignores the header here, and fails only after the user has confirmed the login.
         let response = self
-            .post(registration, &discovery, url, &[("scope", &scope)])
+            .post(registration, ClientAuth::Form, url, &fields)
             .await?;
-        let complete = text(&response, "verification_uri_complete");
-        let page = complete.map_or_else(|| required(&response, "verification_uri"), Ok)?;
+        // Google says `url` where the RFC says `uri`.
+        let page = text(&response, "verification_uri_complete")
+            .or_else(|| text(&response, "verification_url"));
+        let page = page.map_or_else(|| required(&response, "verification_uri"), Ok)?;
         Ok(Some(DeviceLogin {
             device_code: required(&response, "device_code")?,
             user_code: required(&response, "user_code")?,
             url: endpoint(&registration.issuer, &page)?.into(),
-            interval_s: response["interval"].as_u64().unwrap_or(5),
-            expires_in_s: response["expires_in"].as_u64().unwrap_or(600),
+            interval_s: seconds(&response["interval"]).unwrap_or(5),
+            expires_in_s: seconds(&response["expires_in"]).unwrap_or(600),
         }))
     }
 
@@ -328,11 +454,20 @@ impl Provider {
             ("grant_type", "urn:ietf:params:oauth:grant-type:device_code"),
             ("device_code", device_code),
         ];
-        match self.request_tokens(registration, &fields).await {
+        let discovery = self.discovery(&registration.issuer).await?;
+        match self
+            .post(
+                registration,
+                ClientAuth::Form,
+                &discovery.token_endpoint,
+                &fields,
+            )
+            .await
+        {
             Ok(tokens) => self
                 .grant(registration, &tokens, None)
                 .await
-                .map(DevicePoll::Done),
+                .map(|grant| DevicePoll::Done(Box::new(grant))),
             Err(Rejected { code, .. }) if code == "authorization_pending" => {
                 Ok(DevicePoll::Pending)
             }
@@ -352,17 +487,30 @@ impl Provider {
             ("grant_type", "refresh_token"),
             ("refresh_token", refresh_token),
         ];
-        match self.request_tokens(registration, &fields).await {
-            Ok(tokens) => RefreshOutcome {
-                identity: self
-                    .identity(registration, &tokens, None, Some(subject))
-                    .await,
-                refresh_token: text(&tokens, "refresh_token").filter(|new| new != refresh_token),
-            },
-            Err(error) => RefreshOutcome {
-                identity: Err(error),
-                refresh_token: None,
-            },
+        let tokens = match self.request_tokens(registration, &fields).await {
+            Ok(tokens) => tokens,
+            Err(error) => {
+                return RefreshOutcome {
+                    identity: Err((error.verdict(), error)),
+                    refresh_token: None,
+                };
+            }
+        };
+        let claims = self
+            .claims(registration, &tokens, None, Some(subject))
+            .await;
+        let identity = claims.and_then(|claims| {
+            if tokens["id_token"].is_null()
+                && claims::claim(&claims, &registration.groups_claim).is_none()
+            {
+                return required(&tokens, "access_token").map(|_| None);
+            }
+            claims::parse_identity(registration, &claims).map(Some)
+        });
+        RefreshOutcome {
+            // The provider has accepted the user, so an error from its other endpoints is no rejection.
+            identity: identity.map_err(|error| (Verdict::Unrelated, error)),
+            refresh_token: text(&tokens, "refresh_token").filter(|new| new != refresh_token),
         }
     }
 }

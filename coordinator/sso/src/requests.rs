@@ -110,9 +110,23 @@ impl ProviderHttpClient {
 fn parse_response(url: &Url, status: StatusCode, body: &[u8]) -> Result<Value, SsoError> {
     let document: Value = serde_json::from_slice(body).unwrap_or_default();
     let description = document["error_description"].as_str().unwrap_or_default();
+    let is_busy = matches!(status.as_u16(), 408 | 429);
+    let rejected = |code| Err(SsoError::rejected(Some(status.as_u16()), code, description));
     match document["error"].as_str() {
-        _ if status.is_server_error() => Err(Unavailable(format!("{url} returned {status}"))),
-        Some(code) => Err(SsoError::rejected(code, description)),
+        // Dex sends this with status 500 when it cannot confirm one user.
+        Some(code @ "invalid_request") if status == StatusCode::INTERNAL_SERVER_ERROR => {
+            rejected(code)
+        }
+        // Auth0 sends this with status 429 during a device login.
+        Some(code @ "slow_down") => rejected(code),
+        _ if status.is_server_error() || is_busy => {
+            Err(Unavailable(format!("{url} returned {status}")))
+        }
+        Some(code @ ("temporarily_unavailable" | "server_error")) => {
+            Err(Unavailable(format!("{url} returned {code}")))
+        }
+        Some(code) => rejected(code),
+        None if status == StatusCode::UNAUTHORIZED => rejected("unauthorized"),
         None if !status.is_success() => Err(Invalid(format!("{url} returned {status}"))),
         None if document.is_object() => Ok(document),
         None => Err(Invalid(format!("{url} did not return a JSON object"))),
@@ -154,13 +168,31 @@ mod tests {
     }
 
     #[test]
-    fn identity_provider_failure_is_not_treated_as_rejection_of_user() {
+    fn only_unambiguous_errors_revoke_access() {
+        use crate::Verdict::{Declined, Revoked, Unrelated};
         let url = Url::parse("https://id.example/token").unwrap();
-        let rejection = br#"{"error": "invalid_grant"}"#;
-        let error_for = |status, body| parse_response(&url, status, body).unwrap_err();
-        assert!(error_for(StatusCode::BAD_REQUEST, rejection).is_user_rejected());
-        assert!(!error_for(StatusCode::BAD_GATEWAY, rejection).is_user_rejected());
+        for (status, code, description, expected) in [
+            (400, "invalid_grant", "", Revoked),
+            (403, "invalid_grant", "Unknown refresh token", Revoked),
+            (400, "invalid_request", "Refresh token expired.", Revoked),
+            (403, "access_denied", "user is blocked", Revoked),
+            (403, "access_denied", "", Declined),
+            (400, "invalid_request", "", Declined),
+            (500, "invalid_request", "", Declined),
+            (400, "interaction_required", "", Declined),
+            (401, "access_denied", "Unauthorized", Unrelated),
+            (400, "invalid_client", "", Unrelated),
+            (400, "invalid_grant", "Wrong client_secret", Unrelated),
+            (400, "temporarily_unavailable", "", Unrelated),
+            (429, "access_denied", "user rate limit", Unrelated),
+            (502, "invalid_grant", "", Unrelated),
+        ] {
+            let body = serde_json::json!({"error": code, "error_description": description});
+            let status = StatusCode::from_u16(status).unwrap();
+            let error = parse_response(&url, status, body.to_string().as_bytes()).unwrap_err();
+            assert_eq!(error.verdict(), expected, "{status} {body}");
+        }
         let page = parse_response(&url, StatusCode::FORBIDDEN, b"<html>");
-        assert!(!page.unwrap_err().is_user_rejected());
+        assert_eq!(page.unwrap_err().verdict(), Unrelated);
     }
 }

@@ -539,6 +539,14 @@ pub fn table(policy: &Value) -> Vec<AccessRow> {
             change(json!({"version": 0})),
             Anyone(PlatformAdmin),
         ),
+        ("GET", "/v1/sso/options", "", none(), Anyone(Viewer)),
+        (
+            "POST",
+            "/v1/sso/test",
+            "",
+            json!({"ticket": ""}),
+            Anyone(PlatformAdmin),
+        ),
         ("GET", "/v1/accounts", "", none(), Anyone(PlatformAdmin)),
         (
             "POST",

@@ -37,7 +37,7 @@ pub use platform_spec::{
 pub use platform_spec::{CalendarEntry, CalendarKind, Repeat};
 pub use platform_spec::{
     FinancePolicy, GroupMapping, PolicyView, PriorityClassView, ScheduledPriceView, SharedCost,
-    SignOnPolicy, TagRule,
+    SignOnPolicy, SsoOptions, TagRule,
 };
 pub use platform_spec::{estimates::*, tracking::*};
 

@@ -2,7 +2,9 @@
 
 use crate::dual::dual_struct;
 use crate::{Role, TenantName};
-use std::collections::BTreeSet;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 
 dual_struct! {
     /// SSO provider settings and group mapping.
@@ -48,6 +50,35 @@ impl SignOnSettings {
         let matching = self.groups.iter().rev();
         let matching = matching.filter(|rule| groups.contains(&rule.group));
         matching.max_by_key(|rule| rule.role)
+    }
+}
+
+/// Further SSO settings.
+// They are not part of `SignOnPolicy`, because released clients reject a policy with unknown fields.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct SsoOptions {
+    /// Additional parameters of the request that starts a login, such as `audience`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub auth_params: BTreeMap<String, String>,
+    /// Client id for device logins. If absent, they use the client id and secret of browser logins.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub device_client_id: Option<String>,
+    /// How long a user's tokens, schedules and runs keep access after the provider last confirmed the user. Defaults
+    /// to 7 days.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_unconfirmed_ms: Option<u64>,
+}
+
+impl SsoOptions {
+    /// Removes the settings that apply to one provider only.
+    pub fn forget_provider(&mut self) {
+        self.auth_params.clear();
+        self.device_client_id = None;
+    }
+
+    /// Returns `max_unconfirmed_ms` or its default, which outlasts a client secret that expires on a long weekend.
+    pub fn unconfirmed_limit_ms(&self) -> u64 {
+        self.max_unconfirmed_ms.unwrap_or(7 * 24 * 3_600 * 1000)
     }
 }
 

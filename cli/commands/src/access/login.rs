@@ -1,7 +1,6 @@
 //! `platform whoami`, `platform login` and `platform logout`.
 
 use super::invitation::InvitationLink;
-use super::open::opener;
 use super::sso_login;
 use clap::Args;
 use cli_client::config::{self, ClientFile, Endpoint};
@@ -9,7 +8,8 @@ use cli_client::{Client, Global, escape, fetch_ca_certificate};
 use cli_output::failure::{Failure, Outcome, exit, on_path};
 use cli_output::{Printer, terminal};
 use platform_proto::http::{
-    InvitationAnswer, SSO_CLI_TOKEN_PREFIX, SignOnOffer, TokenCreated, TokenView, Whoami,
+    InvitationAnswer, LoginProgress, SSO_CLI_TOKEN_PREFIX, SignOnOffer, TokenCreated, TokenView,
+    Whoami,
 };
 use serde_json::json;
 use std::io::IsTerminal as _;
@@ -101,10 +101,7 @@ async fn get_token(
             return terminal::read_secret(printer, "token (from `platform tokens create`)");
         }
     }
-    match args.browser || !args.device && opener().is_some() {
-        true => sso_login::browser_flow(client, printer).await,
-        false => sso_login::device_flow(client, printer).await,
-    }
+    sso_login::run::<LoginProgress>(client, printer, args.browser, args.device).await
 }
 
 async fn has_provider(client: &Client) -> Result<bool, Failure> {

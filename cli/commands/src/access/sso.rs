@@ -1,13 +1,15 @@
 //! `platform sso`: manages the identity provider, group mappings and accounts.
 
+use super::sso_login;
 use clap::{Args, Subcommand};
 use cli_client::{Client, parse};
 use cli_output::failure::{Failure, Outcome, exit, read_text};
 use cli_output::{Printer, amounts, terminal};
 use platform_proto::http::{
     AccountLink, AccountList, AccountRevocation, AccountView, GroupMapping, PolicyView,
-    SignOnChange, SignOnChanged, SignOnPolicy,
+    SignOnChange, SignOnChanged, SignOnPolicy, SsoOptions, SsoTestProgress,
 };
+use serde::Serialize;
 use std::path::{Path, PathBuf};
 
 const DEFAULT_TOKEN_TTL_MS: u64 = 3_600 * 1000;
@@ -25,6 +27,18 @@ Examples:
   platform sso set --group ml-platform=default:platform-admin \\
       --no-group interns --dry-run")]
     Set(Box<Set>),
+    /// Try a login, and show its claims and the role they map to
+    #[command(after_help = "\
+Creates no account or token, and keeps your current login. Exits with 5 if the
+login would be rejected.")]
+    Test {
+        /// Log in with a local browser [default with a display]
+        #[arg(long, conflicts_with = "device")]
+        browser: bool,
+        /// Log in with a code that is confirmed on any device [default without a display]
+        #[arg(long)]
+        device: bool,
+    },
     /// Turn single sign-on off and revoke the access of all its users
     Off(ConfirmArgs),
     /// List the users who have logged in with single sign-on
@@ -78,6 +92,12 @@ pub struct Set {
     /// The client is public and has no secret
     #[arg(long, conflicts_with = "client_secret_file")]
     no_client_secret: bool,
+    /// Client id for device logins, if they need a separate or public client; '' removes it
+    #[arg(long, value_name = "ID")]
+    device_client_id: Option<String>,
+    /// File that holds the device client's secret [default: the client is public]
+    #[arg(long, value_name = "FILE")]
+    device_client_secret_file: Option<PathBuf>,
     /// Address at which browsers reach the platform [default: the one that this command uses]
     #[arg(long, value_name = "URL")]
     public_url: Option<String>,
@@ -87,13 +107,19 @@ pub struct Set {
     /// Remove a group from the mapping
     #[arg(long = "no-group", value_name = "GROUP")]
     no_groups: Vec<String>,
-    /// Maximum time that a user removed at the provider keeps access [default: 1h]
+    /// How long a login stays valid after the provider last confirmed the user [default: 1h]
     #[arg(long = "token-ttl", alias = "token-life", value_name = "TIME", value_parser = parse::duration_ms)]
     token_life_ms: Option<u64>,
+    /// How long other tokens and schedules work after the last confirmation [default: 7d]
+    #[arg(long = "max-unconfirmed", value_name = "TIME", value_parser = parse::duration_ms)]
+    max_unconfirmed_ms: Option<u64>,
+    /// Add a parameter to login requests; an empty value removes it; repeatable
+    #[arg(long = "auth-param", value_name = "NAME=VALUE", value_parser = parse_param)]
+    auth_params: Vec<(String, String)>,
     /// Scopes to request besides openid [default: profile,email,groups,offline_access, if the provider offers them]
     #[arg(long, value_name = "SCOPE,...", value_delimiter = ',')]
     scopes: Option<Vec<String>>,
-    /// OpenID Connect `prompt` parameter for browser logins; '' omits it [default: consent]
+    /// OpenID Connect `prompt` parameter for browser logins; '' omits it [default: consent; omitted for Entra ID]
     #[arg(long, value_name = "PROMPT")]
     prompt: Option<String>,
     /// Claim from which new accounts get their user name [default: preferred_username]
@@ -120,9 +146,29 @@ fn parse_mapping(text: &str) -> Result<GroupMapping, Failure> {
     })
 }
 
+fn parse_param(text: &str) -> Result<(String, String), Failure> {
+    let (name, value) = text.split_once('=').ok_or_else(|| {
+        Failure::usage(format!("missing value in `{text}`")).allowed("NAME=VALUE")
+    })?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+/// OpenID Connect grants `offline_access` only with `prompt=consent`. Entra ID does not need it, and responds to it
+/// with "Need admin approval" if users may not consent. Its issuers end in `/v2.0` in every Azure cloud.
+fn default_prompt(issuer: &str) -> &'static str {
+    let is_entra = issuer.trim_end_matches('/').ends_with("/v2.0")
+        || issuer.starts_with("https://sts.windows.net/");
+    if is_entra { "" } else { "consent" }
+}
+
 impl Set {
     /// Applies the flags to the current settings. `url` is the default public URL.
-    fn apply(&self, before: Option<SignOnPolicy>, url: &str) -> Result<SignOnPolicy, Failure> {
+    fn apply(
+        &self,
+        before: Option<SignOnPolicy>,
+        options: &mut SsoOptions,
+        url: &str,
+    ) -> Result<SignOnPolicy, Failure> {
         if before.is_none() && (self.issuer.is_none() || self.client_id.is_none()) {
             return Err(Failure::usage("no identity provider is configured")
                 .hint("set one with --issuer URL and --client-id ID"));
@@ -132,20 +178,20 @@ impl Set {
             client_id: String::new(),
             public_url: url.split(',').next().unwrap_or_default().to_owned(),
             scopes: Vec::new(),
-            // OpenID Connect grants `offline_access` only with `prompt=consent`.
-            prompt: "consent".to_owned(),
+            prompt: default_prompt("").to_owned(),
             user_claim: "preferred_username".to_owned(),
             groups_claim: "groups".to_owned(),
             token_life_ms: DEFAULT_TOKEN_TTL_MS,
             groups: Vec::new(),
         });
-        if self
-            .issuer
-            .as_ref()
-            .is_some_and(|new| *new != policy.issuer)
-        {
+        if let Some(issuer) = self.issuer.as_ref().filter(|new| **new != policy.issuer) {
             policy.scopes.clear();
+            options.forget_provider();
+            if policy.prompt == default_prompt(&policy.issuer) {
+                default_prompt(issuer).clone_into(&mut policy.prompt);
+            }
         }
+        self.apply_options(options);
         for (setting, given) in [
             (&mut policy.issuer, &self.issuer),
             (&mut policy.client_id, &self.client_id),
@@ -180,22 +226,52 @@ impl Set {
         Ok(policy)
     }
 
-    fn client_secret(&self, printer: &Printer) -> Result<Option<String>, Failure> {
-        let Some(file) = &self.client_secret_file else {
-            return Ok(self.no_client_secret.then(String::new));
-        };
-        let secret = match file == Path::new("-") {
-            true => terminal::read_secret(printer, "client secret")?,
-            false => read_text(file)?,
-        };
-        match secret.trim() {
-            "" => Err(Failure::usage(format!(
-                "the client secret in {} is empty",
-                file.display()
-            ))),
-            secret => Ok(Some(secret.to_owned())),
+    fn apply_options(&self, options: &mut SsoOptions) {
+        options.max_unconfirmed_ms = self.max_unconfirmed_ms.or(options.max_unconfirmed_ms);
+        if let Some(id) = &self.device_client_id {
+            options.device_client_id = (!id.is_empty()).then(|| id.clone());
         }
+        options.auth_params.extend(self.auth_params.clone());
+        options.auth_params.retain(|_, value| !value.is_empty());
     }
+}
+
+fn read_secret(
+    printer: &Printer,
+    label: &str,
+    file: Option<&Path>,
+) -> Result<Option<String>, Failure> {
+    let Some(file) = file else {
+        return Ok(None);
+    };
+    let secret = match file == Path::new("-") {
+        true => terminal::read_secret(printer, label)?,
+        false => read_text(file)?,
+    };
+    match secret.trim() {
+        "" => Err(Failure::usage(format!(
+            "the {label} in {} is empty",
+            file.display()
+        ))),
+        secret => Ok(Some(secret.to_owned())),
+    }
+}
+
+/// Returns `None` if the coordinator predates these settings.
+async fn fetch_options(client: &Client) -> Result<Option<SsoOptions>, Failure> {
+    match client.get("/v1/sso/options").await {
+        Err(failure) if failure.body.code == "not-found" => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// The JSON output of `platform sso show`.
+#[derive(Serialize)]
+struct AllSettings<'a> {
+    #[serde(flatten)]
+    policy: &'a SignOnPolicy,
+    #[serde(flatten)]
+    options: Option<&'a SsoOptions>,
 }
 
 /// Runs a `platform sso` subcommand.
@@ -204,9 +280,20 @@ pub async fn run(client: &Client, printer: &Printer, command: Sso) -> Outcome {
     match command {
         Sso::Show => {
             let policy: PolicyView = client.get("/v1/policy").await?;
-            printer.result(&policy.sign_on, |paint| {
-                cli_views::sso_settings(policy.sign_on.as_ref(), paint)
+            let options = fetch_options(client).await?;
+            let (policy, options) = (policy.sign_on.as_ref(), options.as_ref());
+            let all = policy.map(|policy| AllSettings { policy, options });
+            printer.result(&all, |paint| {
+                cli_views::sso_settings(policy, options, paint)
             })?;
+        }
+        Sso::Test { browser, device } => {
+            // Check the caller's role before they go through the provider's login.
+            let _: AccountList = client.get("/v1/accounts").await?;
+            let test = sso_login::run::<SsoTestProgress>(client, printer, browser, device).await?;
+            printer.result(&test, |_| cli_views::sso_test(&test))?;
+            printer.note("nothing was changed");
+            return Ok(test.error.map_or(exit::DONE, |_| exit::REFUSED));
         }
         Sso::Set(args) => return change(client, printer, Some(&args), &args.care).await,
         Sso::Off(confirm) => return change(client, printer, None, &confirm).await,
@@ -262,11 +349,20 @@ async fn change(
         version: current.version,
         sign_on: None,
         client_secret: None,
+        options: None,
+        device_client_secret: None,
         dry_run: true,
     };
     if let Some(set) = set {
-        request.sign_on = Some(set.apply(current.sign_on, client.url())?);
-        request.client_secret = set.client_secret(printer)?;
+        let stored = fetch_options(client).await?;
+        let mut options = stored.clone().unwrap_or_default();
+        request.sign_on = Some(set.apply(current.sign_on, &mut options, client.url())?);
+        // An older coordinator rejects the field, even if it is empty.
+        request.options = (stored.is_some() || options != SsoOptions::default()).then_some(options);
+        let secret = read_secret(printer, "client secret", set.client_secret_file.as_deref())?;
+        request.client_secret = secret.or(set.no_client_secret.then(String::new));
+        let file = set.device_client_secret_file.as_deref();
+        request.device_client_secret = read_secret(printer, "device client secret", file)?;
     }
     let path = "/v1/policy/sign-on";
     let mut changed: SignOnChanged = client.put(path, &request).await?;
@@ -280,7 +376,8 @@ async fn change(
         changed = client.put(path, &request).await?;
     }
     printer.result(&changed, |paint| {
-        let mut text = cli_views::sso_settings(changed.sign_on.as_ref(), paint);
+        let mut text =
+            cli_views::sso_settings(changed.sign_on.as_ref(), changed.options.as_ref(), paint);
         if !changed.affected.is_empty() {
             text.push_str("\naffected:\n");
             text.push_str(&cli_views::accounts(
@@ -317,5 +414,14 @@ mod tests {
             ["CN=ML,OU=a:b", "nlp", "viewer"]
         );
         assert!(parse_mapping("ml").is_err());
+    }
+
+    #[test]
+    fn asks_for_consent_except_at_entra() {
+        assert_eq!(default_prompt("https://accounts.google.com"), "consent");
+        assert_eq!(
+            default_prompt("https://login.microsoftonline.us/1a2b/v2.0"),
+            ""
+        );
     }
 }

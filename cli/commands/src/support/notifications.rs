@@ -9,6 +9,7 @@ use platform_proto::http::{
     ChannelList, ChannelRequest, ChannelTest, ChannelView, MailServerRequest, NetworkRequest,
     NotificationSettings,
 };
+use platform_spec::MailOAuth;
 use std::path::PathBuf;
 
 const CHANNELS_PATH: &str = "/v1/notifications/channels";
@@ -83,7 +84,7 @@ impl ChannelArgs {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("destination").required(true)), override_usage = "\
 platform notifications add [OPTIONS]
-       <--slack <URL>|--email <ADDRESS>|--webhook <URL>> <NAME>", after_help = "\
+       <--slack <URL>|--teams <URL>|--email <ADDRESS>|--webhook <URL>> <NAME>", after_help = "\
 Examples:
   # prompts for the URL without echoing it
   platform notifications add chat --slack -
@@ -101,6 +102,9 @@ pub struct Add {
     /// Incoming webhook of Slack or a compatible chat; `-` reads it from standard input
     #[arg(long, value_name = "URL", group = "destination")]
     slack: Option<String>,
+    /// Webhook of a Microsoft Teams workflow; `-` reads it from standard input
+    #[arg(long, value_name = "URL", group = "destination")]
+    teams: Option<String>,
     /// E-mail address
     #[arg(long, value_name = "ADDRESS", group = "destination")]
     email: Option<String>,
@@ -115,7 +119,7 @@ pub struct Add {
     // tests/released/surface.json has recorded `-base64` here and `--team` below as flags. Both must stay on the first
     // line of their help.
     /// File with the secret (openssl rand -base64 32) that signs webhook requests
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["slack", "email"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["slack", "teams", "email"])]
     secret_file: Option<PathBuf>,
     /// Topics to send [default: with --team all but run-ended and buddy, otherwise all but node and report]
     #[arg(long, value_name = "TOPIC,...", value_delimiter = ',')]
@@ -151,8 +155,22 @@ pub struct MailServer {
     /// User to log in as; the password is read from standard input
     #[arg(long, value_name = "USER")]
     user: Option<String>,
+    /// Log in with OAuth at this token endpoint; the client secret replaces the password
+    #[arg(long, value_name = "URL", requires_all = ["user", "oauth_client_id"])]
+    oauth_token_url: Option<String>,
+    /// OAuth client id
+    #[arg(long, value_name = "ID", requires = "oauth_token_url")]
+    oauth_client_id: Option<String>,
+    /// OAuth scope
+    #[arg(
+        long,
+        value_name = "SCOPE",
+        requires = "oauth_token_url",
+        default_value = "https://outlook.office365.com/.default"
+    )]
+    oauth_scope: String,
     /// Remove the server; e-mail is queued until another one is set
-    #[arg(long, conflicts_with_all = ["host", "from", "security", "port", "user"])]
+    #[arg(long, conflicts_with_all = ["host", "from", "security", "port", "user", "oauth_token_url"])]
     remove: bool,
 }
 
@@ -174,9 +192,10 @@ pub async fn run(client: &Client, printer: &Printer, subcommand: Notifications) 
 }
 
 async fn add(client: &Client, printer: &Printer, args: Add) -> Outcome {
-    let (kind, address) = match (args.slack, args.webhook) {
-        (Some(url), _) => ("slack", url),
-        (_, Some(url)) => ("webhook", url),
+    let (kind, address) = match (args.slack, args.teams, args.webhook) {
+        (Some(url), ..) => ("slack", url),
+        (_, Some(url), _) => ("teams", url),
+        (.., Some(url)) => ("webhook", url),
         _ => ("email", args.email.unwrap_or_default()),
     };
     let request = ChannelRequest {
@@ -256,8 +275,16 @@ async fn set_mail_server(
     let Some((host, from)) = args.host.zip(args.from).filter(|_| !args.remove) else {
         return client.delete(MAIL_SERVER_PATH).await;
     };
-    let prompt_password =
-        |user: &String| terminal::read_secret(printer, &format!("password of {user}"));
+    let oauth = args.oauth_token_url.zip(args.oauth_client_id);
+    let oauth = oauth.map(|(token_url, client_id)| MailOAuth {
+        token_url,
+        client_id,
+        scope: args.oauth_scope,
+    });
+    let prompt_password = |user: &String| match oauth {
+        Some(_) => terminal::read_secret(printer, "OAuth client secret"),
+        None => terminal::read_secret(printer, &format!("password of {user}")),
+    };
     let request = MailServerRequest {
         host,
         port: args.port,
@@ -265,6 +292,7 @@ async fn set_mail_server(
         from,
         password: args.user.as_ref().map(prompt_password).transpose()?,
         user: args.user,
+        oauth,
     };
     client.put(MAIL_SERVER_PATH, &request).await
 }

@@ -4,5 +4,5 @@ pub mod audit;
 pub(crate) mod sso;
 mod tokens;
 
-pub use sso::{accounts, sso_settings};
+pub use sso::{accounts, sso_settings, sso_test};
 pub use tokens::*;

@@ -3,7 +3,7 @@
 use cli_output::Paint;
 use cli_output::amounts::ago;
 use cli_output::tables::{pairs, plain, ranked_table, table};
-use platform_proto::http::{AccountView, SSO_CALLBACK_PATH, SignOnPolicy};
+use platform_proto::http::{AccountView, SSO_CALLBACK_PATH, SignOnPolicy, SsoOptions, SsoTest};
 use platform_spec::duration_ms;
 
 /// Renders the SSO row of `platform policy show`, which is empty without a provider.
@@ -22,11 +22,15 @@ pub(crate) fn policy_row(policy: Option<&SignOnPolicy>) -> String {
 }
 
 /// Renders `platform sso show`.
-pub fn sso_settings(policy: Option<&SignOnPolicy>, paint: Paint) -> String {
+pub fn sso_settings(
+    policy: Option<&SignOnPolicy>,
+    options: Option<&SsoOptions>,
+    paint: Paint,
+) -> String {
     let Some(policy) = policy else {
         return "single sign-on is off; set a provider with: platform sso set\n".to_owned();
     };
-    let settings = pairs(&[
+    let mut settings = vec![
         ("issuer", plain(&policy.issuer)),
         ("client id", plain(&policy.client_id)),
         (
@@ -41,11 +45,51 @@ pub fn sso_settings(policy: Option<&SignOnPolicy>, paint: Paint) -> String {
         ("user claim", plain(&policy.user_claim)),
         ("groups claim", plain(&policy.groups_claim)),
         ("token TTL", duration_ms(policy.token_life_ms)),
-    ]);
+    ];
+    if let Some(options) = options {
+        let params = options.auth_params.iter();
+        let params = params.map(|(name, value)| plain(&format!("{name}={value}")));
+        settings.extend([
+            (
+                "max unconfirmed",
+                duration_ms(options.unconfirmed_limit_ms()),
+            ),
+            (
+                "device client id",
+                optional(options.device_client_id.as_deref()),
+            ),
+            ("auth parameters", Vec::from_iter(params).join("\n")),
+        ]);
+    }
+    let settings = pairs(&settings);
     let groups = policy.groups.iter();
     let rows = groups.map(|one| vec![plain(&one.group), one.tenant.clone(), one.role.clone()]);
     let mapping = table(&["group", "tenant", "role"], rows.collect(), paint);
     format!("{settings}\n{mapping}")
+}
+
+fn optional(text: Option<&str>) -> String {
+    plain(text.unwrap_or_default())
+}
+
+/// Renders `platform sso test`.
+pub fn sso_test(test: &SsoTest) -> String {
+    let claims = test.claims.as_object().into_iter().flatten();
+    let claims = claims.map(|(name, value)| plain(&format!("{name}: {value}")));
+    let login = match &test.error {
+        Some(error) => format!("would be rejected: {}", plain(error)),
+        None => "would succeed".to_owned(),
+    };
+    pairs(&[
+        ("claims", Vec::from_iter(claims).join("\n")),
+        ("groups", plain(&test.groups.join(", "))),
+        ("mapped group", optional(test.group.as_deref())),
+        ("user", optional(test.user.as_deref())),
+        ("tenant", optional(test.tenant.as_deref())),
+        ("role", optional(test.role.as_deref())),
+        ("login", login),
+        ("hint", optional(test.hint.as_deref())),
+    ])
 }
 
 /// Renders `platform sso accounts`.
@@ -56,6 +100,8 @@ pub fn accounts(accounts: &[AccountView], now_us: u64, paint: Paint) -> String {
     let row = |account: &AccountView| {
         let access = match (account.active, account.renewable) {
             (false, _) => "ended",
+            _ if account.suspends_us.is_some_and(|at_us| at_us <= now_us) => "suspended",
+            _ if account.refresh_error.is_some() => "unconfirmed",
             (true, false) => "active, no refresh token",
             (true, true) => "active",
         };
@@ -78,5 +124,11 @@ pub fn accounts(accounts: &[AccountView], now_us: u64, paint: Paint) -> String {
         ("last login", 4),
         ("confirmed", 6),
     ];
-    ranked_table(&heading, accounts.iter().map(row).collect(), paint)
+    let mut text = ranked_table(&heading, accounts.iter().map(row).collect(), paint);
+    for account in accounts {
+        if let Some(error) = &account.refresh_error {
+            text += &format!("{} is unconfirmed: {}\n", account.user, plain(error));
+        }
+    }
+    text
 }

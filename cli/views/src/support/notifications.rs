@@ -41,9 +41,14 @@ pub fn channels(channels: &[ChannelView], now_us: u64, paint: Paint) -> String {
             let since = ago(since_us, now_us);
             text += &format!("{name} first failed {since}: {}\n", plain(error));
         }
+        if channel.state == "disabled" {
+            text += &format!(
+                "{name} is disabled; enable it with: platform notifications add --replace\n"
+            );
+        }
         if channel.dropped > 0 {
             let dropped = channel.dropped;
-            text += &format!("{name} has a full queue; notifications dropped: {dropped}\n");
+            text += &format!("{name} dropped notifications (rejected, or queue full): {dropped}\n");
         }
     }
     text
@@ -63,6 +68,13 @@ pub fn notification_settings(settings: &NotificationSettings) -> String {
             ("sender", plain(&mail.from)),
         ]),
         None => rows.push(("mail server", "none".to_owned())),
+    }
+    if let Some(oauth) = settings.mail.as_ref().and_then(|mail| mail.oauth.as_ref()) {
+        rows.extend([
+            ("OAuth token URL", plain(&oauth.token_url)),
+            ("OAuth client id", plain(&oauth.client_id)),
+            ("OAuth scope", plain(&oauth.scope)),
+        ]);
     }
     let networks = match settings.allowed_networks.as_slice() {
         [] => "none".to_owned(),

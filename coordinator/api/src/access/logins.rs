@@ -18,13 +18,13 @@ use coordinator_admission::Rejection;
 use coordinator_core::commands::{Command, SsoLogin};
 use coordinator_core::state::Event;
 use coordinator_services::credentials::secrets::{hash_secret, random_hex, token_id};
-use coordinator_services::credentials::sso::{SsoSecretKind, profile};
-use coordinator_sso::{ClientRegistration, CodeSecrets, DevicePoll, Grant, SsoError};
+use coordinator_services::credentials::sso::{LoginKind, SsoConfig, profile};
+use coordinator_sso::{CodeSecrets, DevicePoll, Grant, SsoError};
 use platform_proto::http::{
     LoginBegun, LoginCompletion, LoginProgress, LoginRequest, SSO_CALLBACK_PATH,
-    SSO_CLI_TOKEN_PREFIX, SignOnOffer, TokenCreated,
+    SSO_CLI_TOKEN_PREFIX, SignOnOffer, SsoTest, SsoTestProgress, TokenCreated,
 };
-use platform_spec::SignOnSettings;
+use platform_spec::Role;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -38,6 +38,8 @@ const MIN_PORT: u16 = 1024;
 const MAX_PAGE_BYTES: usize = 1024;
 /// Audit log actor for logins. The user's name is in the entry's detail.
 const ACTOR: &str = "sign-on";
+const DEVICE_CLIENT_HINT: &str = "use --browser, or ask a platform administrator to register a client for device \
+    logins: platform sso set --device-client-id ID";
 
 impl From<SsoError> for ApiError {
     fn from(error: SsoError) -> Self {
@@ -137,18 +139,13 @@ impl CallbackQuery {
 /// The current SSO settings and client registration.
 struct SsoContext<'a> {
     app: &'a App,
-    settings: SignOnSettings,
-    registration: ClientRegistration,
+    config: SsoConfig,
 }
 
 impl<'a> SsoContext<'a> {
-    fn new(app: &'a App) -> Result<Self, ApiError> {
-        let (settings, registration) = app.driver.read(|state| app.sso.registration(state))?;
-        Ok(Self {
-            app,
-            settings,
-            registration,
-        })
+    fn new(app: &'a App, login: LoginKind) -> Result<Self, ApiError> {
+        let config = app.driver.read(|state| app.sso.config(state, login))?;
+        Ok(Self { app, config })
     }
 
     fn encrypt(&self, state: &str, ttl_s: u64, flow: Flow) -> Result<String, ApiError> {
@@ -157,13 +154,13 @@ impl<'a> SsoContext<'a> {
             until_us: coordinator_driver::now_us() + ttl_s * 1_000_000,
             flow,
         };
-        ticket.encrypt(&self.app.sso, &self.settings)
+        ticket.encrypt(&self.app.sso, &self.config.settings)
     }
 
     fn decrypt(&self, ticket: &str) -> Result<Ticket, ApiError> {
         Ticket::decrypt(
             &self.app.sso,
-            &self.settings,
+            &self.config.settings,
             ticket,
             coordinator_driver::now_us(),
         )
@@ -172,7 +169,7 @@ impl<'a> SsoContext<'a> {
     /// Builds the cookie for a login in progress. `SameSite=Lax` lets the browser send it after the provider's
     /// redirect.
     fn ticket_cookie(&self, ticket: &str, ttl_s: u64) -> Result<HeaderValue, ApiError> {
-        let is_tls = self.settings.public_url.starts_with("https:");
+        let is_tls = self.config.settings.public_url.starts_with("https:");
         let secure = if is_tls { "; Secure" } else { "" };
         let text = format!(
             "{TICKET_COOKIE}={ticket}; Path={SSO_CALLBACK_PATH}; Max-Age={ttl_s}; HttpOnly; SameSite=Lax{secure}"
@@ -186,7 +183,7 @@ impl<'a> SsoContext<'a> {
             .app
             .sso
             .provider
-            .begin(&self.registration, state)
+            .begin(&self.config.registration, state)
             .await?)
     }
 
@@ -206,7 +203,7 @@ impl<'a> SsoContext<'a> {
         }
         if let Some(error) = &params.error {
             let description = params.error_description.as_deref().unwrap_or_default();
-            return Err(SsoError::rejected(error, description).into());
+            return Err(SsoError::rejected(None, error, description).into());
         }
         let code = params.code.as_deref();
         let code =
@@ -220,22 +217,54 @@ impl<'a> SsoContext<'a> {
             .app
             .sso
             .provider
-            .redeem(&self.registration, code, secrets)
+            .redeem(&self.config.registration, code, secrets)
             .await?;
         claim.spend();
         Ok(grant)
     }
 
+    /// Reports what [`Self::issue`] would do.
+    fn preview(&self, grant: Grant) -> SsoTest {
+        let mut test = SsoTest {
+            claims: grant.claims,
+            ..SsoTest::default()
+        };
+        let person = match grant.identity {
+            Ok(person) => person,
+            Err(error) => {
+                test.error = Some(error.to_string());
+                return test;
+            }
+        };
+        test.groups = person.groups.iter().cloned().collect();
+        if let Some(rule) = self.config.settings.rule_for(&person.groups) {
+            test.group = Some(rule.group.clone());
+            test.tenant = Some(rule.tenant.to_string());
+            test.role = Some(rule.role.as_str().to_owned());
+        }
+        let (name, profile) = (person.suggested_name.clone(), profile(person));
+        match self
+            .app
+            .driver
+            .read(|state| state.check_login(&profile, &name))
+        {
+            Ok((user, _)) => test.user = Some(user.to_string()),
+            Err(rejection) => (test.error, test.hint) = (Some(rejection.message), rejection.hint),
+        }
+        test
+    }
+
     /// Issues an access token whose secret starts with `prefix`.
     async fn issue(&self, grant: Grant, prefix: &str) -> Result<TokenCreated, ApiError> {
         let (id, secret) = (token_id()?, format!("{prefix}{}", random_hex::<32>()?));
-        let purpose = SsoSecretKind::RefreshToken(&grant.identity.subject);
-        let encrypt = |token: String| self.app.sso.encrypt(&self.settings, purpose, &token);
+        let person = grant.identity?;
+        let purpose = self.config.refresh_token_kind(&person.subject);
+        let encrypt = |token: String| self.app.sso.encrypt(&self.config.settings, purpose, &token);
         let sealed_refresh = grant.refresh_token.map(encrypt).transpose()?;
         let command = Command::SignOn(SsoLogin {
-            issuer: self.settings.issuer.clone(),
-            suggested_name: grant.identity.suggested_name.clone(),
-            profile: profile(grant.identity),
+            issuer: self.config.settings.issuer.clone(),
+            suggested_name: person.suggested_name.clone(),
+            profile: profile(person),
             sealed_refresh,
             token: id.clone(),
             hash: hash_secret(&secret),
@@ -268,7 +297,7 @@ async fn start_in_console(
     app: &App,
     mut page: String,
 ) -> Result<(String, Vec<HeaderValue>), ApiError> {
-    let sso = SsoContext::new(app)?;
+    let sso = SsoContext::new(app, LoginKind::Browser)?;
     // A syntax check is enough: `page` is only appended to `/#`, so it cannot redirect to another site.
     let is_plain = page
         .bytes()
@@ -296,7 +325,7 @@ async fn handle_callback(
     headers: &HeaderMap,
     params: &CallbackQuery,
 ) -> Result<(String, Vec<HeaderValue>), ApiError> {
-    let sso = SsoContext::new(app)?;
+    let sso = SsoContext::new(app, LoginKind::Browser)?;
     if let Some(url) = params.loopback_url() {
         return Ok((url, Vec::new()));
     }
@@ -319,7 +348,11 @@ pub async fn begin(
     State(app): State<App>,
     Json(request): Json<LoginRequest>,
 ) -> Result<Json<LoginBegun>, ApiError> {
-    let sso = SsoContext::new(&app)?;
+    let login = request
+        .port
+        .map_or(LoginKind::Device, |_| LoginKind::Browser);
+    let mut sso = SsoContext::new(&app, login)?;
+    sso.config.registration.online_only = request.online_only;
     let state = random_hex::<16>()?;
     if let Some(port) = request.port {
         if port < MIN_PORT {
@@ -338,7 +371,15 @@ pub async fn begin(
         }));
     }
     let _permit = app.logins.permit()?;
-    let device = app.sso.provider.begin_device(&sso.registration).await?;
+    let device = app
+        .sso
+        .provider
+        .begin_device(&sso.config.registration)
+        .await;
+    let device = device.map_err(|error| match error {
+        SsoError::Rejected { .. } => ApiError::from(error).hint(DEVICE_CLIENT_HINT),
+        other => other.into(),
+    })?;
     let device = device.ok_or_else(|| {
         Rejection::refused("the provider does not support login by device code")
             .hint("platform login --browser")
@@ -359,32 +400,57 @@ pub async fn complete(
     State(app): State<App>,
     Json(request): Json<LoginCompletion>,
 ) -> Result<Json<LoginProgress>, ApiError> {
-    let sso = SsoContext::new(&app)?;
+    let (sso, status) = poll(&app, request).await?;
+    let slow_down = matches!(status, DevicePoll::SlowDown);
+    let created = match status {
+        DevicePoll::Done(grant) => Some(sso.issue(*grant, SSO_CLI_TOKEN_PREFIX).await?),
+        _ => None,
+    };
+    Ok(Json(LoginProgress { created, slow_down }))
+}
+
+/// Asks the provider for the result of a CLI login. Also returns the context of the client that the login uses.
+async fn poll(
+    app: &App,
+    request: LoginCompletion,
+) -> Result<(SsoContext<'_>, DevicePoll), ApiError> {
+    let sso = SsoContext::new(app, LoginKind::Browser)?;
     let ticket = sso.decrypt(&request.ticket)?;
-    let progress = |created, slow_down| Ok(Json(LoginProgress { created, slow_down }));
-    let grant = match &ticket.flow {
-        Flow::Console { .. } => return Err(login_failed("this login was started in a browser")),
+    match &ticket.flow {
+        Flow::Console { .. } => Err(login_failed("this login was started in a browser")),
         Flow::Program { secrets } => {
             let params = CallbackQuery::parse(&request.query.unwrap_or_default());
-            sso.redeem(&ticket, secrets, &params).await?
+            let grant = sso.redeem(&ticket, secrets, &params).await?;
+            Ok((sso, DevicePoll::Done(Box::new(grant))))
         }
         Flow::Device { device_code } => {
+            let sso = SsoContext::new(app, LoginKind::Device)?;
             let _permit = app.logins.permit()?;
             let claim = app.logins.claim(&ticket, coordinator_driver::now_us())?;
-            match app
+            let status = app
                 .sso
                 .provider
-                .poll_device(&sso.registration, device_code)
-                .await?
-            {
-                DevicePoll::Pending => return progress(None, false),
-                DevicePoll::SlowDown => return progress(None, true),
-                DevicePoll::Done(grant) => {
-                    claim.spend();
-                    grant
-                }
+                .poll_device(&sso.config.registration, device_code)
+                .await?;
+            if matches!(status, DevicePoll::Done(_)) {
+                claim.spend();
             }
+            Ok((sso, status))
         }
+    }
+}
+
+/// POST /v1/sso/test. Completes a login without creating an account or a token, and reports what it would grant.
+pub async fn test(
+    Call { app, identity }: Call,
+    Json(request): Json<LoginCompletion>,
+) -> Result<Json<SsoTestProgress>, ApiError> {
+    identity.require(Role::PlatformAdmin)?;
+    let (sso, status) = poll(&app, request).await?;
+    let slow_down = matches!(status, DevicePoll::SlowDown);
+    let result = match status {
+        DevicePoll::Done(grant) => Some(sso.preview(*grant)),
+        _ => None,
     };
-    progress(Some(sso.issue(grant, SSO_CLI_TOKEN_PREFIX).await?), false)
+    Ok(Json(SsoTestProgress { result, slow_down }))
 }

@@ -1,18 +1,18 @@
 //! SSO administration: configures the provider and group mapping, and lists, links and revokes accounts.
 
-use crate::server::{ApiError, Call, IdempotencyKey};
+use crate::server::{ApiError, App, Call, IdempotencyKey};
 use axum::Json;
 use coordinator_admission::Rejection;
 use coordinator_core::commands::{Command, EndAccess, LinkAccount, SetSso};
-use coordinator_core::sso::Account;
+use coordinator_core::sso::{Account, SsoExtension};
 use coordinator_core::state::State;
 use coordinator_services::credentials::sso::SsoSecretKind;
-use coordinator_sso::{check_issuer, check_public_url};
+use coordinator_sso::{check_auth_params, check_issuer, check_public_url};
 use platform_proto::http::{
     AccountLink, AccountList, AccountRevocation, AccountView, SignOnChange, SignOnChanged,
     SignOnPolicy,
 };
-use platform_spec::{Role, SignOnSettings, UserName};
+use platform_spec::{Role, SignOnSettings, SsoOptions, UserName};
 
 const MAX_CLIENT_SECRET_BYTES: usize = 4096;
 
@@ -30,7 +30,7 @@ fn settings_from_http(policy: SignOnPolicy) -> Result<SignOnSettings, ApiError> 
     })
 }
 
-fn account_view(account: &Account) -> AccountView {
+fn account_view(state: &State, account: &Account) -> AccountView {
     AccountView {
         user: account.user.to_string(),
         subject: account.subject.clone(),
@@ -44,6 +44,12 @@ fn account_view(account: &Account) -> AccountView {
         first_us: account.first_us,
         last_us: account.last_us,
         confirmed_us: account.confirmed_us,
+        suspends_us: state.suspends_us(&account.user).filter(|_| account.active),
+        refresh_error: account
+            .failure
+            .as_ref()
+            .filter(|_| account.active)
+            .map(|one| one.error.clone()),
     }
 }
 
@@ -52,9 +58,72 @@ fn affected_accounts(state: &State, settings: Option<&SignOnSettings>) -> Vec<Ac
     let changed = state.accounts().filter_map(|account| {
         let mut after = account.clone();
         after.apply_mapping(settings);
-        (after != *account).then(|| account_view(&after))
+        (after != *account).then(|| account_view(state, &after))
     });
     changed.collect()
+}
+
+/// Encrypts a client secret. An empty one means that the client is public.
+fn seal(
+    app: &App,
+    settings: &SignOnSettings,
+    kind: SsoSecretKind<'_>,
+    secret: &str,
+) -> Result<Option<Vec<u8>>, ApiError> {
+    match secret.len() {
+        0 => Ok(None),
+        1..=MAX_CLIENT_SECRET_BYTES => Ok(Some(app.sso.encrypt(settings, kind, secret)?)),
+        bytes => Err(
+            ApiError::invalid(format!("the client secret is too long ({bytes} bytes)"))
+                .allowed(format!("up to {MAX_CLIENT_SECRET_BYTES}")),
+        ),
+    }
+}
+
+/// Combines the requested options and device client secret with the stored ones.
+fn updated_extension(
+    app: &App,
+    settings: &SignOnSettings,
+    options: Option<SsoOptions>,
+    secret: Option<&str>,
+) -> Result<SsoExtension, ApiError> {
+    let stored = app.driver.read(|state| {
+        let mut stored = state.sso_extension();
+        if state
+            .sso_settings()
+            .is_ok_and(|before| before.issuer != settings.issuer)
+        {
+            stored.options.forget_provider();
+        }
+        stored
+    });
+    let options = options.unwrap_or_else(|| stored.options.clone());
+    check_auth_params(&options.auth_params)
+        .map_err(|error| ApiError::invalid(error.to_string()))?;
+    let is_same_client = options.device_client_id == stored.options.device_client_id;
+    let sealed_device_secret = match (&options.device_client_id, secret) {
+        (Some(id), Some(secret)) => {
+            seal(app, settings, SsoSecretKind::DeviceClientSecret(id), secret)?
+        }
+        (Some(_), None) => stored.sealed_device_secret.filter(|_| is_same_client),
+        (None, None | Some("")) => None,
+        (None, Some(_)) => {
+            return Err(
+                ApiError::invalid("a device client secret needs a device client")
+                    .hint("add --device-client-id ID"),
+            );
+        }
+    };
+    Ok(SsoExtension {
+        options,
+        sealed_device_secret,
+    })
+}
+
+/// GET /v1/sso/options. Returns the SSO settings that are not part of the policy.
+pub async fn options(Call { app, identity }: Call) -> Result<Json<SsoOptions>, ApiError> {
+    identity.require(Role::Viewer)?;
+    Ok(Json(app.driver.read(State::sso_extension).options))
 }
 
 /// PUT /v1/policy/sso. Configures the SSO provider and group mapping, or disables SSO.
@@ -70,23 +139,14 @@ pub async fn set(
     });
     let mut settings = request.sign_on.map(settings_from_http).transpose()?;
     let mut sealed_secret = None;
+    let mut extension = SsoExtension::default();
     if let Some(settings) = &mut settings {
         let before = before.filter(|before| before.issuer == settings.issuer);
         let is_same_client = before
             .as_ref()
             .is_some_and(|one| one.client_id == settings.client_id);
         sealed_secret = match request.client_secret.as_deref() {
-            Some("") => None,
-            Some(secret) if secret.len() > MAX_CLIENT_SECRET_BYTES => {
-                let message = format!("the client secret is too long ({} bytes)", secret.len());
-                return Err(
-                    ApiError::invalid(message).allowed(format!("up to {MAX_CLIENT_SECRET_BYTES}"))
-                );
-            }
-            Some(secret) => Some(
-                app.sso
-                    .encrypt(settings, SsoSecretKind::ClientSecret, secret)?,
-            ),
+            Some(secret) => seal(&app, settings, SsoSecretKind::ClientSecret, secret)?,
             None if is_same_client => previous_secret,
             None => {
                 return Err(ApiError::invalid(
@@ -95,6 +155,12 @@ pub async fn set(
                 .hint("add --client-secret-file FILE, or --no-client-secret for a public client"));
             }
         };
+        extension = updated_extension(
+            &app,
+            settings,
+            request.options,
+            request.device_client_secret.as_deref(),
+        )?;
         // Contact the provider only if necessary, so that the group mapping can be changed while the provider is down.
         if before.is_none() || settings.scopes.is_empty() {
             let supported_scopes = app.sso.provider.probe(&settings.issuer).await.map_err(|error| {
@@ -108,6 +174,7 @@ pub async fn set(
     }
     let changed = SignOnChanged {
         sign_on: settings.as_ref().map(SignOnPolicy::from),
+        options: Some(extension.options.clone()),
         affected: app
             .driver
             .read(|state| affected_accounts(state, settings.as_ref())),
@@ -116,6 +183,7 @@ pub async fn set(
         policy_version: request.version,
         settings: settings.map(Box::new),
         sealed_secret,
+        extension: (extension != SsoExtension::default()).then(|| Box::new(extension)),
     };
     if request.dry_run {
         app.driver.read(|state| state.check_sso(&change))?;
@@ -129,9 +197,12 @@ pub async fn set(
 /// GET /v1/accounts. Lists the SSO accounts, for platform administrators.
 pub async fn accounts(Call { app, identity }: Call) -> Result<Json<AccountList>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
-    let accounts = app
-        .driver
-        .read(|state| state.accounts().map(account_view).collect());
+    let accounts = app.driver.read(|state| {
+        state
+            .accounts()
+            .map(|one| account_view(state, one))
+            .collect()
+    });
     Ok(Json(AccountList { accounts }))
 }
 
@@ -172,8 +243,7 @@ pub async fn revoke(
         app.propose(&identity, key.validate()?, Command::EndAccess(end))
             .await?;
     }
-    Ok(Json(
-        app.driver
-            .read(|state| state.account(&user).map(account_view))?,
-    ))
+    Ok(Json(app.driver.read(|state| {
+        state.account(&user).map(|one| account_view(state, one))
+    })?))
 }

@@ -17,6 +17,10 @@ use platform_proto::http::{
 use platform_spec::{Role, TenantName, UserName};
 use schemars::JsonSchema;
 use serde::Deserialize;
+use std::time::Duration;
+
+/// A mail server may take minutes, but clients wait only 60 s for a response.
+const TEST_TIMEOUT: Duration = Duration::from_secs(50);
 
 /// Selects the channel's owner.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -89,6 +93,8 @@ fn view(state: &State, channel: &Channel) -> ChannelView {
     let role = state.role_of_owner(&channel.key.owner, coordinator_driver::now_us());
     let status = match (role, failure, queue.undelivered()) {
         (None, ..) => "no-access",
+        _ if channel.is_disabled() => "disabled",
+        (_, Some(_), _) if queue.sending.is_none() => "rejected",
         (_, Some(_), _) => "failing",
         (_, None, 0) => "idle",
         _ => "sending",
@@ -141,6 +147,7 @@ fn destination(request: &ChannelRequest) -> Result<Destination, ApiError> {
     let address = request.address.trim().to_owned();
     match (request.kind.as_str(), request.secret.clone()) {
         ("slack", None) => Ok(Destination::Slack { url: address }),
+        ("teams", None) => Ok(Destination::Teams { url: address }),
         ("email", None) => Ok(Destination::Email { address }),
         ("webhook", Some(secret)) => Ok(Destination::Webhook {
             url: address,
@@ -151,7 +158,7 @@ fn destination(request: &ChannelRequest) -> Result<Destination, ApiError> {
             Err(ApiError::invalid(format!(
                 "cannot create a channel of kind {kind:?} {with} a secret"
             ))
-            .allowed("slack or email without a secret, webhook with one"))
+            .allowed("slack, teams or email without a secret, webhook with one"))
         }
     }
 }
@@ -260,7 +267,16 @@ pub async fn test(
             ),
         }],
     };
-    let error = receiver.send(&message).await.err();
+    let error = match tokio::time::timeout(TEST_TIMEOUT, receiver.send(&message)).await {
+        Ok(sent) => sent.err(),
+        Err(_) => Some(
+            DeliveryError::new(format!(
+                "no confirmation within {} s",
+                TEST_TIMEOUT.as_secs()
+            ))
+            .hint("it may still arrive; if not, check the mail server's --port and --security"),
+        ),
+    };
     Ok(Json(ChannelTest {
         key: message.key,
         hint: error.as_ref().and_then(|error| error.hint.clone()),
@@ -277,6 +293,7 @@ fn settings_view(state: &State) -> NotificationSettings {
             security: mail.security,
             from: mail.from,
             user: mail.user,
+            oauth: mail.oauth,
         }),
         allowed_networks: stored.allowed_networks.iter().cloned().collect(),
     }
@@ -321,6 +338,7 @@ pub async fn set_mail_server(
         security: request.security,
         from: request.from,
         login: request.user.zip(password),
+        oauth: request.oauth.clone().map(channels::oauth_client),
     };
     server.check()?;
     let (user, password) = server.login.unzip();
@@ -330,6 +348,7 @@ pub async fn set_mail_server(
         security: server.security,
         from: server.from,
         user,
+        oauth: request.oauth,
         sealed_password: channels::encrypt_password(
             &call.app.cipher,
             &password.unwrap_or_default(),

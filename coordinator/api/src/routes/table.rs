@@ -284,6 +284,11 @@ pub fn authenticated_routes() -> Routes {
         /// Revoke all of a user's access
         /// Revokes their tokens, sessions and invitations, pauses their schedules and removes their notification channels.
         revoke_access = DELETE "/v1/people/{user}/access", Tenant(TenantAdmin) => offboarding::revoke;
+        /// Show the SSO settings that are not part of the policy
+        show_sso_options = GET "/v1/sso/options", Anyone(Viewer) => sso::options;
+        /// Show the claims of an SSO login and the role they map to
+        /// Begin the login with `online_only`. No account or token is created.
+        test_sso = POST "/v1/sso/test", Anyone(PlatformAdmin) => logins::test;
         /// List SSO accounts
         list_accounts = GET "/v1/accounts", Anyone(PlatformAdmin) => sso::accounts;
         /// Link a user name to an SSO identity

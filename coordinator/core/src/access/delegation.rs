@@ -58,7 +58,9 @@ impl State {
 
     /// Whether the token grants access at `now_us`.
     pub fn is_valid(&self, token: &Token, now_us: u64) -> bool {
-        token.is_active(now_us) && self.is_backed(token, now_us, &|_| false)
+        token.is_active(now_us)
+            && !self.awaits_confirmation(token, now_us)
+            && self.is_backed(token, now_us, &|_| false)
     }
 
     /// Whether the user who delegated this token, if any, still has the rights that the token depends on.
@@ -120,6 +122,8 @@ impl State {
         now_us: u64,
         revoked: RevokedFilter<'_>,
     ) -> Vec<String> {
+        // A suspension must revoke nothing, so use the rights that the user had just before it.
+        let now_us = now_us.min(self.suspends_us(user).unwrap_or(u64::MAX) - 1);
         let is_orphan = |token: &Token| {
             let mut grantors = self.token_chain(token).filter_map(Token::granted_by);
             grantors.any(|grantor| grantor.user == *user) && !self.is_backed(token, now_us, revoked)

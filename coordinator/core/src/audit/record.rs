@@ -32,8 +32,8 @@ impl Record {
         self.with(name, &first).with("more", &more)
     }
 
-    fn with_json(mut self, name: &str, value: &str) -> Self {
-        if matches!(value, "null" | "\"\"" | "[]" | "{}") {
+    pub(crate) fn with_json(mut self, name: &str, value: &str) -> Self {
+        if matches!(value, "" | "null" | "\"\"" | "[]" | "{}") {
             return self;
         }
         self.0.push(if self.0.is_empty() { '{' } else { ',' });

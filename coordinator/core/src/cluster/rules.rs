@@ -192,6 +192,7 @@ impl State {
         if level <= self.rules {
             return Vec::new();
         }
+        self.start_confirmation_limit(level);
         self.rules = level;
         // Update every pool's queue, because the time at which a queued run becomes overdue depends on the feature
         // level.

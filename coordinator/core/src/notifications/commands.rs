@@ -1,13 +1,13 @@
 //! Commands for notification channels, settings and delivery. URLs, secrets and message text are not audited.
 
 use super::types::{
-    Audience, Channel, ChannelKey, ChannelQueue, ChannelTarget, DeliveryFailure, MailSettings,
-    Notice, Topic,
+    Audience, Channel, ChannelKey, ChannelQueue, ChannelTarget, DeliveryFailure, GiveUp,
+    MailSettings, Notice, Topic,
 };
 use crate::audit::Record;
 use crate::state::{ApplyResult, CommandHandler, Event, State};
 use coordinator_admission::{Rejection, RejectionKind};
-use platform_spec::{DAY_US, PEOPLE_LEVEL, is_name};
+use platform_spec::{DAY_US, OPERATIONS_LEVEL, PEOPLE_LEVEL, is_name};
 use serde::{Deserialize, Serialize};
 
 const MAX_CHANNELS: usize = 1_000;
@@ -97,7 +97,10 @@ pub struct SetChannel {
 
 impl CommandHandler for SetChannel {
     fn feature_level(&self) -> u32 {
-        PEOPLE_LEVEL
+        match self.target.kind.as_str() {
+            "teams" => OPERATIONS_LEVEL,
+            _ => PEOPLE_LEVEL,
+        }
     }
 
     fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
@@ -197,7 +200,8 @@ pub struct SetMailServer {
 
 impl CommandHandler for SetMailServer {
     fn feature_level(&self) -> u32 {
-        PEOPLE_LEVEL
+        let oauth = self.mail.as_ref().and_then(|mail| mail.oauth.as_ref());
+        oauth.map_or(PEOPLE_LEVEL, |_| OPERATIONS_LEVEL)
     }
 
     fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
@@ -218,6 +222,7 @@ impl CommandHandler for SetMailServer {
                 .with("security", &mail.security)
                 .with("from", &mail.from)
                 .with("user", &mail.user)
+                .with("oauth", &mail.oauth)
         })
     }
 }
@@ -309,11 +314,13 @@ pub struct NoteDelivery {
     pub key: String,
     /// Delivery error, or `None` on success.
     pub error: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub give_up: Option<GiveUp>,
 }
 
 impl CommandHandler for NoteDelivery {
     fn feature_level(&self) -> u32 {
-        PEOPLE_LEVEL
+        self.give_up.map_or(PEOPLE_LEVEL, |_| OPERATIONS_LEVEL)
     }
 
     fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
@@ -328,10 +335,18 @@ impl CommandHandler for NoteDelivery {
         };
         let since_us = queue.failure.as_ref().map_or(now_us, |one| one.since_us);
         let error = self.error.clone();
-        queue.failure = error.map(|error| DeliveryFailure { since_us, error });
+        queue.failure = error.map(|error| DeliveryFailure {
+            since_us,
+            error,
+            give_up: self.give_up,
+        });
         if self.error.is_none() {
             queue.sending = None;
             queue.delivered_us = Some(now_us);
+        } else if self.give_up == Some(GiveUp::Message)
+            && let Some(message) = queue.sending.take()
+        {
+            queue.dropped += message.dropped + message.notices.len() as u64;
         }
         changed()
     }
@@ -345,5 +360,6 @@ impl CommandHandler for NoteDelivery {
             .with("channel", &channel_name(state, self.channel))
             .with("key", &self.key)
             .with("error", &self.error)
+            .with("give_up", &self.give_up)
     }
 }

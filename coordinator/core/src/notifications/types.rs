@@ -4,7 +4,7 @@
 //! message in flight, so messages arrive in order and retries are identical.
 
 use coordinator_admission::{Rejection, RejectionKind};
-use platform_spec::{TenantName, UserName};
+use platform_spec::{MailOAuth, TenantName, UserName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -102,7 +102,7 @@ impl fmt::Display for ChannelKey {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChannelTarget {
-    /// `slack`, `webhook` or `email`.
+    /// `slack`, `teams`, `webhook` or `email`.
     pub kind: String,
     /// The part of the destination that is safe to display: the URL's host, or an e-mail address.
     pub shown: String,
@@ -151,7 +151,7 @@ pub struct ChannelMessage {
     /// Idempotency key, identical across retries.
     pub key: String,
     pub at_us: u64,
-    /// Number of earlier notices dropped because the queue was full.
+    /// Number of earlier notices dropped because the queue was full or the receiver rejected them.
     pub dropped: u64,
     /// Notices, oldest first.
     pub notices: Vec<Notice>,
@@ -162,6 +162,17 @@ pub struct DeliveryFailure {
     /// Time of the first failed attempt to deliver the message.
     pub since_us: u64,
     pub error: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub give_up: Option<GiveUp>,
+}
+
+/// The consequence of a permanent delivery error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum GiveUp {
+    /// The message is dropped.
+    Message,
+    /// The channel keeps its notices, but sends nothing while it has this revision.
+    Channel(u64),
 }
 
 /// A channel's pending notices and delivery status.
@@ -169,13 +180,13 @@ pub struct DeliveryFailure {
 pub struct ChannelQueue {
     /// The message in flight.
     pub sending: Option<ChannelMessage>,
-    /// Set while delivery of the in-flight message is failing.
+    /// Set from a failed delivery until the next successful one.
     pub failure: Option<DeliveryFailure>,
     pub delivered_us: Option<u64>,
     waiting: VecDeque<Notice>,
     waiting_bytes: usize,
     /// Notices dropped since the last message was composed.
-    dropped: u64,
+    pub(super) dropped: u64,
 }
 
 impl ChannelQueue {
@@ -242,6 +253,13 @@ pub struct Channel {
     pub queue: ChannelQueue,
 }
 
+impl Channel {
+    pub fn is_disabled(&self) -> bool {
+        let failure = self.queue.failure.as_ref();
+        failure.is_some_and(|one| one.give_up == Some(GiveUp::Channel(self.revision)))
+    }
+}
+
 /// The SMTP server of all e-mail channels.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MailSettings {
@@ -252,8 +270,10 @@ pub struct MailSettings {
     pub from: String,
     /// User name, if the server requires authentication.
     pub user: Option<String>,
-    /// Encrypted password.
+    /// Encrypted password, or client secret with `oauth`.
     pub sealed_password: Vec<u8>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oauth: Option<MailOAuth>,
 }
 
 /// Channels and the settings that they share.

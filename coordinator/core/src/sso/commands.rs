@@ -1,9 +1,9 @@
 //! SSO commands: settings, logins, renewals and access revocation.
 
-use super::types::Profile;
+use super::types::{Profile, RefreshFailure, SsoExtension};
 use crate::audit::{Record, changes};
 use crate::state::{ApplyResult, CommandHandler, Event, State};
-use platform_spec::{PEOPLE_LEVEL, SignOnSettings, UserName};
+use platform_spec::{OPERATIONS_LEVEL, PEOPLE_LEVEL, SignOnSettings, UserName};
 use serde::{Deserialize, Serialize};
 
 /// Sets the identity provider and the group mapping, or disables SSO.
@@ -15,11 +15,16 @@ pub struct SetSso {
     pub settings: Option<Box<SignOnSettings>>,
     /// Encrypted client secret, if the client has one.
     pub sealed_secret: Option<Vec<u8>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub extension: Option<Box<SsoExtension>>,
 }
 
 impl CommandHandler for SetSso {
     fn feature_level(&self) -> u32 {
-        PEOPLE_LEVEL
+        match self.extension {
+            Some(_) => OPERATIONS_LEVEL,
+            None => PEOPLE_LEVEL,
+        }
     }
 
     fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
@@ -34,8 +39,14 @@ impl CommandHandler for SetSso {
         let is_new = before.encrypted_client_secret() != self.sealed_secret.as_deref();
         let off = SignOnSettings::default();
         let old = before.sso_settings().unwrap_or(&off);
+        let new = self.extension.clone().unwrap_or_default();
+        let stored = before.sso_extension();
+        let is_new_device = stored.sealed_device_secret != new.sealed_device_secret;
+        let options = changes(&stored.options, &new.options).into_text();
         changes(old, self.settings.as_deref().unwrap_or(&off))
             .with("client_secret", &is_new.then_some("changed"))
+            .with("device_client_secret", &is_new_device.then_some("changed"))
+            .with_json("options", &options)
     }
 }
 
@@ -92,16 +103,20 @@ pub struct RenewAccount {
     pub user: UserName,
     /// The account's `confirmed_us` when the refresh began. The command is rejected if it has changed.
     pub confirmed_us: u64,
-    /// The user's current profile. `None` if the refresh failed after the provider rotated the refresh token, in which
-    /// case the user's tokens are not extended.
+    /// The user's current profile. `None` if the refresh failed, in which case their tokens are not extended.
     pub profile: Option<Box<Profile>>,
     /// Encrypted new refresh token, if the provider rotated it.
     pub sealed_refresh: Option<Vec<u8>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Box<RefreshFailure>>,
 }
 
 impl CommandHandler for RenewAccount {
     fn feature_level(&self) -> u32 {
-        PEOPLE_LEVEL
+        match self.failure {
+            Some(_) => OPERATIONS_LEVEL,
+            None => PEOPLE_LEVEL,
+        }
     }
 
     fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
@@ -114,7 +129,8 @@ impl CommandHandler for RenewAccount {
 
     fn record(&self, before: &State) -> Record {
         let profile = self.profile.as_ref();
-        profile.map_or_else(Record::default, |profile| access_record(before, profile))
+        let failed = || Record::default().with("failure", &self.failure);
+        profile.map_or_else(failed, |profile| access_record(before, profile))
     }
 }
 

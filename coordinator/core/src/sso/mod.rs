@@ -1,6 +1,7 @@
 //! Single sign-on accounts and settings.
 
 pub(crate) mod commands;
+mod confirmation;
 mod rules;
 mod types;
 

@@ -4,18 +4,17 @@
 //! with that name therefore belongs to the account and is revoked when the account loses access.
 
 use super::commands::{LinkAccount, RenewAccount, SetSso, SsoLogin};
-use super::types::{Account, Profile};
+use super::types::{Account, Profile, SsoExtension};
 use crate::access::Token;
 use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::{Rejection, RejectionKind, ensure};
-use platform_spec::{Role, SignOnSettings, TenantName, UserName, without_tenant};
+use platform_spec::{GroupRule, Role, SignOnSettings, TenantName, UserName, without_tenant};
 use std::collections::{BTreeMap, BTreeSet};
 
 const DAY_US: u64 = 24 * 3_600 * 1_000_000;
 /// Maximum session lifetime, so that a token on a forgotten machine eventually expires.
 const SESSION_TTL_US: u64 = 30 * DAY_US;
-/// How long schedules and runs keep their owner's role while the provider neither confirms nor rejects the owner.
-/// Matches the default lifetime of non-SSO tokens.
+/// The highest limit on unconfirmed access, and the only one below `OPERATIONS_LEVEL`.
 const UNCONFIRMED_TTL_US: u64 = 90 * DAY_US;
 /// Maximum SSO sessions per user. A further login evicts the oldest.
 const MAX_SESSIONS: usize = 50;
@@ -41,6 +40,7 @@ impl Account {
         self.name.clone_from(&profile.name);
         self.groups.clone_from(&profile.groups);
         self.confirmed_us = now_us;
+        self.failure = None;
     }
 }
 
@@ -80,6 +80,10 @@ impl State {
         })
     }
 
+    pub fn sso_extension(&self) -> SsoExtension {
+        *self.directory.extension.clone().unwrap_or_default()
+    }
+
     pub fn encrypted_client_secret(&self) -> Option<&[u8]> {
         self.directory.sealed_secret.as_deref()
     }
@@ -104,7 +108,8 @@ impl State {
     ) -> Option<Role> {
         // Use the account, not its tokens: they are short-lived and expire while the provider is unreachable.
         if let Some(account) = self.directory.accounts.get(user) {
-            let is_current = now_us < account.confirmed_us.saturating_add(UNCONFIRMED_TTL_US);
+            let is_current = now_us < account.confirmed_us.saturating_add(UNCONFIRMED_TTL_US)
+                && !self.is_suspended(user, now_us);
             let in_tenant = account.tenant == *tenant || account.role == Role::PlatformAdmin;
             return (account.active && is_current && in_tenant).then_some(account.role);
         }
@@ -172,6 +177,21 @@ impl State {
             Rejection::invalid(format!("a token lifetime of {seconds} s is out of range"))
                 .allowed("2 s to 24 h")
         })?;
+        if let Some(SsoExtension { options, .. }) = change.extension.as_deref() {
+            if let Some(id) = &options.device_client_id {
+                check_name("client id", id)?;
+            }
+            let limit_ms = options.unconfirmed_limit_ms();
+            let range = ttl_ms..=UNCONFIRMED_TTL_US / 1000;
+            ensure(range.contains(&limit_ms), || {
+                let seconds = limit_ms / 1000;
+                Rejection::invalid(format!("{seconds} s of unconfirmed access is out of range"))
+                    .allowed(format!(
+                        "the token lifetime ({} s) to 90 days",
+                        ttl_ms / 1000
+                    ))
+            })?;
+        }
         let rules = settings.groups.len();
         ensure((1..=MAX_GROUP_RULES).contains(&rules), || {
             Rejection::invalid(format!("invalid number of group mappings: {rules}"))
@@ -202,6 +222,7 @@ impl State {
         }
         self.directory.settings = change.settings.as_deref().cloned();
         self.directory.sealed_secret = change.sealed_secret.clone();
+        self.directory.extension = change.extension.clone();
         self.policy.version += 1;
         let active = self.accounts().filter(|account| account.active);
         let users: Vec<UserName> = active.map(|account| account.user.clone()).collect();
@@ -236,12 +257,13 @@ impl State {
         Ok(user)
     }
 
-    pub(super) fn sso_login(&mut self, login: &SsoLogin) -> ApplyResult {
-        let (profile, now_us) = (&login.profile, self.time_us);
+    /// Returns the user name and the group rule that a login would get.
+    pub fn check_login(
+        &self,
+        profile: &Profile,
+        suggested_name: &str,
+    ) -> Result<(UserName, GroupRule), Rejection> {
         let settings = self.sso_settings()?;
-        ensure(settings.issuer == login.issuer, || {
-            conflict("the provider was changed during the login".to_owned()).hint("log in again")
-        })?;
         check_name("subject", &profile.subject)?;
         let rule = settings.rule_for(&profile.groups).cloned().ok_or_else(|| {
             let groups: Vec<&str> = profile.groups.iter().map(String::as_str).take(20).collect();
@@ -251,7 +273,16 @@ impl State {
             ))
             .hint("ask a platform administrator to map one: platform sso set --group GROUP=TENANT:ROLE")
         })?;
-        let user = self.sso_user_name(&profile.subject, &login.suggested_name)?;
+        Ok((self.sso_user_name(&profile.subject, suggested_name)?, rule))
+    }
+
+    pub(super) fn sso_login(&mut self, login: &SsoLogin) -> ApplyResult {
+        let (profile, now_us) = (&login.profile, self.time_us);
+        let settings = self.sso_settings()?;
+        ensure(settings.issuer == login.issuer, || {
+            conflict("the provider was changed during the login".to_owned()).hint("log in again")
+        })?;
+        let (user, rule) = self.check_login(profile, &login.suggested_name)?;
         self.directory.links.remove(&user);
         let account = self.directory.accounts.entry(user.clone());
         let account = account.or_insert_with(|| Account {
@@ -269,6 +300,7 @@ impl State {
             active: true,
             sealed_refresh: None,
             sessions: BTreeMap::new(),
+            failure: None,
         });
         account.confirm(profile, now_us);
         account.last_us = now_us;
@@ -324,6 +356,7 @@ impl State {
         if renewal.sealed_refresh.is_some() {
             account.sealed_refresh.clone_from(&renewal.sealed_refresh);
         }
+        account.failure = renewal.failure.clone().or(account.failure.take());
         if let Some(profile) = &renewal.profile {
             account.confirm(profile, now_us);
             self.sync_tokens(&renewal.user);

@@ -1,6 +1,6 @@
 //! Settings and accounts for single sign-on with an OpenID Connect provider.
 
-use platform_spec::{Role, SignOnSettings, TenantName, UserName};
+use platform_spec::{Role, SignOnSettings, SsoOptions, TenantName, UserName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,6 +43,23 @@ pub struct Account {
     pub sealed_refresh: Option<Vec<u8>>,
     /// Time until which each login token can be renewed, keyed by the hash of the token's secret.
     pub sessions: BTreeMap<String, u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Box<RefreshFailure>>,
+}
+
+/// Why refreshes of an account have failed since its last confirmation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RefreshFailure {
+    pub error: String,
+    /// Whether the provider declined to confirm this user, as opposed to an outage or a wrong client secret.
+    pub declined: bool,
+}
+
+/// The settings that need `OPERATIONS_LEVEL`.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub struct SsoExtension {
+    pub options: SsoOptions,
+    pub sealed_device_secret: Option<Vec<u8>>,
 }
 
 impl Account {
@@ -65,6 +82,11 @@ pub(crate) struct SsoDirectory {
     pub(super) accounts: BTreeMap<UserName, Account>,
     /// User names that an administrator has reserved for SSO users who have not logged in yet.
     pub(super) links: BTreeMap<UserName, String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) extension: Option<Box<SsoExtension>>,
+    /// When an upgrade introduced the limit on unconfirmed access. The limit counts from then at the earliest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) limited_since_us: Option<u64>,
 }
 
 impl SsoDirectory {

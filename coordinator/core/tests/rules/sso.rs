@@ -6,9 +6,9 @@ use coordinator_core::commands::{
     RenewAccount, RenewToken, RevokeToken, SetSso, SsoLogin,
 };
 use coordinator_core::notifications::{ChannelOwner, Topic};
-use coordinator_core::sso::Profile;
+use coordinator_core::sso::{Profile, RefreshFailure};
 use coordinator_fixtures::*;
-use platform_spec::{GroupRule, INTEGRITY_LEVEL, Role, SignOnSettings, UserName};
+use platform_spec::{GroupRule, INTEGRITY_LEVEL, OPERATIONS_LEVEL, Role, SignOnSettings, UserName};
 
 const ISSUER: &str = "https://id.example";
 const HOUR_US: u64 = 3_600 * 1_000_000;
@@ -42,6 +42,7 @@ fn set(world: &World, change: impl FnOnce(&mut SignOnSettings)) -> Command {
         policy_version: world.state.policy().version,
         settings: Some(Box::new(settings)),
         sealed_secret: Some(b"sealed".to_vec()),
+        extension: None,
     })
 }
 
@@ -81,6 +82,7 @@ fn renew_ana(world: &World, groups: &[&str]) -> Command {
         confirmed_us: account.confirmed_us,
         profile: Some(profile(&account.subject, groups)),
         sealed_refresh: None,
+        failure: None,
     })
 }
 
@@ -370,4 +372,63 @@ fn delegated_tokens_and_invitations_are_suspended_when_issuer_access_expires() {
     assert!(is_valid(&world, "script") && is_valid(&world, "link"));
     world.accept(revoke("own"));
     assert!(world.reject(renew(4 * DAY_US)).message.contains("revoked"));
+}
+
+/// Upgrades a cluster in which ana, last confirmed 30 days ago, has a token of her own and one for a service.
+fn upgraded_world() -> World {
+    let mut world = world();
+    world.accept(log_in("session", "1", "ana", &["nlp"]));
+    world.accept(create("own", "ana", "nlp", Role::Member));
+    world.accept(delegate("service", "shop"));
+    world.now_us += 30 * DAY_US;
+    world.accept(Command::AdoptRules(AdoptRules {
+        level: OPERATIONS_LEVEL,
+    }));
+    world
+}
+
+/// Returns whether ana's own token, her service's token and her schedules have access.
+fn access(world: &World) -> [bool; 3] {
+    [
+        is_valid(world, "own"),
+        is_valid(world, "service"),
+        anas_role(world, "nlp").is_some(),
+    ]
+}
+
+#[test]
+fn unconfirmed_access_is_suspended_a_week_after_the_upgrade_and_can_be_restored() {
+    let mut world = upgraded_world();
+    world.now_us += 7 * DAY_US - HOUR_US;
+    assert_eq!(access(&world), [true; 3]);
+    world.now_us += 2 * HOUR_US;
+    assert_eq!(access(&world), [false; 3]);
+    // Setting a new client secret must not revoke the suspended tokens.
+    world.accept(set(&world, |_| {}));
+    world.accept(renew_ana(&world, &["nlp"]));
+    assert_eq!(access(&world), [true; 3]);
+
+    world.now_us += 8 * DAY_US;
+    world.accept(deactivate_ana(None));
+    world.accept(log_in("back", "1", "ana", &["nlp"]));
+    assert_eq!(access(&world), [false, false, true]);
+}
+
+#[test]
+fn declined_refresh_suspends_only_tokens_in_the_users_name() {
+    let mut world = upgraded_world();
+    for declined in [false, true] {
+        let error = "failed".to_owned();
+        world.accept(Command::RenewAccount(RenewAccount {
+            user: user("ana"),
+            confirmed_us: world.state.account(&user("ana")).unwrap().confirmed_us,
+            profile: None,
+            sealed_refresh: None,
+            failure: Some(Box::new(RefreshFailure { error, declined })),
+        }));
+        assert_eq!(access(&world), [!declined, true, true]);
+    }
+    world.accept(renew_ana(&world, &["nlp"]));
+    world.now_us += DAY_US;
+    assert_eq!(access(&world), [true; 3]);
 }

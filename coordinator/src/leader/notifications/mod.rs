@@ -1,15 +1,16 @@
 //! Delivers notifications, sequentially within a channel and concurrently across channels.
 //!
 //! Delivery is at least once. A message is committed to the log before the first attempt and removed after the receiver
-//! accepts it. If the leader fails in between, the next leader resends the same message.
+//! accepts or permanently rejects it. If the leader fails in between, the next leader resends the same message.
 
 use super::context::{Leader, every};
 use coordinator_core::commands::{Command, ComposeMessage, NoteDelivery};
-use coordinator_core::notifications::{Channel, truncate_with_ellipsis};
+use coordinator_core::notifications::{Channel, GiveUp, truncate_with_ellipsis};
 use coordinator_core::state::State;
-use coordinator_services::channels::{self, Receiver};
+use coordinator_services::channels::{self, Receiver, Retry};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use platform_spec::OPERATIONS_LEVEL;
 use platform_transport::Backoff;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,6 +35,17 @@ struct ChannelPacing {
     in_flight: bool,
     failures: u32,
     ended_us: u64,
+    /// Time from the end of the last attempt to the next one.
+    delay: Duration,
+}
+
+/// The result of a delivery attempt.
+#[derive(Debug, Clone, Copy)]
+enum Attempt {
+    /// The message needs no further attempt.
+    Settled,
+    /// The message must be sent again, after the backoff and no sooner than this.
+    Failed(Duration),
 }
 
 impl Pacing {
@@ -47,8 +59,11 @@ impl Pacing {
             let mut pace = known.unwrap_or_default();
             // Use the absolute difference, so that a backward clock step cannot stall a channel.
             let elapsed = Duration::from_micros(now_us.abs_diff(pace.ended_us));
-            let in_backoff = pace.failures > 0 && elapsed < BACKOFF.delay(pace.failures - 1);
-            if !pace.in_flight && !in_backoff && has_message(channel, now_us) {
+            if !pace.in_flight
+                && elapsed >= pace.delay
+                && !channel.is_disabled()
+                && has_message(channel, now_us)
+            {
                 (pace.in_flight, pace.revision) = (true, channel.revision);
                 due.push(channel.id);
             }
@@ -57,10 +72,16 @@ impl Pacing {
         due
     }
 
-    fn end(&mut self, channel: u64, is_delivered: bool, now_us: u64) {
+    fn end(&mut self, channel: u64, attempt: Attempt, now_us: u64) {
         if let Some(pace) = self.0.get_mut(&channel) {
             (pace.in_flight, pace.ended_us) = (false, now_us);
-            pace.failures = if is_delivered { 0 } else { pace.failures + 1 };
+            (pace.failures, pace.delay) = match attempt {
+                Attempt::Settled => (0, Duration::ZERO),
+                Attempt::Failed(requested) => (
+                    pace.failures + 1,
+                    BACKOFF.delay(pace.failures).max(requested),
+                ),
+            };
         }
     }
 }
@@ -77,13 +98,19 @@ fn has_message(channel: &Channel, now_us: u64) -> bool {
 }
 
 /// Returns the command that records a delivery's result, or `None` for a repeated error, to keep the log small.
-fn record(channel: &Channel, key: String, error: Option<String>) -> Option<Command> {
+fn record(
+    channel: &Channel,
+    key: String,
+    error: Option<String>,
+    give_up: Option<GiveUp>,
+) -> Option<Command> {
     let known = channel.queue.failure.as_ref().map(|failure| &failure.error);
-    let has_changed = error.is_none() || error.as_ref() != known;
+    let has_changed = error.is_none() || give_up.is_some() || error.as_ref() != known;
     has_changed.then_some(Command::NoteDelivery(NoteDelivery {
         channel: channel.id,
         key,
         error,
+        give_up,
     }))
 }
 
@@ -97,13 +124,15 @@ pub async fn run(leader: &Leader) {
                 let due = leader.read(|state| pacing.begin(state, coordinator_driver::now_us()));
                 attempts.extend(due.into_iter().map(|id| async move { (id, deliver(leader, id).await) }));
             }
-            Some((id, delivered)) = attempts.next() => pacing.end(id, delivered.is_some(), coordinator_driver::now_us()),
+            Some((id, attempt)) = attempts.next() => {
+                pacing.end(id, attempt.unwrap_or(Attempt::Failed(Duration::ZERO)), coordinator_driver::now_us());
+            }
         }
     }
 }
 
-/// Attempts one delivery. Returns `Some` if the receiver accepted the message and the log recorded it.
-async fn deliver(leader: &Leader, id: u64) -> Option<()> {
+/// Attempts one delivery. Returns `None` if the channel is gone or the log cannot be written.
+async fn deliver(leader: &Leader, id: u64) -> Option<Attempt> {
     let is_composed =
         |state: &State| Some(state.notifications().channel(id)?.queue.sending.is_some());
     if leader.read(is_composed)? {
@@ -114,10 +143,14 @@ async fn deliver(leader: &Leader, id: u64) -> Option<()> {
             .propose(Command::ComposeMessage(ComposeMessage { channel: id }))
             .await?;
     }
-    let (message, receiver) = leader.read(|state| {
+    let (message, revision, receiver) = leader.read(|state| {
         let channel = state.notifications().channel(id)?;
         let message = channels::message(channel.queue.sending.as_ref()?);
-        Some((message, Receiver::new(state, &leader.cipher, channel)))
+        Some((
+            message,
+            channel.revision,
+            Receiver::new(state, &leader.cipher, channel),
+        ))
     })?;
     let sent = receiver.send(&message).await;
     let outcome = if sent.is_ok() { "delivered" } else { "failed" };
@@ -127,12 +160,23 @@ async fn deliver(leader: &Leader, id: u64) -> Option<()> {
         None => error.to_string(),
     });
     let error = error.map(|error| truncate_with_ellipsis(&error, MAX_ERROR_BYTES));
-    let command =
-        leader.read(|state| record(state.notifications().channel(id)?, message.key, error));
+    let (attempt, command) = leader.read(|state| {
+        let channel = state.notifications().channel(id)?;
+        // A permanent error does not apply to a destination or mail server that was replaced during the attempt.
+        let may_give_up = channel.revision == revision && state.rules() >= OPERATIONS_LEVEL;
+        let (attempt, give_up) = match sent.as_ref().map_err(|error| error.retry) {
+            Ok(()) => (Attempt::Settled, None),
+            Err(Retry::After(delay)) => (Attempt::Failed(delay), None),
+            Err(_) if !may_give_up => (Attempt::Failed(Duration::ZERO), None),
+            Err(Retry::NotThisMessage) => (Attempt::Settled, Some(GiveUp::Message)),
+            Err(Retry::Never) => (Attempt::Settled, Some(GiveUp::Channel(revision))),
+        };
+        Some((attempt, record(channel, message.key, error, give_up)))
+    })?;
     if let Some(command) = command {
         leader.propose(command).await?;
     }
-    sent.ok()
+    Some(attempt)
 }
 
 #[cfg(test)]

@@ -14,6 +14,8 @@ enum Endpoint {
     Accepts,
     Fails,
     Hangs,
+    Throttles(Duration),
+    Rejects(GiveUp),
 }
 
 #[derive(Default)]
@@ -72,9 +74,9 @@ impl Simulation {
         self.state.notifications().channel(id).unwrap()
     }
 
-    fn record(&self, id: u64, error: Option<String>) -> Option<Command> {
+    fn record(&self, id: u64, error: Option<String>, give_up: Option<GiveUp>) -> Option<Command> {
         let key = self.channel(id).queue.sending.as_ref().unwrap().key.clone();
-        record(self.channel(id), key, error)
+        record(self.channel(id), key, error, give_up)
     }
 
     /// Simulates one second of the delivery loop.
@@ -85,13 +87,16 @@ impl Simulation {
             self.apply(Command::ComposeMessage(ComposeMessage { channel: id }));
             let message = self.channel(id).queue.sending.clone().unwrap();
             self.requests.push((id, self.now_s, message));
-            let error = match endpoint(id) {
+            let (attempt, give_up) = match endpoint(id) {
                 Endpoint::Hangs => continue,
-                Endpoint::Fails => Some("answered 503".to_owned()),
-                Endpoint::Accepts => None,
+                Endpoint::Fails => (Attempt::Failed(Duration::ZERO), None),
+                Endpoint::Throttles(delay) => (Attempt::Failed(delay), None),
+                Endpoint::Rejects(give_up) => (Attempt::Settled, Some(give_up)),
+                Endpoint::Accepts => (Attempt::Settled, None),
             };
-            self.pacing.end(id, error.is_none(), now_us);
-            if let Some(command) = self.record(id, error) {
+            let error = (endpoint(id) != Endpoint::Accepts).then(|| "not accepted".to_owned());
+            self.pacing.end(id, attempt, now_us);
+            if let Some(command) = self.record(id, error, give_up) {
                 self.apply(command);
             }
         }
@@ -155,11 +160,13 @@ fn outage_and_failover_lose_nothing_and_delay_no_other_channel() {
     assert_eq!(simulation.messages(down).len(), 1, "retries should match");
     let failure = simulation.channel(down).queue.failure.clone().unwrap();
     assert_eq!(failure.since_us, seconds[0] * SECOND_US);
-    assert!(simulation.record(down, Some(failure.error)).is_none());
+    assert!(simulation.record(down, Some(failure.error), None).is_none());
 
-    simulation
-        .pacing
-        .end(silent, false, simulation.now_s * SECOND_US);
+    simulation.pacing.end(
+        silent,
+        Attempt::Failed(Duration::ZERO),
+        simulation.now_s * SECOND_US,
+    );
     simulation.advance(310, Endpoint::Accepts);
     for id in [down, silent, healthy] {
         simulation.assert_received(id, 0..720);
@@ -205,7 +212,7 @@ fn settings_change_resets_backoff_and_stale_ack_is_ignored() {
     let id = simulation.add_channel("chat");
     simulation.notify(0);
     simulation.advance(600, Endpoint::Fails);
-    let late = simulation.record(id, None).unwrap();
+    let late = simulation.record(id, None, None).unwrap();
     simulation.apply(Command::AllowNetwork(AllowNetwork {
         network: "10.0.0.0/8".to_owned(),
         is_allowed: true,
@@ -216,4 +223,56 @@ fn settings_change_resets_backoff_and_stale_ack_is_ignored() {
     simulation.advance(3, Endpoint::Fails);
     simulation.apply(late);
     assert!(simulation.channel(id).queue.sending.is_some());
+}
+
+#[test]
+fn waits_as_long_as_the_receiver_requests() {
+    let mut simulation = Simulation::default();
+    simulation.add_channel("chat");
+    simulation.notify(0);
+    simulation.advance(1_000, Endpoint::Throttles(Duration::from_secs(400)));
+    let seconds = Vec::from_iter(simulation.requests.iter().map(|request| request.1));
+    assert_eq!(seconds, [3, 403, 803]);
+}
+
+#[test]
+fn rejected_messages_are_sent_once_and_counted_in_the_next() {
+    let mut simulation = Simulation::default();
+    let id = simulation.add_channel("mail");
+    for number in 0..2 {
+        simulation.notify(number);
+        simulation.advance(60, Endpoint::Rejects(GiveUp::Message));
+    }
+    simulation.notify(2);
+    simulation.advance(60, Endpoint::Accepts);
+    let dropped = Vec::from_iter(simulation.requests.iter().map(|request| request.2.dropped));
+    assert_eq!(dropped, [0, 1, 2]);
+    assert_eq!(simulation.channel(id).queue.failure, None);
+}
+
+#[test]
+fn disabled_channel_keeps_its_notices_across_failover_until_it_is_replaced() {
+    let mut simulation = Simulation::default();
+    let id = simulation.add_channel("chat");
+    let Channel {
+        key,
+        target,
+        topics,
+        revision,
+        ..
+    } = simulation.channel(id).clone();
+    simulation.notify(0);
+    simulation.advance(60, Endpoint::Rejects(GiveUp::Channel(revision)));
+    simulation.change_leader();
+    simulation.notify(1);
+    simulation.advance(600, Endpoint::Accepts);
+    assert_eq!(simulation.requests.len(), 1);
+    simulation.apply(Command::SetChannel(SetChannel {
+        key,
+        target,
+        topics,
+        replace: true,
+    }));
+    simulation.advance(5, Endpoint::Accepts);
+    simulation.assert_received(id, 0..2);
 }

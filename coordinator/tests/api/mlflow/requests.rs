@@ -236,3 +236,33 @@ async fn viewer_cannot_write() {
         call_expecting_error(&platform, &viewer, "GET", "no/such/endpoint", json!({})).await;
     assert_eq!(unknown, (404, "ENDPOINT_NOT_FOUND".to_owned()));
 }
+
+#[tokio::test]
+async fn copies_a_version_of_a_model_whose_name_looks_like_a_logged_model_id() {
+    let platform = Platform::start().await;
+    let owner = platform.owner_in_nlp().await;
+    for (name, source) in [("m-bert", "elsewhere"), ("copy", "models:/m-bert/1")] {
+        let new = json!({"name": name, "source": source});
+        call(
+            &platform,
+            &owner,
+            "POST",
+            "registered-models/create",
+            new.clone(),
+        )
+        .await;
+        let created = call(&platform, &owner, "POST", "model-versions/create", new).await;
+        assert_eq!(created["model_version"]["source"], source);
+    }
+}
+
+#[tokio::test]
+async fn multipart_upload_gets_the_status_on_which_clients_fall_back() {
+    let platform = Platform::start().await;
+    let owner = platform.owner_in_nlp().await;
+    let path = "/api/2.0/mlflow-artifacts/mpu/create/0/run/artifacts";
+    let (status, text) = platform
+        .send("POST", path, &owner.secret, b"{}".to_vec())
+        .await;
+    assert_eq!(status, 501, "{text}");
+}

@@ -1,7 +1,7 @@
 //! Single sign-on (SSO) with OpenID Connect: settings, logins and accounts.
 
 use crate::http::TokenCreated;
-use platform_spec::SignOnPolicy;
+use platform_spec::{SignOnPolicy, SsoOptions};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +22,12 @@ pub struct SignOnChange {
     /// Client secret, or empty for none. Omit to keep the stored secret, if the issuer and client id are unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_secret: Option<String>,
+    /// Further settings. Omit to keep the stored ones; a new issuer keeps only `max_unconfirmed_ms`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub options: Option<SsoOptions>,
+    /// Secret of the client for device logins, or empty for none. Omit to keep the secret of an unchanged client.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub device_client_secret: Option<String>,
     /// Check the request and report its effect, but change nothing.
     #[serde(default)]
     pub dry_run: bool,
@@ -33,6 +39,9 @@ pub struct SignOnChanged {
     /// SSO settings. Absent if SSO is disabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sign_on: Option<SignOnPolicy>,
+    /// Further settings. Absent if the coordinator predates them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub options: Option<SsoOptions>,
     /// New state of the accounts whose tenant, role or access changes.
     pub affected: Vec<AccountView>,
 }
@@ -66,6 +75,12 @@ pub struct AccountView {
     pub last_us: u64,
     /// Time at which the SSO provider last confirmed the user's identity.
     pub confirmed_us: u64,
+    /// Time at which all of the user's access is suspended, unless the provider confirms them again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspends_us: Option<u64>,
+    /// Why refreshes have failed since the last confirmation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refresh_error: Option<String>,
 }
 
 /// All SSO accounts.
@@ -114,6 +129,9 @@ pub struct LoginRequest {
     /// Port on 127.0.0.1 where the client listens for the browser redirect. Omit to log in by device code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
+    /// Request no refresh token. Set this for a test: at some providers a new refresh token invalidates the stored one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub online_only: bool,
 }
 
 /// An SSO login that the user has yet to complete in a browser.
@@ -154,4 +172,35 @@ pub struct LoginProgress {
     pub created: Option<TokenCreated>,
     /// Whether the client must increase its polling interval by 5 seconds.
     pub slow_down: bool,
+}
+
+/// Status of a test login.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct SsoTestProgress {
+    /// The result. Absent until the user completes the login.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result: Option<SsoTest>,
+    /// Whether the client must increase its polling interval by 5 seconds.
+    pub slow_down: bool,
+}
+
+/// What the provider says about a user, and the access that a login would give them.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct SsoTest {
+    /// Claims of the ID token, and of the userinfo endpoint if the token lacks the user claim or the groups claim.
+    pub claims: serde_json::Value,
+    /// Groups read from the groups claim.
+    pub groups: Vec<String>,
+    /// The mapped group that decides tenant and role.
+    pub group: Option<String>,
+    /// Tenant of that group.
+    pub tenant: Option<String>,
+    /// Role of that group.
+    pub role: Option<String>,
+    /// User name on the platform. Absent if the login would be rejected.
+    pub user: Option<String>,
+    /// Why the login would be rejected.
+    pub error: Option<String>,
+    /// Suggested fix for the error.
+    pub hint: Option<String>,
 }

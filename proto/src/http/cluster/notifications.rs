@@ -1,5 +1,6 @@
 //! Notification channels and their shared settings.
 
+use platform_spec::MailOAuth;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChannelRequest {
-    /// `slack`, `webhook` or `email`.
+    /// `slack`, `teams`, `webhook` or `email`.
     pub kind: String,
     /// URL of the webhook, or e-mail address.
     pub address: String,
@@ -30,17 +31,18 @@ pub struct ChannelView {
     pub name: String,
     /// `team` for the platform team, or a user with their tenant: `ana@nlp`.
     pub owner: String,
-    /// `slack`, `webhook` or `email`.
+    /// `slack`, `teams`, `webhook` or `email`.
     pub kind: String,
     /// Host of the URL, or the e-mail address.
     pub to: String,
     /// Subscribed topics.
     pub topics: Vec<String>,
-    /// `idle`, `sending`, `failing`, or `no-access` (the owner has lost access, and gets no new notifications).
+    /// `idle`, `sending`, `failing`, `rejected` (the last message was dropped), `disabled` (the destination is gone), or
+    /// `no-access` (the owner has lost access, and gets no new notifications).
     pub state: String,
     /// Number of pending notifications.
     pub waiting: usize,
-    /// Number of notifications dropped because too many awaited delivery. Resets once a message has reported it.
+    /// Number of notifications dropped from a full queue or after a rejection. Resets once a message has reported it.
     pub dropped: u64,
     /// Time of the last delivery, in microseconds since 1970.
     pub delivered_us: Option<u64>,
@@ -84,9 +86,12 @@ pub struct MailServerRequest {
     /// User name, if the server needs a login.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// SMTP password. Stored encrypted and never returned.
+    /// SMTP password, or the client secret with `oauth`. Stored encrypted and never returned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
+    /// Log in with OAuth instead of a password.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oauth: Option<MailOAuth>,
 }
 
 /// The SMTP server of e-mail channels.
@@ -102,6 +107,9 @@ pub struct MailServerView {
     pub from: String,
     /// User name, if the server needs a login.
     pub user: Option<String>,
+    /// The OAuth client, if the login uses one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oauth: Option<MailOAuth>,
 }
 
 /// A change to the private networks that webhooks may reach.

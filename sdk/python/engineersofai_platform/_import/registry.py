@@ -173,7 +173,9 @@ class Registry:
     def _files_of(self, version: Any, origin: str) -> dict[str, Any]:
         """Returns the request fields that locate a version's files and name its run."""
         source = str(version.source or "")
-        id = getattr(version, "model_id", None) or (source[len(_MODEL) :] if source.startswith(_MODEL + "m-") else None)
+        # A registered model's name may look like a logged model's id, but a version or alias follows it.
+        is_logged = source.startswith(_MODEL + "m-") and source.count("/") == 1 and "@" not in source
+        id = getattr(version, "model_id", None) or (source[len(_MODEL) :] if is_logged else None)
         run = self._ids.runs.get(version.run_id or "")
         made_by = {"run_id": run.id if run else None}
         if id and self._models.ensure(id):

@@ -212,6 +212,7 @@ fn notifies_by_email_and_chat_over_tls_without_leaking_secrets() {
         &url("localhost"),
     );
 
+    cli("notifications add bounce --email gone@example.com").expect(0);
     cli("run --tag team=nlp --name <!here>größe -- false").expect(1);
     let mail = eventually("the mail arrives", || mailbox.received().pop());
     assert_eq!(mail["to"][0], "ana@example.com");
@@ -223,6 +224,22 @@ fn notifies_by_email_and_chat_over_tls_without_leaking_secrets() {
     let posted = eventually("the chat message arrives", || chat.received().pop());
     let body = posted["body"].as_str().unwrap();
     assert!(body.contains("run-1 failed: &lt;!here&gt;größe"), "{body}");
+
+    eventually("the rejected mail is dropped", || {
+        let bounce = platform.http().get("/v1/notifications/channels/bounce");
+        (bounce["state"] == "rejected" && bounce["dropped"] == 1).then_some(())
+    });
+
+    let token_url = format!("https://localhost:{}/oauth/token", chat.port());
+    let with_oauth = format!("{set_server} --oauth-token-url {token_url} --oauth-client-id");
+    for (client, code) in [("other", 1), ("mailer", 0)] {
+        with_input(&format!("{with_oauth} {client}"), PASSWORD);
+        cli("notifications test mail").expect(code);
+    }
+    with_input("notifications add teams --teams -", &url("localhost"));
+    cli("notifications test teams").expect(0);
+    let card = chat.received().pop().unwrap().to_string();
+    assert!(card.contains("AdaptiveCard"), "{card}");
 
     let audit = eventually("the delivery is audited", || {
         let audit = cli("audit list --json").expect(0).to_owned();

@@ -18,6 +18,7 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
+from urllib.parse import parse_qsl
 
 KIND, SECRET = sys.argv[1:]
 FOLDER = Path(KIND)
@@ -46,6 +47,9 @@ class Webhook(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["content-length"])).decode()
+        if self.path == "/oauth/token":
+            self.issue_token(dict(parse_qsl(body)))
+            return
         signed = f"{self.headers['webhook-id']}.{self.headers['webhook-timestamp']}.{body}"
         digest = hmac.digest(base64.b64decode(SECRET.removeprefix("whsec_")), signed.encode(), "sha256")
         is_signed = self.headers["webhook-signature"] == "v1," + base64.b64encode(digest).decode()
@@ -56,9 +60,25 @@ class Webhook(BaseHTTPRequestHandler):
         self.send_response_only(int(answer))
         self.end_headers()
 
+    def issue_token(self, form: dict[str, str]) -> None:
+        """Derives the access token from the client's credentials, so that the mail server can check them."""
+        token = json.dumps({"access_token": "{grant_type}:{client_id}:{client_secret}".format(**form)}).encode()
+        self.send_response_only(200)
+        self.send_header("content-length", str(len(token)))
+        self.end_headers()
+        self.wfile.write(token)
+
 
 class Mailbox:
+    async def auth_XOAUTH2(self, _server: object, arguments: list[str]) -> object:
+        from aiosmtpd.smtp import AuthResult
+
+        expected = f"user=ml\x01auth=Bearer client_credentials:mailer:{SECRET}\x01\x01"
+        return AuthResult(success=base64.b64decode(arguments[1]).decode() == expected, handled=False)
+
     async def handle_DATA(self, _server: object, _session: object, envelope: Any) -> str:
+        if envelope.rcpt_tos == ["gone@example.com"]:
+            return "550 no such mailbox"
         message = email.message_from_bytes(envelope.content, policy=email.policy.default)
         record(to=envelope.rcpt_tos, subject=message["subject"], text=message.get_content())
         return "250 OK"

@@ -246,6 +246,7 @@ impl Player {
             policy_version: self.state.policy().version,
             settings: serde_json::from_value(settings).unwrap(),
             sealed_secret: None,
+            extension: None,
         }));
         self.import();
     }

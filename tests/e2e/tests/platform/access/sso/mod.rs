@@ -142,7 +142,11 @@ impl SsoFixture {
 
     /// Runs `platform login` and calls `open_url` with the URL that it prints.
     fn login(&self, flag: &str, open_url: impl FnOnce(&str)) -> CommandOutput {
-        let mut login = self.on_laptop(&["login", "--json", "--url", &self.platform.url(), flag]);
+        let login = self.on_laptop(&["login", "--json", "--url", &self.platform.url(), flag]);
+        Self::interact(login, open_url)
+    }
+
+    fn interact(mut login: Command, open_url: impl FnOnce(&str)) -> CommandOutput {
         let mut login = login
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -384,4 +388,98 @@ fn access_tracks_group_changes_provider_outage_and_user_removal() {
     let shown = sso.admin(&format!("runs show {run} --json --token {token}"));
     assert!(shown.expect(0).contains("\"ana\""));
     assert_eq!(nightly(&sso)["owner"], "bob");
+}
+
+#[test]
+fn test_login_shows_claims_and_role_and_changes_nothing() {
+    let Some(mut sso) = SsoFixture::start() else {
+        return;
+    };
+    sso.set_user("2", "eve", &["sales"]);
+    assert!(
+        sso.admin("sso set --auth-param state=x")
+            .stderr
+            .contains("reserved")
+    );
+    assert!(
+        sso.admin("sso set --max-unconfirmed 1m")
+            .stderr
+            .contains("out of range")
+    );
+    sso.admin("sso set --auth-param ui_locales=pt").expect(0);
+    let test = |subject: &str| {
+        let mut command = sso
+            .platform
+            .command(&["sign-on", "test", "--browser", "--json"]);
+        command.env_remove("DISPLAY").env_remove("WAYLAND_DISPLAY");
+        SsoFixture::interact(command, |url| {
+            assert!(
+                url.contains("ui_locales=pt") && !url.contains("offline"),
+                "{url}"
+            );
+            let mut browser = Browser::default();
+            let callback = browser.authorize(url, subject);
+            let laptop = browser.redirect_target(&callback);
+            browser.get(&laptop);
+        })
+    };
+    let ana = test("1").json();
+    assert_eq!(identity(&ana), "ana nlp member");
+    assert_eq!(ana["claims"]["email"], "Ana@corp.example");
+    let eve: Value = serde_json::from_str(test("2").expect(5)).unwrap();
+    assert_eq!(
+        (&eve["groups"], &eve["role"]),
+        (&json!(["sales"]), &Value::Null)
+    );
+    assert_eq!(
+        sso.admin("sso accounts --json").json()["accounts"],
+        json!([])
+    );
+}
+
+#[test]
+fn device_client_login_is_suspended_by_ambiguous_errors_and_ended_by_revocation() {
+    let Some(sso) = SsoFixture::start() else {
+        return;
+    };
+    sso.admin("sso set --device-client-id terminal").expect(0);
+    let confirm = |url: &str| drop(Browser::default().submit_provider_forms(url, "1"));
+    sso.login("--device", confirm).expect(0);
+    let token = sso.admin("tokens create --user ana --tenant nlp --quiet");
+    let works = || {
+        sso.admin(&format!("whoami --token {}", token.expect(0)))
+            .code
+            == 0
+    };
+    let account = || sso.platform.http().get("/v1/accounts")["accounts"][0].clone();
+    let response = sso.platform.folder().join("people.json.token");
+    let respond = |status: u16, body: Value| {
+        let new = response.with_extension("new");
+        fs::write(&new, json!([status, body]).to_string()).unwrap();
+        fs::rename(new, &response).unwrap();
+    };
+
+    // Auth0, after the client secret was changed.
+    respond(401, json!({"error": "access_denied"}));
+    sso.admin("sso set --token-ttl 2s").expect(0);
+    eventually("the error is shown", || {
+        account()["refresh_error"].is_string().then_some(())
+    });
+    assert!(works());
+
+    // Dex, for a person who is missing from LDAP.
+    respond(500, json!({"error": "invalid_request"}));
+    eventually("the token is suspended", || (!works()).then_some(()));
+    fs::remove_file(&response).unwrap();
+    eventually("the device client refreshes", || works().then_some(()));
+
+    // Dex, for a refresh token that is no longer valid.
+    respond(
+        400,
+        json!({"error": "invalid_request", "error_description": "Refresh token expired."}),
+    );
+    eventually("access ends", || {
+        (account()["active"] == false).then_some(())
+    });
+    assert!(!works());
 }
