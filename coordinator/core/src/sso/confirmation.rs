@@ -8,7 +8,8 @@ impl State {
     /// Gives existing accounts the full limit after the upgrade that introduces it.
     pub(crate) fn start_confirmation_limit(&mut self, level: u32) {
         if self.rules() < OPERATIONS_LEVEL && level >= OPERATIONS_LEVEL {
-            self.directory.limited_since_us = self.accounts().next().map(|_| self.time_us);
+            let has_accounts = !self.directory.accounts.is_empty();
+            self.directory.limited_since_us = has_accounts.then_some(self.time_us);
         }
     }
 
