@@ -27,6 +27,7 @@ use coordinator_services::agents::sessions;
 use coordinator_services::archive::Archive;
 use coordinator_services::blobs::bucket::BucketSetting;
 pub use coordinator_services::blobs::bucket::FilesConfig;
+use coordinator_services::blobs::direct::DirectTransfers;
 use coordinator_services::blobs::{Blobs, Replication};
 use coordinator_services::credentials::encryption::{self, SecretCipher};
 use coordinator_services::credentials::member::{self, Member};
@@ -189,6 +190,7 @@ pub async fn start(
         run_tokens,
         driver: driver.clone(),
         tracking,
+        direct: DirectTransfers::new(blobs.clone()),
         blobs,
         replication: Arc::clone(&replication),
         agent_sessions,
@@ -206,6 +208,10 @@ pub async fn start(
             .run_until_cancelled(Box::pin(replication.run()))
             .await;
     });
+    let sweep = shutdown
+        .clone()
+        .run_until_cancelled_owned(Arc::clone(&app.direct).sweep());
+    background.spawn(async move { sweep.await.unwrap_or_default() });
     let weekly_reports = shutdown
         .clone()
         .run_until_cancelled_owned(post_weekly(app.clone()));

@@ -26,3 +26,6 @@ pub const AGENT_PROTOCOL_VERSION: u32 = 1;
 
 /// Metadata key of a gRPC error which says that the coordinator is up, but cannot reach the store that has a file.
 pub const STORE_OUTAGE_HEADER: &str = "platform-store-outage";
+
+/// Metadata of a `GetBlob` response that starts at the requested offset. Older coordinators ignore the offset.
+pub const BLOB_OFFSET_HEADER: &str = "platform-blob-offset";

@@ -8,6 +8,7 @@ mod connector;
 mod error;
 mod join;
 mod tls;
+pub mod transfer;
 mod unauthenticated;
 mod unix_socket;
 

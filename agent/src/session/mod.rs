@@ -2,6 +2,7 @@
 //!
 //! This module is transport only. The core decides whether a coordinator is stale and its stream must be closed.
 
+mod blob_server;
 pub(crate) mod convert;
 pub(crate) mod transfer;
 

@@ -1,5 +1,6 @@
 //! Blob and journal transfers. They use a separate connection so that large uploads never delay heartbeats.
 
+use super::blob_server::GrpcBlobServer;
 use super::convert::key_to_wire;
 use super::{CoordinatorChannel, connect};
 use crate::config::{AgentConfig, AgentError};
@@ -10,8 +11,9 @@ use agent_journal::Appended;
 use agent_runtime::attempt::secrets::SecretSource;
 use agent_runtime::attempt::{LaunchFailure, journal};
 use agent_runtime::cache::blobs::{BlobSource, FetchError, has_hash};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt as _};
 use platform_proto::agent as wire;
+use platform_transport::transfer::{BucketClient, Sink, TransferFailure, download, upload_direct};
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -20,10 +22,9 @@ use std::time::{Duration, Instant};
 use tonic::Code;
 
 const CHUNK_BYTES: usize = 1 << 20;
-/// How long to retry downloads, so that a leader election does not fail a launch and count against the node.
+/// How long to retry for secrets, so that a leader election does not fail a launch and count against the node.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-const OUTAGE_RETRY_DELAY: Duration = Duration::from_secs(3);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TransferError {
@@ -74,12 +75,14 @@ fn classify_status(status: &tonic::Status) -> TransferError {
 #[derive(Debug, Clone)]
 pub(crate) struct TransferClient {
     channel: CoordinatorChannel,
+    bucket: BucketClient,
 }
 
 impl TransferClient {
     pub(crate) fn new(config: &AgentConfig) -> Result<Self, AgentError> {
         Ok(Self {
             channel: connect(config)?,
+            bucket: BucketClient::default(),
         })
     }
 
@@ -162,8 +165,25 @@ impl TransferClient {
 
     pub(crate) async fn put(&self, sha256: String, file: File) -> Result<(), TransferError> {
         let _crash_point = agent_host::crash_points::around("send", "blob");
+        let (server, file) = (GrpcBlobServer(&self.channel), Arc::new(file));
+        match upload_direct(&server, &self.bucket, &sha256, &file, &|_| {})
+            .boxed()
+            .await
+        {
+            Ok(true) => Ok(()),
+            Ok(false) => self.put_through_coordinator(sha256, file).await,
+            Err(TransferFailure::Rejected(status)) => Err(classify_status(&status)),
+            Err(TransferFailure::Unavailable(reason)) => Err(TransferError::Unavailable(reason)),
+            Err(TransferFailure::Disk(error)) => Err(error.into()),
+        }
+    }
+
+    async fn put_through_coordinator(
+        &self,
+        sha256: String,
+        file: Arc<File>,
+    ) -> Result<(), TransferError> {
         let file_to_verify = file.try_clone()?;
-        let file = Arc::new(file);
         let expected_sha256 = sha256.clone();
         // Reading one chunk ahead is enough to saturate the connection.
         let (chunks, stream) = tokio::sync::mpsc::channel(2);
@@ -231,32 +251,25 @@ async fn wait_for_retry(status: &tonic::Status, last_progress: Instant) -> bool 
 }
 
 impl TransferClient {
-    /// Streams a blob into `sink`, skipping the first `written` bytes.
-    async fn resume_download(
+    async fn fetch(
         &self,
+        bucket: Option<&BucketClient>,
         sha256: &str,
-        written: &mut usize,
-        sink: &mut (dyn FnMut(&[u8]) -> io::Result<()> + Send),
-    ) -> Result<io::Result<()>, tonic::Status> {
+        sink: Sink<'_>,
+    ) -> Result<io::Result<()>, FetchError> {
         let _crash_point = agent_host::crash_points::around("ask for", "a blob");
-        let request = wire::GetBlobRequest {
-            sha256: sha256.to_owned(),
-        };
-        let response = self.channel.client().get_blob(request).await;
-        let mut stream = response
-            .inspect_err(|status| self.channel.fail_over_if_unavailable(status))?
-            .into_inner();
-        let mut skip = *written;
-        while let Some(chunk) = stream.message().await? {
-            let skipped = skip.min(chunk.content.len());
-            skip -= skipped;
-            let fresh = &chunk.content[skipped..];
-            if let Err(error) = sink(fresh) {
-                return Ok(Err(error));
+        let reason = match download(&GrpcBlobServer(&self.channel), bucket, sha256, 0, sink).await {
+            Ok(()) => return Ok(Ok(())),
+            Err(TransferFailure::Disk(error)) => return Ok(Err(error)),
+            Err(TransferFailure::Rejected(status)) if status.code() == Code::NotFound => {
+                return Err(FetchError::Missing(sha256.to_owned()));
             }
-            *written += fresh.len();
-        }
-        Ok(Ok(()))
+            Err(TransferFailure::Rejected(status)) => status.message().to_owned(),
+            Err(TransferFailure::Unavailable(reason)) => reason,
+        };
+        Err(FetchError::Unavailable(format!(
+            "download failed: {reason}"
+        )))
     }
 }
 
@@ -312,44 +325,16 @@ impl BlobSource for TransferClient {
     fn read<'a>(
         &'a self,
         sha256: &'a str,
-        sink: &'a mut (dyn FnMut(&[u8]) -> io::Result<()> + Send),
+        sink: Sink<'a>,
     ) -> BoxFuture<'a, Result<io::Result<()>, FetchError>> {
-        Box::pin(async move {
-            let failed = |status: tonic::Status| match status.code() {
-                Code::NotFound => FetchError::Missing(sha256.to_owned()),
-                _ => FetchError::Unavailable(format!(
-                    "download failed: {:?}: {}",
-                    status.code(),
-                    status.message()
-                )),
-            };
-            // If a coordinator fails mid-download, resume from another. Blobs are identical on all of them.
-            let (mut written, mut last_progress) = (0, Instant::now());
-            loop {
-                let before = written;
-                let status = match self.resume_download(sha256, &mut written, sink).await {
-                    Ok(outcome) => return Ok(outcome),
-                    Err(status) => status,
-                };
-                if written > before {
-                    last_progress = Instant::now();
-                }
-                // Wait for as long as the store is down. Another node would fail too, and so would every queued run.
-                if status
-                    .metadata()
-                    .contains_key(platform_proto::STORE_OUTAGE_HEADER)
-                {
-                    tracing::warn!(
-                        sha256,
-                        cause = status.message(),
-                        "waiting for the file store"
-                    );
-                    tokio::time::sleep(OUTAGE_RETRY_DELAY).await;
-                    last_progress = Instant::now();
-                } else if !wait_for_retry(&status, last_progress).await {
-                    return Err(failed(status));
-                }
-            }
-        })
+        Box::pin(self.fetch(Some(&self.bucket), sha256, sink))
+    }
+
+    fn reread<'a>(
+        &'a self,
+        sha256: &'a str,
+        sink: Sink<'a>,
+    ) -> BoxFuture<'a, Result<io::Result<()>, FetchError>> {
+        Box::pin(self.fetch(None, sha256, sink))
     }
 }

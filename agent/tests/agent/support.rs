@@ -270,6 +270,20 @@ impl AgentService for FakeCoordinator {
         Ok(Response::new(Box::pin(tokio_stream::iter(chunks))))
     }
 
+    async fn locate_blob(
+        &self,
+        _: Request<wire::LocateBlobRequest>,
+    ) -> Result<Response<wire::LocateBlobResponse>, Status> {
+        Err(Status::unimplemented("like an older coordinator"))
+    }
+
+    async fn upload_blob(
+        &self,
+        _: Request<wire::UploadBlobRequest>,
+    ) -> Result<Response<wire::UploadBlobResponse>, Status> {
+        Err(Status::unimplemented("like an older coordinator"))
+    }
+
     async fn visit(
         &self,
         _: Request<Streaming<wire::Outward>>,

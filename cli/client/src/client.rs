@@ -10,6 +10,7 @@ use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, StreamBody, combinators::UnsyncBoxBody};
 use hyper::body::{Frame, Incoming};
 use platform_proto::http::{ErrorBody, IDEMPOTENCY_KEY};
+use platform_transport::transfer::BucketClient;
 use platform_transport::{
     Backoff, HttpClient, RequestError, SERVER_NAME, anonymous_client_config, connector,
 };
@@ -48,12 +49,15 @@ pub struct Client {
     base: String,
     endpoint: Endpoint,
     timeout: Duration,
+    pub(crate) bucket: BucketClient,
 }
 
 /// A request body that can be sent again on retry.
 #[derive(Clone)]
 pub enum Payload {
     Empty,
+    /// No body. Requests the response from this byte onwards.
+    RangeFrom(u64),
     Memory {
         content_type: &'static str,
         bytes: Bytes,
@@ -94,6 +98,7 @@ impl Client {
             base,
             endpoint,
             timeout,
+            bucket: BucketClient::default(),
         })
     }
 
@@ -215,6 +220,16 @@ impl Client {
             .into_body())
     }
 
+    /// Requests the bytes from `offset` onwards. An older server responds with all of them, and status 200.
+    pub(crate) async fn get_from(
+        &self,
+        path: &str,
+        offset: u64,
+    ) -> Result<Response<Incoming>, Failure> {
+        self.send_with_retry(Method::GET, path, Payload::RangeFrom(offset), None)
+            .await
+    }
+
     pub async fn has_blob(&self, sha256: &str) -> Result<bool, Failure> {
         match self
             .send_with_retry(
@@ -232,7 +247,11 @@ impl Client {
     }
 
     /// Uploads a blob. Blobs are content-addressed, so the upload is idempotent.
-    pub async fn put_blob(&self, sha256: &str, payload: Payload) -> Result<(), Failure> {
+    pub(crate) async fn put_through_coordinator(
+        &self,
+        sha256: &str,
+        payload: Payload,
+    ) -> Result<(), Failure> {
         let response = self
             .send_with_retry(
                 Method::PUT,
@@ -317,7 +336,10 @@ impl Client {
             request = request.header(IDEMPOTENCY_KEY, key);
         }
         match payload {
-            Payload::Empty => {}
+            Payload::Empty | Payload::RangeFrom(0) => {}
+            Payload::RangeFrom(offset) => {
+                request = request.header(header::RANGE, format!("bytes={offset}-"))
+            }
             Payload::Memory { content_type, .. } => {
                 request = request.header(header::CONTENT_TYPE, *content_type)
             }
@@ -472,7 +494,7 @@ fn third_party_error_message(response: &[u8]) -> Option<String> {
 
 fn body(payload: &Payload) -> Body {
     match payload {
-        Payload::Empty => Full::new(Bytes::new())
+        Payload::Empty | Payload::RangeFrom(_) => Full::new(Bytes::new())
             .map_err(|never| match never {})
             .boxed_unsync(),
         Payload::Memory { bytes, .. } => Full::new(bytes.clone())

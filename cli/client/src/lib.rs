@@ -1,6 +1,7 @@
 //! The API client of the command line, its configuration, and the parsers of option values.
 
 mod authority;
+pub mod blobs;
 pub mod checksum;
 pub mod client;
 pub mod config;

@@ -225,12 +225,15 @@ impl HttpDestination<'_> {
                 ))
             })?
             .len();
+        let bar = self.printer.byte_bar(size_bytes, "uploading");
+        let progress_bar = bar.clone();
         let payload = Payload::File {
             file: Arc::new(file),
             size_bytes,
-            progress: Arc::new(|_| {}),
+            progress: Arc::new(move |sent| progress_bar.set_position(sent)),
         };
-        self.client.put_blob(address, payload).await?;
+        self.client.put_blob(self.printer, address, payload).await?;
+        bar.finish_and_clear();
         self.sent.files += 1;
         Ok(())
     }

@@ -10,13 +10,13 @@ use crate::request::Args;
 use crate::runs::{self, RunRef, find};
 use crate::{logged_models, traces};
 use axum::Json;
-use axum::body::Body;
 use axum::extract::{Path, Request};
-use axum::http::{HeaderName, header};
+use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use coordinator_api::server::media_types::media_type;
 use coordinator_api::server::{ApiError, App, Call};
 use coordinator_api::tracking::changes::Resource;
+use coordinator_api::tracking::ranges::serve_blob;
 use coordinator_tracking::check_not_log;
 use futures::TryStreamExt as _;
 use platform_spec::MAX_BLOB_BYTES;
@@ -87,30 +87,35 @@ fn last_param(params: Vec<(String, String)>) -> String {
 /// GET mlflow-artifacts/artifacts/PATH. Downloads a file of a run, logged model or trace.
 pub async fn read(
     call: Call,
+    headers: HeaderMap,
     Path(params): Path<Vec<(String, String)>>,
 ) -> Result<Response, MlflowError> {
     let path = last_param(params);
     let target = ArtifactPath::parse(&path)?.ok_or_else(|| file_not_found(&path))?;
     resource(&call, &target.owner).await?;
-    send(&call.app, &target).await
+    send(&call.app, &target, &headers).await
 }
 
-async fn send(app: &App, target: &ArtifactPath) -> Result<Response, MlflowError> {
+async fn send(
+    app: &App,
+    target: &ArtifactPath,
+    request: &HeaderMap,
+) -> Result<Response, MlflowError> {
     let mut files = files_of(app, &target.owner).await?.into_iter();
     let file = files.find(|file| file.path == target.path);
     let file = file.ok_or_else(|| file_not_found(&target.path))?;
-    let bytes = app.blobs.get(&file.sha256).await?;
+    let content = serve_blob(app, &file.sha256, file.size_bytes, request).await?;
+    if !content.status().is_success() {
+        return Ok(content);
+    }
     let name = file.path.rsplit('/').next().unwrap_or_default();
     let headers = [
-        (header::CONTENT_LENGTH, file.size_bytes.to_string()),
         (header::CONTENT_TYPE, media_type(name).to_owned()),
         (header::CONTENT_DISPOSITION, attachment(name)),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),
         (header::CONTENT_SECURITY_POLICY, "sandbox".to_owned()),
     ];
-    let headers: [(HeaderName, String); 5] = headers;
-    let body = Body::from_stream(bytes.map_err(std::io::Error::other));
-    Ok((headers, body).into_response())
+    Ok((headers, content).into_response())
 }
 
 /// Builds a `Content-Disposition` value that is safe for any file name.
@@ -184,12 +189,15 @@ pub async fn list_for_run(Args(call, args): Args<RunPath>) -> Result<Json<Value>
 }
 
 /// GET /get-artifact. Serves a run's artifact to a browser.
-pub async fn download(Args(call, args): Args<RunPath>) -> Result<Response, MlflowError> {
+pub async fn download(
+    headers: HeaderMap,
+    Args(call, args): Args<RunPath>,
+) -> Result<Response, MlflowError> {
     check_relative(&args.path)?;
     let run = find(&call, args.run.id()?).await?.run;
     let target = ArtifactPath {
         owner: Owner::Run(run),
         path: args.path,
     };
-    send(&call.app, &target).await
+    send(&call.app, &target, &headers).await
 }

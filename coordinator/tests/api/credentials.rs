@@ -111,7 +111,7 @@ impl Founder {
     async fn as_agent(&self, caller: &Caller) -> Code {
         let sha256 = MISSING_BLOB.to_owned();
         let mut client = AgentServiceClient::new(self.channel(caller));
-        let result = client.get_blob(GetBlobRequest { sha256 }).await;
+        let result = client.get_blob(GetBlobRequest { sha256, offset: 0 }).await;
         result.err().map_or(Code::Ok, |status| status.code())
     }
 

@@ -616,6 +616,20 @@ pub fn table(policy: &Value) -> Vec<AccessRow> {
         ("GET", "/v1/models", "", none(), Anyone(Viewer)),
         ("GET", "/v1/models/{name}", "", none(), Anyone(Viewer)),
         ("GET", "/v1/blobs/{sha256}", "", none(), Tenant(Viewer)),
+        (
+            "GET",
+            "/v1/blobs/{sha256}/location",
+            "",
+            none(),
+            Tenant(Viewer),
+        ),
+        (
+            "POST",
+            "/v1/blobs/{sha256}/upload",
+            "",
+            json!({"size_bytes": 1}),
+            Anyone(Member),
+        ),
         ("HEAD", "/v1/blobs/{sha256}", "", none(), Tenant(Viewer)),
         ("GET", "/v1/deployments", "", none(), Anyone(Viewer)),
         (

@@ -12,6 +12,7 @@ mod runs;
 mod serving;
 mod support;
 mod tracking;
+mod transfers;
 
 pub use access::*;
 pub use cluster::*;
@@ -20,6 +21,7 @@ pub use runs::*;
 pub use serving::*;
 pub use support::*;
 pub use tracking::*;
+pub use transfers::*;
 
 pub use platform_spec::checkpoints::{CheckpointView, ResumeView};
 pub use platform_spec::outputs::{

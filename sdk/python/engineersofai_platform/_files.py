@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
+import io
 import os
 
 from ._client.api import ApiClient, Unavailable
+from ._client.blobs import MAX_ATTEMPTS
 from ._errors import PlatformError, reason
 from ._tracking.artifacts import clean_name
 from ._tracking.journal import sha256_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Union
-
-# Maximum attempts per download.
-MAX_ATTEMPTS = 3
+    from typing import Any, BinaryIO, Union
 
 
 class Artifact:
@@ -34,10 +34,10 @@ class Artifact:
     def read_bytes(self) -> bytes:
         """Downloads and returns the content."""
         with ApiClient() as api_client:
-            content = api_client.fetch(f"/v1/blobs/{self.sha256}")
-        if hashlib.sha256(content).hexdigest() != self.sha256:
-            raise PlatformError(f"{self.path} failed its checksum; try again")
-        return content
+            content = io.BytesIO()
+            if not api_client.download(self.sha256, self.size, content, self.path):
+                raise PlatformError(f"{self.path} failed its checksum; try again")
+        return content.getvalue()
 
     def read_text(self, encoding: str = "utf-8") -> str:
         """Downloads and decodes the content."""
@@ -48,30 +48,50 @@ class Artifact:
 
 
 def fetch(api_client: ApiClient, file: Artifact, folder: str) -> str:
-    """Downloads a file into `folder` atomically, and returns its path."""
+    """Downloads a file into `folder` atomically, and returns its path. Resumes an interrupted download."""
     path = os.path.join(folder, *clean_name(file.path).split("/"))
-    temporary = f"{path}.{os.urandom(4).hex()}.part"
     try:
+        if os.path.isfile(path) and os.path.getsize(path) == file.size and sha256_of(path) == file.sha256:
+            return path
         os.makedirs(os.path.dirname(path) or ".", exist_ok=True)
-        with open(temporary, "w+b") as writer:
-            for left in reversed(range(MAX_ATTEMPTS)):
-                try:
-                    api_client.fetch(f"/v1/blobs/{file.sha256}", writer)
-                except Unavailable:
-                    if left == 0:
-                        raise
-                    continue
-                writer.flush()
-                if sha256_of(temporary) == file.sha256:
-                    break
-                if left == 0:
+        partial, is_resumable = _open_partial(path)
+        with partial:
+            try:
+                if not api_client.download(file.sha256, file.size, partial, file.path):
                     raise PlatformError(
                         f"{file.path} failed its checksum {MAX_ATTEMPTS} times; the download was discarded"
                     )
-        os.replace(temporary, path)
+            except BaseException as error:
+                if not (is_resumable and partial.tell() and isinstance(error, (Unavailable, KeyboardInterrupt))):
+                    _close_unless_locked(partial, is_resumable)
+                    os.unlink(partial.name)
+                raise
+            _close_unless_locked(partial, is_resumable)
+            os.replace(partial.name, path)
         return path
     except OSError as error:
         raise PlatformError(f"cannot write {path} ({reason(error)}); choose a writable folder") from error
-    finally:
-        if os.path.exists(temporary):
-            os.unlink(temporary)
+
+
+def _open_partial(path: str) -> tuple[BinaryIO, bool]:
+    """Locks the partial file for `path`, which the CLI uses too. If that fails, returns a private file and False."""
+    folder, name = os.path.split(path)
+    shared = os.path.join(folder, f".{hashlib.sha256(os.fsencode(name)).hexdigest()}.partial")
+    with contextlib.suppress(ImportError, OSError), contextlib.ExitStack() as on_failure:
+        import fcntl
+
+        file = on_failure.enter_context(
+            open(shared, "a+b", opener=lambda name, flags: os.open(name, flags | os.O_NOFOLLOW, 0o666))
+        )
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        # The previous holder of the lock may have renamed the file since it was opened.
+        if os.path.samestat(os.fstat(file.fileno()), os.stat(shared)):
+            on_failure.pop_all()
+            return file, True
+    return open(f"{shared}-{os.urandom(4).hex()}", "x+b"), False
+
+
+def _close_unless_locked(partial: BinaryIO, is_locked: bool) -> None:
+    """Prepares to rename or delete a file. Windows needs it closed, but a lock must be held until afterwards."""
+    if not is_locked:
+        partial.close()

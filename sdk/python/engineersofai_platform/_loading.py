@@ -141,14 +141,16 @@ def _cached(api_client: ApiClient, name: str, view: dict[str, Any]) -> str:
     folder = os.path.join(models, hashlib.sha256(content.encode()).hexdigest()[:32])
     if os.path.isdir(folder):
         return folder
-    incoming = f"{folder}.part-{os.urandom(4).hex()}"
+    private = f"{folder}.part-{os.urandom(4).hex()}"
     try:
         os.makedirs(models, mode=0o700, exist_ok=True)
-        with _file_lock(folder + ".lock"):
+        with _file_lock(folder + ".lock") as is_locked:
             # Check again: another process may have downloaded the model while this one waited for the lock.
             if not os.path.isdir(folder):
                 _remove_old(models)
-                os.mkdir(incoming, mode=0o700)
+                # Only the holder of the lock may continue the download of an earlier process.
+                incoming = f"{folder}.part-shared" if is_locked else private
+                os.makedirs(incoming, mode=0o700, exist_ok=True)
                 for file in files:
                     fetch(api_client, file, incoming)
                 os.rename(incoming, folder)
@@ -160,21 +162,22 @@ def _cached(api_client: ApiClient, name: str, view: dict[str, Any]) -> str:
                 "space"
             ) from error
     finally:
-        shutil.rmtree(incoming, ignore_errors=True)
+        shutil.rmtree(private, ignore_errors=True)
     return folder
 
 
 @contextlib.contextmanager
-def _file_lock(path: str) -> Iterator[None]:
-    """Holds an exclusive file lock. Continues without it if locking is unsupported."""
+def _file_lock(path: str) -> Iterator[bool]:
+    """Holds an exclusive file lock. Yields False if locking is unsupported."""
     with open(path, "wb") as file:
         try:
             import fcntl
 
             fcntl.flock(file.fileno(), fcntl.LOCK_EX)
+            is_locked = True
         except (ImportError, OSError):
-            pass
-        yield
+            is_locked = False
+        yield is_locked
 
 
 def _remove_old(models: str) -> None:

@@ -34,6 +34,16 @@ pub trait BlobSource: Send + Sync + std::fmt::Debug + 'static {
         sha256: &'a str,
         sink: &'a mut (dyn FnMut(&[u8]) -> io::Result<()> + Send),
     ) -> BoxFuture<'a, Result<io::Result<()>, FetchError>>;
+
+    /// Like [`Self::read`], after a checksum mismatch. Lets the source verify its copy, so that a damaged blob is
+    /// reported as missing instead of counting against the node.
+    fn reread<'a>(
+        &'a self,
+        sha256: &'a str,
+        sink: &'a mut (dyn FnMut(&[u8]) -> io::Result<()> + Send),
+    ) -> BoxFuture<'a, Result<io::Result<()>, FetchError>> {
+        self.read(sha256, sink)
+    }
 }
 
 /// Handle to a cached blob, which prevents its eviction.
@@ -178,18 +188,26 @@ impl BlobCache {
     async fn download(&self, sha256: &str) -> Result<(), LaunchFailure> {
         let temporary = self.folder.join(format!("{sha256}.part"));
         let storage = |error: io::Error| storage_failure(&temporary, &error);
-        let mut file = fs::File::create(&temporary).map_err(storage)?;
-        let mut hasher = Sha256::new();
-        let outcome = {
+        let mut is_retry = false;
+        let (file, actual, outcome) = loop {
+            let mut file = fs::File::create(&temporary).map_err(storage)?;
+            let mut hasher = Sha256::new();
             let mut sink = |chunk: &[u8]| {
                 hasher.update(chunk);
                 file.write_all(chunk)
             };
-            self.source.read(sha256, &mut sink).await
+            let outcome = match is_retry {
+                false => self.source.read(sha256, &mut sink).await,
+                true => self.source.reread(sha256, &mut sink).await,
+            };
+            let actual = hex::encode(hasher.finalize());
+            if is_retry || actual == sha256 || !matches!(outcome, Ok(Ok(()))) {
+                break (file, actual, outcome);
+            }
+            is_retry = true;
         };
         let failure = match outcome {
             Ok(Ok(())) => {
-                let actual = hex::encode(hasher.finalize());
                 if actual == sha256 {
                     let _crash_point = agent_host::crash_points::around("persist", "a blob");
                     // Sync before renaming, so that the content matches the hash in the file name even after a power

@@ -5,14 +5,13 @@ use super::attach;
 use cap_std::ambient_authority;
 use cap_std::fs::{Dir, OpenOptions};
 use clap::Subcommand;
-use cli_client::{Client, describe_transport_error, parse};
+use cli_client::{Client, blobs, parse};
 use cli_output::failure::{Failure, Outcome, exit, on_path};
 use cli_output::{Printer, amounts};
 use cli_project::pack;
-use http_body_util::BodyExt;
 use platform_proto::http::{Artifact, HeldOutputs, RunView, TrackedRun};
 use sha2::{Digest, Sha256};
-use std::io::Write;
+use std::fs::TryLockError;
 use std::path::{Path, PathBuf};
 
 /// `platform artifacts`.
@@ -220,7 +219,11 @@ async fn download(
         "fetching",
     );
     for file in &selected {
-        fetch(client, &root, file, |bytes| bar.inc(bytes)).await?;
+        let before = bar.position();
+        fetch(client, printer, &root, file, |bytes| {
+            bar.set_position(before + bytes)
+        })
+        .await?;
     }
     bar.finish_and_clear();
     printer.result(&selected, |_| {
@@ -285,12 +288,13 @@ fn select_artifacts<'a>(
     Ok(found)
 }
 
-/// Downloads an artifact into `root` and verifies its checksum.
+/// Downloads an artifact into `root` and verifies its checksum. Resumes the download of an earlier command.
 pub async fn fetch(
     client: &Client,
+    printer: &Printer,
     root: &Dir,
     file: &Artifact,
-    progress: impl Fn(u64),
+    progress: impl Fn(u64) + Send + Sync,
 ) -> Result<(), Failure> {
     let path = Path::new(&file.path);
     let write_error =
@@ -304,40 +308,40 @@ pub async fn fetch(
     let name = path
         .file_name()
         .ok_or_else(|| Failure::error(format!("invalid file name `{}`", file.path)))?;
+    if root
+        .symlink_metadata(path)
+        .is_ok_and(|found| found.is_file() && found.len() == file.size_bytes)
+        && let Ok(existing) = root.open(path)
+        && blobs::has_content(&existing.into_std(), file, &progress)
+    {
+        return Ok(());
+    }
     // Name the temporary file by a hash, because the real name plus a suffix could exceed the file name limit.
     let partial = path.with_file_name(format!(
         ".{}.partial",
         hex::encode(Sha256::digest(name.as_encoded_bytes()))
     ));
-    let mut output = root
-        .open_with(
-            &partial,
-            OpenOptions::new().write(true).create(true).truncate(true),
-        )
-        .map_err(write_error)?;
-    let mut body = client.stream(&format!("/v1/blobs/{}", file.sha256)).await?;
-    let mut digest = Sha256::new();
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| {
-            Failure::unavailable(format!(
-                "download of {} was interrupted: {}",
-                file.path,
-                describe_transport_error(&error)
-            ))
-            .hint("retry the download; completed files remain on disk")
-        })?;
-        if let Ok(chunk) = frame.into_data() {
-            digest.update(&chunk);
-            output.write_all(&chunk).map_err(write_error)?;
-            progress(chunk.len() as u64);
-        }
+    let output = root.open_with(
+        &partial,
+        OpenOptions::new().read(true).write(true).create(true),
+    );
+    let output = output.map_err(write_error)?.into_std();
+    // Other errors mean that the file system has no locks.
+    if let Err(TryLockError::WouldBlock) = output.try_lock() {
+        return Err(Failure::error(format!(
+            "another command is downloading {} to the same folder",
+            file.path
+        ))
+        .hint("wait for it, or choose another folder with --to DIR"));
     }
-    if hex::encode(digest.finalize()) != file.sha256 {
-        let _ = root.remove_file(&partial);
-        return Err(
-            Failure::error(format!("checksum mismatch for {}", file.path))
-                .hint("retry the download"),
-        );
+    if let Err(failure) = client
+        .download_blob(printer, file, &output, &progress)
+        .await
+    {
+        if failure.body.code != "unavailable" {
+            let _ = root.remove_file(&partial);
+        }
+        return Err(failure);
     }
     root.rename(&partial, root, path).map_err(write_error)
 }

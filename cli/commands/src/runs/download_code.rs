@@ -51,7 +51,10 @@ pub async fn run(
         size_bytes: 0,
     };
     let bar = printer.bar(0, "downloading {bytes}");
-    artifacts::fetch(client, &root, &archive, |bytes| bar.inc(bytes)).await?;
+    artifacts::fetch(client, printer, &root, &archive, |bytes| {
+        bar.set_position(bytes)
+    })
+    .await?;
     bar.finish_and_clear();
     let content = root.open(&archive.path).map_err(on_path("read", &folder))?;
     root.remove_file(&archive.path)

@@ -27,9 +27,11 @@ use platform_proto::agent::{
     AgentMessage, AppendJournalRequest, AppendJournalResponse, BlobChunk, CoordinatorMessage,
     ForeignProcess, GetBlobRequest, GetRestorePlanRequest, GetRestorePlanResponse,
     GetSecretsRequest, GetSecretsResponse, Inward, KnowsGatewayRequest, KnowsGatewayResponse,
-    Outward, PutBlobChunk, PutBlobResponse, ReportAcknowledged, Telemetry, Welcome, agent_message,
+    LocateBlobRequest, LocateBlobResponse, Outward, PutBlobChunk, PutBlobResponse,
+    ReportAcknowledged, Telemetry, UploadBlobRequest, UploadBlobResponse, Welcome, agent_message,
     coordinator_message,
 };
+use platform_proto::http::BlobLocation;
 use platform_spec::{
     ACTUAL_END_TIME_LEVEL, AGENT_KEYS_LEVEL, BACK_OFF_LEVEL, Epoch, FAILED_LAUNCHES, Fault,
     GANG_NETWORKS_LEVEL, HARDWARE_LEVEL, HEALTH_LEVEL, LOCALITY_LEVEL, MAX_BLOB_BYTES, NodeName,
@@ -229,13 +231,52 @@ impl AgentService for AgentServer {
         request: Request<GetBlobRequest>,
     ) -> Result<Response<Self::GetBlobStream>, Status> {
         self.authenticate(&request)?;
-        let sha256 = request.into_inner().sha256;
-        let stream = self.app.blobs.get(&sha256).await.map_err(blob_status)?;
-        Ok(Response::new(Box::pin(
-            stream
-                .map_ok(|content| BlobChunk { content })
-                .map_err(blob_status),
-        )))
+        let GetBlobRequest { sha256, offset } = request.into_inner();
+        let blobs = &self.app.blobs;
+        let size_bytes = match offset {
+            0 => None,
+            _ => blobs.size(&sha256).await.map_err(blob_status)?,
+        };
+        let rest = size_bytes
+            .map(|end| offset..end)
+            .filter(|rest| !rest.is_empty());
+        let content = match rest.clone() {
+            Some(rest) => blobs.get_range(&sha256, rest).await,
+            None => blobs.get(&sha256).await,
+        };
+        let chunks = content
+            .map_err(blob_status)?
+            .map_ok(|content| BlobChunk { content });
+        let mut response = Response::new(chunks.map_err(blob_status).boxed());
+        if rest.is_some() {
+            response
+                .metadata_mut()
+                .insert(platform_proto::BLOB_OFFSET_HEADER, offset.into());
+        }
+        Ok(response)
+    }
+
+    async fn locate_blob(
+        &self,
+        request: Request<LocateBlobRequest>,
+    ) -> Result<Response<LocateBlobResponse>, Status> {
+        self.authenticate(&request)?;
+        let location = self.app.direct.locate(&request.into_inner().sha256).await;
+        let BlobLocation { url, size_bytes } = location.unwrap_or_default();
+        Ok(Response::new(LocateBlobResponse { url, size_bytes }))
+    }
+
+    async fn upload_blob(
+        &self,
+        request: Request<UploadBlobRequest>,
+    ) -> Result<Response<UploadBlobResponse>, Status> {
+        let agent = self.authenticate(&request)?.identity;
+        let UploadBlobRequest { sha256, size_bytes } = request.into_inner();
+        let uploader = agent.credential + &agent.key_hash.unwrap_or_default();
+        let direct = &self.app.direct;
+        let status = direct.advance_upload(uploader.as_bytes(), &sha256, size_bytes);
+        let status_json = serde_json::json!(status.await.map_err(blob_status)?).to_string();
+        Ok(Response::new(UploadBlobResponse { status_json }))
     }
 
     async fn visit(

@@ -402,11 +402,18 @@ pub fn blob_routes() -> Routes {
         "Files":
         /// Download a blob
         /// A tenant can read the blobs that it has uploaded, and those of runs and models that it may see. HEAD returns
-        /// whether the blob exists, and its size.
+        /// whether the blob exists, and its size. A `Range` header with one range gives status 206.
         read_blob = GET "/v1/blobs/{sha256}", Tenant(Viewer) => blobs::get;
         /// Upload a blob: a packed project folder, a file of a run or of a model
         /// At most 64 GiB. Uploading it again is harmless.
         write_blob = PUT "/v1/blobs/{sha256}", Anyone(Member) => blobs::put;
+        /// Get a presigned URL for downloading a large blob from the bucket
+        /// The URL is valid for 15 minutes. Check the SHA-256 of what you download.
+        locate_blob = GET "/v1/blobs/{sha256}/location", Tenant(Viewer) => blobs::locate;
+        /// Start or resume an upload of a large blob to the bucket
+        /// Send the listed parts to their presigned URLs, and repeat the request until the state is `stored`. If the
+        /// parts do not have this SHA-256, they are deleted and the request fails.
+        upload_blob_parts = POST "/v1/blobs/{sha256}/upload", Anyone(Member) => blobs::upload;
     }
 }
 

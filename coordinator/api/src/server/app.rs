@@ -13,6 +13,7 @@ use coordinator_scheduler::decisions::from_rejection;
 use coordinator_services::agents::exec::ExecSessions;
 use coordinator_services::agents::sessions::AgentSessions;
 use coordinator_services::archive::Archive;
+use coordinator_services::blobs::direct::DirectTransfers;
 use coordinator_services::blobs::{Blobs, Replication};
 use coordinator_services::credentials::encryption::SecretCipher;
 use coordinator_services::credentials::member::Member;
@@ -37,6 +38,7 @@ pub struct AppState {
     /// Database of experiments, metrics, registered models and the ledger.
     pub tracking: Tracking,
     pub blobs: Blobs,
+    pub direct: Arc<DirectTransfers>,
     /// Tracks which coordinators have a copy of each blob.
     pub replication: Arc<Replication>,
     pub agent_sessions: AgentSessions,

@@ -5,16 +5,20 @@
 //! stored. Otherwise, referring to a hash would be enough to read another tenant's blob.
 
 use super::permissions::may_see_unshared_run;
+use super::ranges::{blob_headers, serve_blob};
 use crate::server::streaming::OctetStream;
 use crate::server::{ApiError, App, Call, Identity};
+use axum::Json;
 use axum::body::Body;
 use axum::extract::Path;
-use axum::http::{Method, StatusCode, header};
+use axum::http::{HeaderMap, Method, StatusCode};
 use bytes::Bytes;
 use coordinator_services::archive::ArchiveFilter;
 use coordinator_tracking::{BlobError, TrackingError};
 use futures::TryStreamExt;
-use platform_proto::http::{Artifact, FileList};
+use platform_proto::http::{
+    Artifact, BlobLocation, FileList, UploadRequest, UploadState, UploadStatus,
+};
 use platform_spec::{MAX_BLOB_BYTES, Role, TenantName, is_sha256};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
@@ -51,13 +55,14 @@ pub async fn get(
     Call { app, identity }: Call,
     Path(sha256): Path<String>,
     method: Method,
+    headers: HeaderMap,
 ) -> Result<OctetStream, ApiError> {
     check_address(&sha256)?;
     let is_readable = if method == Method::HEAD {
-        // Clients send HEAD before uploading. If the database is down, report the blob as missing rather than fail, so
+        // Clients send HEAD before uploading. If the database or the bucket is down, report the blob as missing, so
         // that the client uploads the blob again and can still submit its run.
         app.may_read_blob(&identity, &sha256).await.unwrap_or(false)
-            && app.blobs.exists(&sha256).await?
+            && false_if_unavailable(app.blobs.exists(&sha256).await)?
     } else {
         app.may_read_blob(&identity, &sha256).await?
             || app.is_visible_package(&identity, &sha256).await?
@@ -68,23 +73,75 @@ pub async fn get(
     };
     if is_readable
         && size_bytes.is_none()
-        && let Err(damaged @ BlobError::Damaged { .. }) = app.blobs.get(&sha256).await
+        && let Err(error @ (BlobError::Damaged { .. } | BlobError::Unavailable(_))) =
+            app.blobs.get(&sha256).await
     {
-        return Err(damaged.into());
+        return Err(error.into());
     }
-    let size_bytes = size_bytes.ok_or_else(|| {
-        ApiError::not_found(format!(
-            "tenant {} has no stored file with SHA-256 {sha256}",
-            identity.tenant
-        ))
-        .allowed("files that the tenant uploaded, or that its runs and models refer to")
-    })?;
-    let headers = [(header::CONTENT_LENGTH, size_bytes.to_string())];
+    let size_bytes = size_bytes.ok_or_else(|| not_stored(&identity, &sha256))?;
     if method == Method::HEAD {
-        return Ok(OctetStream::new(headers));
+        return Ok(OctetStream::new(blob_headers(&sha256, size_bytes)));
     }
-    let stream = app.blobs.get(&sha256).await?.map_err(std::io::Error::other);
-    Ok(OctetStream::new((headers, Body::from_stream(stream))))
+    serve_blob(&app, &sha256, size_bytes, &headers)
+        .await
+        .map(OctetStream::new)
+}
+
+fn not_stored(identity: &Identity, sha256: &str) -> ApiError {
+    ApiError::not_found(format!(
+        "tenant {} has no stored file with SHA-256 {sha256}",
+        identity.tenant
+    ))
+    .allowed("files that the tenant uploaded, or that its runs and models refer to")
+}
+
+/// Treats a blob as missing while the bucket is down, because small files can still be uploaded then.
+fn false_if_unavailable(exists: Result<bool, BlobError>) -> Result<bool, BlobError> {
+    match exists {
+        Err(BlobError::Unavailable(_)) => Ok(false),
+        exists => exists,
+    }
+}
+
+/// GET /v1/blobs/{sha256}/location. Returns a presigned URL if the blob is large and in the bucket.
+pub async fn locate(
+    Call { app, identity }: Call,
+    Path(sha256): Path<String>,
+) -> Result<Json<BlobLocation>, ApiError> {
+    check_address(&sha256)?;
+    if !app.may_read_blob(&identity, &sha256).await? && !app.is_visible_package(&identity, &sha256)
+    {
+        return Err(not_stored(&identity, &sha256));
+    }
+    Ok(Json(app.direct.locate(&sha256).await.unwrap_or_default()))
+}
+
+/// POST /v1/blobs/{sha256}/upload. Starts or continues an upload to the bucket.
+pub async fn upload(
+    Call { app, identity }: Call,
+    Path(sha256): Path<String>,
+    Json(request): Json<UploadRequest>,
+) -> Result<Json<UploadStatus>, ApiError> {
+    identity.require(Role::Member)?;
+    check_address(&sha256)?;
+    if app.has_uploaded(&identity.tenant, &sha256).await? {
+        return Ok(Json(UploadStatus {
+            state: UploadState::Stored,
+            ..UploadStatus::default()
+        }));
+    }
+    // Each tenant has its own parts, so that none earns a receipt for bytes that another has sent.
+    let uploader = app
+        .cipher
+        .receipt(&identity.tenant, &format!("parts of {sha256}"));
+    let status = app
+        .direct
+        .advance_upload(&uploader, &sha256, request.size_bytes)
+        .await?;
+    if status.state == UploadState::Stored {
+        app.record_upload(&identity.tenant, &sha256).await?;
+    }
+    Ok(Json(status))
 }
 
 /// PUT /v1/blobs/{sha256}. Stores an uploaded blob. Repeating the upload is harmless.
@@ -95,7 +152,7 @@ pub async fn put(
 ) -> Result<StatusCode, ApiError> {
     identity.require(Role::Member)?;
     check_address(&sha256)?;
-    if app.has_uploaded(&identity.tenant, &sha256).await? {
+    if false_if_unavailable(app.has_uploaded(&identity.tenant, &sha256).await)? {
         return Ok(StatusCode::OK);
     }
     let stream = body.into_data_stream().map_err(std::io::Error::other);
@@ -108,7 +165,7 @@ impl App {
     /// Stores a server-generated file and returns its address.
     pub(crate) async fn store_small(&self, bytes: &Bytes) -> Result<String, BlobError> {
         let sha256 = address(bytes);
-        if !self.blobs.exists(&sha256).await? {
+        if !false_if_unavailable(self.blobs.exists(&sha256).await)? {
             let bytes = futures::stream::iter([Ok::<_, std::io::Error>(bytes.clone())]);
             self.blobs.put(&sha256, bytes, MAX_GENERATED_BYTES).await?;
         }
@@ -162,10 +219,17 @@ impl App {
     async fn may_read_blob(&self, identity: &Identity, sha256: &str) -> Result<bool, ApiError> {
         // Avoid `has_uploaded`: it writes to other coordinators, and reads must work even when their disks are full.
         let receipt = address(&self.cipher.receipt(&identity.tenant, sha256));
-        Ok(identity.role.includes(Role::PlatformAdmin)
-            || self.blobs.size(&receipt).await?.is_some()
-                && self.blobs.size(sha256).await?.is_some()
-            || self.has_visible_reference(identity, sha256).await?)
+        if identity.role.includes(Role::PlatformAdmin) {
+            return Ok(true);
+        }
+        let has_receipt = match self.blobs.size(&receipt).await {
+            Ok(Some(_)) => self.blobs.size(sha256).await.map(|size| size.is_some()),
+            other => other.map(|_| false),
+        };
+        // A reference is enough even if the receipt cannot be looked up.
+        Ok(matches!(has_receipt, Ok(true))
+            || self.has_visible_reference(identity, sha256).await?
+            || has_receipt?)
     }
 
     async fn has_visible_reference(

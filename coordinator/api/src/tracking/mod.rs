@@ -6,4 +6,5 @@ mod gaps;
 pub mod handlers;
 pub(crate) mod pending_uploads;
 pub mod permissions;
+pub mod ranges;
 pub(crate) mod visibility;

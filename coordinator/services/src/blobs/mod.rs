@@ -8,7 +8,9 @@
 //! bucket cannot miss one.
 
 pub mod bucket;
+pub mod direct;
 mod mover;
+mod ranges;
 mod repair;
 mod scrub;
 

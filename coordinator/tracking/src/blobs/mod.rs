@@ -16,11 +16,12 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, TryStreamExt};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as ObjectPath;
-use object_store::{GetResult, GetResultPayload, ObjectStore, ObjectStoreExt};
+use object_store::{GetOptions, GetResult, GetResultPayload, ObjectStore, ObjectStoreExt};
 use platform_spec::is_sha256;
 use sha2::{Digest, Sha256};
 use staging::StagedFile;
-use std::io::{self, Read as _};
+use std::io;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::RwLock;
@@ -277,6 +278,21 @@ impl BlobStore {
             .boxed())
     }
 
+    /// Streams part of a blob, without verifying it.
+    pub async fn get_range(
+        &self,
+        sha256: &str,
+        range: std::ops::Range<u64>,
+    ) -> Result<BoxStream<'static, Result<Bytes, BlobError>>, BlobError> {
+        let options = GetOptions {
+            range: Some(range.into()),
+            ..GetOptions::default()
+        };
+        Ok(read_chunks(
+            self.store.get_opts(&location(sha256)?, options).await?,
+        ))
+    }
+
     /// Quarantines a blob whose hash does not match, unless `etag` shows that it was replaced since it was read.
     async fn verify(
         &self,
@@ -341,16 +357,17 @@ fn read_chunks(found: GetResult) -> BoxStream<'static, Result<Bytes, BlobError>>
         GetResultPayload::File(file, _) => file,
         GetResultPayload::Stream(stream) => return stream.map_err(BlobError::from).boxed(),
     };
-    let capacity = found.meta.size.min(READ_BYTES) as usize;
-    let next = move |file: std::fs::File| async move {
+    let end = found.range.end;
+    let next = move |(file, offset): (std::fs::File, u64)| async move {
         let read = move || {
-            let mut chunk = Vec::with_capacity(capacity);
-            (&file).take(READ_BYTES).read_to_end(&mut chunk)?;
-            io::Result::Ok((!chunk.is_empty()).then(|| (chunk.into(), file)))
+            let length = READ_BYTES.min(end - offset);
+            let mut chunk = vec![0; length as usize];
+            file.read_exact_at(&mut chunk, offset)?;
+            io::Result::Ok((length > 0).then(|| (chunk.into(), (file, offset + length))))
         };
         tokio::task::spawn_blocking(read).await?
     };
-    let chunks = futures::stream::try_unfold(file, next);
+    let chunks = futures::stream::try_unfold((file, found.range.start), next);
     chunks
         .map_err(|error: io::Error| BlobError::Unavailable(error.to_string()))
         .boxed()

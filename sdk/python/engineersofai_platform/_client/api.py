@@ -9,7 +9,7 @@ import json
 
 from .. import _settings
 from .._errors import PlatformError
-from . import transport
+from . import blobs, transport
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -48,10 +48,17 @@ class ApiClient:
         except (transport.Unreachable, transport.Rejected) as error:
             raise self._to_platform_error(error) from None
 
-    def fetch(self, path: str, file: Optional[BinaryIO] = None) -> bytes:
-        """Downloads `path`. Returns the body, or writes it to `file` if one is given."""
+    def download(self, sha256: str, size: int, file: BinaryIO, name: str) -> bool:
+        """Completes the download of a blob to `file`. Returns whether the checksum matches."""
         try:
-            return self._client.fetch(path, file)
+            return blobs.download(self._client, sha256, size, file, name)
+        except (transport.Unreachable, transport.Rejected) as error:
+            raise self._to_platform_error(error) from None
+
+    def fetch(self, path: str) -> bytes:
+        """Returns the body of the response to a GET request."""
+        try:
+            return self._client.fetch(path)
         except (transport.Unreachable, transport.Rejected) as error:
             raise self._to_platform_error(error) from None
 

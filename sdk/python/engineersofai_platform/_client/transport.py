@@ -11,13 +11,18 @@ import socket
 import ssl
 from urllib.parse import quote, urlsplit
 
-from .._errors import PlatformError, reason
+from .._errors import reason
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, BinaryIO, Optional, Union
+    from typing import Any, BinaryIO, Optional, Protocol, Union
 
     from .._settings import Server
+
+    class Sink(Protocol):
+        def tell(self) -> int: ...
+        def write(self, block: bytes) -> None: ...
+
 
 # The TLS server name of all coordinators. Must match `SERVER_NAME` in the crate platform-transport.
 SERVER_NAME = "coordinator.platform.internal"
@@ -147,13 +152,12 @@ class Client:
         body: Union[bytes, BinaryIO, None] = None,
         length: Optional[int] = None,
         kind: str = "application/json",
-        into: Optional[BinaryIO] = None,
+        into: Optional[Sink] = None,
         key: Optional[str] = None,
     ) -> tuple[int, bytes]:
         """Returns the status and body of the response. Raises Unreachable if there is no response.
 
-        With `into`, a successful body is streamed to that file, because it may not fit in memory. `key` is the
-        idempotency key.
+        With `into`, the part of a successful body that it lacks is appended to it. `key` is the idempotency key.
         """
         headers = {"Accept": "application/json"}
         if self._token:
@@ -163,6 +167,8 @@ class Client:
             headers["Idempotency-Key"] = key or os.urandom(16).hex()
             headers["Content-Length"] = str(len(body) if isinstance(body, bytes) else length or 0)
         while True:
+            if into is not None and into.tell():
+                headers["Range"] = f"bytes={into.tell()}-"
             reused = connected = self._connection is not None
             try:
                 connection = self._connection or self._connect()
@@ -175,9 +181,9 @@ class Client:
                     if reused:
                         raise
                 result_for = connection.getresponse()
-                content = b"" if into is not None and result_for.status == 200 else result_for.read()
-                if into is not None and result_for.status == 200:
+                if into is not None and result_for.status in (200, 206):
                     _copy(result_for, into)
+                content = result_for.read()
                 if result_for.will_close:
                     self.close()
                 return result_for.status, content
@@ -208,8 +214,8 @@ class Client:
             return result_for
         raise _failure(status, result_for)
 
-    def fetch(self, path: str, into: Optional[BinaryIO] = None) -> bytes:
-        """Returns the body of a successful response, or writes it to the file `into`."""
+    def fetch(self, path: str, into: Optional[Sink] = None) -> bytes:
+        """Returns the body of a successful response, or appends the rest of it to `into`."""
         status, content = self.call("GET", path, into=into)
         if 200 <= status < 300:
             return content
@@ -235,19 +241,14 @@ def _failure(status: int, result_for: dict[str, object]) -> Exception:
     return Rejected(status, message, result_for)
 
 
-def _copy(result_for: http.client.HTTPResponse, into: BinaryIO) -> None:
-    # Discard partial data from an earlier attempt.
-    into.seek(0)
-    into.truncate()
-    while True:
-        block = result_for.read(BLOCK_BYTES)
-        if not block:
-            return
-        try:
-            into.write(block)
-        except OSError as error:
-            # Raise PlatformError, so that a local disk error is not retried like a network error.
-            raise PlatformError(f"cannot save the download ({reason(error)}); free some space") from error
+def _copy(response: http.client.HTTPResponse, into: Sink) -> None:
+    # An older server ignores `Range`, and sends everything again.
+    duplicate = into.tell() if response.status == 200 else 0
+    while block := response.read(BLOCK_BYTES):
+        into.write(block[duplicate:])
+        duplicate = max(0, duplicate - len(block))
+    if response.length:
+        raise http.client.HTTPException("the response was interrupted")
 
 
 def quoted(part: str) -> str:

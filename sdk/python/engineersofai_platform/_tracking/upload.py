@@ -11,6 +11,7 @@ import json
 import os
 import re
 
+from .._client import blobs
 from .._client.transport import Client, Rejected, quoted
 from .._errors import notify
 
@@ -224,13 +225,9 @@ class Uploader:
             address = entry.get("sha256")
             if not isinstance(address, str) or not re.fullmatch(r"[0-9a-f]{64}", address):
                 continue
-            status, _ = client.call("HEAD", f"/v1/blobs/{address}")
-            if status == 200:
-                continue
             try:
-                with open(os.path.join(os.path.dirname(self.folder), "files", address), "rb") as file:
-                    length = os.fstat(file.fileno()).st_size
-                    client.expect("PUT", f"/v1/blobs/{address}", file, length, "application/octet-stream")
+                path = os.path.join(os.path.dirname(self.folder), "files", address)
+                blobs.upload(client, address, path, str(entry.get("path")))
             except Rejected as rejection:
                 if rejection.status in (401, 403):
                     raise

@@ -11,9 +11,8 @@ import threading
 import time
 
 from .. import _settings
-from .._client import transport
+from .._client import blobs, transport
 from .._errors import PlatformError, notify
-from .._tracking.journal import sha256_of
 from .results import StoredResult, metrics_of
 from .saving import DEPENDENCIES, DOCUMENT, RESULT_TAG
 from .values import Decoder, Encoder
@@ -88,14 +87,7 @@ class Connection:
 
     def upload(self, folder: str, sha256: str) -> None:
         """Uploads the file `folder/sha256`, unless the platform already has it."""
-
-        def put(client: transport.Client) -> None:
-            if client.call("HEAD", f"/v1/blobs/{sha256}")[0] != 200:
-                with open(os.path.join(folder, sha256), "rb") as file:
-                    size = os.fstat(file.fileno()).st_size
-                    client.expect("PUT", f"/v1/blobs/{sha256}", file, size, "application/octet-stream")
-
-        self._with_retries(put)
+        self._with_retries(lambda client: blobs.upload(client, sha256, os.path.join(folder, sha256), "an input"))
 
     def upload_document(self, document: dict[str, Any]) -> tuple[str, int]:
         """Stores JSON. Returns its SHA-256 and size."""
@@ -111,9 +103,8 @@ class Connection:
         def download(client: transport.Client) -> None:
             partial = f"{path}.{threading.get_ident()}"
             with open(partial, "w+b") as file:
-                client.fetch(f"/v1/blobs/{transport.quoted(sha256)}", file)
-            if sha256_of(partial) != sha256:
-                raise transport.Unreachable("checksum mismatch in a downloaded step result")
+                if not blobs.download(client, sha256, None, file, "a step result"):
+                    raise transport.Unreachable("checksum mismatch in a downloaded step result")
             os.replace(partial, path)
 
         if not os.path.exists(path):

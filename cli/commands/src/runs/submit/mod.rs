@@ -241,7 +241,7 @@ pub async fn upload_package(
         size_bytes: package.packed_bytes,
         progress: Arc::new(move |result| progress_bar.set_position(result)),
     };
-    let result = client.put_blob(&package.sha256, payload).await;
+    let result = client.put_blob(printer, &package.sha256, payload).await;
     bar.finish_and_clear();
     result
 }

@@ -191,7 +191,9 @@ async fn import(client: Option<&Client>, printer: &Printer, prepared: PreparedIm
             content_type: "application/octet-stream",
             bytes: bytes.into(),
         };
-        client.put_blob(&manifest_artifact.sha256, payload).await?;
+        client
+            .put_blob(printer, &manifest_artifact.sha256, payload)
+            .await?;
         summary.version = Some(send_journal(client, &registration, lines).await?);
     }
     printer.result(&summary, |_| registry::imported(&summary))?;
@@ -269,7 +271,7 @@ async fn upload_missing(
             size_bytes: file.size_bytes,
             progress: Arc::new(move |sent| progress_bar.set_position(offset + sent)),
         };
-        client.put_blob(&file.sha256, payload).await?;
+        client.put_blob(printer, &file.sha256, payload).await?;
     }
     bar.finish_and_clear();
     Ok(())

@@ -91,7 +91,7 @@ impl Bucket {
     }
 
     /// Converts any error to `Unavailable`. A 404 for a write or a listing means that the bucket itself is missing.
-    fn failed(&self, error: object_store::Error) -> BlobError {
+    pub(in crate::blobs) fn failed(&self, error: object_store::Error) -> BlobError {
         let text = platform_transport::root_cause(&error).to_string();
         // All three providers explain an error in an XML element of this name.
         let message = text
@@ -101,7 +101,10 @@ impl Bucket {
         BlobError::Unavailable(format!("{}: {cause}", self.url))
     }
 
-    fn optional<T>(&self, result: object_store::Result<T>) -> Result<Option<T>, BlobError> {
+    pub(in crate::blobs) fn optional<T>(
+        &self,
+        result: object_store::Result<T>,
+    ) -> Result<Option<T>, BlobError> {
         match result {
             Ok(found) => Ok(Some(found)),
             Err(object_store::Error::NotFound { .. }) => Ok(None),
