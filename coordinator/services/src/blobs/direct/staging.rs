@@ -219,3 +219,39 @@ async fn delete(bucket: &Bucket, sha256: &str, objects: Vec<ObjectMeta>) -> Resu
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_abandoned_uploads_are_deleted_on_minio() {
+        let Some(minio) = platform_e2e::Minio::start() else {
+            return;
+        };
+        let bucket = Bucket::open(&minio.url().parse().unwrap(), &minio.variables()).unwrap();
+        let staging = Staging::new(bucket.clone(), b"tenant", &"a".repeat(64), 1);
+        let (store, blob) = (bucket.store(), bucket.blob_key(&staging.sha256).unwrap());
+        store.put(&blob, "published".into()).await.unwrap();
+        let id = bucket.multipart().create_multipart(&blob).await.unwrap();
+        store
+            .put(&staging.multipart_marker(&id), id.clone().into())
+            .await
+            .unwrap();
+        store.put(&staging.part_key(0), "x".into()).await.unwrap();
+        let objects = list(&bucket, UPLOADS).await.unwrap();
+        let newest_us = objects
+            .iter()
+            .map(|object| object.last_modified.timestamp_micros() as u64)
+            .max()
+            .unwrap();
+
+        for (before_us, remaining) in [(newest_us, 2), (newest_us + 1, 0)] {
+            delete_abandoned(&bucket, before_us).await.unwrap();
+            assert_eq!(list(&bucket, UPLOADS).await.unwrap().len(), remaining);
+            let added = bucket.multipart().put_part(&blob, &id, 0, "x".into()).await;
+            assert_eq!(added.is_ok(), remaining > 0);
+        }
+        store.head(&blob).await.unwrap();
+    }
+}

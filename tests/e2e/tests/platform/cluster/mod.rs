@@ -10,4 +10,5 @@ pub(crate) mod replication;
 mod restarts;
 mod services;
 mod stored_files;
+mod transfers;
 mod upgrade;
