@@ -7,6 +7,7 @@ use agent_runtime::api::Coordinators;
 use agent_runtime::attempt::LaunchFailure;
 use agent_runtime::binds::Binds;
 use agent_telemetry::DeviceSource;
+use agent_telemetry::endpoint::MetricsEndpoint;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -79,15 +80,6 @@ pub struct AgentConfig {
     pub embedded_coordinator: Option<EmbeddedCoordinator>,
     /// Proof that this agent owns the node name. [`crate::run`] reads it from the data folder.
     pub(crate) agent_key: String,
-}
-
-/// Prometheus endpoint for device and process metrics.
-#[derive(Debug, Clone, Copy)]
-pub struct MetricsEndpoint {
-    /// Listen address. Should be loopback, because the endpoint is unauthenticated.
-    pub address: SocketAddr,
-    /// Renders the process's own metrics in Prometheus text format.
-    pub process: fn() -> String,
 }
 
 /// The cluster's only coordinator, running in the agent's process (`platform up`).

@@ -27,4 +27,4 @@ pub mod wire {
     pub use crate::session::convert::{desired, report};
 }
 
-pub use config::{AgentAuth, AgentConfig, AgentError, EmbeddedCoordinator, MetricsEndpoint};
+pub use config::{AgentAuth, AgentConfig, AgentError, EmbeddedCoordinator};

@@ -1,7 +1,7 @@
 //! Starts the agent's components in order and runs them until shutdown.
 
 use crate::checkpoints::SnapshotCache;
-use crate::config::{AgentAuth, AgentConfig, AgentError, MetricsEndpoint};
+use crate::config::{AgentAuth, AgentConfig, AgentError};
 use crate::critical_task::exit_on_panic;
 use crate::launcher::{self, WatchdogClient};
 use crate::membership::agent_key;
@@ -20,7 +20,8 @@ use agent_runtime::attempt::records;
 use agent_runtime::cache::blobs::BlobCache;
 use agent_runtime::mps::Mps;
 use agent_runtime::{NodeContext, Runtime};
-use agent_telemetry::prometheus::{self, MetricsExporter};
+use agent_telemetry::endpoint::MetricsEndpoint;
+use agent_telemetry::prometheus::MetricsExporter;
 use agent_telemetry::{Telemetry, await_devices, open};
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -108,7 +109,7 @@ pub async fn run(config: AgentConfig, shutdown: CancellationToken) -> Result<(),
     let listener = open_gateway_listener(&config, addresses.local, transfer.clone()).await;
     let serve_address = listener.as_ref().map(ReplicaListener::address);
     let listener = listener.map(|listener| tokio::spawn(listener.serve(shutdown.clone())));
-    let (exporter, _serving_metrics) = config.metrics.map(serve_metrics).unzip();
+    let (exporter, _serving_metrics) = config.metrics.clone().map(serve_metrics).unzip();
     let supervisor = Supervisor::open(Components {
         config: Arc::clone(&config),
         host,
@@ -323,7 +324,8 @@ async fn open_gateway_listener(
 /// Starts the Prometheus endpoint. Returns the exporter that the supervisor updates, and the server task.
 fn serve_metrics(endpoint: MetricsEndpoint) -> (MetricsExporter, AbortOnDropHandle<()>) {
     let exporter = MetricsExporter::default();
-    let serving = prometheus::serve_at(endpoint.address, exporter.clone(), endpoint.process);
+    let readings = exporter.clone();
+    let serving = endpoint.serve(move || readings.text());
     (exporter, AbortOnDropHandle::new(tokio::spawn(serving)))
 }
 

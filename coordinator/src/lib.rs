@@ -41,6 +41,7 @@ pub use coordinator_tracking::{Database, check_dump};
 use local_tokens::LocalTokens;
 use model_versions::version_allocator;
 pub use platform_transport::Certificate;
+use platform_transport::{EXPIRY_METRIC, expiry_seconds};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -223,6 +224,10 @@ pub async fn start(
             .acceptor(config.certificate.as_ref())
             .map_err(member_error)?;
         tls = Some(acceptor);
+        let public = config.certificate.as_ref();
+        if let Some(expiry) = public.and_then(|public| expiry_seconds(&public.chain)) {
+            metrics::gauge!(EXPIRY_METRIC, "certificate" => "public").set(expiry);
+        }
         // Bootstrap only on the first start: after a restart, this member may be a follower with a stale log.
         if member.is_bootstrap_member() && !member.has_started(folder) {
             bootstrap(&app, &member)

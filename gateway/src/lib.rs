@@ -50,6 +50,10 @@ pub async fn start(
     let address = config.listen;
     check_address(address, config.certificate.is_some())?;
     let certificate = config.certificate.as_ref();
+    if let Some(certificate) = certificate {
+        metrics::record_expiry("public", &certificate.chain);
+    }
+    metrics::record_coordinator_up(false);
     let tls = certificate.map(platform_transport::public_server_config);
     let tls = tls.transpose()?.map(connection::acceptor);
     let coordinator = CoordinatorClient::new(&config)?;

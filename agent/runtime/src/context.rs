@@ -5,7 +5,7 @@ use super::events::RuntimeEvents;
 use super::threads::{self, TORCHRUN_NPROC_VARIABLE};
 use super::{Progress, gpus, proxy};
 use crate::attempt::secrets::{self, SecretSource};
-use crate::attempt::{Attempt, LaunchFailure, socket, storage_failure};
+use crate::attempt::{Attempt, LaunchFailure, masking, socket, storage_failure};
 use crate::binds::Binds;
 use crate::cache::blobs::BlobCache;
 use crate::cache::{files, package};
@@ -103,7 +103,13 @@ impl NodeContext {
         if !workload.secrets.is_empty() {
             let no_source = || LaunchFailure::node("this node cannot fetch secrets");
             let source = self.secrets.as_deref().ok_or_else(no_source)?;
-            secrets::materialize(attempt, source).await?;
+            let values = secrets::materialize(attempt, source).await?;
+            let folder = attempt.folder.clone();
+            let enabled =
+                tokio::task::spawn_blocking(move || masking::enable(&folder, &values)).await;
+            enabled
+                .unwrap_or_else(|error| Err(error.into()))
+                .map_err(|error| storage_failure(&attempt.folder, &error))?;
         }
         if workload.source_sha256.is_empty() {
             package::clear(&work)?;

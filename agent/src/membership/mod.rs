@@ -196,7 +196,8 @@ impl Membership {
         Ok(connector(client_config(&self.identity)?).with_addresses(addresses.collect()))
     }
 
-    pub(crate) fn identity(&self) -> &Arc<Identity> {
+    /// Returns the node's TLS identity.
+    pub fn identity(&self) -> &Arc<Identity> {
         &self.identity
     }
 
@@ -265,6 +266,10 @@ impl Membership {
     pub(crate) async fn renew_periodically(&self, shutdown: CancellationToken) {
         let mut ticks = tokio::time::interval(RENEWAL_CHECK_INTERVAL);
         loop {
+            if let Some(expiry) = self.identity.expiry_seconds() {
+                metrics::gauge!(platform_transport::EXPIRY_METRIC, "certificate" => "cluster")
+                    .set(expiry);
+            }
             tokio::select! {
                 () = shutdown.cancelled() => return,
                 _ = ticks.tick() => {}

@@ -10,7 +10,7 @@ use agent_journal::{
     Appended, Destination, JournalChunk, RecordBatch, SendError, Sender, SkippedLine,
     checkpoint_files, is_writer, last_checkpoint_us, lost_record, referenced_files,
 };
-use agent_runtime::attempt::{Attempt, logs, uploads};
+use agent_runtime::attempt::{Attempt, logs, masking, uploads};
 use cap_std::fs::Dir;
 use futures::StreamExt as _;
 use platform_spec::checkpoints::CheckpointFile;
@@ -200,9 +200,30 @@ impl WriterContext<'_> {
                 self.attempt.assignment.epoch,
                 self.run.to_owned(),
                 self.writer.to_owned(),
-                lines,
+                self.mask_tracebacks(lines),
             )
             .await
+    }
+
+    /// Masks the run's secrets in the traceback that a `close` record carries.
+    fn mask_tracebacks(&self, lines: Vec<u8>) -> Vec<u8> {
+        if self.attempt.assignment.workload.secrets.is_empty() {
+            return lines;
+        }
+        let mask = |line: &[u8]| {
+            memchr::memmem::find(line, b"\"close\"")?;
+            let mut record: serde_json::Value = serde_json::from_slice(line).ok()?;
+            let serde_json::Value::String(error) = record.get_mut("error")? else {
+                return None;
+            };
+            masking::mask_message(&self.attempt.folder, error);
+            Some(format!("{record}\n").into_bytes())
+        };
+        let mut masked = Vec::with_capacity(lines.len());
+        for line in lines.split_inclusive(|byte| *byte == b'\n') {
+            masked.extend_from_slice(mask(line).as_deref().unwrap_or(line));
+        }
+        masked
     }
 
     /// Uploads the batch's files that are not yet `uploaded`. Records whose file is rejected become `lost` records.

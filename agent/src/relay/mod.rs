@@ -11,7 +11,7 @@ use crate::session::transfer::{TransferClient, TransferError};
 use agent_core::Key;
 use agent_journal::lost_record;
 use agent_runtime::attempt::records::{self, RETIRED};
-use agent_runtime::attempt::{Attempt, logs, secrets, state};
+use agent_runtime::attempt::{Attempt, logs, masking, secrets, state};
 use futures::StreamExt;
 use inotify::{EventMask, EventStream, Inotify, WatchDescriptor, WatchMask, Watches};
 use platform_transport::Backoff;
@@ -531,6 +531,9 @@ async fn pass(
     let outcome = async {
         // Scan outputs for secrets before any network call, because the secret values are lost if the agent restarts.
         if ended && progress.outputs.is_none() {
+            // An error must not hold up the other uploads. `store_log` tries again, and returns it.
+            let ended = Arc::clone(&attempt);
+            let _ = tokio::task::spawn_blocking(move || masking::finish(&ended)).await;
             progress.outputs = Some(outputs::collect(&attempt, secrets).await?);
             progress.saver = progress
                 .saver
@@ -564,8 +567,9 @@ async fn store_log(attempt: &Arc<Attempt>, transfer: &TransferClient) -> Result<
     {
         return Ok(());
     }
-    let folder = attempt.folder.clone();
-    let hashed = tokio::task::spawn_blocking(move || hash_log(&folder)).await;
+    let ended = Arc::clone(attempt);
+    let hash = move || masking::finish(&ended).and_then(|()| hash_log(&ended.folder));
+    let hashed = tokio::task::spawn_blocking(hash).await;
     let (path, sha256, size_bytes) = match hashed {
         Ok(hashed) => hashed?,
         Err(error) => return Err(TransferError::Disk(io::Error::other(error))),
@@ -620,7 +624,7 @@ fn hash_log(folder: &Path) -> io::Result<(PathBuf, String, u64)> {
     let mut size = 0;
     let mut offset = 0;
     loop {
-        let (content, next) = logs::read_at(folder, &log, offset)?;
+        let (content, next) = logs::read_at(folder, &log, offset, true)?;
         if content.is_empty() {
             break;
         }

@@ -28,7 +28,7 @@ use crate::session::{SessionEvent, convert};
 use agent_core::{Action, Assignment, Core, Key, Observation, StopCause};
 use agent_host::clock;
 use agent_host::disk::replace;
-use agent_runtime::attempt::{Attempt, LaunchFailure, logs, records, secrets};
+use agent_runtime::attempt::{Attempt, LaunchFailure, logs, masking, records, secrets};
 use agent_runtime::exec::kill_stale_sessions;
 use agent_runtime::{Runtime, RuntimeEvent};
 use event::Event;
@@ -240,10 +240,16 @@ impl Supervisor {
     }
 
     fn observe(&mut self, key: Key, observation: Observation, actions: &mut Vec<Action>) {
-        let observation = match self.attempts.get(&key) {
+        let mut observation = match self.attempts.get(&key) {
             Some(attempt) => with_fencing(attempt, observation),
             None => observation,
         };
+        // The message may quote the end of an installer's output.
+        if let (Observation::LaunchFailed { message, .. }, Some(attempt)) =
+            (&mut observation, self.attempts.get(&key))
+        {
+            masking::mask_message(&attempt.folder, message);
+        }
         if let (Observation::Ended { exit, .. }, Some(attempt)) =
             (&observation, self.attempts.get(&key))
         {

@@ -3,6 +3,7 @@
 //! Calls block on NVML, so the supervisor makes them from a blocking thread.
 
 mod cuda_indices;
+pub mod endpoint;
 pub mod health;
 pub mod host;
 mod model_names;

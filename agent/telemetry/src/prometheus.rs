@@ -6,25 +6,9 @@
 use super::off_platform::OffPlatformUsage;
 use super::{DeviceCondition, Quantity, Sample};
 use agent_core::{Assignment, Device};
-use http::{Method, Request, Response, StatusCode, header};
-use http_body_util::Full;
-use hyper::body::{Bytes, Incoming};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use platform_transport::PreAuthLimiter;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fmt::Write;
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
-use tokio::net::TcpListener;
-
-/// Maximum connections that have not sent a request yet. Scrapers need only one or two.
-const MAX_PENDING_CONNECTIONS: usize = 16;
-const BIND_RETRY_DELAY: Duration = Duration::from_secs(5);
-const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The Prometheus labels that identify a run to which a GPU is assigned.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,7 +53,8 @@ impl MetricsExporter {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(snapshot));
     }
 
-    fn text(&self) -> String {
+    /// Renders the latest readings.
+    pub fn text(&self) -> String {
         let snapshot = self
             .0
             .lock()
@@ -79,85 +64,6 @@ impl MetricsExporter {
             .map(|snapshot| render(&snapshot))
             .unwrap_or_default()
     }
-}
-
-/// Serves metrics at `address`. If the port is in use, keeps retrying instead of stopping the agent.
-pub async fn serve_at(address: SocketAddr, exporter: MetricsExporter, process: fn() -> String) {
-    let mut has_logged = false;
-    let listener = loop {
-        match TcpListener::bind(address).await {
-            Ok(listener) => break listener,
-            Err(error) => {
-                if !std::mem::replace(&mut has_logged, true) {
-                    tracing::warn!(%address, %error, "failed to bind the metrics port, retrying: is another exporter listening on it?");
-                }
-                tokio::time::sleep(BIND_RETRY_DELAY).await;
-            }
-        }
-    };
-    serve(listener, exporter, process).await;
-}
-
-/// Serves `GET /metrics` until dropped. The output of `process` is appended to the node metrics.
-async fn serve(listener: TcpListener, exporter: MetricsExporter, process: fn() -> String) {
-    let pending = PreAuthLimiter::new(MAX_PENDING_CONNECTIONS, HEADER_READ_TIMEOUT);
-    loop {
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
-            Err(error) => {
-                // Wait and retry, because `accept` errors such as running out of file descriptors are transient.
-                tracing::debug!(%error, "failed to accept a metrics connection");
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            }
-        };
-        let (exporter, connection) = (exporter.clone(), pending.admit());
-        tokio::spawn(async move {
-            let response = service_fn(|request: Request<Incoming>| {
-                connection.mark_authenticated();
-                let response = respond(&request, || exporter.text() + &process());
-                async move { Ok::<_, Infallible>(response) }
-            });
-            let served = http1::Builder::new()
-                .timer(TokioTimer::new())
-                .header_read_timeout(HEADER_READ_TIMEOUT)
-                .serve_connection(TokioIo::new(stream), response);
-            let served = tokio::select! {
-                served = served => served,
-                () = Arc::clone(&connection).evicted() => return,
-            };
-            if let Err(error) = served {
-                tracing::debug!(%error, "metrics connection failed");
-            }
-        });
-    }
-}
-
-fn respond<B>(request: &Request<B>, text: impl FnOnce() -> String) -> Response<Full<Bytes>> {
-    let (status, kind, body) = if request.uri().path() != "/metrics" {
-        (
-            StatusCode::NOT_FOUND,
-            "text/plain",
-            "not found: metrics are served at /metrics\n".to_owned(),
-        )
-    } else if request.method() != Method::GET {
-        (
-            StatusCode::METHOD_NOT_ALLOWED,
-            "text/plain",
-            "method not allowed: use GET\n".to_owned(),
-        )
-    } else {
-        (
-            StatusCode::OK,
-            "text/plain; version=0.0.4; charset=utf-8",
-            text(),
-        )
-    };
-    let mut response = Response::new(Full::new(Bytes::from(body)));
-    *response.status_mut() = status;
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, header::HeaderValue::from_static(kind));
-    response
 }
 
 type Labels = Vec<(String, String)>;
@@ -462,23 +368,5 @@ mod tests {
                 .collect();
             assert_eq!(values, up, "{condition:?}");
         }
-    }
-
-    #[test]
-    fn serves_only_get_requests_for_metrics_path() {
-        let status_of = |method: Method, path: &str| {
-            let request = Request::builder()
-                .method(method)
-                .uri(path)
-                .body(())
-                .unwrap();
-            respond(&request, String::new).status()
-        };
-        assert_eq!(status_of(Method::GET, "/metrics"), StatusCode::OK);
-        assert_eq!(
-            status_of(Method::POST, "/metrics"),
-            StatusCode::METHOD_NOT_ALLOWED
-        );
-        assert_eq!(status_of(Method::GET, "/"), StatusCode::NOT_FOUND);
     }
 }

@@ -1,6 +1,7 @@
 //! Flags of the services that read settings files: `coordinator`, `agent` and `gateway`. They are separate from the
 //! commands because a running service parses them again on reload.
 
+use crate::metrics::MetricsFlags;
 use agent_runtime::binds::Bind;
 use clap::{Args, Subcommand, ValueEnum};
 use cli_client::parse::{self, duration};
@@ -91,22 +92,42 @@ pub struct NodeArgs {
     /// repeatable
     #[arg(long, value_name = "DIR", value_delimiter = ',')]
     pub bind: Vec<Bind>,
-    /// Loopback address for Prometheus device metrics at /metrics, with DCGM exporter names [default: none]
+    /// Address for Prometheus device metrics at /metrics, with DCGM exporter names; a non-loopback address requires a
+    /// cluster and --metrics-token-file [default: none]
     #[arg(long, value_name = "ADDR:PORT")]
     pub metrics: Option<SocketAddr>,
+    /// File with a bearer token that Prometheus must send. In a cluster, it also turns on TLS for --metrics
+    #[arg(long, value_name = "FILE", requires = "metrics")]
+    pub metrics_token_file: Option<PathBuf>,
 }
 
 impl NodeArgs {
+    pub(crate) fn metrics_flags(&self) -> MetricsFlags<'_> {
+        MetricsFlags {
+            address: self.metrics,
+            token_file: self.metrics_token_file.as_deref(),
+        }
+    }
+
     /// Converts the flags that the user passed into entries for a settings file.
     pub fn settings(&self) -> Table {
         let binds: Vec<String> = self.bind.iter().map(Bind::to_string).collect();
         let readings = self.simulated_readings.as_ref();
+        // The service starts in another folder.
+        let token_file = self
+            .metrics_token_file
+            .as_ref()
+            .and_then(|path| std::path::absolute(path).ok());
         let values = [
             ("node", self.node.clone()),
             ("pool", self.pool.clone()),
             ("rack", self.rack.clone()),
             ("registry", self.registry.clone()),
             ("metrics", self.metrics.map(|address| address.to_string())),
+            (
+                "metrics_token_file",
+                token_file.map(|path| path.display().to_string()),
+            ),
             ("devices", comma_separated(&self.devices)),
             ("bind", comma_separated(&binds)),
             (
@@ -365,9 +386,25 @@ pub struct Gateway {
     /// Time to keep serving after a stop signal, so that a load balancer can remove this gateway
     #[arg(long = "shutdown-delay", alias = "linger", value_name = "TIME", value_parser = parse::duration)]
     pub linger: Option<Duration>,
+    /// Address for Prometheus metrics at /metrics; a non-loopback address requires --certificate and
+    /// --metrics-token-file [default: none]
+    #[arg(long, value_name = "ADDR:PORT")]
+    pub metrics: Option<SocketAddr>,
+    /// File with a bearer token that Prometheus must send. With --certificate, it also turns on TLS for --metrics
+    #[arg(long, value_name = "FILE", requires = "metrics")]
+    pub metrics_token_file: Option<PathBuf>,
     /// Logging options.
     #[command(flatten)]
     pub logging: LoggingArgs,
+}
+
+impl Gateway {
+    pub(crate) fn metrics_flags(&self) -> MetricsFlags<'_> {
+        MetricsFlags {
+            address: self.metrics,
+            token_file: self.metrics_token_file.as_deref(),
+        }
+    }
 }
 
 /// Parses and range-checks `--lease`, the time without a heartbeat after which a node's runs are rescheduled.

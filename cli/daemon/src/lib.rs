@@ -5,6 +5,7 @@ pub mod cluster;
 pub mod doctor;
 pub mod install;
 pub mod lock;
+mod metrics;
 pub mod services;
 pub mod settings;
 pub mod startup;

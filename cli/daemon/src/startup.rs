@@ -1,7 +1,7 @@
-//! Start-up steps that the services share: option checks, logging, metrics and signal handling.
+//! Start-up steps that the services share: option checks, logging and signal handling.
 
 use crate::args::{LogFormat, LoggingArgs, NodeArgs, Service};
-use agent::{AgentAuth, AgentConfig, MetricsEndpoint};
+use agent::{AgentAuth, AgentConfig};
 use agent_runtime::binds::Binds;
 use agent_telemetry::DeviceSource;
 use cli_client::{Global, config};
@@ -9,13 +9,10 @@ use cli_output::Printer;
 use cli_output::failure::{Failure, on_path};
 use coordinator::Database;
 use gateway::GatewayError;
-use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use platform_transport::Certificate;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
-use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
@@ -39,6 +36,7 @@ impl Service {
             Self::Gateway(args) => {
                 gateway::check_address(args.listen, args.certificate.is_some())
                     .map_err(gateway_error)?;
+                args.metrics_flags().check(args.certificate.is_some())?;
                 global.endpoint().map(drop)
             }
         }
@@ -67,9 +65,8 @@ pub(crate) fn init_logging(printer: &Printer, logging: &LoggingArgs) -> Result<(
 impl NodeArgs {
     /// Validates the metrics address and the device list.
     pub(crate) fn check(&self) -> Result<(), Failure> {
-        if let Some(address) = self.metrics {
-            check_loopback("--metrics", address)?;
-        }
+        // Whether the node has a certificate is known only once it has joined.
+        self.metrics_flags().check(true)?;
         self.device_source().map(drop)
     }
 
@@ -111,42 +108,12 @@ impl NodeArgs {
                 .filter_map(|folder| std::path::absolute(folder.ok()?).ok())
                 .collect(),
         };
-        config.metrics = self.metrics.map(|address| MetricsEndpoint {
-            address,
-            process: render_metrics,
-        });
+        config.metrics = self.metrics_flags().endpoint(match &config.auth {
+            AgentAuth::Certificate(member) => Some(member.identity().server_config(None)),
+            AgentAuth::Token(_) => None,
+        })?;
         Ok(config)
     }
-}
-
-static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
-
-/// Renders this process's metrics in the Prometheus text format.
-fn render_metrics() -> String {
-    RECORDER
-        .get()
-        .map(PrometheusHandle::render)
-        .unwrap_or_default()
-}
-
-/// Installs the Prometheus recorder that supplies `GET /metrics`. Call at most once per process.
-pub(crate) fn init_metrics() -> Result<PrometheusHandle, Failure> {
-    let handle = PrometheusBuilder::new()
-        .install_recorder()
-        .map_err(|error| {
-            Failure::error(format!("failed to install the metrics recorder: {error}"))
-        })?;
-    let _ = RECORDER.set(handle.clone());
-    let upkeep = handle.clone();
-    tokio::spawn(async move {
-        // Run the recorder's upkeep regularly, so that histogram samples do not pile up between scrapes.
-        let mut interval = tokio::time::interval(Duration::from_secs(5));
-        loop {
-            interval.tick().await;
-            upkeep.run_upkeep();
-        }
-    });
-    Ok(handle)
 }
 
 /// Returns a cancellation token that fires on SIGINT or SIGTERM. A second signal exits the process immediately.

@@ -9,6 +9,7 @@
 mod access;
 mod cluster;
 mod costs;
+mod monitoring;
 pub mod routes;
 mod runs;
 pub mod server;

@@ -1,6 +1,7 @@
 //! Obtains and renews the client certificate that the gateway presents to nodes to reach their replicas.
 
 use crate::coordinator::CallError;
+use crate::metrics;
 use crate::state::Shared;
 use platform_transport::TransportError;
 use platform_transport::{CERTIFICATE_LIFETIME, Identity, SigningRequest};
@@ -67,5 +68,6 @@ async fn request_certificate(shared: &Shared, ca_pem: &str) -> Result<(), Certif
             let _ = shared.identity.set(identity);
         }
     }
+    metrics::record_expiry("cluster", &certificate);
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use super::certificate;
 use crate::coordinator::CallError;
+use crate::metrics;
 use crate::state::Shared;
 use platform_transport::Backoff;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ pub async fn watch(shared: Arc<Shared>, shutdown: CancellationToken) {
         let Some(response) = shutdown.run_until_cancelled(request).await else {
             return;
         };
+        metrics::record_coordinator_up(response.is_ok());
         let delay = match response {
             Ok(table) => {
                 failures = 0;

@@ -40,6 +40,11 @@ impl Identity {
         Ok(())
     }
 
+    /// Returns when the current certificate expires, in Unix seconds.
+    pub fn expiry_seconds(&self) -> Option<f64> {
+        super::expiry::not_after(self.certified_key().end_entity_cert().ok()?)
+    }
+
     pub fn subject(&self) -> Option<Subject> {
         Subject::from_certificate(self.certified_key().end_entity_cert().ok()?)
     }

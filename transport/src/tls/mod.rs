@@ -13,6 +13,7 @@
 mod authority;
 mod client;
 mod crypto;
+mod expiry;
 mod identity;
 mod replica;
 mod subject;
@@ -23,6 +24,7 @@ pub use client::{
     anonymous_client_config, client_config, external_client_config, pinned_client_config,
 };
 pub use crypto::fingerprint;
+pub use expiry::{EXPIRY_METRIC, expiry_seconds};
 pub use identity::{Certificate, Identity, public_server_config};
 pub use replica::{replica_config, replica_from_sni, replica_name};
 pub use subject::{Party, SERVER_NAME, Subject};

@@ -1,6 +1,6 @@
 //! An attempt, and the layout of its folder.
 
-use super::{logs, socket};
+use super::{notices, socket};
 use agent_core::{Assignment, Key};
 use agent_host::beneath;
 use cap_std::fs::Dir;
@@ -62,7 +62,7 @@ impl Attempt {
 
     /// Appends a platform notice to the log.
     pub fn log_notice(&self, text: &str) {
-        if let Err(error) = logs::append_notice(&self.log(), text) {
+        if let Err(error) = notices::append_notice(&self.log(), text) {
             tracing::warn!(run = %self.key(), %error, text, "cannot write to the run's log");
         }
     }

@@ -1,12 +1,14 @@
 //! Serves and follows attempt logs, and enforces their size limits.
 //!
 //! Chunks are at most 64 KiB and subject to backpressure, so a slow reader uses no extra memory. Logs are raw bytes:
-//! partial lines, terminal escapes and invalid UTF-8 pass through unchanged.
+//! partial lines, terminal escapes and invalid UTF-8 pass through unchanged. Only the run's secrets are masked.
 
+use super::masking;
+pub use super::notices::{append_notice, output_bytes};
 use futures::StreamExt;
 use inotify::{Inotify, WatchMask};
 use platform_proto::agent as wire;
-use rustix::fs::{FallocateFlags, FlockOperation, fallocate, flock};
+use rustix::fs::{FallocateFlags, fallocate};
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -21,8 +23,6 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// How often a followed log is polled when inotify has run out of watches.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const DROPPED_RANGES_FILE: &str = "log.cuts";
-/// File that counts how many bytes of the log are platform messages rather than the workload's output.
-const NOTICE_BYTES_FILE: &str = "log.noted";
 pub const LIMIT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum growth of a log between two checks, about 25 MiB/s.
 const MAX_BURST_BYTES: u64 = 128 << 20;
@@ -56,11 +56,15 @@ impl LogLimiter {
         }
     }
 
-    /// Trims the logs in `folders` to their limits. Call every [`LIMIT_CHECK_INTERVAL`]. Blocks on disk I/O.
+    /// Scrubs and trims the logs in `folders`. Call every [`LIMIT_CHECK_INTERVAL`]. Blocks on disk I/O.
     pub fn check(&self, folders: Vec<PathBuf>) {
         let mut lengths = self.lengths.lock().unwrap_or_else(PoisonError::into_inner);
         let before = std::mem::take(&mut *lengths);
         for folder in folders {
+            // Scrub first, because trimming can cut a secret in two.
+            if let Err(error) = masking::scrub(&folder, false) {
+                tracing::warn!(folder = %folder.display(), %error, "failed to overwrite secrets in a log");
+            }
             let last_length = before.get(&folder).copied().unwrap_or(UNKNOWN_LENGTH);
             match enforce(&folder, last_length, self.limits) {
                 Ok(length) => {
@@ -181,21 +185,6 @@ fn enforce(folder: &Path, last_length: u64, limits: Limits) -> io::Result<u64> {
     Ok(length)
 }
 
-/// Returns the log's length excluding platform notices, or 0 if there is no log.
-pub fn output_bytes(log: &Path) -> io::Result<u64> {
-    let file = match File::open(log) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
-        opened => opened?,
-    };
-    flock(&file, FlockOperation::LockShared)?;
-    Ok(file.metadata()?.len().saturating_sub(notice_bytes(log)))
-}
-
-fn notice_bytes(log: &Path) -> u64 {
-    let count = fs::read_to_string(log.with_file_name(NOTICE_BYTES_FILE)).ok();
-    count.and_then(|count| count.parse().ok()).unwrap_or(0)
-}
-
 /// Reads up to `max_bytes` from the end of a log.
 pub fn tail(log: &Path, max_bytes: u16) -> io::Result<Vec<u8>> {
     let file = File::open(log)?;
@@ -204,32 +193,6 @@ pub fn tail(log: &Path, max_bytes: u16) -> io::Result<Vec<u8>> {
     let read = file.read_at(&mut content, start)?;
     content.truncate(read);
     Ok(content)
-}
-
-pub fn append_notice(log: &Path, text: &str) -> io::Result<()> {
-    use std::io::Write;
-    let mut file = OpenOptions::new()
-        .create(true)
-        .append(true)
-        .read(true)
-        .open(log)?;
-    flock(&file, FlockOperation::LockExclusive)?;
-    let metadata = file.metadata()?;
-    let length = metadata.len();
-    let mut last = [b'\n'];
-    if length > 0 {
-        file.read_exact_at(&mut last, length - 1)?;
-    }
-    let before = if last == *b"\n" { "" } else { "\n" };
-    let line = format!("{before}[platform: {text}]\n");
-    // Count the notice's bytes before writing it, so that a crash here can duplicate output but not lose it.
-    let count = notice_bytes(log) + line.len() as u64;
-    let folder = log.parent().unwrap_or(Path::new("."));
-    agent_host::disk::replace(folder, NOTICE_BYTES_FILE, count.to_string().as_bytes())?;
-    // Use a single write to avoid interleaving with workload output.
-    file.write_all(line.as_bytes())?;
-    // Keep the modification time of the workload's last output.
-    file.set_modified(metadata.modified()?)
 }
 
 /// Converts a reader's offset, which counts "bytes dropped" markers, to a file offset and an offset in the marker.
@@ -249,7 +212,13 @@ fn to_file_offset(ranges: &[DroppedRange], seen: u64) -> (u64, usize) {
 }
 
 /// Reads a chunk of the log, or the marker line for a dropped range, and returns it with the next offset.
-pub fn read_at(folder: &Path, file: &File, offset: u64) -> io::Result<(Vec<u8>, u64)> {
+/// `has_ended` means that the workload writes no more.
+pub fn read_at(
+    folder: &Path,
+    file: &File,
+    offset: u64,
+    has_ended: bool,
+) -> io::Result<(Vec<u8>, u64)> {
     let mut max_bytes = CHUNK_BYTES;
     // Find the first dropped range that ends after the offset.
     if let Some(range) = dropped_ranges(folder)
@@ -263,10 +232,9 @@ pub fn read_at(folder: &Path, file: &File, offset: u64) -> io::Result<(Vec<u8>, 
             .unwrap_or(max_bytes)
             .min(max_bytes);
     }
-    let mut content = vec![0; max_bytes];
-    let read = file.read_at(&mut content, offset)?;
-    content.truncate(read);
-    Ok((content, offset + read as u64))
+    let content = masking::read(folder, file, offset, max_bytes, has_ended)?;
+    let next = offset + content.len() as u64;
+    Ok((content, next))
 }
 
 /// Streams a log from `offset`, which includes "bytes dropped" markers. `ended` fires when the workload exits.
@@ -297,10 +265,15 @@ pub async fn serve(
     let mut changes = if follow { watch(&folder) } else { None };
     loop {
         // Check before reading, so that all output written before the exit is sent.
-        let last = !follow || ended.is_cancelled();
-        match File::open(folder.join("log")) {
+        let has_ended = ended.is_cancelled();
+        let last = !follow || has_ended;
+        match File::open(folder.join("log")).map(Arc::new) {
             Ok(file) => loop {
-                match read_at(&folder, &file, file_offset) {
+                let (folder, file) = (folder.clone(), Arc::clone(&file));
+                // Reading a masked log waits while a part of it is overwritten and synced.
+                let read = move || read_at(&folder, &file, file_offset, has_ended);
+                let read = tokio::task::spawn_blocking(read).await;
+                match read.unwrap_or_else(|error| Err(error.into())) {
                     Ok((content, _)) if content.is_empty() => break,
                     Ok((mut content, next)) => {
                         content.drain(..std::mem::take(&mut seen).min(content.len()));
@@ -412,7 +385,7 @@ mod tests {
         let log = File::open(folder.join("log")).unwrap();
         let (mut all, mut offset) = (Vec::new(), 0);
         loop {
-            let (content, next) = read_at(folder, &log, offset).unwrap();
+            let (content, next) = read_at(folder, &log, offset, true).unwrap();
             if content.is_empty() {
                 return String::from_utf8(all).unwrap();
             }

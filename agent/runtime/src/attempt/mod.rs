@@ -6,6 +6,8 @@ mod failure;
 mod folder;
 pub mod journal;
 pub mod logs;
+pub mod masking;
+mod notices;
 pub mod records;
 pub mod secrets;
 pub mod socket;

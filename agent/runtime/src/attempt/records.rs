@@ -233,6 +233,7 @@ pub fn remove(attempt: &Path) -> io::Result<()> {
     let _crash_point = agent_host::crash_points::around("remove", "an attempt");
     socket::remove(attempt)?;
     secrets::remove(attempt)?;
+    secrets::remove_copy(attempt)?;
     beneath::remove_folder(&state::folder(attempt))?;
     beneath::remove_folder(attempt)
 }

@@ -61,11 +61,11 @@ fn digest(folder: &Path) -> String {
     hex::encode(&digest[..8])
 }
 
-/// Fetches the secrets and writes them to the tmpfs. Idempotent.
+/// Fetches the secrets and writes them to the tmpfs. Returns their values by name. Idempotent.
 pub(crate) async fn materialize(
     attempt: &Attempt,
     source: &dyn SecretSource,
-) -> Result<(), LaunchFailure> {
+) -> Result<HashMap<String, Vec<u8>>, LaunchFailure> {
     let values = source.secrets(attempt.key(), attempt.assignment.epoch);
     let values = values.await?;
     let folder = path(&attempt.folder);
@@ -75,7 +75,41 @@ pub(crate) async fn materialize(
             "failed to write secrets to {}: {error}",
             folder.display()
         ))
-    })
+    })?;
+    Ok(values)
+}
+
+/// Returns the folder with the agent's own copy of the values, for masking. The workload may delete its secrets, and
+/// its log is uploaded after they are removed.
+fn copy_path(attempt: &Path) -> PathBuf {
+    path(attempt).with_extension("copy")
+}
+
+pub(super) fn write_copy(attempt: &Path, values: &HashMap<String, Vec<u8>>) -> io::Result<()> {
+    write(&copy_path(attempt), values)
+}
+
+/// Reads the agent's copy of the values. Returns `None` if it is lost, as after a reboot.
+pub(super) fn read_copy(attempt: &Path) -> io::Result<Option<SecretValues>> {
+    let folder = copy_path(attempt);
+    if check_owner(&folder).is_err() {
+        return Ok(None);
+    }
+    let values: io::Result<Vec<_>> =
+        fs::read_dir(folder).and_then(|files| files.map(|file| fs::read(file?.path())).collect());
+    match values {
+        Ok(values) => Ok((!values.is_empty()).then_some(SecretValues(values))),
+        // The attempt is being removed while somebody still reads its log.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+pub(super) fn remove_copy(attempt: &Path) -> io::Result<()> {
+    remove_folder(&copy_path(attempt))?;
+    // Remove the parent folder too if it is now empty.
+    let _ = fs::remove_dir(parent_folder(attempt));
+    Ok(())
 }
 
 fn write(folder: &Path, values: &HashMap<String, Vec<u8>>) -> io::Result<()> {

@@ -1,7 +1,8 @@
 //! `platform agent`: runs this node's agent against a separate coordinator.
 
 use crate::args::Agent;
-use crate::startup::{init_logging, init_metrics, stop_on_signal};
+use crate::metrics::init_metrics;
+use crate::startup::{init_logging, stop_on_signal};
 use crate::systemd::{self, Reload};
 use agent::AgentAuth;
 use agent::membership::JoinError;

@@ -2,9 +2,10 @@
 
 use crate::args::{Bootstrap, Coordinator};
 use crate::lock;
+use crate::metrics::init_metrics;
 use crate::startup::{
-    check_loopback, coordinator_error, init_logging, init_metrics, load_certificate, local_user,
-    parse_database, stop_on_signal,
+    check_loopback, coordinator_error, init_logging, load_certificate, local_user, parse_database,
+    stop_on_signal,
 };
 use crate::systemd::{Reload, run_watchdog};
 use cli_client::Global;

@@ -1,6 +1,7 @@
 //! Starts the gateway, which routes requests to deployed models, for `platform gateway` and `platform up`.
 
 use crate::args::Gateway;
+use crate::metrics::init_metrics;
 use crate::startup::{gateway_error, init_logging, load_certificate, stop_on_signal};
 use crate::systemd::{Reload, run_watchdog};
 use cli_client::{Global, fetch_ca_certificate};
@@ -20,6 +21,13 @@ pub async fn run(global: &Global, printer: &Printer, args: Gateway) -> Outcome {
     let shutdown = stop_on_signal()?;
     let reload = Reload::on_hangup(shutdown.clone())?;
     let certificate = load_certificate(args.certificate.as_deref(), args.key.as_deref())?;
+    let tls = certificate
+        .as_ref()
+        .map(platform_transport::public_server_config);
+    if let Some(metrics) = args.metrics_flags().endpoint(tls)? {
+        init_metrics()?;
+        tokio::spawn(metrics.serve(String::new));
+    }
     let authority = match args.authority {
         Some(fingerprint) => Some(fetch_ca_certificate(&endpoint.url, &fingerprint).await?),
         None => endpoint.ca_pem,

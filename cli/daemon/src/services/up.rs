@@ -4,9 +4,8 @@
 use super::gateway;
 use crate::args::{self, LoggingArgs, NodeArgs};
 use crate::lock;
-use crate::startup::{
-    check_loopback, coordinator_error, init_logging, init_metrics, local_user, stop_on_signal,
-};
+use crate::metrics::init_metrics;
+use crate::startup::{check_loopback, coordinator_error, init_logging, local_user, stop_on_signal};
 use agent::EmbeddedCoordinator;
 use clap::Args;
 use cli_client::config::{self, ClientFile, Endpoint, write_client_file};
@@ -80,6 +79,7 @@ pub struct Up {
 pub async fn run(printer: &Printer, args: Up) -> Outcome {
     init_logging(printer, &args.logging)?;
     let home = config::home()?;
+    args.node.metrics_flags().check(false)?;
     args.node.check()?;
     check_loopback("--listen", args.listen)?;
     let data = args.data.unwrap_or_else(|| home.join("data"));

@@ -4,6 +4,7 @@ use super::table::{
     authenticated_routes, blob_routes, exec_routes, health_routes, local_routes, tokenless_routes,
 };
 use crate::cluster::agents;
+use crate::monitoring::requests;
 use crate::server::forwarding::{self, Forwarder};
 use crate::server::{ApiError, App, auth, body_timeout, console, error};
 use crate::support::friction;
@@ -77,6 +78,7 @@ pub fn router(app: App, forwarder: Option<Forwarder>, extra: ExtraRoutes) -> Rou
             app,
             auth::mark_authenticated,
         ))
+        .layer(middleware::from_fn(requests::record))
 }
 
 async fn unknown_route(request: axum::extract::Request) -> ApiError {

@@ -3,11 +3,11 @@
 
 use super::builder::Access::{Anyone, Certified, Gateways, Open, OwnRun, Owner, Tenant, User};
 use super::builder::{Describe, Operation, Routes, routes};
-use super::health::{health, prometheus};
 use super::openapi::document;
 use crate::access::{audit, invitations, logins, offboarding, secrets, sessions, sso, tokens};
 use crate::cluster::{bucket, database_move, members, nodes, notifications, settings, storage};
 use crate::costs::{budgets, finance, report, waste};
+use crate::monitoring::{health, prometheus};
 use crate::runs::{
     arrays, decisions, exec, handlers as runs, history, logs, outputs, pipelines, queue, schedules,
     search, watch,

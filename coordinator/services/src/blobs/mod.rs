@@ -114,6 +114,11 @@ impl Blobs {
         &self.setting
     }
 
+    /// Measures this coordinator's disk.
+    pub fn disk_space(&self) -> Option<coordinator_tracking::DiskSpace> {
+        self.local.space()
+    }
+
     /// Returns the bucket to read from, if one is in use. Fails while the store is down.
     pub async fn bucket(&self) -> Result<Option<Bucket>, BlobError> {
         self.setting.cached().await
