@@ -122,6 +122,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: coordinator_sso_refresh_failures_total{instance="one:7477"}
+        values: 0x9 1+1x130
+    alert_rule_test:
+      - {alertname: PlatformSsoRefreshFailing, eval_time: 129m, exp_alerts: []}
+      - alertname: PlatformSsoRefreshFailing
+        eval_time: 130m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "The identity provider does not confirm some accounts"
+              runbook: docs/monitoring.md#platformssorefreshfailing
+
+  - interval: 1m
+    input_series:
       - series: coordinator_disk_usable_bytes{instance="one:7477"}
         values: 5e10x9 9e9x30
       - series: coordinator_disk_size_bytes{instance="one:7477"}

@@ -63,6 +63,14 @@ groups:
           summary: "Submitting a run takes more than 2.5 seconds"
           runbook: docs/monitoring.md#platformslowsubmissions
 
+      - alert: PlatformSsoRefreshFailing
+        expr: sum by (job) (increase(coordinator_sso_refresh_failures_total[1h])) > 0
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: "The identity provider does not confirm some accounts"
+          runbook: docs/monitoring.md#platformssorefreshfailing
+
   - name: platform-storage
     rules:
       - alert: PlatformDiskLow

@@ -52,8 +52,8 @@ pub(crate) struct MetricsFlags<'a> {
 }
 
 impl MetricsFlags<'_> {
-    /// Rejects an address that other machines could read without TLS and a token. Returns the token.
-    pub(crate) fn check(&self, has_certificate: bool) -> Result<Option<String>, Failure> {
+    /// Rejects an address that other machines could read without TLS and a token.
+    pub(crate) fn check(&self, has_certificate: bool) -> Result<(), Failure> {
         if let Some(address) = self.address.filter(|address| !address.ip().is_loopback()) {
             let lacks = |what: &str| {
                 let message = format!(
@@ -73,6 +73,10 @@ impl MetricsFlags<'_> {
                 );
             }
         }
+        Ok(())
+    }
+
+    pub(crate) fn token(&self) -> Result<Option<String>, Failure> {
         self.token_file.map(read_token).transpose()
     }
 
@@ -84,7 +88,8 @@ impl MetricsFlags<'_> {
         let Some(address) = self.address else {
             return Ok(None);
         };
-        let token = self.check(tls.is_some())?;
+        self.check(tls.is_some())?;
+        let token = self.token()?;
         let tls = tls.filter(|_| token.is_some()).transpose();
         let tls = tls.map_err(|error| {
             Failure::error(format!("failed to set up TLS for --metrics: {error}"))
@@ -129,6 +134,7 @@ mod tests {
             };
             flags
                 .check(has_certificate)
+                .and_then(|()| flags.token())
                 .map_err(|failure| failure.to_string())
         };
         let token = Some("0123456789abcdef\n");

@@ -67,6 +67,7 @@ impl NodeArgs {
     pub(crate) fn check(&self) -> Result<(), Failure> {
         // Whether the node has a certificate is known only once it has joined.
         self.metrics_flags().check(true)?;
+        self.metrics_flags().token()?;
         self.device_source().map(drop)
     }
 

@@ -474,17 +474,28 @@ impl Cluster {
 
     /// Adds a node with simulated devices and waits until it is connected.
     pub fn join_node(&mut self, node: &str, devices: &str) {
-        self.join_node_with(node, devices, None);
+        self.join_node_with(node, devices, None, &[]);
+    }
+
+    /// Like [`Self::join_node`], with more flags for the agent's first start.
+    pub fn join_node_with_flags(&mut self, node: &str, devices: &str, flags: &[&str]) {
+        self.join_node_with(node, devices, None, flags);
     }
 
     /// Like [`Self::join_node`], with a dedicated Docker daemon. Call [`DockerDaemon::require`] first.
     pub fn join_node_with_docker(&mut self, node: &str, devices: &str) {
         let machine = format!("a{}", self.agents.len() + 1);
         let docker = DockerDaemon::start_on(&self.network().namespace(&machine));
-        self.join_node_with(node, devices, Some(docker));
+        self.join_node_with(node, devices, Some(docker), &[]);
     }
 
-    fn join_node_with(&mut self, node: &str, devices: &str, docker: Option<DockerDaemon>) {
+    fn join_node_with(
+        &mut self,
+        node: &str,
+        devices: &str,
+        docker: Option<DockerDaemon>,
+        flags: &[&str],
+    ) {
         let token = self.cli(&["cluster", "token", "--role", "agent", "--node", node]);
         let token = token.expect(0).trim().to_owned();
         self.agents.push(Agent {
@@ -493,7 +504,8 @@ impl Cluster {
             docker,
             child: None,
         });
-        self.start_agent(self.agents.len(), &["--join", &token], None);
+        let flags = [&["--join", token.as_str()], flags].concat();
+        self.start_agent(self.agents.len(), &flags, None);
         eventually("the node has joined", || {
             let nodes = self.cli(&["nodes", "list", "--json"]);
             let nodes = (nodes.code == 0).then(|| nodes.json())?;

@@ -62,8 +62,10 @@ async fn probe_database(app: &App) -> Option<Duration> {
     matches!(result, Ok(Ok(_))).then(|| started.elapsed())
 }
 
-/// Refreshes the gauges that every coordinator always has.
+/// Refreshes the metrics that every coordinator always has.
 fn record_totals(app: &App) {
+    // Prometheus sees the first increase of a counter only if it has seen the zero.
+    metrics::counter!("coordinator_sso_refresh_failures_total").increment(0);
     app.driver.read(|state| {
         let queued = state
             .pools()

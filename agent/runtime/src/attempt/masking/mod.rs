@@ -255,7 +255,7 @@ fn withhold_unchecked(folder: &Path, work: Option<&Dir>) -> io::Result<()> {
         offset - watermark
     );
     if original.is_some() {
-        notice += &format!("; the node holds them as the output {UNCHECKED_FILE}");
+        notice += &format!("; it moved them to the output file {UNCHECKED_FILE}");
     }
     notices::append_notice(&path, &notice)?;
     guard.set_watermark(log.metadata()?.len())

@@ -1,8 +1,8 @@
 //! Delivery of secrets to scripts, and per-tenant exceptions to container restrictions.
 
 use crate::nodes::docker::{IMAGE, start_with_docker};
-use platform_e2e::Platform;
 use platform_e2e::platform::finish;
+use platform_e2e::{Platform, eventually};
 use std::fs::{self, File};
 use std::process::Command;
 
@@ -65,6 +65,70 @@ fn secret_reaches_requesting_script_and_does_not_leak() {
     assert!(run(&platform).expect(0).contains(&read), "after a restart");
     platform.cli(&["secrets", "remove", "HF_TOKEN"]).expect(0);
     assert_ne!(run(&platform).code, 0);
+}
+
+/// Prints half of the secret, waits for the file `go`, prints the rest, and fails with the secret in its traceback.
+const CARELESS_SCRIPT: &str = r#"
+import os, time
+import engineersofai_platform as platform
+
+token = platform.secret("HF_TOKEN")
+with platform.training_run(name="careless"):
+    print(f"first {token}\nsecond {token[:9]}", end="", flush=True)
+    while not os.path.exists("go"):
+        time.sleep(0.05)
+    print(token[9:], flush=True)
+    raise ValueError(f"rejected {token}")
+"#;
+
+fn assert_printed_secret_is_masked(mut platform: Platform, flags: &[&str]) {
+    set_secret_from_stdin(&platform, "HF_TOKEN");
+    let folder = platform.code("careless", &[("train.py", CARELESS_SCRIPT)]);
+    let run = [
+        "run", "--detach", "--tag", "team=nlp", "--secret", "HF_TOKEN",
+    ];
+    platform
+        .cli_in(&folder, &[&run, flags, &["train.py"]].concat())
+        .expect(0);
+    let mask = "*".repeat(VALUE.len());
+    let wait_for_log = |platform: &Platform, text: String| {
+        eventually(&text, || {
+            let log = platform.cli(&["logs", "run-1"]).stdout;
+            assert!(!log.contains("hf_"), "{log}");
+            log.contains(&text).then_some(())
+        });
+    };
+    wait_for_log(&platform, format!("first {mask}\n"));
+    platform.crash_and_restart();
+    wait_for_log(&platform, format!("first {mask}\n"));
+    let data = platform.home().join("data");
+    let attempt = data.join("agent/attempts/run-1-1-0");
+    fs::write(attempt.join("work/go"), "").unwrap();
+    eventually("the log is stored", || (!attempt.exists()).then_some(()));
+    wait_for_log(&platform, format!("first {mask}\nsecond {mask}\n"));
+    let tracked = platform.http().get("/v1/tracking/run-1").to_string();
+    assert!(
+        tracked.contains(&format!("ValueError: rejected {mask}")),
+        "{tracked}"
+    );
+    let found = finish(
+        Command::new("grep")
+            .args(["-rl", "-D", "skip", VALUE])
+            .arg(data.join("coordinator")),
+    );
+    assert_eq!(found.stdout, "", "the secret left the node");
+}
+
+#[test]
+fn secret_that_a_process_prints_is_masked_across_an_agent_restart() {
+    assert_printed_secret_is_masked(Platform::start(), &[]);
+}
+
+#[test]
+fn secret_that_a_container_prints_is_masked_across_an_agent_restart() {
+    if let Some(platform) = start_with_docker() {
+        assert_printed_secret_is_masked(platform, &["--image", IMAGE]);
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod crash_recovery;
 mod database_move;
 mod faults;
 mod fencing;
+mod monitoring;
 mod partitions;
 pub(crate) mod replication;
 mod restarts;
