@@ -28,7 +28,7 @@ use coordinator_services::archive::Archive;
 use coordinator_services::blobs::bucket::BucketSetting;
 pub use coordinator_services::blobs::bucket::FilesConfig;
 use coordinator_services::blobs::direct::DirectTransfers;
-use coordinator_services::blobs::{Blobs, Replication};
+use coordinator_services::blobs::{Blobs, Collector, Replication};
 use coordinator_services::credentials::encryption::{self, SecretCipher};
 use coordinator_services::credentials::member::{self, Member};
 use coordinator_services::credentials::run_tokens::RunTokens;
@@ -150,7 +150,7 @@ pub async fn start(
     let local_blobs = BlobStore::open(&folder.join("blobs")).await?;
     let local_blobs = local_blobs.with_reserve(reserve("blobs")?);
     let bucket = BucketSetting::new(config.files.clone(), driver.clone());
-    let blobs = Blobs::new(local_blobs.clone(), peers, bucket);
+    let blobs = Blobs::new(local_blobs.clone(), peers, bucket, driver.clone());
     let own_id = member.as_ref().map_or(1, |member| member.info.id);
     let replication = Arc::new(Replication::new(
         own_id,
@@ -168,7 +168,16 @@ pub async fn start(
     let traffic = traffic::Traffic::default();
     let sso = Arc::new(SsoClient::new(cipher.clone()));
     let token_uses = token_uses::TokenUses::default();
+    let collector = Arc::new(Collector::new(
+        own_id,
+        blobs.clone(),
+        driver.clone(),
+        tracking.clone(),
+        cipher.clone(),
+        agent_sessions.clone(),
+    ));
     let leader = Arc::new(leader::Leader {
+        collector: Arc::clone(&collector),
         driver: driver.clone(),
         sessions: agent_sessions.clone(),
         tracking: tracking.clone(),
@@ -194,6 +203,7 @@ pub async fn start(
         direct: DirectTransfers::new(blobs.clone()),
         blobs,
         replication: Arc::clone(&replication),
+        collector,
         agent_sessions,
         lease: config.lease,
         metrics: config.metrics.clone(),

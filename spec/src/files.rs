@@ -3,6 +3,26 @@
 /// Maximum blob size, chosen to fit model weights.
 pub const MAX_BLOB_BYTES: u64 = 64 * 1024 * 1024 * 1024;
 
+/// Formats a size in the largest binary unit in which it is at least 1.
+pub fn format_bytes(bytes: u64) -> String {
+    let mut unit = 1u64;
+    for name in ["B", "KiB", "MiB", "GiB"] {
+        if bytes < unit * 1024 {
+            return scaled(bytes, unit, name);
+        }
+        unit *= 1024;
+    }
+    scaled(bytes, unit, "TiB")
+}
+
+fn scaled(bytes: u64, unit: u64, name: &str) -> String {
+    if unit == 1 {
+        format!("{bytes} B")
+    } else {
+        format!("{}.{} {name}", bytes / unit, bytes % unit * 10 / unit)
+    }
+}
+
 /// Checks that an artifact or model file path is relative, `/`-separated and cannot escape its folder on any OS.
 pub fn check_path(path: &str) -> Result<(), String> {
     let truncated = || path.chars().take(80).collect::<String>();

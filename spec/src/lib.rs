@@ -17,6 +17,7 @@ mod policy;
 mod records;
 pub mod renamed_fields;
 pub mod runs;
+pub mod storage;
 mod team_calendar;
 mod time;
 pub mod tracking;

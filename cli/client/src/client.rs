@@ -7,14 +7,16 @@ use cli_output::failure::Failure;
 use cli_output::tables::plain;
 use futures::StreamExt;
 use http::{Method, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt, Full, StreamBody, combinators::UnsyncBoxBody};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use platform_proto::http::{ErrorBody, IDEMPOTENCY_KEY};
 use platform_transport::transfer::BucketClient;
 use platform_transport::{
     Backoff, HttpClient, RequestError, SERVER_NAME, anonymous_client_config, connector,
 };
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::fs::File;
 use std::net::IpAddr;
 use std::os::unix::fs::FileExt;
@@ -50,6 +52,7 @@ pub struct Client {
     endpoint: Endpoint,
     timeout: Duration,
     pub(crate) bucket: BucketClient,
+    has_response_timeout: bool,
 }
 
 /// A request body that can be sent again on retry.
@@ -99,7 +102,16 @@ impl Client {
             endpoint,
             timeout,
             bucket: BucketClient::default(),
+            has_response_timeout: true,
         })
+    }
+
+    /// Returns a copy of the client for requests whose duration grows with the stored data.
+    pub fn without_response_timeout(&self) -> Client {
+        Client {
+            has_response_timeout: false,
+            ..self.clone()
+        }
     }
 
     /// Returns a copy of the client that retries for up to `timeout`.
@@ -354,7 +366,7 @@ impl Client {
         })?;
         let large = matches!(payload, Payload::File { .. });
         let pending = self.http.request(request);
-        let result = if large {
+        let result = if large || !self.has_response_timeout {
             pending.await
         } else {
             match tokio::time::timeout(RESPONSE_TIMEOUT, pending).await {

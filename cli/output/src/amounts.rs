@@ -62,25 +62,7 @@ pub fn memory(mib: u64) -> String {
     }
 }
 
-/// Formats a size in the largest binary unit in which it is at least 1.
-pub fn bytes(bytes: u64) -> String {
-    let mut unit = 1u64;
-    for name in ["B", "KiB", "MiB", "GiB"] {
-        if bytes < unit * 1024 {
-            return scaled(bytes, unit, name);
-        }
-        unit *= 1024;
-    }
-    scaled(bytes, unit, "TiB")
-}
-
-fn scaled(bytes: u64, unit: u64, name: &str) -> String {
-    if unit == 1 {
-        format!("{bytes} B")
-    } else {
-        format!("{}.{} {name}", bytes / unit, bytes % unit * 10 / unit)
-    }
-}
+pub use platform_proto::http::format_bytes as bytes;
 
 /// Formats a count with a singular or plural noun: `1 file`, `2 files`.
 pub fn count(number: u64, singular: &str, plural: &str) -> String {

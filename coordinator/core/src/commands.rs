@@ -10,6 +10,7 @@ pub use crate::audit::commands::*;
 pub use crate::budgets::commands::*;
 pub use crate::cluster::bucket::SetBucket;
 pub use crate::cluster::commands::*;
+pub use crate::cluster::storage::ChangeStorage;
 pub use crate::deployments::commands::*;
 pub use crate::health::commands::*;
 pub use crate::idle::commands::*;
@@ -71,6 +72,7 @@ macro_rules! commands {
                 match self {
                     Self::AuditChange(command) => &command.action,
                     Self::ChangeSupport(command) => command.action(),
+                    Self::ChangeStorage(command) => command.0.action(),
                     Self::SetException(SetException { reason: None, .. }) => "tenant.disallow",
                     Self::ChangeSchedule(command) => command.action(),
                     $(Self::$name(_) => $action,)*
@@ -155,6 +157,7 @@ commands! {
     RecoverCluster(RecoverCluster) = "cluster.recover",
     AdoptRules(AdoptRules) = "cluster.rules",
     SetBucket(SetBucket) = "storage.bucket",
+    ChangeStorage(ChangeStorage) = "storage.change",
     RevokeAgent(RevokeAgent) = "agent.revoke",
     Deploy(Deploy) = "deployment.deploy",
     Consent(Consent) = "deployment.consent",

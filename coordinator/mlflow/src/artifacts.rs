@@ -61,7 +61,12 @@ pub async fn write(
     let resource = resource(&call, &target.owner).await?;
     protect_log(&target.owner, &target.path)?;
     call.authorize_logging(&resource).await?;
-    let bytes = request.into_body().into_data_stream();
+    let (head, body) = request.into_parts();
+    let body = call
+        .app
+        .admit_upload(&call.identity, &head.headers, body)
+        .await?;
+    let bytes = body.into_data_stream();
     let bytes = bytes.map_err(std::io::Error::other);
     let (sha256, size_bytes) = call.app.blobs.put_unhashed(bytes, MAX_BLOB_BYTES).await?;
     let file = Artifact {

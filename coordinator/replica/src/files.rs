@@ -1,7 +1,7 @@
 //! The replication rules for stored files, shared by the coordinator and the cluster simulator.
 //!
 //! An upload is acknowledged once a majority of the coordinators has it. Every coordinator then pulls what it lacks, so
-//! full replication is one copy on each. Files are immutable and never deleted, so none of this needs consensus.
+//! full replication is one copy on each. Files are immutable, so only their deletion needs consensus (see `garbage`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

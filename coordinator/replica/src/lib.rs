@@ -9,6 +9,7 @@
 mod batching;
 mod codec;
 pub mod files;
+pub mod garbage;
 mod log;
 mod membership;
 mod replica;

@@ -5,6 +5,7 @@ use coordinator_core::state::State;
 use coordinator_driver::{AppliedCommand, DriverHandle, ProposeError};
 use coordinator_services::agents::sessions::AgentSessions;
 use coordinator_services::archive::Archive;
+use coordinator_services::blobs::Collector;
 use coordinator_services::credentials::encryption::SecretCipher;
 use coordinator_services::credentials::sso::SsoClient;
 use coordinator_services::credentials::token_uses::TokenUses;
@@ -19,6 +20,7 @@ pub(crate) struct Leader {
     pub driver: DriverHandle,
     pub sessions: AgentSessions,
     pub tracking: Tracking,
+    pub collector: Arc<Collector>,
     pub traffic: Traffic,
     pub sso: Arc<SsoClient>,
     pub token_uses: TokenUses,

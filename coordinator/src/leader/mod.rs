@@ -46,6 +46,7 @@ const TASKS: &[LeaderTask] = &[
     |leader| token_uses::run(leader).boxed(),
     |leader| exporter::run(leader).boxed(),
     |leader| archiver::run(leader).boxed(),
+    |leader| leader.collector.lead().boxed(),
     |leader| clock::run(leader).boxed(),
     |leader| support::assign_buddies(leader).boxed(),
     |leader| support::record_friction(leader).boxed(),

@@ -56,9 +56,13 @@ impl Platform {
 
     /// Restarts the coordinator on the same data folder.
     pub async fn restarted(self) -> Self {
+        Self::start_in(self.stop().await, None).await
+    }
+
+    pub async fn stop(self) -> TempDir {
         self.shutdown.cancel();
         self.coordinator.wait().await.unwrap();
-        Self::start_in(self.folder, None).await
+        self.folder
     }
 
     pub async fn start_in(folder: TempDir, database: Option<Database>) -> Self {

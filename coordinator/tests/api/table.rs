@@ -314,6 +314,28 @@ pub fn table(policy: &Value) -> Vec<AccessRow> {
             json!({"value": "v"}),
             Tenant(Member),
         ),
+        ("GET", "/v1/storage/usage", "", none(), Anyone(Viewer)),
+        (
+            "PUT",
+            "/v1/storage/quotas",
+            "",
+            json!({"tenant": "nlp", "quota_bytes": null}),
+            Anyone(PlatformAdmin),
+        ),
+        (
+            "POST",
+            "/v1/storage/gc",
+            "",
+            json!({"dry_run": true}),
+            Anyone(PlatformAdmin),
+        ),
+        (
+            "PUT",
+            "/v1/storage/gc/pause",
+            "",
+            json!({"name": "backup", "duration_ms": 0}),
+            Anyone(PlatformAdmin),
+        ),
         ("GET", "/v1/quotas", "", none(), Anyone(Viewer)),
         (
             "PUT",

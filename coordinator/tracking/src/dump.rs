@@ -30,6 +30,17 @@ enum DumpLine {
     End { rows: u64 },
 }
 
+pub(crate) async fn text_columns(
+    transaction: &mut Transaction<'_>,
+    table: &str,
+) -> Result<Vec<String>, sqlx::Error> {
+    let columns = columns_of(transaction, table).await?.into_iter();
+    Ok(columns
+        .filter(|column| column.sql_type == "text")
+        .map(|column| column.name)
+        .collect())
+}
+
 fn invalid(cause: impl std::fmt::Display) -> TrackingError {
     TrackingError::Invalid(format!("invalid database dump: {cause}"))
 }
@@ -86,7 +97,7 @@ async fn write_dump(
     Ok(format!("{chunk}{}\n", json!({ "rows": count })).into())
 }
 
-fn check_schema(schema: i64) -> Result<(), TrackingError> {
+pub(crate) fn check_schema(schema: i64) -> Result<(), TrackingError> {
     if schema <= SCHEMA_VERSION {
         return Ok(());
     }

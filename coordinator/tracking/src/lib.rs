@@ -38,7 +38,10 @@ pub use accounting::cost::{CostBy, CostReport, CostTotal};
 pub use accounting::decisions::StoredDecision;
 pub use accounting::gaps::AccountingGap;
 pub use adoption::{LoggedRun, Milestones, OffPlatformHours, RunActivity};
-pub use blobs::{BlobError, BlobId, BlobStore, Inventory, PutOutcome, blob_id, hex};
+pub use blobs::{
+    BlobError, BlobId, BlobStore, Inventory, Mention, MentioningRow, PutOutcome, blob_id,
+    find_mentions, hex,
+};
 pub use database::Database;
 pub use disk_reserve::{DiskReserve, DiskSpace};
 pub use documents::{Document, Edits, Selector};

@@ -24,6 +24,7 @@ pub use tracking::*;
 pub use transfers::*;
 
 pub use platform_spec::checkpoints::{CheckpointView, ResumeView};
+pub use platform_spec::format_bytes;
 pub use platform_spec::outputs::{
     DEFAULT_LIMIT_BYTES as DEFAULT_OUTPUTS_LIMIT_BYTES, OutputGroup, OutputReport, OutputStatus,
 };

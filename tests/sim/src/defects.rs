@@ -59,6 +59,10 @@ pub enum Defect {
     FilesNotRepaired,
     /// A coordinator is removed although it has the last copy of a file.
     LastCopyRemoved,
+    /// Garbage collection ignores that a stored file was uploaded again.
+    ReuseUnnoticed,
+    /// An upload of a deleted file leaves its tombstone in place.
+    TombstoneKept,
 }
 
 impl Defect {

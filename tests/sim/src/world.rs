@@ -238,6 +238,7 @@ impl World {
             && reference.outbox().is_empty()
             && self.is_membership_converged()
             && self.are_files_replicated()
+            && self.is_garbage_collected()
             && self.members.iter().all(|member| {
                 member
                     .running

@@ -2,6 +2,7 @@
 
 mod database;
 mod files;
+mod space;
 
 use clap::{Args, Subcommand};
 use cli_client::Client;
@@ -14,6 +15,16 @@ use serde_json::json;
 /// `platform storage`.
 #[derive(Debug, Subcommand)]
 pub enum Storage {
+    /// Show the size of stored files by tenant and kind
+    Usage(space::Usage),
+    /// Set or remove a tenant's storage quota
+    #[command(
+        after_help = "A tenant at its quota cannot submit runs or upload files. Runs that were already submitted store everything."
+    )]
+    Quota(space::Quota),
+    /// Delete stored files that nothing refers to
+    #[command(after_help = "The platform also does this by itself, every hour.")]
+    Gc(space::Gc),
     /// Move the files to a bucket, or the database to PostgreSQL
     #[command(
         after_help = "The platform keeps running. If a move is interrupted, run the command again to resume it."
@@ -43,6 +54,9 @@ pub struct Migrate {
 /// Runs a `platform storage` subcommand.
 pub async fn run(client: &Client, printer: &Printer, command: Storage) -> Outcome {
     match command {
+        Storage::Usage(args) => space::usage(client, printer, args).await,
+        Storage::Quota(args) => space::quota(client, printer, args).await,
+        Storage::Gc(args) => space::gc(client, printer, args).await,
         Storage::Migrate(args) => migrate(client, printer, args).await,
     }
 }

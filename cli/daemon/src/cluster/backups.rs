@@ -6,6 +6,7 @@
 use super::backup_folder::{
     BackupSummary, FORMAT, Manifest, PARTS, blob_path, intact_size, part_path, sync,
 };
+use super::gc_pause::without_gc;
 use crate::lock;
 use crate::startup::parse_database;
 use agent_host::file_lock::FileLock;
@@ -99,10 +100,12 @@ fn to_failure(error: impl ToString) -> Failure {
 
 pub async fn run(global: &Global, printer: &Printer, subcommand: Backup) -> Outcome {
     let (contents, target) = match subcommand {
-        Backup::Create(target) => (
-            create(&global.client()?, printer, &target.folder).await?,
-            target,
-        ),
+        Backup::Create(target) => {
+            let client = global.client()?;
+            let contents =
+                without_gc(&client, Box::pin(create(&client, printer, &target.folder))).await?;
+            (contents, target)
+        }
         Backup::Verify(target) => (
             Manifest::read(&target.folder)?.verify(&target.folder, printer)?,
             target,

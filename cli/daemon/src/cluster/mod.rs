@@ -2,6 +2,7 @@
 
 mod backup_folder;
 mod backups;
+mod gc_pause;
 mod storage;
 
 use crate::lock;

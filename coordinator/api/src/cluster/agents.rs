@@ -276,6 +276,7 @@ impl AgentService for AgentServer {
         let direct = &self.app.direct;
         let status = direct.advance_upload(uploader.as_bytes(), &sha256, size_bytes);
         let status_json = serde_json::json!(status.await.map_err(blob_status)?).to_string();
+        self.app.blobs.guard().protect_until_recorded(&sha256);
         Ok(Response::new(UploadBlobResponse { status_json }))
     }
 
@@ -382,6 +383,7 @@ impl AgentService for AgentServer {
             .put(&sha256, content, MAX_BLOB_BYTES)
             .await
             .map_err(blob_status)?;
+        self.app.blobs.guard().protect_until_recorded(&sha256);
         Ok(Response::new(PutBlobResponse {}))
     }
 
@@ -438,18 +440,21 @@ impl AgentService for AgentServer {
                 .map(|until_us| to_node_time(request.sent_us, until_us)),
             is_superseded: permission.is_superseded,
         };
-        let outcome = self
-            .app
-            .tracking
-            .append_fenced(
-                &request.tracked_run,
-                &author,
-                &request.writer,
-                request.lines.into(),
-                past,
-            )
-            .await
-            .map_err(tracking_status)?;
+        let outcome =
+            self.app
+                .tracking
+                .append(
+                    &request.tracked_run,
+                    &author,
+                    &request.writer,
+                    request.lines.into(),
+                    past,
+                    |hashes| async move {
+                        Ok(self.app.collector.protect_recorded(key.run, hashes).await)
+                    },
+                )
+                .await
+                .map_err(tracking_status)?;
         self.app
             .archive()
             .note_upload(key.run)

@@ -9,3 +9,4 @@ pub(crate) mod nodes;
 pub(crate) mod notifications;
 pub(crate) mod settings;
 pub(crate) mod storage;
+pub(crate) mod storage_space;

@@ -11,6 +11,11 @@ use coordinator_tracking::{DiskSpace, hex};
 use platform_proto::http::{BackupContents, CoordinatorDisk, FileStoreView, StorageView};
 use platform_spec::{INTEGRITY_LEVEL, Role};
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Garbage collection pauses between a dump and the listing of files, because older clients do not pause it themselves.
+const DUMP_PAUSE_NAME: &str = "database dump";
+const MAX_DUMP_PAUSE: Duration = Duration::from_secs(1800);
 
 /// Returns the coordinators that respond to heartbeats. Requests to the others would time out.
 pub(super) fn reachable(status: &GroupStatus) -> BTreeSet<u64> {
@@ -134,6 +139,7 @@ pub async fn check_removal(app: &App, status: &GroupStatus, id: u64) -> Result<(
 /// GET /v1/cluster/database. Returns a consistent dump of the database, for a backup.
 pub async fn database(Call { app, identity }: Call) -> Result<OctetStream, ApiError> {
     identity.require(Role::PlatformAdmin)?;
+    app.collector.pause(DUMP_PAUSE_NAME, MAX_DUMP_PAUSE);
     Ok(OctetStream::new(Body::from_stream(
         app.tracking.dump().await?,
     )))
@@ -161,6 +167,7 @@ pub async fn files(Call { app, identity }: Call) -> Result<Json<BackupContents>,
         );
         return Err(ApiError::unavailable(message).hint("platform cluster status"));
     }
+    app.collector.pause(DUMP_PAUSE_NAME, Duration::ZERO);
     Ok(Json(BackupContents {
         files: survey
             .files()

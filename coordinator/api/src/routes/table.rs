@@ -5,7 +5,9 @@ use super::builder::Access::{Anyone, Certified, Gateways, Open, OwnRun, Owner, T
 use super::builder::{Describe, Operation, Routes, routes};
 use super::openapi::document;
 use crate::access::{audit, invitations, logins, offboarding, secrets, sessions, sso, tokens};
-use crate::cluster::{bucket, database_move, members, nodes, notifications, settings, storage};
+use crate::cluster::{
+    bucket, database_move, members, nodes, notifications, settings, storage, storage_space,
+};
 use crate::costs::{budgets, finance, report, waste};
 use crate::monitoring::{health, prometheus};
 use crate::runs::{
@@ -371,6 +373,15 @@ pub fn authenticated_routes() -> Routes {
         show_database_move = GET "/v1/storage/database-move", Anyone(PlatformAdmin) => database_move::status;
         /// List all stored files, for a backup
         list_stored_files = GET "/v1/cluster/files", Anyone(PlatformAdmin) => storage::files;
+        /// Get the size of stored files by tenant and kind
+        read_storage_usage = GET "/v1/storage/usage", Anyone(Viewer) => storage_space::usage;
+        /// Set or remove a storage quota
+        set_storage_quota = PUT "/v1/storage/quotas", Anyone(PlatformAdmin) => storage_space::set_quota;
+        /// Delete stored files that nothing refers to
+        collect_garbage = POST "/v1/storage/gc", Anyone(PlatformAdmin) => storage_space::collect;
+        /// Pause garbage collection
+        /// A new leader forgets the pause, so repeat the request every 15 seconds.
+        pause_garbage_collection = PUT "/v1/storage/gc/pause", Anyone(PlatformAdmin) => storage_space::pause;
         /// Count the files in the bucket and on the coordinators' disks
         count_files = GET "/v1/storage/files", Anyone(PlatformAdmin) => bucket::counts;
         /// Store all files in a bucket

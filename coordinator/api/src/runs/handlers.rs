@@ -119,6 +119,12 @@ pub async fn submit(
     if let Some(source) = &spec.launch.resume_from {
         Box::pin(checkpoints::check_resume_source(&app, source, tenant)).await?;
     }
+    app.check_storage_quota(
+        &identity,
+        spec.tenant.as_ref().unwrap_or(&identity.tenant),
+        0,
+    )
+    .await?;
     if request.dry_run {
         let plan = plan(&app, &identity, spec, array.as_ref(), request.outlook);
         let mut plan = plan.await?;

@@ -14,7 +14,7 @@ use coordinator_services::agents::exec::ExecSessions;
 use coordinator_services::agents::sessions::AgentSessions;
 use coordinator_services::archive::Archive;
 use coordinator_services::blobs::direct::DirectTransfers;
-use coordinator_services::blobs::{Blobs, Replication};
+use coordinator_services::blobs::{Blobs, Collector, Replication};
 use coordinator_services::credentials::encryption::SecretCipher;
 use coordinator_services::credentials::member::Member;
 use coordinator_services::credentials::run_tokens::RunTokens;
@@ -41,6 +41,8 @@ pub struct AppState {
     pub direct: Arc<DirectTransfers>,
     /// Tracks which coordinators have a copy of each blob.
     pub replication: Arc<Replication>,
+    /// Deletes unreferenced blobs, and measures storage.
+    pub collector: Arc<Collector>,
     pub agent_sessions: AgentSessions,
     pub exec_sessions: ExecSessions,
     pub cipher: SecretCipher,

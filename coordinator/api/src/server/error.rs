@@ -5,7 +5,9 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use coordinator_admission::{Rejection, RejectionKind};
 use coordinator_driver::ProposeError;
+use coordinator_replica::garbage::Incomplete;
 use coordinator_reports::friction::FrictionCause;
+use coordinator_services::blobs::CollectError;
 use coordinator_services::credentials::secrets::RandomError;
 use coordinator_tracking::{BlobError, TrackingError};
 use platform_proto::http::ErrorBody;
@@ -210,5 +212,28 @@ impl From<BlobError> for ApiError {
                 Self::unavailable(message)
             }
         }
+    }
+}
+
+impl From<CollectError> for ApiError {
+    fn from(error: CollectError) -> Self {
+        let message = format!("stored files cannot be deleted now: {error}");
+        let hint = match error {
+            CollectError::Database(error) => return error.into(),
+            CollectError::Store(error) => return error.into(),
+            CollectError::Log(error) => return error.into(),
+            CollectError::MixedVersions => "finish the upgrade; see `platform cluster status`",
+            CollectError::Paused => "try again when the backup has finished",
+            CollectError::NewLeader => "try again in a minute",
+            CollectError::ForeignBucket => "see `platform cluster status`",
+            CollectError::Incomplete(Incomplete::Split) => {
+                "start every coordinator with the same --database"
+            }
+            CollectError::Incomplete(Incomplete::Ahead) => "check the coordinator's --database",
+            CollectError::Incomplete(_) => {
+                "if no other database or backup is needed any more, run: platform storage gc --accept-lost-records"
+            }
+        };
+        Self::new(StatusCode::CONFLICT, "conflict", message).hint(hint)
     }
 }

@@ -130,6 +130,8 @@ pub async fn upload(
             ..UploadStatus::default()
         }));
     }
+    app.check_upload_quota(&identity, request.size_bytes)
+        .await?;
     // Each tenant has its own parts, so that none earns a receipt for bytes that another has sent.
     let uploader = app
         .cipher
@@ -148,6 +150,7 @@ pub async fn upload(
 pub async fn put(
     Call { app, identity }: Call,
     Path(sha256): Path<String>,
+    headers: HeaderMap,
     body: Body,
 ) -> Result<StatusCode, ApiError> {
     identity.require(Role::Member)?;
@@ -155,6 +158,7 @@ pub async fn put(
     if false_if_unavailable(app.has_uploaded(&identity.tenant, &sha256).await)? {
         return Ok(StatusCode::OK);
     }
+    let body = app.admit_upload(&identity, &headers, body).await?;
     let stream = body.into_data_stream().map_err(std::io::Error::other);
     app.blobs.put(&sha256, stream, MAX_BLOB_BYTES).await?;
     app.record_upload(&identity.tenant, &sha256).await?;
@@ -263,6 +267,10 @@ impl App {
     ) -> Result<BTreeSet<String>, TrackingError> {
         let mut inaccessible = BTreeSet::new();
         for sha256 in hashes {
+            if !self.blobs.guard().protect(&sha256) {
+                inaccessible.insert(sha256);
+                continue;
+            }
             let may_read_blob = self.may_read_blob(identity, &sha256).await;
             if !may_read_blob.map_err(|error| TrackingError::Unavailable(error.body.message))? {
                 inaccessible.insert(sha256);

@@ -7,4 +7,5 @@ pub mod handlers;
 pub(crate) mod pending_uploads;
 pub mod permissions;
 pub mod ranges;
+mod storage_quota;
 pub(crate) mod visibility;

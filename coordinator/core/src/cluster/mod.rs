@@ -3,6 +3,7 @@
 pub(crate) mod bucket;
 pub(crate) mod commands;
 mod rules;
+pub(crate) mod storage;
 mod types;
 
 pub use types::*;

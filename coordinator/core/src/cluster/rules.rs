@@ -28,6 +28,7 @@ impl State {
         // Use the time in microseconds as the next epoch. No cluster issues epochs fast enough to have reached it.
         self.next_epoch = self.next_epoch.max(now_us);
         self.next_run = next_run_after_restore(self.next_run);
+        self.storage.reset_after_restore();
         for node in self.nodes.values_mut() {
             node.is_unheard = !node.is_lost();
         }

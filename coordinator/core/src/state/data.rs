@@ -23,6 +23,7 @@ use crate::sso::SsoDirectory;
 use crate::support::Support;
 use coordinator_admission::quotas::{Tenant, TenantTree};
 use coordinator_admission::{AdmissionContext, Rejection, RejectionKind};
+use platform_spec::storage::StorageState;
 use platform_spec::{
     ArrayId, Epoch, ModelName, NodeName, OutboxRecord, Policy, Pool, PoolName, RunId, TenantName,
 };
@@ -98,6 +99,8 @@ pub struct State {
     /// Engineers and notes for the adoption report.
     #[serde(default, skip_serializing_if = "Roster::is_empty")]
     pub(crate) roster: Roster,
+    #[serde(default, skip_serializing_if = "StorageState::is_empty")]
+    pub(crate) storage: StorageState,
     /// Records that the tracking store has not acknowledged yet, oldest first.
     pub(crate) outbox: VecDeque<OutboxRecord>,
     /// Sequence number of the newest outbox record.
@@ -152,6 +155,7 @@ impl Default for State {
             models: BTreeMap::new(),
             routes_index: 0,
             roster: Roster::default(),
+            storage: StorageState::default(),
             outbox: VecDeque::new(),
             outbox_sequence: 0,
             audit_sequence: 0,
@@ -294,6 +298,7 @@ impl State {
             deployments: self.deployments.clone(),
             models: BTreeMap::new(),
             roster: Roster::default(),
+            storage: StorageState::default(),
             audit_head: self.audit_head.clone(),
             ..*self
         }

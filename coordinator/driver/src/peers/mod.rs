@@ -7,6 +7,8 @@ mod client;
 pub mod inventory;
 pub mod protocol;
 mod service;
+mod sweep;
 
 pub use client::Peers;
 pub use service::PeerServer;
+pub use sweep::sweep_disk;

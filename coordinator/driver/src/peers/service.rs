@@ -2,6 +2,7 @@
 
 use super::inventory;
 use super::protocol::{BLOB_SIZE_HEADER, MAX_MESSAGE_BYTES};
+use super::sweep::sweep_disk;
 use crate::DriverHandle;
 use crate::caller::Caller;
 use crate::storage::{Disk, IncomingSnapshot, ReceivedSnapshot, StoreError};
@@ -13,8 +14,8 @@ use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use platform_proto::peer::peer_service_server::{PeerService, PeerServiceServer};
 use platform_proto::peer::{
-    BlobList, BlobName, BlobPart, BlobStored, ListBlobsRequest, MessageBatch, MessagesEnded,
-    SnapshotChunk, SnapshotReceived,
+    BlobList, BlobName, BlobPart, BlobStored, BlobsSwept, ListBlobsRequest, MessageBatch,
+    MessagesEnded, SnapshotChunk, SnapshotReceived, SweepBlobsRequest,
 };
 use platform_transport::{Party, Subject};
 use protobuf::Message as _;
@@ -128,6 +129,16 @@ impl PeerService for PeerServer {
             .map_err(|error| blob_status(&error))?;
         let messages = inventory::encode(inventory, self.blobs.space());
         Ok(Response::new(messages.map(Ok).boxed()))
+    }
+
+    async fn sweep_blobs(
+        &self,
+        request: Request<SweepBlobsRequest>,
+    ) -> Result<Response<BlobsSwept>, Status> {
+        self.authenticate(&request)?;
+        let swept = sweep_disk(&self.driver, &self.blobs, request.into_inner().index).await;
+        swept.map_err(|error| blob_status(&error))?;
+        Ok(Response::new(BlobsSwept {}))
     }
 
     async fn put_blob(

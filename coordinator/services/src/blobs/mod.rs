@@ -9,16 +9,21 @@
 
 pub mod bucket;
 pub mod direct;
+mod gc;
+mod guard;
 mod mover;
 mod ranges;
 mod repair;
 mod scrub;
 
 pub use bucket::Bucket;
+pub use gc::{CollectError, Collector, Erased, QuotaExceeded};
+pub use guard::DeletionGuard;
 pub use repair::Replication;
 
 use bucket::{BucketSetting, ListedBlob, PART_BYTES};
 use bytes::Bytes;
+use coordinator_driver::DriverHandle;
 use coordinator_driver::peers::Peers;
 use coordinator_driver::peers::protocol::BLOB_SIZE_HEADER;
 use coordinator_replica::files::{FileLocations, write_quorum};
@@ -50,6 +55,7 @@ pub struct Blobs {
     local: BlobStore,
     peers: Option<Peers>,
     setting: Arc<BucketSetting>,
+    guard: Arc<DeletionGuard>,
     /// Hashes of blobs known to be stored on a majority of coordinators. Cleared when repair finds missing copies.
     replicated: Arc<Mutex<HashSet<String>>>,
 }
@@ -101,13 +107,23 @@ fn limited<'a, E: std::fmt::Display>(
 
 impl Blobs {
     /// Creates a store that replicates to `peers`, if given.
-    pub fn new(local: BlobStore, peers: Option<Peers>, setting: BucketSetting) -> Self {
+    pub fn new(
+        local: BlobStore,
+        peers: Option<Peers>,
+        setting: BucketSetting,
+        driver: DriverHandle,
+    ) -> Self {
         Self {
             local,
             peers,
             setting: Arc::new(setting),
+            guard: Arc::new(DeletionGuard::new(driver)),
             replicated: Arc::default(),
         }
+    }
+
+    pub fn guard(&self) -> &DeletionGuard {
+        &self.guard
     }
 
     pub fn setting(&self) -> &BucketSetting {
@@ -150,7 +166,8 @@ impl Blobs {
             Err(error) => Err(error),
         };
         if let Ok(listed) = &mut listed {
-            listed.retain(|_, blob| !blob.is_damaged);
+            let deleted = self.guard.deleted();
+            listed.retain(|file, blob| !blob.is_damaged && !deleted.contains(file));
             survey.exclude(|file| listed.contains_key(file));
         } else {
             let unknown: BTreeSet<BlobId> = survey.unavailable().copied().collect();
@@ -170,6 +187,9 @@ impl Blobs {
 
     /// Returns the size of a blob in bytes, or `None` if it is not stored. Fails if that cannot be determined.
     pub async fn size(&self, sha256: &str) -> Result<Option<u64>, BlobError> {
+        if self.guard.is_deleted(sha256) {
+            return Ok(None);
+        }
         if let Some(size_bytes) = self.local.size(sha256).await? {
             return Ok(Some(size_bytes));
         }
@@ -216,6 +236,9 @@ impl Blobs {
     /// Returns whether a blob is in the bucket or on a majority of coordinators. Completes any interrupted replication
     /// first, because the caller may discard its own copy afterwards. Fails on a disk error or without a quorum.
     pub async fn exists(&self, sha256: &str) -> Result<bool, BlobError> {
+        if !self.guard.protect(sha256) {
+            return Ok(false);
+        }
         let size = match self.bucket().await {
             // The owner of the bucket may delete its copy at any time.
             Ok(Some(bucket)) if bucket.is_foreign => self.size_on_disks(sha256).await?,
@@ -248,6 +271,9 @@ impl Blobs {
 
     /// Streams a blob from the disk, the bucket or a peer. Fails with `NotFound` only if all of them responded.
     pub async fn get(&self, sha256: &str) -> Result<Content, BlobError> {
+        if self.guard.is_deleted(sha256) {
+            return Err(BlobError::NotFound(sha256.to_owned()));
+        }
         match self.local.get(sha256).await {
             Err(BlobError::NotFound(_) | BlobError::Damaged { .. }) => {
                 Box::pin(self.get_elsewhere(sha256)).await
@@ -298,11 +324,30 @@ impl Blobs {
         S: Stream<Item = Result<Bytes, E>> + Send,
         E: std::fmt::Display,
     {
-        let Some(bucket) = self.writable_bucket().await.transpose() else {
-            self.local.put(sha256, bytes, limit_bytes).await?;
-            return self.make_durable(sha256).await;
+        self.guard.allow_upload(sha256).await?;
+        // The copies that the cache remembers may have been collected.
+        self.replicated_hashes().remove(sha256);
+        match self.writable_bucket().await.transpose() {
+            Some(bucket) => {
+                Box::pin(self.put_in_bucket(bucket, sha256, limited(bytes, limit_bytes))).await?
+            }
+            None => {
+                self.local.put(sha256, bytes, limit_bytes).await?;
+                self.make_durable(sha256).await?;
+            }
+        }
+        Box::pin(self.confirm_upload(sha256)).await
+    }
+
+    /// Starts the grace period of an uploaded blob. Fails if the blob was deleted during the upload.
+    async fn confirm_upload(&self, sha256: &str) -> Result<(), BlobError> {
+        self.guard.allow_upload(sha256).await?;
+        let deleted = || {
+            BlobError::Unavailable(format!(
+                "blob {sha256} was deleted during the upload; upload it again"
+            ))
         };
-        Box::pin(self.put_in_bucket(bucket, sha256, limited(bytes, limit_bytes))).await
+        self.size(sha256).await?.map(drop).ok_or_else(deleted)
     }
 
     /// Falls back to the disks for small blobs, such as code and logs, so that runs start and end during an outage.
@@ -345,6 +390,8 @@ impl Blobs {
         E: std::fmt::Display,
     {
         let (sha256, size_bytes) = self.local.put_unhashed(bytes, limit_bytes).await?;
+        Box::pin(self.confirm_upload(&sha256)).await?;
+        self.replicated_hashes().remove(&sha256);
         // The key in the bucket depends on the hash, so the blob passes through the disk.
         let is_moved = match self.writable_bucket().await {
             Ok(Some(bucket)) if size_bytes > PART_BYTES as u64 => {
@@ -467,6 +514,9 @@ impl Blobs {
     ) -> Result<FetchOutcome, BlobError> {
         let (mut unreachable, mut failure) = (0, None);
         for (peer, mut client) in sources {
+            if self.guard.is_deleted(sha256) {
+                break;
+            }
             let name = BlobName {
                 sha256: sha256.to_owned(),
             };

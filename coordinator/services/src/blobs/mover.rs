@@ -62,6 +62,9 @@ async fn pass(blobs: &Blobs) -> Result<(), BlobError> {
 impl Blobs {
     /// Deletes the local copy of a blob, after an intact copy has been read back from the bucket.
     pub(super) async fn move_to(&self, bucket: &Bucket, sha256: &str) -> Result<(), BlobError> {
+        if self.guard.is_deleted(sha256) {
+            return Err(BlobError::NotFound(sha256.to_owned()));
+        }
         if !bucket.is_intact(sha256).await? {
             bucket.put(sha256, self.local.get(sha256).await?).await?;
             if !bucket.is_intact(sha256).await? {

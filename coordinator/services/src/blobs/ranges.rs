@@ -9,6 +9,9 @@ use std::ops::Range;
 impl Blobs {
     /// Streams a range that is not empty and lies within the blob.
     pub async fn get_range(&self, sha256: &str, range: Range<u64>) -> Result<Content, BlobError> {
+        if self.guard.is_deleted(sha256) {
+            return Err(BlobError::NotFound(sha256.to_owned()));
+        }
         match self.local.get_range(sha256, range.clone()).await {
             Err(BlobError::NotFound(_)) => {}
             found => return found,

@@ -51,7 +51,7 @@ pub struct Replication {
     blobs: Blobs,
     driver: DriverHandle,
     tracking: Tracking,
-    /// Every file seen or referenced since startup. Used to detect files that only an unreachable peer has.
+    /// Every file seen or referenced recently. Used to detect files that only an unreachable peer has.
     expected: Mutex<BTreeSet<FileId>>,
     report: Mutex<Option<Report>>,
     removal: Mutex<()>,
@@ -141,8 +141,12 @@ impl Replication {
             stored.insert(id, inventory.stored);
             disks.extend(space.map(|space| (id, space)));
         }
-        let survey = FileLocations::new(members.clone(), stored, expected);
-        self.expected.lock().await.extend(survey.files());
+        let mut survey = FileLocations::new(members.clone(), stored, expected);
+        let deleted = self.blobs.guard.deleted();
+        survey.exclude(|file| deleted.contains(file));
+        let mut expected = self.expected.lock().await;
+        expected.retain(|file| !deleted.contains(file));
+        expected.extend(survey.files());
         (survey, disks)
     }
 
@@ -199,6 +203,10 @@ impl Replication {
 
     async fn references_loop(&self) {
         loop {
+            // Start afresh, in case no survey saw the tombstone of a collected file.
+            if !self.tracking.is_unavailable() {
+                self.expected.lock().await.clear();
+            }
             // The error is not logged here, because the database layer logs its own outages.
             let is_loaded = self.load_references().await.is_ok();
             sleep(if is_loaded {

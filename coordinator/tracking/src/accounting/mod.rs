@@ -7,4 +7,4 @@ pub(crate) mod export;
 pub(crate) mod gaps;
 pub(crate) mod off_platform;
 pub(crate) mod traffic;
-mod watermark;
+pub(crate) mod watermark;

@@ -2,13 +2,17 @@
 //!
 //! A blob is written to a temporary file, verified, synced and renamed, so a visible blob is always complete. Reads
 //! verify it again and quarantine it if it is corrupt, so that it can be uploaded again. Blobs are immutable, so
-//! writers do not conflict. Deletion is not supported, because references are not counted.
+//! writers do not conflict.
 
 mod inventory;
+mod mentions;
 mod references;
+mod removal;
 mod staging;
+mod uses;
 
 pub use inventory::{BlobId, Inventory, blob_id};
+pub use mentions::{Mention, MentioningRow, find_mentions};
 
 use crate::{DiskReserve, DiskSpace};
 use bytes::Bytes;
@@ -165,6 +169,28 @@ impl BlobStore {
         let folder = Arc::clone(&self.folder);
         let listing = tokio::task::spawn_blocking(move || Inventory::read(&folder));
         Ok(listing.await.map_err(io::Error::from)??)
+    }
+
+    /// Returns the size and modification time (in microseconds) of each blob, including quarantined ones.
+    pub async fn sizes_and_times(&self) -> Result<Vec<(BlobId, u64, u64)>, BlobError> {
+        let folder = Arc::clone(&self.folder);
+        let listing = tokio::task::spawn_blocking(move || removal::list(&folder));
+        Ok(listing.await.map_err(io::Error::from)??)
+    }
+
+    /// Deletes blobs and their quarantined copies. Blocks the thread. `guard` gets each hash and a quick function that
+    /// takes the blob out of the store, so that it can check and remove under one lock.
+    pub fn remove_guarded(
+        &self,
+        hashes: &[String],
+        guard: impl Fn(&str, &dyn Fn() -> io::Result<()>) -> io::Result<()>,
+    ) -> Result<(), BlobError> {
+        Ok(removal::remove(
+            &self.folder,
+            &self.folder.join(INCOMING),
+            hashes,
+            guard,
+        )?)
     }
 
     /// Stores a blob without reading the existing copy, which may be unreadable.

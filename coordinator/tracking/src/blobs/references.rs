@@ -1,4 +1,6 @@
 //! Lists the blobs that the database references, to detect files that are missing from every coordinator.
+//!
+//! This list must have no false entries, and may lack some. Garbage collection needs the opposite: see `mentions`.
 
 use crate::blobs::{BlobId, blob_id};
 use crate::error::TrackingError;
@@ -14,7 +16,7 @@ impl Tracking {
         Box::pin(async move {
             let mut snapshot = self.read().await?;
             let sql = "SELECT sha256 FROM artifact UNION ALL SELECT files FROM model_version \
-                       UNION ALL SELECT body FROM document WHERE kind = 'checkpoints' \
+                       UNION ALL SELECT body FROM document WHERE kind IN ('checkpoints', 'file', 'trash') \
                        UNION ALL SELECT DISTINCT source_sha256 FROM archived_run WHERE source_sha256 IS NOT NULL";
             let mut rows = snapshot.query(sql).fetch::<(String,)>();
             let mut found = BTreeSet::new();

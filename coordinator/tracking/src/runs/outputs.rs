@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 const REPORTS: &str = "output-reports";
 /// The document that maps each output's path to its attempt and hash, to tell outputs from logged artifacts.
-const ORIGINS: &str = "output-origins";
+pub(crate) const ORIGINS: &str = "output-origins";
 
 pub(crate) async fn reports(
     transaction: &mut Transaction<'_>,

@@ -167,7 +167,8 @@ impl Tracking {
         .await
     }
 
-    async fn append<Fut>(
+    /// Combines [`Self::append_fenced`] and [`Self::append_journal_checked`].
+    pub async fn append<Fut>(
         &self,
         run: &str,
         author: &Author,

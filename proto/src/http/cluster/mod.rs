@@ -5,9 +5,11 @@ mod coordinators;
 mod nodes;
 mod notifications;
 mod policy;
+mod storage_space;
 
 pub use bucket::*;
 pub use coordinators::*;
 pub use nodes::*;
 pub use notifications::*;
 pub use policy::*;
+pub use storage_space::*;

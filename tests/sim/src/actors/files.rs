@@ -20,6 +20,7 @@ impl World {
         self.files.next_step_us = self.now_us + STEP_US;
         let m = self.files.random.usize(..self.members.len());
         self.repair(m);
+        self.step_garbage();
         if !self.has_healed {
             match self.files.random.u8(..10) {
                 0..3 => self.upload(),
@@ -59,7 +60,7 @@ impl World {
             .count()
     }
 
-    fn responds(&self, m: usize) -> bool {
+    pub(super) fn responds(&self, m: usize) -> bool {
         let stopped = self.paused.get(&Endpoint::Member(m));
         self.members[m].running.is_some() && stopped.is_none_or(|until_us| *until_us <= self.now_us)
     }
@@ -68,7 +69,7 @@ impl World {
         (0..self.members.len()).find(|m| self.members[*m].is_leader() && self.responds(*m))
     }
 
-    fn reaches(&self, from: usize, to: usize) -> bool {
+    pub(super) fn reaches(&self, from: usize, to: usize) -> bool {
         let (one, other) = (Endpoint::Member(from), Endpoint::Member(to));
         self.responds(to)
             && (from == to || self.network.is_open(one, other) && self.network.is_open(other, one))

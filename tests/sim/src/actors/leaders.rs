@@ -51,7 +51,12 @@ impl World {
         self.process_effects(m);
     }
 
-    fn propose_as_leader(&mut self, m: usize, command: Command, pending: PendingRequest) {
+    pub(super) fn propose_as_leader(
+        &mut self,
+        m: usize,
+        command: Command,
+        pending: PendingRequest,
+    ) {
         self.propose(m, "leader".to_owned(), None, command, pending);
     }
 

@@ -3,6 +3,7 @@
 mod coordinators;
 mod faults;
 mod files;
+mod garbage;
 mod leaders;
 mod nodes;
 mod users;

@@ -1,5 +1,6 @@
 //! The files that users have uploaded.
 
+use super::garbage::Garbage;
 use coordinator_replica::files::FileId;
 use fastrand::Rng;
 use std::collections::BTreeSet;
@@ -11,6 +12,7 @@ pub struct Files {
     pub next_step_us: u64,
     pub replaces_coordinators: bool,
     pub acknowledged: BTreeSet<FileId>,
+    pub garbage: Garbage,
 }
 
 impl Files {
@@ -20,6 +22,7 @@ impl Files {
             next_step_us: 0,
             replaces_coordinators: seed.is_multiple_of(3),
             acknowledged: BTreeSet::new(),
+            garbage: Garbage::new(seed),
         }
     }
 }

@@ -3,6 +3,7 @@
 pub mod coordinators;
 pub mod faults;
 pub mod files;
+pub mod garbage;
 pub mod nodes;
 pub mod users;
 pub mod watchers;

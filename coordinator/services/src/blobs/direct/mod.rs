@@ -4,7 +4,7 @@
 //! `assembly` verifies and publishes them. The parts are the only durable state, so any leader can continue an upload.
 
 mod assembly;
-mod staging;
+pub(super) mod staging;
 
 use super::Blobs;
 use assembly::{Activity, Assembly, Failure};
@@ -58,6 +58,9 @@ impl DirectTransfers {
     /// Returns a URL for reading a large blob. Without one, the client reads through the coordinator, which finds a
     /// copy on a disk or reports the error.
     pub async fn locate(&self, sha256: &str) -> Option<BlobLocation> {
+        if self.blobs.guard.is_deleted(sha256) {
+            return None;
+        }
         let bucket = self.blobs.bucket().await.ok()??;
         let object = bucket
             .locate(sha256)
@@ -98,6 +101,7 @@ impl DirectTransfers {
         };
         // Validate the hash before it becomes part of a key.
         bucket.blob_key(sha256)?;
+        self.blobs.guard.allow_upload(sha256).await?;
         let staging = Staging::new(bucket, uploader, sha256, size_bytes);
         let received = staging.received().await?;
         let mut status = UploadStatus {
@@ -140,14 +144,6 @@ impl DirectTransfers {
                 found: "other content".to_owned(),
             }),
             Err(Failure::Unavailable(reason)) => Err(BlobError::Unavailable(reason.clone())),
-        }
-    }
-
-    /// Deletes the parts of all unfinished uploads of a blob.
-    pub async fn discard(&self, sha256: &str) -> Result<(), BlobError> {
-        match self.blobs.owned_bucket().await? {
-            Some(bucket) => staging::delete_uploads_of(&bucket, sha256).await,
-            None => Ok(()),
         }
     }
 

@@ -146,7 +146,7 @@ impl Staging {
 }
 
 /// Deletes every uploader's parts of a blob.
-pub(super) async fn delete_uploads_of(bucket: &Bucket, sha256: &str) -> Result<(), BlobError> {
+pub(crate) async fn delete_uploads_of(bucket: &Bucket, sha256: &str) -> Result<(), BlobError> {
     delete(
         bucket,
         sha256,

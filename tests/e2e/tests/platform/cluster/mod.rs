@@ -5,6 +5,7 @@ mod crash_recovery;
 mod database_move;
 mod faults;
 mod fencing;
+mod garbage;
 mod monitoring;
 mod partitions;
 pub(crate) mod replication;

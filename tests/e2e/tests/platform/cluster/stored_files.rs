@@ -121,4 +121,13 @@ fn backup_can_be_verified_repaired_and_restored() {
         (&saved["files"], &saved["file_bytes"])
     );
     cluster.cli(&["audit", "verify"]).expect(0);
+    let suspended = cluster.cli(&["storage", "gc"]);
+    assert!(
+        suspended.code != 0 && suspended.stderr.contains("restored from a backup"),
+        "{suspended:?}"
+    );
+    cluster
+        .cli(&["storage", "gc", "--accept-lost-records"])
+        .expect(0);
+    cluster.cli(&["storage", "gc"]).expect(0);
 }

@@ -1,0 +1,228 @@
+//! Finds the references to files in the replicated state, in the database, and in the file lists that those name.
+//!
+//! Any hash counts as a reference, wherever it is. Knowledge of particular records only adds tenant and kind.
+
+use super::collector::{CollectError, Collector};
+use coordinator_core::state::State;
+use coordinator_tracking::{
+    BlobError, BlobId, Mention, MentioningRow, blob_id, find_mentions, hex,
+};
+use futures::future::BoxFuture;
+use futures::{StreamExt as _, TryStreamExt as _};
+use platform_spec::{RunId, TenantName, WorkloadSpec};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+/// The table of runs that have left the state.
+const ARCHIVE: &str = "archived_run";
+const CONCURRENT_READS: usize = 16;
+/// The API writes no larger file list.
+const MAX_LIST_BYTES: usize = 16 << 20;
+
+/// What a file is used as. A file with several uses counts as the first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    Models,
+    Checkpoints,
+    Logs,
+    Artifacts,
+    Code,
+    Deleted,
+    Other,
+}
+
+impl Kind {
+    fn of(row: &MentioningRow) -> Self {
+        match row.source.as_str() {
+            "model_version" => Self::Models,
+            "file" if row.owner.starts_with("m-") => Self::Models,
+            "checkpoints" => Self::Checkpoints,
+            "log" => Self::Logs,
+            "artifact" | "file" => Self::Artifacts,
+            ARCHIVE => Self::Code,
+            "trash" => Self::Deleted,
+            _ => Self::Other,
+        }
+    }
+
+    /// Returns the name in usage reports, and the description of a referrer.
+    pub fn words(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Models => ("models", "a model"),
+            Self::Checkpoints => ("checkpoints", "a checkpoint"),
+            Self::Logs => ("logs", "another log"),
+            Self::Artifacts => ("artifacts", "another artifact"),
+            Self::Code => ("code", "another run or a schedule"),
+            Self::Deleted => ("deleted", "a deleted item that can still be restored"),
+            Self::Other => ("other", "a pipeline step, a release or a run's metadata"),
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct References {
+    /// The files of each tenant. The empty name stands for an unknown tenant.
+    pub by_tenant: BTreeMap<String, BTreeMap<BlobId, Kind>>,
+    pub all: BTreeMap<BlobId, Kind>,
+    /// File lists, with the tenants that refer to them.
+    lists: BTreeMap<BlobId, BTreeSet<String>>,
+    /// File lists of releases and of runs that have not ended.
+    active_lists: BTreeSet<BlobId>,
+    /// File lists of ended runs. Nothing reads them again, and they must not keep a deleted model or step result.
+    ended_lists: BTreeSet<BlobId>,
+}
+
+impl References {
+    fn add(&mut self, tenant: &str, file: BlobId, kind: Kind) {
+        for files in [
+            self.by_tenant.entry(tenant.to_owned()).or_default(),
+            &mut self.all,
+        ] {
+            let known = files.entry(file).or_insert(kind);
+            *known = kind.min(*known);
+        }
+    }
+
+    fn add_mention(&mut self, tenant: &str, mention: Mention, kind: Kind) {
+        if mention.is_file_list {
+            self.lists
+                .entry(mention.blob)
+                .or_default()
+                .insert(tenant.to_owned());
+        }
+        self.add(
+            tenant,
+            mention.blob,
+            if mention.is_file_list {
+                Kind::Other
+            } else {
+                kind
+            },
+        );
+    }
+
+    fn add_spec(&mut self, tenant: &TenantName, spec: &WorkloadSpec, is_active: bool) {
+        if let Some(package) = spec.source_sha256.as_deref().and_then(blob_id) {
+            self.add(tenant.as_str(), package, Kind::Code);
+        }
+        if let Some(blob) = spec.files_sha256.as_deref().and_then(blob_id) {
+            self.add_mention(
+                tenant.as_str(),
+                Mention {
+                    blob,
+                    is_file_list: true,
+                },
+                Kind::Other,
+            );
+            match is_active {
+                true => self.active_lists.insert(blob),
+                false => self.ended_lists.insert(blob),
+            };
+        }
+    }
+
+    fn add_state(mut self, state: State) -> io::Result<Self> {
+        for run in state.runs().values() {
+            // A pipeline uploads an input once, and may pass it to further steps.
+            let step = state.pipelines().steps.get(&run.id);
+            let is_active = state.live().contains(&run.id)
+                || step.is_some_and(|step| state.live().contains(&step.pipeline));
+            self.add_spec(&run.tenant, &run.spec, is_active);
+        }
+        for (key, schedule) in state.schedules() {
+            self.add_spec(&key.tenant, &schedule.spec, true);
+        }
+        for deployment in state.deployments().values() {
+            for release in deployment.releases.values() {
+                self.add_spec(&deployment.tenant, &release.spec.validation(), true);
+            }
+        }
+        let mut encoded = Vec::new();
+        state
+            .into_file_referrers()
+            .write(&mut encoded)
+            .map_err(io::Error::other)?;
+        for mention in find_mentions(&encoded) {
+            self.add_mention("", mention, Kind::Other);
+        }
+        Ok(self)
+    }
+
+    fn add_list(&mut self, tenants: &BTreeSet<String>, content: &[u8]) {
+        for mention in find_mentions(content) {
+            for tenant in tenants {
+                self.add(tenant, mention.blob, Kind::Other);
+            }
+        }
+    }
+}
+
+impl Collector {
+    /// Finds every reference that exists for the whole duration of the call.
+    pub(super) fn references(&self) -> BoxFuture<'_, Result<References, CollectError>> {
+        Box::pin(async move {
+            // Read the state before and after the database, because references move in both directions.
+            let mut found = self.scan_state(References::default()).await?;
+            let mut visit = |row: MentioningRow| {
+                let (kind, tenant) = (Kind::of(&row), self.tenant_of(&row));
+                for mention in row.mentions {
+                    found.add_mention(&tenant, mention, kind);
+                    if mention.is_file_list && row.source == ARCHIVE {
+                        found.ended_lists.insert(mention.blob);
+                    }
+                }
+            };
+            self.tracking.scan_mentions(&mut visit).await?;
+            let mut found = self.scan_state(found).await?;
+            for list in found.ended_lists.difference(&found.active_lists) {
+                found.lists.remove(list);
+            }
+            let read = |(list, tenants): (BlobId, BTreeSet<String>)| async move {
+                (tenants, self.read_list(list).await)
+            };
+            let lists = futures::stream::iter(std::mem::take(&mut found.lists));
+            let mut lists = lists.map(read).buffer_unordered(CONCURRENT_READS);
+            while let Some((tenants, content)) = lists.next().await {
+                match content {
+                    Ok(content) => found.add_list(&tenants, &content),
+                    // No copy exists anywhere, so nobody can reach a file through this list.
+                    Err(BlobError::NotFound(_)) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
+            Ok(found)
+        })
+    }
+
+    async fn scan_state(&self, found: References) -> Result<References, BlobError> {
+        let driver = self.driver.clone();
+        let scan = tokio::task::spawn_blocking(move || found.add_state(driver.read(State::clone)));
+        Ok(scan.await.map_err(io::Error::from)??)
+    }
+
+    /// Falls back to the state, because earlier releases did not store the tenant of a run in the database.
+    fn tenant_of(&self, row: &MentioningRow) -> String {
+        let run = row
+            .owner
+            .split('.')
+            .next()
+            .filter(|_| row.tenant.is_empty());
+        let run = run.and_then(|run| run.parse::<RunId>().ok());
+        let tenant = run.and_then(|run| {
+            self.driver
+                .read(|state| Some(state.runs().get(&run)?.tenant.to_string()))
+        });
+        tenant.unwrap_or_else(|| row.tenant.clone())
+    }
+
+    async fn read_list(&self, list: BlobId) -> Result<Vec<u8>, BlobError> {
+        let mut chunks = self.blobs.get(&hex(&list)).await?;
+        let mut content = Vec::new();
+        while content.len() <= MAX_LIST_BYTES
+            && let Some(chunk) = chunks.try_next().await?
+        {
+            content.extend_from_slice(&chunk);
+        }
+        Ok(content)
+    }
+}

@@ -1,0 +1,133 @@
+//! Garbage collection under concurrent uploads, on disk and on MinIO, and with a coordinator that is down.
+
+use super::replication::{state, submit};
+use platform_e2e::{Cluster, Minio, Options, Platform, Postgres, eventually, finish};
+use serde_json::json;
+use std::fs;
+use std::process::Command;
+
+const COLLECT: [&str; 5] = ["storage", "gc", "--grace", "0s", "--json"];
+
+fn sha256(content: &str) -> String {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, content).unwrap();
+    finish(Command::new("sha256sum").arg(file.path())).expect(0)[..64].to_owned()
+}
+
+fn key(content: &str) -> String {
+    let sha256 = sha256(content);
+    format!("blobs/{}/{}", &sha256[..2], &sha256[2..])
+}
+
+/// Stores unreferenced files, then logs the same contents as artifacts before, during and after a collection.
+fn collect_during_uploads(platform: &Platform) {
+    let http = platform.http();
+    let blob = |method: &str, content: &str, body: &str| {
+        http.send(
+            method,
+            &format!("/v1/blobs/{}", sha256(content)),
+            None,
+            body.as_bytes(),
+        )
+        .unwrap()
+    };
+    let contents = Vec::from_iter((0..40).map(|number| format!("content {number}")));
+    for content in contents.iter().map(String::as_str).chain(["orphan"]) {
+        blob("PUT", content, content).expect_ok();
+    }
+    let journal = format!(
+        "/v1/tracking/local-{}/journal?writer=w-0000000000000001",
+        "0".repeat(26)
+    );
+    std::thread::scope(|scope| {
+        let collection = scope.spawn(|| platform.cli(&COLLECT).json());
+        for (sequence, content) in (1..).zip(&contents) {
+            blob("PUT", content, content).expect_ok();
+            let record = json!({"s": sequence, "k": "artifact", "path": content, "sha256": sha256(content), "size_bytes": content.len()});
+            let response = http
+                .send("POST", &journal, None, format!("{record}\n").as_bytes())
+                .unwrap();
+            let text = String::from_utf8_lossy(&response.body);
+            assert!(response.status == 200 && !text.contains("error"), "{text}");
+            // Spread the uploads over the collection. The outcome must be the same at any pace.
+            if !collection.is_finished() {
+                std::thread::sleep(std::time::Duration::from_millis(60));
+            }
+        }
+    });
+    for content in &contents {
+        assert_eq!(blob("GET", content, "").body, content.as_bytes());
+    }
+    assert_eq!(blob("GET", "orphan", "").status, 404);
+    let usage = platform.cli(&["storage", "usage", "--json"]).json();
+    assert_eq!(
+        usage["tenants"][0]["kinds"]["artifacts"]["files"],
+        contents.len(),
+        "{usage}"
+    );
+}
+
+#[test]
+fn concurrent_uploads_survive_collection_on_disk() {
+    collect_during_uploads(&Platform::start_with(Options::default()));
+}
+
+#[test]
+fn concurrent_uploads_survive_collection_on_minio() {
+    let Some(minio) = Minio::start() else { return };
+    let url = minio.url();
+    let platform = Platform::start_with(Options {
+        environment: minio.variables(),
+        ..Options::default()
+    });
+    platform
+        .cli(&["storage", "migrate", "--files", &url])
+        .expect(0);
+    collect_during_uploads(&platform);
+    let objects = minio.objects(&url);
+    assert!(
+        objects.contains(&key("content 0")) && !objects.contains(&key("orphan")),
+        "{objects:?}"
+    );
+}
+
+#[test]
+fn leader_that_was_down_deletes_its_copy() {
+    let Some(postgres) = Postgres::shared() else {
+        return;
+    };
+    let mut cluster = Cluster::start_on(3, Some(postgres.database()));
+    cluster.join_node("node-7", "1xT4");
+    let run = submit(&cluster, "writer", "printf weights > result.txt");
+    eventually("the run's output is stored", || {
+        let is_stored = cluster
+            .cli(&["artifacts", "list", &run])
+            .stdout
+            .contains("result.txt");
+        (is_stored && state(&cluster, &run)? == "succeeded").then_some(())
+    });
+    let copies = [1, 2, 3].map(|id| cluster.data(id).join(key("orphan")));
+    for copy in &copies {
+        fs::create_dir_all(copy.parent().unwrap()).unwrap();
+        fs::write(copy, "orphan").unwrap();
+    }
+    let old_leader = cluster.leader();
+    cluster.kill(old_leader);
+    let report = eventually("the new leader collects", || {
+        let output = cluster.cli(&COLLECT);
+        (output.code == 0).then(|| output.json())
+    });
+    assert_eq!(
+        report["pending_coordinators"],
+        json!([old_leader]),
+        "{report}"
+    );
+    assert_eq!(copies.iter().filter(|copy| copy.exists()).count(), 1);
+    cluster.restart(old_leader);
+    eventually("every copy is gone, and no file is missing", || {
+        let storage = &cluster.status()?["storage"];
+        let is_healthy = storage["unavailable"] == 0 && storage["under_replicated"] == 0;
+        (is_healthy && !copies.iter().any(|copy| copy.exists())).then_some(())
+    });
+    assert!(cluster.data(old_leader).join(key("weights")).exists());
+}
