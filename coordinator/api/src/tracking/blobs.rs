@@ -109,7 +109,8 @@ pub async fn locate(
     Path(sha256): Path<String>,
 ) -> Result<Json<BlobLocation>, ApiError> {
     check_address(&sha256)?;
-    if !app.may_read_blob(&identity, &sha256).await? && !app.is_visible_package(&identity, &sha256)
+    if !app.may_read_blob(&identity, &sha256).await?
+        && !app.is_visible_package(&identity, &sha256).await?
     {
         return Err(not_stored(&identity, &sha256));
     }
