@@ -265,6 +265,11 @@ async fn fetch_options(client: &Client) -> Result<Option<SsoOptions>, Failure> {
     }
 }
 
+fn needs_upgrade(feature: &str) -> Failure {
+    Failure::error(format!("the coordinator is too old for {feature}"))
+        .hint("upgrade the coordinators first")
+}
+
 /// The JSON output of `platform sso show`.
 #[derive(Serialize)]
 struct AllSettings<'a> {
@@ -288,6 +293,9 @@ pub async fn run(client: &Client, printer: &Printer, command: Sso) -> Outcome {
             })?;
         }
         Sso::Test { browser, device } => {
+            if fetch_options(client).await?.is_none() {
+                return Err(needs_upgrade("`platform sso test`"));
+            }
             // Check the caller's role before they go through the provider's login.
             let _: AccountList = client.get("/v1/accounts").await?;
             let test = sso_login::run::<SsoTestProgress>(client, printer, browser, device).await?;
@@ -357,8 +365,13 @@ async fn change(
         let stored = fetch_options(client).await?;
         let mut options = stored.clone().unwrap_or_default();
         request.sign_on = Some(set.apply(current.sign_on, &mut options, client.url())?);
-        // An older coordinator rejects the field, even if it is empty.
-        request.options = (stored.is_some() || options != SsoOptions::default()).then_some(options);
+        if stored.is_some() {
+            request.options = Some(options);
+        } else if options != SsoOptions::default() {
+            return Err(needs_upgrade(
+                "--max-unconfirmed, --auth-param and --device-client-id",
+            ));
+        }
         let secret = read_secret(printer, "client secret", set.client_secret_file.as_deref())?;
         request.client_secret = secret.or(set.no_client_secret.then(String::new));
         let file = set.device_client_secret_file.as_deref();
