@@ -131,3 +131,64 @@ fn leader_that_was_down_deletes_its_copy() {
     });
     assert!(cluster.data(old_leader).join(key("weights")).exists());
 }
+
+/// Replaces an artifact, and logs its first content again once the file `argv[1]` exists.
+const REUSING_SCRIPT: &str = r#"
+import os, sys, time
+import engineersofai_platform as platform
+with platform.training_run() as run:
+    def log(content, name):
+        with open("file", "w") as file:
+            file.write(content)
+        run.log_artifact("file", name)
+    for content in ["first", "second", "third"]:
+        log(content, "latest")
+    while not os.path.exists(sys.argv[1]):
+        time.sleep(0.05)
+    log("first", "best")
+"#;
+
+#[test]
+fn files_of_a_running_attempt_are_kept_across_a_restart() {
+    let mut platform = Platform::start();
+    let folder = platform.code("reuse", &[("train.py", REUSING_SCRIPT)]);
+    let resume = folder.join("resume");
+    let arguments = [
+        "run",
+        "--detach",
+        "--tag",
+        "team=nlp",
+        "train.py",
+        resume.to_str().unwrap(),
+    ];
+    platform.cli_in(&folder, &arguments).expect(0);
+    let wait_for_artifact = |platform: &Platform, content: &str| {
+        eventually(content, || {
+            let listed = platform.cli(&["artifacts", "list", "run-1", "--json"]);
+            listed.stdout.contains(&sha256(content)).then_some(())
+        });
+    };
+    wait_for_artifact(&platform, "third");
+    assert_eq!(platform.cli(&COLLECT).json()["in_use"]["files"], 2);
+    platform.crash_and_restart();
+    assert_eq!(platform.cli(&COLLECT).json()["in_use"]["files"], 2);
+
+    fs::write(resume, "").unwrap();
+    platform.wait_for("run-1", &["succeeded"]);
+    wait_for_artifact(&platform, "first");
+    eventually("the attempt has released its files", || {
+        (platform.cli(&COLLECT).json()["in_use"]["files"] == 0).then_some(())
+    });
+    for (content, status) in [("first", 200), ("second", 404), ("third", 200)] {
+        let path = format!("/v1/blobs/{}", sha256(content));
+        assert_eq!(
+            platform
+                .http()
+                .send("GET", &path, None, b"")
+                .unwrap()
+                .status,
+            status,
+            "{content}"
+        );
+    }
+}
