@@ -101,7 +101,7 @@ impl Failure {
             "invalid" => exit::USAGE,
             "unauthenticated" | "forbidden" => exit::FORBIDDEN,
             "not-found" => exit::NOT_FOUND,
-            "refused" => exit::REFUSED,
+            "refused" | "storage-quota" => exit::REFUSED,
             "unavailable" => exit::UNAVAILABLE,
             _ => exit::ERROR,
         };

@@ -63,7 +63,7 @@ pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorBody {
     /// Machine-readable code: `unauthenticated`, `forbidden`, `not-found`, `invalid`, `refused`, `conflict`,
-    /// `too-large`, `unavailable` or `internal`.
+    /// `too-large`, `storage-quota`, `unavailable` or `internal`.
     pub code: String,
     /// Error message, including the offending value.
     pub message: String,

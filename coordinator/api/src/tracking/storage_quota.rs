@@ -39,7 +39,8 @@ impl App {
         )))
     }
 
-    /// Rejects an upload with status 507. The SDK then keeps the file and retries, whereas it drops it after a 4xx.
+    /// Rejects an upload with status 507 and a code of its own. Clients of every release then keep the file, whereas
+    /// the SDK drops it after a 4xx, and `platform sync` after the code `refused`.
     pub(crate) async fn check_upload_quota(
         &self,
         identity: &Identity,
@@ -48,9 +49,10 @@ impl App {
         let checked = self
             .check_storage_quota(identity, &identity.tenant, size_bytes)
             .await;
-        checked.map_err(|error| ApiError {
-            status: StatusCode::INSUFFICIENT_STORAGE,
-            ..error
+        checked.map_err(|mut error| {
+            error.status = StatusCode::INSUFFICIENT_STORAGE;
+            error.body.code = "storage-quota".to_owned();
+            error
         })
     }
 

@@ -34,10 +34,19 @@ BLOCK_BYTES = 1024 * 1024
 class Unreachable(Exception):
     """A retryable failure: no response, or a status such as 429 or 503."""
 
+    # Describes the server in messages.
+    condition = "is unreachable"
+
     def __init__(self, message: str, is_connect_error: bool = False) -> None:
         super().__init__(message)
         # True if no connection could be established, as opposed to a slow or failing server.
         self.is_connect_error = is_connect_error
+
+
+class StorageFull(Unreachable):
+    """The storage quota is used up. The upload can be repeated once there is room."""
+
+    condition = "has no room"
 
 
 class Rejected(Exception):
@@ -236,6 +245,8 @@ def _failure(status: int, result_for: dict[str, object]) -> Exception:
     message = str(result_for.get("message") or f"status {status}")
     if result_for.get("hint"):
         message += f"; {result_for['hint']}"
+    if status == 507:
+        return StorageFull(message)
     if status in (408, 425, 429) or status >= 500:
         return Unreachable(message)
     return Rejected(status, message, result_for)

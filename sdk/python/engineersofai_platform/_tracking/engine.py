@@ -127,8 +127,8 @@ class Sender:
                 self._is_connect_error = error.is_connect_error
                 if self._failures == 1:
                     notify(
-                        f"{self.server.url} is unreachable ({error}); recording to {_settings.spool_folder()} and "
-                        "retrying",
+                        f"{self.server.url} {error.condition} ({error}); recording to {_settings.spool_folder()} "
+                        "and retrying",
                         once="unreachable",
                     )
             except Rejected as rejection:

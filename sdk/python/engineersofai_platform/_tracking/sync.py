@@ -54,7 +54,7 @@ def sync(spool: str) -> int:
             if ended:
                 uploader.clear()
     except Unreachable as error:
-        notify(f"{server.url} is unreachable ({error}); nothing is lost, run `platform sync` again later")
+        notify(f"{server.url} {error.condition} ({error}); nothing is lost, run `platform sync` again later")
         return UNAVAILABLE
     except Rejected as rejection:
         notify(f"{server.url} rejected the token ({rejection.message}); run `platform login`")

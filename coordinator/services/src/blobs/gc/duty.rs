@@ -18,6 +18,9 @@ const USES_PER_WRITE: usize = 200;
 impl Collector {
     /// Runs until the future is dropped. Call it in each term, once the state has all entries of earlier terms.
     pub async fn lead(&self) {
+        // Export the metrics before the first collection.
+        metrics::counter!("coordinator_gc_deleted_bytes_total").increment(0);
+        metrics::gauge!("coordinator_gc_last_success_timestamp_seconds").increment(0.0);
         *self.swept.lock().await = Swept::default();
         let changing = self.blobs.guard().changes.lock().await;
         self.blobs.guard().memory().uses.clear_condemned();

@@ -1,6 +1,7 @@
 //! Garbage collection under concurrent uploads, on disk and on MinIO, and with a coordinator that is down.
 
 use super::replication::{state, submit};
+use crate::tracking::sdk::python;
 use platform_e2e::{Cluster, Minio, Options, Platform, Postgres, eventually, finish};
 use serde_json::json;
 use std::fs;
@@ -191,4 +192,34 @@ fn files_of_a_running_attempt_are_kept_across_a_restart() {
             "{content}"
         );
     }
+}
+
+#[test]
+fn file_over_the_quota_is_sent_once_there_is_room() {
+    let platform = Platform::start();
+    let script = "import engineersofai_platform as p\nwith p.training_run() as run: run.log_artifact('data')";
+    let content = "x".repeat(2048);
+    let folder = platform.code("laptop", &[("log.py", script), ("data", &content)]);
+    platform
+        .cli(&["storage", "quota", "default", "1K"])
+        .expect(0);
+    for output in [
+        python(&platform, &folder, "log.py", &[]),
+        platform.cli(&["sync"]),
+    ] {
+        assert!(
+            output.stderr.contains("storage quota of 1.0 KiB"),
+            "{output:?}"
+        );
+    }
+    platform
+        .cli(&["storage", "quota", "default", "none"])
+        .expect(0);
+    platform.cli(&["sync"]).expect(0);
+    let usage = platform.cli(&["storage", "usage", "--json"]).json();
+    assert_eq!(
+        usage["tenants"][0]["kinds"]["artifacts"]["bytes"],
+        content.len(),
+        "{usage}"
+    );
 }
