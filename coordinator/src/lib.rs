@@ -223,6 +223,10 @@ pub async fn start(
         .clone()
         .run_until_cancelled_owned(Arc::clone(&app.direct).sweep());
     background.spawn(async move { sweep.await.unwrap_or_default() });
+    let expiry = shutdown
+        .clone()
+        .run_until_cancelled_owned(coordinator_api::expire_deleted(app.clone()));
+    background.spawn(async move { expiry.await.unwrap_or_default() });
     let weekly_reports = shutdown
         .clone()
         .run_until_cancelled_owned(post_weekly(app.clone()));

@@ -98,6 +98,17 @@ impl RetainedOutputs {
         }
     }
 
+    /// Deletes the outputs of a purged run before they expire.
+    pub(crate) fn discard(&mut self, key: Key) {
+        self.uploads.remove(&key);
+        let folder = self.folder.join(key.to_string());
+        tokio::task::spawn_blocking(move || {
+            if let Err(error) = beneath::remove_folder(&folder) {
+                tracing::warn!(run = %key, %error, "failed to delete the outputs of a purged run");
+            }
+        });
+    }
+
     /// Starts the upload unless it is in progress. A failed upload is retried when the client repeats its request.
     pub(crate) fn upload(&mut self, key: Key, epoch: u64) {
         self.uploads.retain(|_, upload| !upload.is_finished());

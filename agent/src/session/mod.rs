@@ -178,6 +178,7 @@ pub(crate) enum SessionEvent {
         follow: bool,
     },
     LogCancelled(u64),
+    OutputsDiscarded(Key),
     OutputsRequested {
         key: Key,
         epoch: u64,
@@ -421,6 +422,7 @@ fn to_event(
             follow: request.follow,
         }),
         Down::LogCancel(cancel) => Some(SessionEvent::LogCancelled(cancel.request)),
+        Down::DiscardOutputs(key) => Some(SessionEvent::OutputsDiscarded(convert::key(key))),
         Down::UploadOutputs(request) => Some(SessionEvent::OutputsRequested {
             key: convert::key(request.key?),
             epoch: request.epoch,

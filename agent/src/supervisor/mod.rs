@@ -394,6 +394,7 @@ impl Supervisor {
                     reader.abort();
                 }
             }
+            SessionEvent::OutputsDiscarded(key) => self.held_outputs.discard(key),
             SessionEvent::OutputsRequested { key, epoch } => self.held_outputs.upload(key, epoch),
             SessionEvent::ExecRequested { request, client } => {
                 let target = self.exec_target(&request);

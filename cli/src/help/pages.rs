@@ -21,6 +21,7 @@ pub const PAGES: &[(&str, f64, &str)] = pages! {
     "concepts.md" = OTHERS,
     "costs.md" = USERS,
     "csv.md" = OTHERS,
+    "deletion.md" = OTHERS,
     "finance.md" = OTHERS,
     "getting-started.md" = USERS,
     "install.md" = OTHERS,

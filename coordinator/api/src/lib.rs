@@ -9,6 +9,7 @@
 mod access;
 mod cluster;
 mod costs;
+pub mod deletion;
 mod monitoring;
 pub mod routes;
 mod runs;
@@ -18,6 +19,7 @@ mod support;
 pub mod tracking;
 
 pub use cluster::members::bootstrap;
+pub use deletion::expiry::expire_deleted;
 pub use routes::reference::reference;
 pub use routes::router::{ExtraRoutes, router};
 pub use runs::convert::history::{array_from_http, run_from_http};

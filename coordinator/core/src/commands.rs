@@ -11,6 +11,7 @@ pub use crate::budgets::commands::*;
 pub use crate::cluster::bucket::SetBucket;
 pub use crate::cluster::commands::*;
 pub use crate::cluster::storage::ChangeStorage;
+pub use crate::deletion::commands::*;
 pub use crate::deployments::commands::*;
 pub use crate::health::commands::*;
 pub use crate::idle::commands::*;
@@ -71,6 +72,7 @@ macro_rules! commands {
             pub fn action(&self) -> &str {
                 match self {
                     Self::AuditChange(command) => &command.action,
+                    Self::Deletion(command) => command.action(),
                     Self::ChangeSupport(command) => command.action(),
                     Self::ChangeStorage(command) => command.0.action(),
                     Self::SetException(SetException { reason: None, .. }) => "tenant.disallow",
@@ -176,6 +178,7 @@ commands! {
     KeepOffPlatform(KeepOffPlatform) = "off-platform.keep",
     ImportPeople(ImportPeople) = "people.import",
     RemovePerson(RemovePerson) = "people.remove",
+    Deletion(Deletion) = "deletion.change",
     AddNote(AddNote) = "adoption.note",
     RemoveNote(RemoveNote) = "adoption.remove-note",
     AuditChange(AuditChange) = "tracking.change",

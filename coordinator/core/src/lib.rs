@@ -19,6 +19,7 @@ pub mod budgets;
 pub mod cluster;
 pub mod commands;
 pub mod costs;
+pub mod deletion;
 pub mod dependencies;
 pub mod deployments;
 pub mod dry_run;

@@ -19,6 +19,7 @@ use coordinator_api::tracking::changes::Resource;
 use coordinator_api::tracking::ranges::serve_blob;
 use coordinator_tracking::check_not_log;
 use futures::TryStreamExt as _;
+use platform_proto::http::{TrashAction, TrashArtifacts};
 use platform_spec::MAX_BLOB_BYTES;
 use platform_spec::tracking::Artifact;
 use serde::Deserialize;
@@ -145,6 +146,23 @@ pub async fn remove(
     let paths: Vec<String> = paths.filter(is_selected).collect();
     for path in &paths {
         protect_log(&target.owner, path)?;
+    }
+    if let Owner::Run(run) = &target.owner
+        && !paths.is_empty()
+    {
+        let path = if target.path.is_empty() {
+            "."
+        } else {
+            &target.path
+        };
+        let request = TrashArtifacts {
+            action: TrashAction::Delete,
+            run: run.clone(),
+            paths: vec![path.to_owned()],
+            dry_run: false,
+        };
+        coordinator_api::deletion::artifacts::apply(&call, request).await?;
+        return Ok(respond(json!({})));
     }
     let count = paths.len().to_string();
     let details = [("path", target.path.as_str()), ("files", &count)];

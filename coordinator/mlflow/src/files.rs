@@ -60,26 +60,19 @@ pub(crate) async fn save_file(
     Ok(())
 }
 
+/// Removes files of a logged model or trace. Those of a run go to the trash instead.
 pub(crate) async fn remove_files(
     app: &App,
     owner: &Owner,
     paths: Vec<String>,
 ) -> Result<(), MlflowError> {
-    match owner {
-        Owner::Run(run) => app.tracking.remove_artifacts(run, paths).await?,
-        Owner::Model(id) | Owner::Trace(id) => {
-            let scope = id.clone();
-            let remove = move |_, _| {
-                let paths = paths.into_iter();
-                let edits = paths.fold(Edits::default(), |edits, path| {
-                    edits.remove(format!("{scope}/{path}"))
-                });
-                Ok((edits, ()))
-            };
-            app.tracking
-                .update_documents(KIND, Selector::Scope(id), remove)
-                .await?;
-        }
+    if let Owner::Model(id) | Owner::Trace(id) = owner {
+        let edits = paths.iter().fold(Edits::default(), |edits, path| {
+            edits.remove(format!("{id}/{path}"))
+        });
+        app.tracking
+            .update_documents(KIND, Selector::Scope(id), |_, _| Ok((edits, ())))
+            .await?;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use crate::entities::{parse_search, respond};
 use crate::error::MlflowError;
 use crate::files::files_of;
 use crate::locations::{ArtifactPath, Owner, folder_prefix};
-use crate::registered_models::{self, Search, check_not_deployed};
+use crate::registered_models::{self, Search};
 use crate::registry::{
     self, STAGES, VERSION_KIND, Version, VersionMetadata, find_version, subject,
 };
@@ -14,7 +14,7 @@ use crate::request::{Args, Int64, Pair, StringList, into_map};
 use crate::{logged_models, manifest, runs};
 use axum::Json;
 use coordinator_api::server::Call;
-use coordinator_api::tracking::changes::{Details, Resource};
+use coordinator_api::tracking::changes::Details;
 use coordinator_services::credentials::secrets::random_hex;
 use coordinator_tracking::search::{FieldType, Grammar, compare};
 use coordinator_tracking::{Author, Document, Edits, NewVersion, Selector};
@@ -315,31 +315,8 @@ pub async fn transition(Args(call, args): Args<Transition>) -> Result<Json<Value
 /// DELETE model-versions/delete. Deletes a version and its aliases. The version number is never reused.
 pub async fn delete(Args(call, args): Args<VersionRef>) -> Result<Json<Value>, MlflowError> {
     let number = args.number();
-    let (model, version) = find_version(&call, &args.name, number).await?;
-    call.require_owner(&version.resource(&call, &model).await?)?;
-    let model_resource = model.resource(&call).await?;
-    let has_alias = model.content.aliases.values().any(|one| *one == number);
-    if has_alias || matches!(version.stage(), "Staging" | "Production") {
-        call.require_owner(&Resource {
-            name: format!("the alias or stage of {}", subject(&args.name, number)),
-            ..model_resource.clone()
-        })?;
-    }
-    check_not_deployed(&call.app, &args.name, Some(number))?;
-    let remove = async {
-        registered_models::store(&call, &args.name, move |content| {
-            // Store the model's owner explicitly, or it would default to the owner of the oldest remaining version.
-            content.owner = Some(model_resource.user);
-            content.last_version = content.last_version.max(number);
-            content.aliases.retain(|_, version| *version != number);
-        })
-        .await?;
-        let removed = call.app.tracking.remove_model(&args.name, Some(number));
-        removed.await.map_err(MlflowError::from)
-    };
-    call.audited("model.delete", &subject(&args.name, number), &[], remove)
-        .await?;
-    Ok(respond(json!({})))
+    find_version(&call, &args.name, number).await?;
+    registered_models::move_to_trash(&call, args.name, Some(number)).await
 }
 
 /// GET model-versions/get-download-uri. Returns the location of a version's files.

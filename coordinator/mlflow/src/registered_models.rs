@@ -7,11 +7,14 @@ use crate::registry::{
 };
 use crate::request::{Args, Int64, Page, Pair, StringList, into_map};
 use axum::Json;
-use coordinator_api::server::{App, Call};
+use axum::http::StatusCode;
+use coordinator_api::deletion::models;
+use coordinator_api::server::{ApiError, Call};
 use coordinator_api::tracking::changes::Details;
 use coordinator_tracking::search::{FieldType, Grammar, compare};
 use coordinator_tracking::{Document, Edits, Selector};
 use futures::TryFutureExt as _;
+use platform_proto::http::{TrashAction, TrashModel};
 use platform_spec::Role;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -40,13 +43,18 @@ pub async fn find_owned(call: &Call, name: &str) -> Result<Model, MlflowError> {
     Ok(model)
 }
 
-/// Looks up a model to delete or rename. The caller must own every version, and none may be deployed.
-async fn find_removable(call: &Call, name: &str) -> Result<Model, MlflowError> {
+/// Looks up a model to rename. The caller must own every version, and none may be deployed.
+async fn find_renamable(call: &Call, name: &str) -> Result<Model, MlflowError> {
     let model = find_owned(call, name).await?;
     for version in &model.versions {
         call.require_owner(&version.resource(call, &model).await?)?;
     }
-    check_not_deployed(&call.app, name, None)?;
+    let versions: Vec<u64> = model
+        .versions
+        .iter()
+        .map(|one| one.record.version)
+        .collect();
+    models::check_stopped(&call.app, name, &versions, false).map_err(as_invalid)?;
     Ok(model)
 }
 
@@ -83,22 +91,28 @@ pub async fn store(
         .await?)
 }
 
-/// Fails if the model, or the given version of it, is deployed.
-pub fn check_not_deployed(app: &App, model: &str, version: Option<u64>) -> Result<(), MlflowError> {
-    let is_deployed = app.driver.read(|state| {
-        let mut all = state
-            .deployments()
-            .values()
-            .filter(|one| one.model.as_str() == model);
-        all.any(|one| version.is_none_or(|version| one.releases.contains_key(&version)))
-    });
-    if is_deployed {
-        let prefix = version.map_or_else(String::new, |version| format!("version {version} of "));
-        return Err(MlflowError::invalid(format!(
-            "{prefix}model {model:?} is deployed; first run: platform deployments stop {model}"
-        )));
+/// Turns the conflict with a deployment into `INVALID_PARAMETER_VALUE`, which released versions return for it.
+fn as_invalid(mut error: ApiError) -> MlflowError {
+    if error.status == StatusCode::CONFLICT {
+        error.status = StatusCode::BAD_REQUEST;
     }
-    Ok(())
+    error.into()
+}
+
+/// Moves a model, or one version of it, to the trash.
+pub async fn move_to_trash(
+    call: &Call,
+    model: String,
+    version: Option<u64>,
+) -> Result<Json<Value>, MlflowError> {
+    let request = TrashModel {
+        action: TrashAction::Delete,
+        model,
+        version,
+        dry_run: false,
+    };
+    models::apply(call, request).await.map_err(as_invalid)?;
+    Ok(respond(json!({})))
 }
 
 #[derive(Deserialize)]
@@ -207,7 +221,7 @@ pub struct Rename {
 /// POST registered-models/rename. Renames a model. Fails if any version is deployed.
 pub async fn rename(Args(call, args): Args<Rename>) -> Result<Json<Value>, MlflowError> {
     check_name(&args.new_name)?;
-    find_removable(&call, &args.name).await?;
+    find_renamable(&call, &args.name).await?;
     let rename = call
         .app
         .tracking
@@ -225,19 +239,8 @@ pub async fn rename(Args(call, args): Args<Rename>) -> Result<Json<Value>, Mlflo
 
 /// DELETE registered-models/delete. Deletes a model and all its versions. Fails if any version is deployed.
 pub async fn delete(Args(call, args): Args<ByName>) -> Result<Json<Value>, MlflowError> {
-    let count = find_removable(&call, &args.name)
-        .await?
-        .versions
-        .len()
-        .to_string();
-    let remove = call
-        .app
-        .tracking
-        .remove_model(&args.name, None)
-        .err_into::<MlflowError>();
-    call.audited("model.delete", &args.name, &[("versions", &count)], remove)
-        .await?;
-    Ok(respond(json!({})))
+    tenant_of(&call, &args.name).await?;
+    move_to_trash(&call, args.name, None).await
 }
 
 /// A model tag to set or delete.

@@ -205,15 +205,10 @@ pub struct Version {
 impl Version {
     /// Returns the owner and tenant, for authorisation checks.
     pub async fn resource(&self, call: &Call, model: &Model) -> Result<Resource, MlflowError> {
-        let user = match &self.content.owner {
-            Some(owner) => owner.clone(),
-            None => {
-                let run = call.app.tracking.summary(&self.record.run).await?;
-                let run = run.map(|run| call.run_resource(&run));
-                let run = run.filter(|run| run.users_tenant == model.tenant);
-                run.map(|run| run.user).unwrap_or_default()
-            }
-        };
+        let recorded = self.content.owner.as_deref();
+        let user = call
+            .version_owner(recorded, &self.record.run, &model.tenant)
+            .await?;
         Ok(Resource::new(
             subject(&model.name, self.record.version),
             &user,

@@ -19,7 +19,6 @@ use coordinator_tracking::search::{MLFLOW_RUN_GRAMMAR, RunSearch, format_param};
 use coordinator_tracking::{
     Author, Batch, NewRun, RunSummary, RunUpdate, TrackedRun, TrackingError, is_tracked_run,
 };
-use futures::TryFutureExt as _;
 use platform_spec::Role;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -65,6 +64,10 @@ impl RunRef {
 pub async fn find(call: &Call, run: &str) -> Result<RunSummary, MlflowError> {
     let found = call.app.tracking.summary(check_run_id(run)?).await?;
     let found = found.filter(|found| is_visible(call, found));
+    // An erased run exists only as long as clients load its model versions from its artifacts.
+    let is_gone = found.as_ref().is_some_and(|found| found.is_erased)
+        && call.app.tracking.artifacts(run).await?.is_empty();
+    let found = found.filter(|_| !is_gone);
     found.ok_or_else(|| MlflowError::unknown("run", run))
 }
 
@@ -481,22 +484,11 @@ async fn set_deleted(
     is_deleted: bool,
 ) -> Result<Json<Value>, MlflowError> {
     let run = find_owned(call, run.id()?).await?.run;
-    let change = RunUpdate {
-        is_deleted: Some(is_deleted),
-        ..RunUpdate::default()
-    };
-    let action = if is_deleted {
-        "run.delete"
-    } else {
-        "run.restore"
-    };
-    let update = call.app.tracking.update_run(&run, change);
-    call.audited(action, &run, &[], update.err_into::<MlflowError>())
-        .await?;
+    coordinator_api::deletion::runs::set_deleted(call, &run, is_deleted).await?;
     Ok(respond(json!({})))
 }
 
-/// POST runs/delete. Marks a run as deleted. It can be restored.
+/// POST runs/delete. Deletes a run. It can be restored for at least a week.
 pub async fn delete(Args(call, run): Args<RunRef>) -> Result<Json<Value>, MlflowError> {
     set_deleted(&call, &run, true).await
 }

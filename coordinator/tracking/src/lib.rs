@@ -30,6 +30,7 @@ pub mod search;
 mod store;
 mod table_rows;
 mod to_postgres;
+mod trash;
 mod views;
 mod writer;
 
@@ -55,6 +56,7 @@ pub use runs::archive::{ArchiveFilter, ArchivedRun, RunKind};
 pub use runs::details::RunDetails;
 pub use runs::edits::{Batch, NewRun, RunUpdate};
 pub use store::{Tracking, VersionAllocator};
+pub use trash::{RunContents, TrashContent, TrashEntry, TrashKind, TrashOwners};
 pub use views::{
     AppendResult, AttemptFence, Author, BlobReferrer, LatestPoint, RegisteredModel, Registration,
     RunSummary, Series, TrackedRun,

@@ -1,12 +1,22 @@
 //! The model registry. Metadata documents (`model`, `model-version`) are renamed and deleted with their model.
 
 use crate::database::{Transaction, column};
-use crate::documents::now_us;
+use crate::documents::{self, now_us};
 use crate::error::TrackingError;
 use crate::store::Tracking;
 use crate::store::requests::MODELS_LOCK;
 use crate::views::{Author, Registration};
 use platform_spec::tracking::Artifact;
+
+/// The document with the highest version number that was deleted under a name. It outlives the model.
+pub(crate) const HIGHEST_DELETED: &str = "highest-deleted-version";
+
+pub(crate) async fn highest_deleted(
+    transaction: &mut Transaction<'_>,
+    name: &str,
+) -> Result<u64, sqlx::Error> {
+    documents::load(transaction, HIGHEST_DELETED, name).await
+}
 
 /// A model version to register through the API.
 #[derive(Debug, Clone, PartialEq)]
@@ -73,8 +83,9 @@ pub(crate) async fn store_version(
         .bind(column(new.number.unwrap_or(0)))
         .fetch_one()
         .await?;
+    let above = new.above.max(highest_deleted(transaction, new.name).await?);
     let assigned = new.number.filter(|_| taken == 0);
-    let version = assigned.unwrap_or_else(|| new.above.max(last as u64) + 1);
+    let version = assigned.unwrap_or_else(|| above.max(last as u64) + 1);
     transaction
         .query(
             "INSERT INTO model_version (name, version, run_id, framework, manifest, files, created_us) \
@@ -190,50 +201,21 @@ impl Tracking {
                 if exists(transaction, &new).await? {
                     return Ok(Err(already_exists(&new)));
                 }
+let highest = highest_deleted(transaction, &name).await?;
+if highest > highest_deleted(transaction, &new).await? {
+documents::save(transaction, HIGHEST_DELETED, &new, &highest).await?;
+}
                 for sql in [
                     "UPDATE model SET name = $2 WHERE name = $1",
                     "UPDATE model_version SET name = $2 WHERE name = $1",
                     "UPDATE document SET id = $2 WHERE kind = 'model' AND id = $1",
                     "UPDATE document SET id = $2 || SUBSTR(id, LENGTH($1) + 1), scope = $2 \
                      WHERE kind = 'model-version' AND scope = $1",
+"UPDATE document SET scope = 'model/' || $2 WHERE kind = 'trash' AND scope = 'model/' || $1",
                 ] {
                     let statement = transaction.query(sql);
                     statement.bind(&name).bind(&new).execute().await?;
                 }
-                Ok(Ok(()))
-            })
-        })
-        .await
-    }
-
-    /// Removes one version, or the entire model if `version` is `None`. The runs keep their files.
-    pub async fn remove_model(
-        &self,
-        name: &str,
-        version: Option<u64>,
-    ) -> Result<(), TrackingError> {
-        let name = name.to_owned();
-        self.change(MODELS_LOCK, move |transaction| {
-            Box::pin(async move {
-                let Some(version) = version else {
-                    for sql in [
-                        "DELETE FROM model_version WHERE name = $1",
-                        "DELETE FROM document WHERE kind = 'model-version' AND scope = $1",
-                        "DELETE FROM document WHERE kind = 'model' AND id = $1",
-                        "DELETE FROM model WHERE name = $1",
-                    ] {
-                        transaction.query(sql).bind(&name).execute().await?;
-                    }
-                    return Ok(Ok(()));
-                };
-                let statement =
-                    transaction.query("DELETE FROM model_version WHERE name = $1 AND version = $2");
-                let statement = statement.bind(&name).bind(column(version));
-                statement.execute().await?;
-                let statement = transaction
-                    .query("DELETE FROM document WHERE kind = 'model-version' AND id = $1");
-                let id = format!("{name}/{version}");
-                statement.bind(&id).execute().await?;
                 Ok(Ok(()))
             })
         })

@@ -70,6 +70,8 @@ pub struct RunSummary {
     pub experiment: String,
     /// Whether the run is soft-deleted. Deleted runs are only listed on request.
     pub is_deleted: bool,
+    /// Whether the deleted run has lost its content and cannot be restored.
+    pub is_erased: bool,
     /// Whether the run's tenant may read it. Applies only to runs outside the platform.
     pub is_shared: bool,
     /// The submitted run as stored in the archive, if it is there.

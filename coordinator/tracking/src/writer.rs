@@ -130,6 +130,13 @@ impl Writer {
                     replies.push(PendingReply::Change(change));
                 }
                 WriteRequest::Pause(request) => pause = Some(request),
+                WriteRequest::Vacuum { reply } => {
+                    let vacuumed = match &mut self.connection {
+                        Some(connection) => connection.vacuum().await,
+                        None => Err(not_attempted()),
+                    };
+                    let _ = reply.send(vacuumed);
+                }
                 // Defer closing, so that later writes in the same group are still committed.
                 WriteRequest::Close { reply } => closing = Some(reply),
             }
@@ -313,16 +320,15 @@ impl Tracking {
 
 #[cfg(test)]
 mod tests {
+    use super::{AppendResult, AttemptFence, Author, WriteRequest, Writer};
     use crate::TrackingError;
+    use crate::database::{CommitCounter, Connection, Database};
     use crate::store::Tracking;
+    use crate::store::requests::Append;
     use bytes::Bytes;
     use sqlx::ConnectOptions;
     use sqlx::sqlite::SqliteConnectOptions;
     use tokio::sync::{broadcast, mpsc, oneshot, watch};
-
-    use super::{AppendResult, AttemptFence, Author, WriteRequest, Writer};
-    use crate::database::{CommitCounter, Connection, Database};
-    use crate::store::requests::Append;
 
     fn ana() -> Author {
         Author {

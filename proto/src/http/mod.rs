@@ -8,6 +8,7 @@
 mod access;
 mod cluster;
 mod costs;
+mod deletion;
 mod runs;
 mod serving;
 mod support;
@@ -17,6 +18,7 @@ mod transfers;
 pub use access::*;
 pub use cluster::*;
 pub use costs::*;
+pub use deletion::*;
 pub use runs::*;
 pub use serving::*;
 pub use support::*;

@@ -2,6 +2,7 @@
 //! through a directory handle that confines them to the destination folder.
 
 use super::attach;
+use crate::deletion::{self, ArtifactTarget, Delete, MAX_LISTED, Restore};
 use cap_std::ambient_authority;
 use cap_std::fs::{Dir, OpenOptions};
 use clap::Subcommand;
@@ -22,6 +23,9 @@ pub enum Artifacts {
         /// Run: run-17, or 17
         #[arg(value_name = "RUN", value_parser = parse::run_id)]
         run: String,
+        /// List the deleted artifacts that you can restore
+        #[arg(long)]
+        deleted: bool,
     },
     /// Download one or all artifacts of a run
     #[command(after_help = "\
@@ -48,12 +52,21 @@ Examples:
         #[arg(long)]
         from_node: bool,
     },
+    /// Delete artifacts or logs; they can be restored for a week
+    Delete(Delete<ArtifactTarget>),
+    /// Restore deleted artifacts
+    Restore(Restore<ArtifactTarget>),
 }
 
 /// Runs a `platform artifacts` subcommand.
 pub async fn run(client: &Client, printer: &Printer, command: Artifacts) -> Outcome {
     match command {
-        Artifacts::List { run } => list(client, printer, &run).await,
+        Artifacts::Delete(args) => deletion::delete(client, printer, args).await,
+        Artifacts::Restore(args) => deletion::restore(client, printer, args).await,
+        Artifacts::List { run, deleted: true } => {
+            deletion::list(client, printer, "artifact", Some(run), MAX_LISTED).await
+        }
+        Artifacts::List { run, .. } => list(client, printer, &run).await,
         Artifacts::Download {
             run,
             path,

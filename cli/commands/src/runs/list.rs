@@ -150,6 +150,9 @@ pub struct List {
     /// List the runs tracked by the SDK, including those from notebooks and laptops
     #[arg(long, conflicts_with_all = ["state", "user", "tenant", "tag", "array"])]
     pub tracked: bool,
+    /// List the deleted runs that you can restore
+    #[arg(long, conflicts_with_all = ["state", "user", "tenant", "tag", "array", "before", "filter", "sort"])]
+    pub deleted: bool,
 }
 
 const RUN_STATES: [&str; 9] = [
@@ -165,6 +168,9 @@ const RUN_STATES: [&str; 9] = [
 ];
 
 pub async fn list(client: &Client, printer: &Printer, args: List) -> Outcome {
+    if args.deleted {
+        return crate::deletion::list(client, printer, "run", None, args.limit).await;
+    }
     if args.filter.is_some() || args.sort.is_some() {
         return list_matching(client, printer, args).await;
     }

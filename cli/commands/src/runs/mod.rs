@@ -19,6 +19,7 @@ mod wait;
 
 pub use list::compare;
 
+use crate::deletion::{self, Delete, Restore, RunTarget};
 use cancel::Cancel;
 use clap::Subcommand;
 use cli_client::{Client, is_array, parse};
@@ -60,6 +61,10 @@ pub enum Runs {
     },
     /// Cancel runs; more than one needs --yes or a confirmation
     Cancel(Cancel),
+    /// Delete ended runs; they can be restored for a week
+    Delete(Delete<RunTarget>),
+    /// Restore deleted runs
+    Restore(Restore<RunTarget>),
     /// Give a reason for idle GPUs, so that the run is not stopped
     Justify(Justify),
     /// Explain why a run is waiting and what would start it
@@ -113,6 +118,8 @@ pub async fn run(client: &Client, printer: &Printer, command: Runs) -> Outcome {
         Runs::Logs(args) => logs::run(client, printer, args).await,
         Runs::Attach { run, member } => logs::attach(client, printer, run, member).await,
         Runs::Cancel(args) => cancel::run(client, printer, args).await,
+        Runs::Delete(args) => deletion::delete(client, printer, args).await,
+        Runs::Restore(args) => deletion::restore(client, printer, args).await,
         Runs::Justify(args) => justify::run(client, printer, args).await,
         Runs::Explain { run } => explain(client, printer, &run).await,
         Runs::Stacks { run } => stacks::run(client, printer, &run).await,

@@ -2,6 +2,7 @@
 
 use super::import::{self, Import};
 use super::versions::{self, VersionPair};
+use crate::deletion::{self, Delete, MAX_LISTED, ModelTarget, Restore};
 use clap::Subcommand;
 use cli_client::{Client, Global, escape, with_query};
 use cli_output::failure::{Outcome, exit};
@@ -12,7 +13,11 @@ use platform_proto::http::{Lineage, ModelList, ModelView, ReportWithGaps};
 #[derive(Debug, Subcommand)]
 pub enum Models {
     /// List registered models with their latest version
-    List,
+    List {
+        /// List the deleted models and versions that you can restore
+        #[arg(long)]
+        deleted: bool,
+    },
     /// Show the versions of a model
     Show {
         /// Model
@@ -48,12 +53,21 @@ Packages come from a requirements.txt in the folder, if there is one.")]
         #[arg(long, value_name = "N")]
         version: Option<u64>,
     },
+    /// Delete a model or a version; it can be restored for a week
+    Delete(Delete<ModelTarget>),
+    /// Undo the last deletion of a model or its versions
+    Restore(Restore<ModelTarget>),
 }
 
 /// Runs a `platform models` subcommand.
 pub async fn run(global: &Global, printer: &Printer, subcommand: Models) -> Outcome {
     match subcommand {
-        Models::List => list(&global.client()?, printer).await,
+        Models::Delete(args) => deletion::delete(&global.client()?, printer, args).await,
+        Models::Restore(args) => deletion::restore(&global.client()?, printer, args).await,
+        Models::List { deleted: true } => {
+            deletion::list(&global.client()?, printer, "model", None, MAX_LISTED).await
+        }
+        Models::List { .. } => list(&global.client()?, printer).await,
         Models::Show { name } => show(&global.client()?, printer, &name).await,
         Models::Lineage { name, version } => {
             lineage(&global.client()?, printer, &name, version).await

@@ -9,6 +9,7 @@ use crate::cluster::{
     bucket, database_move, members, nodes, notifications, settings, storage, storage_space,
 };
 use crate::costs::{budgets, finance, report, waste};
+use crate::deletion::{self, retention};
 use crate::monitoring::{health, prometheus};
 use crate::runs::{
     arrays, decisions, exec, handlers as runs, history, logs, outputs, pipelines, queue, schedules,
@@ -77,6 +78,14 @@ pub fn authenticated_routes() -> Routes {
         /// Share a run with its tenant, or make it private
         /// Applies to runs tracked outside the platform, with their nested runs.
         set_run_visibility = PUT "/v1/tracking/{run}/visibility", Owner => visibility::set;
+        /// List deleted runs, artifacts or models
+        list_trash = GET "/v1/trash", Anyone(Viewer) => deletion::items::list;
+        /// Delete, restore or purge runs
+        trash_runs = POST "/v1/trash/runs", Owner => deletion::runs::change;
+        /// Delete, restore or purge artifacts of a run
+        trash_artifacts = POST "/v1/trash/artifacts", Owner => deletion::artifacts::change;
+        /// Delete, restore or purge a model or one of its versions
+        trash_model = POST "/v1/trash/models", Owner => deletion::models::change;
         /// List registered models
         list_models = GET "/v1/models", Anyone(Viewer) => tracking::models;
         /// Show a registered model with its versions
@@ -252,6 +261,11 @@ pub fn authenticated_routes() -> Routes {
         set_pool = PUT "/v1/pools/{pool}", Anyone(PlatformAdmin) => settings::set_pool;
         /// Show the policy
         show_policy = GET "/v1/policy", Anyone(Viewer) => settings::policy;
+        /// Show the retention rules
+        show_retention = GET "/v1/policy/retention", Anyone(Viewer) => retention::show;
+        /// Replace the retention rules
+        /// They also apply to files that are already stored. With `dry_run` it returns how much they would delete.
+        set_retention = PUT "/v1/policy/retention", Anyone(PlatformAdmin) => retention::set;
         /// Replace the policy
         set_policy = PUT "/v1/policy", Anyone(PlatformAdmin) => settings::set_policy;
         /// Configure the SSO provider and group mapping, or disable SSO

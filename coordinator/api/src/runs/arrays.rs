@@ -46,7 +46,7 @@ pub async fn show(
 }
 
 /// Returns the ids of an array's runs, if the caller may see the array.
-pub(super) async fn run_ids(
+pub(crate) async fn run_ids(
     app: &App,
     identity: &Identity,
     id: ArrayId,

@@ -98,7 +98,7 @@ fn no_checkpoint(run: &str) -> String {
 
 fn find_source_run<'a>(runs: Runs<'a>, name: &str, tenant: &TenantName) -> Option<&'a Run> {
     runs.get(name.parse().ok()?)
-        .filter(|run| run.tenant == *tenant)
+        .filter(|run| run.tenant == *tenant && !runs.state.is_deleted(run.id))
 }
 
 /// Finds a node that is still uploading a finished attempt's files, or whose upload status this leader does not know.

@@ -33,15 +33,18 @@ pub fn visible_run<'a>(
     identity: &Identity,
     id: RunId,
 ) -> Result<&'a Run, ApiError> {
-    state
+    let run = state
         .runs()
         .get(&id)
         .filter(|run| identity.may_see(&run.tenant))
         .ok_or_else(|| {
             Rejection::new(RejectionKind::NotFound, format!("{id} does not exist"))
                 .hint("see the runs with: platform runs list")
-                .into()
-        })
+        })?;
+    match state.is_deleted(id) {
+        true => Err(permissions::deleted_run(&id.to_string(), run.is_erased())),
+        false => Ok(run),
+    }
 }
 
 impl App {

@@ -56,6 +56,7 @@ pub async fn logs(
             }
         })
         .await??;
+    check_not_deleted(&app, id, &query).await?;
     let follow = query.follow.unwrap_or(false);
     let is_audited = query.attach.unwrap_or(false) || !is_own;
     let body = BodySender::body(MAX_BUFFERED_CHUNKS, move |chunks| async move {
@@ -87,6 +88,37 @@ pub async fn logs(
         [(header::CACHE_CONTROL, "no-store")],
         body,
     )))
+}
+
+/// Fails if the log was deleted, which would otherwise look like a run without output.
+async fn check_not_deleted(app: &App, id: RunId, query: &LogQuery) -> Result<(), ApiError> {
+    let ended = app
+        .archive()
+        .read_runs(&[id], |runs| {
+            let run = runs.get(id)?;
+            let attempt = query
+                .attempt
+                .map_or(run.last_attempt(), |number| run.attempt(number))?;
+            attempt.is_ended().then_some(attempt.number)
+        })
+        .await?;
+    let Some(attempt) = ended else {
+        return Ok(());
+    };
+    let path = log_path(attempt, query.member.unwrap_or(0));
+    // Leave a database error to the stream, which reads the same table.
+    if app.tracking.is_log_deleted(&id.to_string(), &path).await == Ok(true) {
+        return Err(
+            ApiError::not_found(format!("the log of {id} was deleted")).hint(format!(
+                "see whether it can be restored: platform artifacts list {id} --deleted"
+            )),
+        );
+    }
+    Ok(())
+}
+
+fn log_path(attempt: u32, member: u32) -> String {
+    format!("logs/attempt-{attempt}-member-{member}.log")
 }
 
 /// Returns the last `max_bytes` of a run's log, read with the caller's permissions.
@@ -231,7 +263,7 @@ impl LogStreamer<'_> {
     }
 
     async fn stored_log_sha256(&self, key: RankKey) -> Result<Option<String>, ApiError> {
-        let path = format!("logs/attempt-{}-member-{}.log", key.attempt, key.member);
+        let path = log_path(key.attempt, key.member);
         Ok(self
             .app
             .tracking

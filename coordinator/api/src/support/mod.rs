@@ -5,6 +5,7 @@ pub(crate) mod adoption_report;
 pub(crate) mod buddies;
 pub(crate) mod calendar;
 mod changes;
+mod forget;
 pub(crate) mod friction;
 pub(crate) mod help;
 pub(crate) mod people;

@@ -1,6 +1,7 @@
 //! Handlers for the engineer directory, per-person records, and manual entries in the adoption report.
 
 use super::adoption_report::current_time_us;
+use super::forget;
 use crate::server::{ApiError, App, Call, IdempotencyKey};
 use axum::Json;
 use axum::extract::{Path, Query};
@@ -18,7 +19,7 @@ use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use platform_proto::http::{
     FrictionView, NoteList, NoteRequest, NoteView, PeopleImport, PeopleImported, PersonList,
-    PersonRecord, PersonRow, PersonView, StayView,
+    PersonRecord, PersonRemoved, PersonRow, PersonView, StayView,
 };
 use platform_spec::{HOUR_US, Role, UserName};
 use schemars::JsonSchema;
@@ -141,7 +142,8 @@ pub async fn import(
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RemoveQuery {
-    /// Erase the imported entry, which takes the person out of past reports too.
+    /// Erase the imported entry, which takes the person out of past reports too. For a user without access, also
+    /// erase their other personal data.
     #[serde(default)]
     forget: bool,
     /// Only return the entry.
@@ -155,28 +157,44 @@ pub async fn remove(
     Path(user): Path<String>,
     Query(RemoveQuery { forget, dry_run }): Query<RemoveQuery>,
     key: IdempotencyKey,
-) -> Result<Json<PersonView>, ApiError> {
+) -> Result<Json<PersonRemoved>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
     let user = UserName::new(&user)?;
-    let before = app.driver.read(|state| {
+    let (person, is_imported) = app.driver.read(|state| {
+        // Somebody who only ever had tokens is not in the directory, but has data to forget.
+        let has_data = forget
+            && (state.account(&user).is_ok()
+                || state.tokens().values().any(|token| token.user == user));
         let entry = directory(state)
             .remove(&user)
-            .ok_or_else(|| unknown_person(&user))?;
-        if forget && entry.listed.is_none() {
-            let message = format!(
-                "{user} was never imported into the people directory, and only has an SSO account"
-            );
-            return Err(ApiError::not_found(message).hint(format!(
-                "to exclude this user from adoption reports: platform people remove {user}"
-            )));
-        }
-        Ok(person_view(&user, entry, state))
+            .or(has_data.then(DirectoryEntry::default));
+        let entry = entry.ok_or_else(|| unknown_person(&user))?;
+        Ok::<_, ApiError>((person_view(&user, entry, state), entry.listed.is_some()))
     })?;
+    if forget
+        && !is_imported
+        && let Some(reason) = forget::obstacle(&app, &user)
+    {
+        let message = format!(
+            "{user} was never imported into the people directory, and their other data stays {reason}"
+        );
+        return Err(ApiError::not_found(message).hint(format!(
+            "to exclude this user from adoption reports: platform people remove {user}"
+        )));
+    }
+    let (erased, remains) = match forget {
+        true => Box::pin(forget::run(&app, &identity, &user, dry_run)).await?,
+        false => Default::default(),
+    };
     if !dry_run {
         let command = Command::RemovePerson(RemovePerson { user, forget });
         app.propose(&identity, key.validate()?, command).await?;
     }
-    Ok(Json(before))
+    Ok(Json(PersonRemoved {
+        person,
+        erased,
+        remains,
+    }))
 }
 
 /// GET /v1/people/{user}. Shows the data recorded about a person for the adoption report.

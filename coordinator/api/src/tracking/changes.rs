@@ -77,6 +77,22 @@ impl Call {
         }
     }
 
+    /// Returns who owns a version of a model of `tenant`: the `recorded` user, or else the owner of its run.
+    pub async fn version_owner(
+        &self,
+        recorded: Option<&str>,
+        run: &str,
+        tenant: &str,
+    ) -> Result<String, ApiError> {
+        if let Some(owner) = recorded {
+            return Ok(owner.to_owned());
+        }
+        let run = self.app.tracking.summary(run).await?;
+        let run = run.map(|run| self.run_resource(&run));
+        let run = run.filter(|run| run.users_tenant == tenant);
+        Ok(run.map(|run| run.user).unwrap_or_default())
+    }
+
     pub fn owns(&self, resource: &Resource) -> bool {
         self.identity.user.as_str() == resource.user
             && self.identity.tenant.as_str() == resource.users_tenant
@@ -192,7 +208,7 @@ impl Call {
     }
 }
 
-fn audit_command(action: &str, subject: &str, details: Details<'_>) -> Command {
+pub(crate) fn audit_command(action: &str, subject: &str, details: Details<'_>) -> Command {
     // Sanitize the text before it is hashed: PostgreSQL cannot store NUL, and a later fix would break the hash chain.
     let printable = |text: &str| {
         let text: String = text.chars().take(MAX_AUDITED_CHARS).collect();

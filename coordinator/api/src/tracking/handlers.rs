@@ -2,7 +2,7 @@
 
 use super::pending_uploads;
 use super::permissions::{
-    check_access, is_workload_writer, may_see_run, platform_run, submitted_run,
+    check_access, check_readable, is_workload_writer, may_see_run, platform_run, submitted_run,
 };
 use crate::server::params::array_id;
 use crate::server::{ApiError, App, Call, Identity};
@@ -243,7 +243,7 @@ pub async fn show(
     Call { app, identity }: Call,
     Path(tracked): Path<String>,
 ) -> Result<Json<TrackedRun>, ApiError> {
-    let Some(run) = check_access(&app, &identity, &tracked).await? else {
+    let Some(run) = check_readable(&app, &identity, &tracked).await? else {
         let unknown = ApiError::not_found(format!("no tracking data for {tracked:?}"))
             .hint("to log metrics, use the Python package in your script: import engineersofai_platform as platform");
         return Err(app.with_gap_hint(unknown).await);
@@ -323,7 +323,7 @@ pub async fn series(
     Path(tracked): Path<String>,
     Query(query): Query<SeriesQuery>,
 ) -> Result<Json<MetricSeries>, ApiError> {
-    check_access(&app, &identity, &tracked).await?;
+    check_readable(&app, &identity, &tracked).await?;
     let max_points = query.max_points.unwrap_or(DEFAULT_POINTS);
     if !(2..=MAX_POINTS).contains(&max_points) {
         return Err(

@@ -107,3 +107,30 @@ pub async fn check_access(
         Err(hidden())
     }
 }
+
+/// Like [`check_access`], but fails for a run that is in the trash or erased.
+pub async fn check_readable(
+    app: &App,
+    identity: &Identity,
+    tracked: &str,
+) -> Result<Option<store::TrackedRun>, ApiError> {
+    let found = check_access(app, identity, tracked).await?;
+    if let Some(run) = found.as_ref().filter(|run| run.summary.is_deleted) {
+        if run.summary.is_erased {
+            return Err(deleted_run(tracked, true));
+        }
+        if let Some(entry) = app.tracking.trashed_run(tracked).await? {
+            return Err(deleted_run(&entry.name, false));
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the error for a request about a deleted run.
+pub fn deleted_run(run: &str, is_erased: bool) -> ApiError {
+    match is_erased {
+        true => ApiError::not_found(format!("{run} was deleted permanently")),
+        false => ApiError::not_found(format!("{run} is deleted"))
+            .hint(format!("undo that with: platform runs restore {run}")),
+    }
+}

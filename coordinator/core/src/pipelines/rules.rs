@@ -35,7 +35,9 @@ impl State {
     ) -> impl Iterator<Item = RunId> + Clone + use<'a> {
         let runs = self.pipelines.by_key.get(key).into_iter().flatten().rev();
         runs.filter_map(|id| self.runs.get(id))
-            .filter(move |run| run.tenant == *tenant && can_succeed(run))
+            .filter(move |run| {
+                run.tenant == *tenant && can_succeed(run) && !self.is_deleted(run.id)
+            })
             .map(|run| run.id)
     }
 

@@ -98,6 +98,15 @@ impl SsoDirectory {
         self.accounts.contains_key(user) || self.links.contains_key(user)
     }
 
+    /// Erases the name, address and groups of an inactive account. Returns false if there is no such account.
+    pub(crate) fn erase_profile(&mut self, user: &UserName) -> bool {
+        let Some(account) = self.accounts.get_mut(user).filter(|one| !one.active) else {
+            return false;
+        };
+        (account.name, account.email, account.groups) = Default::default();
+        true
+    }
+
     pub(super) fn user_of(&self, subject: &str) -> Option<&UserName> {
         let issuer = &self.settings.as_ref()?.issuer;
         let mut accounts = self.accounts.values();

@@ -8,6 +8,7 @@ use crate::arrays::Array;
 use crate::budgets::Budgets;
 use crate::cluster::Cluster;
 use crate::costs::FinanceHistory;
+use crate::deletion::Deletions;
 use crate::deployments::Deployment;
 use crate::fair_share;
 use crate::models::ModelVersionCounter;
@@ -101,6 +102,8 @@ pub struct State {
     pub(crate) roster: Roster,
     #[serde(default, skip_serializing_if = "StorageState::is_empty")]
     pub(crate) storage: StorageState,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) deletions: Deletions,
     /// Records that the tracking store has not acknowledged yet, oldest first.
     pub(crate) outbox: VecDeque<OutboxRecord>,
     /// Sequence number of the newest outbox record.
@@ -156,6 +159,7 @@ impl Default for State {
             routes_index: 0,
             roster: Roster::default(),
             storage: StorageState::default(),
+            deletions: Deletions::default(),
             outbox: VecDeque::new(),
             outbox_sequence: 0,
             audit_sequence: 0,
@@ -299,6 +303,7 @@ impl State {
             models: BTreeMap::new(),
             roster: Roster::default(),
             storage: StorageState::default(),
+            deletions: Deletions::default(),
             audit_head: self.audit_head.clone(),
             ..*self
         }

@@ -66,6 +66,14 @@ pub async fn events(
     Ok(events)
 }
 
+/// Deletes all events of a user.
+pub async fn erase(tracking: &Tracking, user: &str) -> Result<(), TrackingError> {
+    let edits = Edits::default().remove(user);
+    tracking
+        .update_documents(KIND, Selector::Id(user), |_, _| Ok((edits, ())))
+        .await
+}
+
 /// Deletes expired events, including those of inactive users.
 pub async fn expire(tracking: &Tracking, now_us: u64) -> Result<(), TrackingError> {
     let mut expired = events(tracking, None).await?;

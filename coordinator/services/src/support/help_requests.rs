@@ -59,3 +59,46 @@ pub async fn expire(tracking: &Tracking, now_us: u64) -> Result<(), TrackingErro
     });
     change.await
 }
+
+/// Deletes all help requests of a user.
+pub async fn erase(tracking: &Tracking, user: String) -> Result<(), TrackingError> {
+    let change = tracking.update_documents(KIND, Selector::Scope(SCOPE), move |found, _| {
+        let own = found.into_iter().filter(|one| one.body["user"] == user);
+        Ok((
+            own.fold(Edits::default(), |edits, one| edits.remove(one.id)),
+            (),
+        ))
+    });
+    change.await
+}
+
+/// Removes the copies of a run's log from the help requests about it. Returns whether there were any.
+pub async fn erase_logs(tracking: &Tracking, run: String) -> Result<bool, TrackingError> {
+    let is_about = move |request: &HelpView| {
+        request
+            .run
+            .as_ref()
+            .is_some_and(|one| one.explanation.run == run)
+    };
+    // Read first: most runs have no help request, and a nearly full disk rejects the write.
+    if !list(tracking).await?.iter().any(&is_about) {
+        return Ok(false);
+    }
+    let change = tracking.update_documents(KIND, Selector::Scope(SCOPE), move |found, _| {
+        let mut edits = Edits::default();
+        for document in found {
+            let mut request: HelpView = document.read()?;
+            if is_about(&request)
+                && let Some(run) = &mut request.run
+            {
+                run.log.clear();
+                run.log_error = Some("the log was deleted".to_owned());
+                // The summary of a failed run may quote its output.
+                run.explanation.summary = run.explanation.state.clone();
+                edits = edits.put(document.id, SCOPE, &request)?;
+            }
+        }
+        Ok((edits, true))
+    });
+    change.await
+}

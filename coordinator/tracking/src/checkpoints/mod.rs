@@ -33,6 +33,17 @@ pub(crate) async fn add(
     documents::save(transaction, KIND, run, &catalog).await
 }
 
+pub(crate) async fn drop_superseded(
+    transaction: &mut Transaction<'_>,
+    run: &str,
+) -> Result<(), sqlx::Error> {
+    let mut catalog = load(transaction, run).await?;
+    if catalog.drop_superseded().is_empty() {
+        return Ok(());
+    }
+    documents::save(transaction, KIND, run, &catalog).await
+}
+
 impl Tracking {
     /// Returns the checkpoint that a node restores before an attempt, or `None` if the run `resume_from` has no
     /// checkpoint. `skipped` says why the newest checkpoint may be missing, if the caller knows.

@@ -369,6 +369,21 @@ impl Connection {
         }
     }
 
+    /// Rebuilds a SQLite database from its live rows, and truncates the write-ahead log.
+    pub(crate) async fn vacuum(&mut self) -> Result<(), TrackingError> {
+        let Self::Sqlite(connection, _) = self else {
+            return Ok(());
+        };
+        sqlx::query("VACUUM").execute(&mut *connection).await?;
+        let checkpoint = sqlx::query_scalar("PRAGMA wal_checkpoint(TRUNCATE)");
+        let is_blocked: bool = checkpoint.fetch_one(connection).await?;
+        if is_blocked {
+            let reason = "a long read, such as a backup, is using the write-ahead log";
+            return Err(TrackingError::Unavailable(reason.to_owned()));
+        }
+        Ok(())
+    }
+
     /// Writes the number from [`Transaction::increment_counter`] to the file that detects lost SQLite commits.
     pub(crate) fn record_commit(&self, number: Option<i32>) {
         if let (Self::Sqlite(_, commits), Some(number)) = (self, number) {

@@ -54,16 +54,16 @@ impl Appender<'_, '_> {
     async fn append(
         &mut self,
         author: &Author,
-        records: Vec<Record>,
+        mut records: Vec<Record>,
     ) -> Result<Result<AppendResult, TrackingError>, sqlx::Error> {
-        let existing: Option<(i64,)> = self
+        let existing: Option<(i64, Option<i64>)> = self
             .transaction
-            .query("SELECT id FROM tracked_run WHERE run = $1")
+            .query("SELECT id, deleted_us FROM tracked_run WHERE run = $1")
             .bind(self.run)
             .fetch_optional()
             .await?;
         let (stored,): (i64,) = match existing {
-            Some((run_id,)) => self
+            Some((run_id, _)) => self
                 .transaction
                 .query("SELECT watermark FROM journal_writer WHERE run_id = $1 AND writer = $2")
                 .bind(run_id)
@@ -84,23 +84,34 @@ impl Appender<'_, '_> {
                 }));
             }
         };
-        if let Some((run_id,)) = existing {
+        if let Some((run_id, _)) = existing {
             self.run_id = run_id;
             self.load_results(before, &records).await?;
         }
         if watermark > before {
+            let mut deleted_us = existing.and_then(|(_, deleted_us)| deleted_us);
             if existing.is_none() {
-                (self.run_id,) = self
+                // A nested run that arrives after its top-level run was deleted is deleted too.
+                (self.run_id, deleted_us) = self
                     .transaction
                     .query(
-                        "INSERT INTO tracked_run (run, user_name, tenant) VALUES ($1, $2, $3) \
-                         RETURNING id",
+                        "INSERT INTO tracked_run (run, user_name, tenant, deleted_us) VALUES ($1, $2, $3, \
+                         (SELECT deleted_us FROM tracked_run WHERE run = $4 AND (deleted_us = 0 OR EXISTS \
+                         (SELECT 1 FROM document WHERE kind = 'trash' AND scope = 'run/' || $4)))) \
+                         RETURNING id, deleted_us",
                     )
                     .bind(self.run)
                     .bind(&author.user)
                     .bind(&author.tenant)
+.bind(self.run.split('.').next())
                     .fetch_one()
                     .await?;
+            }
+            if deleted_us == Some(0) {
+                // Acknowledge the records of an erased run without storing them, so that the sender deletes its copy.
+                for record in &mut records {
+                    record.body = Err(format!("{} was erased", self.run));
+                }
             }
             self.store(before, records).await?;
             self.transaction

@@ -79,7 +79,7 @@ impl WritableRun {
         found: Option<(i64, RunSummary)>,
         allow_deleted: bool,
     ) -> Result<Self, TrackingError> {
-        match found {
+        match found.filter(|(_, found)| !found.is_erased) {
             None => Err(TrackingError::NotFound(format!(
                 "run {run:?} does not exist"
             ))),
@@ -453,30 +453,6 @@ visibility::set_default(transaction, id, run.parent.as_deref()).await?;
                 );
                 let statement = statement.bind(target.id).bind(&file.path).bind(&file.sha256);
                 statement.bind(column(file.size_bytes)).execute().await?;
-                Ok(Ok(()))
-            })
-        })
-        .await
-    }
-
-    /// Removes the artifacts at `paths`. Fails if the run is missing.
-    pub async fn remove_artifacts(
-        &self,
-        run: &str,
-        paths: Vec<String>,
-    ) -> Result<(), TrackingError> {
-        let name = run.to_owned();
-        self.change(run, move |transaction| {
-            Box::pin(async move {
-                let target = match WritableRun::find(transaction, &name, false).await? {
-                    Ok(target) => target,
-                    Err(error) => return Ok(Err(error)),
-                };
-                for path in paths {
-                    let statement =
-                        transaction.query("DELETE FROM artifact WHERE run_id = $1 AND path = $2");
-                    statement.bind(target.id).bind(&path).execute().await?;
-                }
                 Ok(Ok(()))
             })
         })

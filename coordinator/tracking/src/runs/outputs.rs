@@ -84,6 +84,25 @@ pub(crate) async fn add(
     documents::save(transaction, ORIGINS, run, &origins).await
 }
 
+/// Keeps only those of a run's artifacts that are outputs, including the outputs of earlier attempts.
+pub(crate) async fn retain_outputs(
+    transaction: &mut Transaction<'_>,
+    run: &str,
+    files: &mut Vec<Artifact>,
+) -> Result<(), sqlx::Error> {
+    let origins: BTreeMap<String, (u32, String)> =
+        documents::load(transaction, ORIGINS, run).await?;
+    let is_earlier = |path: &str| {
+        let (attempt, path) = path.strip_prefix("attempt-")?.split_once('/')?;
+        Some(attempt.parse::<u32>().ok()? < origins.get(path)?.0)
+    };
+    files.retain(|file| match origins.get(&file.path) {
+        Some((_, sha256)) => *sha256 == file.sha256,
+        None => is_earlier(&file.path) == Some(true),
+    });
+    Ok(())
+}
+
 async fn put(
     transaction: &mut Transaction<'_>,
     run_id: i64,

@@ -298,7 +298,7 @@ impl Tracking {
         Ok(models)
     }
 
-    /// Returns a model's tenant and latest version, or `("", 0)` if it is not registered.
+    /// Returns a model's tenant and highest version number, deleted or not, or `("", 0)` for an unused name.
     pub(crate) async fn last_version(&self, name: &str) -> Result<(String, u64), TrackingError> {
         let mut snapshot = self.read().await?;
         let row: Option<(String, i64)> = snapshot
@@ -310,7 +310,8 @@ impl Tracking {
             .fetch_optional()
             .await?;
         let (tenant, version) = row.unwrap_or_default();
-        Ok((tenant, version as u64))
+        let deleted = crate::registry::highest_deleted(&mut snapshot, name).await?;
+        Ok((tenant, deleted.max(version as u64)))
     }
 
     /// Returns a registered model with its versions, oldest first.
@@ -445,6 +446,7 @@ impl RunRow {
             is_shared: is_shared(self.visibility.as_deref(), &self.experiment),
             experiment: self.experiment,
             is_deleted: self.deleted_us.is_some(),
+            is_erased: self.deleted_us == Some(0),
         })
     }
 }

@@ -355,8 +355,9 @@ impl RunSearch {
         }
         sql += match self.stage {
             Stage::Active => " AND r.deleted_us IS NULL",
-            Stage::Deleted => " AND r.deleted_us IS NOT NULL",
-            Stage::All => "",
+            Stage::Deleted => " AND r.deleted_us > 0",
+            // 0 marks an erased run.
+            Stage::All => " AND (r.deleted_us IS NULL OR r.deleted_us > 0)",
         };
         sql += match self.order_by_start {
             true => " AND (r.started_us < $2 OR r.started_us = $2 AND r.id < $3)",

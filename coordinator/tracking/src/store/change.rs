@@ -68,6 +68,21 @@ impl Tracking {
             + 'static,
     {
         let _reservation = self.reserve_space(ESTIMATED_BYTES)?;
+        self.change_unreserved(lock, work).await
+    }
+
+    /// Like [`Self::change`], but also works on a nearly full disk. For deletions, which are how users free space.
+    pub(crate) async fn change_unreserved<T, F>(
+        &self,
+        lock: impl Into<String>,
+        work: F,
+    ) -> Result<T, TrackingError>
+    where
+        T: Send + 'static,
+        F: for<'a, 'c> FnOnce(&'a mut Transaction<'c>) -> BoxFuture<'a, ChangeResult<T>>
+            + Send
+            + 'static,
+    {
         let (reply, response) = oneshot::channel();
         self.write(WriteRequest::Change(Box::new(ChangeJob {
             lock: lock.into(),

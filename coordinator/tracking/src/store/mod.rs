@@ -3,5 +3,6 @@
 pub(crate) mod change;
 pub(crate) mod handle;
 pub(crate) mod requests;
+mod vacuum;
 
 pub use handle::{Tracking, VersionAllocator};

@@ -21,6 +21,9 @@ pub(crate) enum WriteRequest {
     },
     Change(Box<dyn Change>),
     Pause(Pause),
+    Vacuum {
+        reply: oneshot::Sender<Result<(), TrackingError>>,
+    },
     Close {
         reply: oneshot::Sender<()>,
     },

@@ -1,8 +1,11 @@
 //! Direct API writes that bypass the journal.
 
 use crate::backends::{TestDatabase, on_each_database};
+use crate::trash::{delete_oldest_version, entry};
 use crate::{ana, append, points_line};
-use coordinator_tracking::{Batch, Edits, NewRun, NewVersion, Selector, Tracking, TrackingError};
+use coordinator_tracking::{
+    Batch, Edits, NewRun, NewVersion, Selector, Tracking, TrackingError, TrashContent,
+};
 use platform_spec::tracking::{Artifact, Point};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -138,7 +141,7 @@ async fn model_rename_and_delete_cascade_to_documents(db: TestDatabase) {
         .update_documents(kind, Selector::Id("Churn/2"), put)
         .await
         .unwrap();
-    tracking.remove_model("Churn", Some(1)).await.unwrap();
+    delete_oldest_version(&tracking, "Churn").await;
     tracking.rename_model("Churn", "Left").await.unwrap();
     assert_eq!(version_numbers(&tracking, "Left").await, [2]);
     let stored = tracking
@@ -149,7 +152,14 @@ async fn model_rename_and_delete_cascade_to_documents(db: TestDatabase) {
         stored.iter().map(|one| one.id.as_str()).collect::<Vec<_>>(),
         ["Left/2"]
     );
-    tracking.remove_model("Left", None).await.unwrap();
+    delete_oldest_version(&tracking, "Left").await;
+    let model = entry(
+        "Left",
+        TrashContent::Model {
+            metadata: json!({}),
+        },
+    );
+    tracking.move_to_trash(vec![model]).await.unwrap();
     assert_eq!(
         tracking
             .documents(kind, Selector::Scope("Left"))

@@ -12,6 +12,7 @@ mod journal;
 mod journal_properties;
 mod search;
 mod to_postgres;
+mod trash;
 mod volume;
 
 use bytes::Bytes;

@@ -159,3 +159,17 @@ pub struct NoteList {
     /// Notes, newest first.
     pub notes: Vec<NoteView>,
 }
+
+/// The directory entry of a person before their removal.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct PersonRemoved {
+    /// The entry.
+    #[serde(flatten)]
+    pub person: PersonView,
+    /// With `forget`: what is erased besides the imported entry.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub erased: Vec<String>,
+    /// With `forget`: what stays.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remains: Vec<String>,
+}

@@ -3,13 +3,14 @@
 mod changes;
 mod entries;
 mod finance;
+mod retention;
 
 use changes::PolicyChanges;
 use clap::{Args, Subcommand};
 use cli_client::{Client, time_zone};
 use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, amounts};
-use platform_proto::http::{PolicyTest, PolicyTested, PolicyView};
+use platform_proto::http::{PolicyTest, PolicyTested, PolicyView, RetentionView};
 use platform_spec::Zone;
 
 /// `platform policy`.
@@ -36,6 +37,12 @@ Examples:
   platform policy test --gpu-memory-cap 'bert*=20G'
   platform policy test --require-tag project --tag-mode enforce --since 30d")]
     Test(Box<Test>),
+    /// Show or set how long the files of ended runs are stored
+    #[command(after_help = "\
+Examples:
+  platform policy retention --logs 90d --checkpoints 14d --dry-run
+  platform policy retention --logs off")]
+    Retention(retention::Retention),
 }
 
 /// `platform policy test`.
@@ -66,6 +73,7 @@ pub struct Set {
 /// Runs a `platform policy` subcommand.
 pub async fn run(client: &Client, printer: &Printer, command: Policy) -> Outcome {
     match command {
+        Policy::Retention(args) => retention::run(client, printer, args).await,
         Policy::Show => show(client, printer).await,
         Policy::Set(args) => set(client, printer, *args).await,
         Policy::Test(args) => test(client, printer, *args).await,
@@ -75,7 +83,15 @@ pub async fn run(client: &Client, printer: &Printer, command: Policy) -> Outcome
 async fn show(client: &Client, printer: &Printer) -> Outcome {
     let policy: PolicyView = client.get("/v1/policy").await?;
     let zone = time_zone::by_name(client, policy.time_zone.as_deref()).await?;
-    printer.finish(&policy, |_| cli_views::policy(&policy, &zone))
+    let rules = match client.get::<RetentionView>(retention::PATH).await {
+        // Older coordinators have no retention rules.
+        Err(failure) if failure.exit == exit::NOT_FOUND => None,
+        view => Some(view?).filter(|view| view.rules.enabled().next().is_some()),
+    };
+    printer.finish(&policy, |paint| {
+        let rules = rules.map(|view| format!("\n{}", cli_views::retention(&view, paint)));
+        cli_views::policy(&policy, &zone) + &rules.unwrap_or_default()
+    })
 }
 
 async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {

@@ -7,7 +7,7 @@ use cli_client::{Client, escape, with_query};
 use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, amounts};
 use platform_proto::http::{
-    AccessRevoked, PeopleImport, PeopleImported, PersonList, PersonRecord, PersonView,
+    AccessRevoked, PeopleImport, PeopleImported, PersonList, PersonRecord, PersonRemoved,
 };
 use std::path::PathBuf;
 
@@ -82,7 +82,7 @@ pub struct Remove {
     /// Tenant of the user, if the name exists in several tenants
     #[arg(long, value_name = "TENANT", requires = "revoke_access")]
     tenant: Option<String>,
-    /// Erase the imported entry, which takes the person out of past reports too
+    /// Erase the imported entry, also from past reports; without access, their other personal data too
     #[arg(long)]
     forget: bool,
     /// Show what would happen, and change nothing
@@ -145,6 +145,9 @@ async fn revoke_access(client: &Client, printer: &Printer, args: Remove) -> Outc
     })?;
     match remove_entry(client, &args).await {
         Ok((_, message)) => printer.note(&message),
+        Err(failure) if failure.exit == exit::NOT_FOUND && args.forget => {
+            printer.note(&failure.body.message)
+        }
         Err(failure) if failure.exit == exit::NOT_FOUND => {}
         Err(failure) if failure.body.code == "forbidden" && !args.forget => {
             printer.note(
@@ -176,18 +179,26 @@ async fn remove(client: &Client, printer: &Printer, args: Remove) -> Outcome {
 }
 
 /// Removes the person from the list of engineers. Returns their entry and a status message.
-async fn remove_entry(client: &Client, args: &Remove) -> Result<(PersonView, String), Failure> {
+async fn remove_entry(client: &Client, args: &Remove) -> Result<(PersonRemoved, String), Failure> {
     let query = [
         ("forget", Some(args.forget.to_string())),
         ("dry_run", Some(args.dry_run.to_string())),
     ];
     let path = with_query(&format!("/v1/people/{}", escape(&args.user)), &query);
-    let person: PersonView = client.delete(&path).await?;
+    let person: PersonRemoved = client.delete(&path).await?;
     let message = match (args.forget, args.dry_run) {
         (true, true) => "would be erased from the people directory; nothing was changed",
         (true, false) => "was erased from the people directory",
         (false, true) => "would stop counting as an engineer; nothing was changed",
         (false, false) => "no longer counts as an engineer; figures for past weeks are unchanged",
     };
-    Ok((person, format!("{} {message}", args.user)))
+    let mut message = format!("{} {message}", args.user);
+    let also = if args.dry_run {
+        "would also erase"
+    } else {
+        "also erased"
+    };
+    message.extend(person.erased.iter().map(|what| format!("\n{also}: {what}")));
+    message.extend(person.remains.iter().map(|what| format!("\nstays: {what}")));
+    Ok((person, message))
 }

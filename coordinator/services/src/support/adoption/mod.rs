@@ -35,7 +35,11 @@ pub fn directory(state: &State) -> BTreeMap<&UserName, DirectoryEntry<'_>> {
     for (user, person) in &state.roster().people {
         entries.entry(user).or_default().listed = Some(person);
     }
-    for account in state.accounts() {
+    let forgotten = &state.deletions().forgotten;
+    for account in state
+        .accounts()
+        .filter(|one| one.active || !forgotten.contains(&one.user))
+    {
         entries.entry(&account.user).or_default().account = Some(account);
     }
     entries

@@ -4,6 +4,7 @@ use platform_spec::checkpoints::{
     CheckpointFile, CheckpointView, DEFAULT_RETAINED, MAX_RETAINED, RestorePlan, ResumeView, Shard,
     series_of,
 };
+use platform_spec::tracking::Artifact;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -222,6 +223,35 @@ impl Catalog {
         let mut indices = 0..;
         self.checkpoints
             .retain(|_| indices.next().is_some_and(|at| needed.contains(&at)));
+    }
+
+    /// Returns the files of all checkpoints, each content once.
+    pub fn files(&self) -> Vec<Artifact> {
+        let shards = self
+            .checkpoints
+            .iter()
+            .chain(&self.pinned)
+            .flat_map(|one| &one.0);
+        let mut seen = BTreeSet::new();
+        shards
+            .flat_map(|shard| &shard.files)
+            .filter(|&file| seen.insert(&file.sha256))
+            .map(|file| Artifact {
+                path: file.path.clone(),
+                sha256: file.sha256.clone(),
+                size_bytes: file.size_bytes,
+            })
+            .collect()
+    }
+
+    /// Drops the checkpoints of an ended run that resuming from it does not need. Returns the files that this releases.
+    pub fn drop_superseded(&mut self) -> Vec<Artifact> {
+        let mut files = self.files();
+        self.pinned.clear();
+        self.prune(1);
+        let needed: BTreeSet<String> = self.files().into_iter().map(|file| file.sha256).collect();
+        files.retain(|file| !needed.contains(&file.sha256));
+        files
     }
 
     fn view(&self, checkpoint: &Checkpoint) -> CheckpointView {

@@ -1,5 +1,6 @@
 //! Experiment tracking through the SDK and the MLflow API.
 
+mod deletion;
 mod mlflow;
 pub(crate) mod sdk;
 mod volume;

@@ -1,0 +1,123 @@
+//! Selects the artifacts to delete, restore or purge.
+
+use super::execute::Selection;
+use super::lookup::{OwnedRun, submitted_id};
+use super::steps::require_upgraded;
+use crate::server::{ApiError, Call};
+use crate::tracking::pending_uploads::wait_for_uploads;
+use crate::tracking::permissions::deleted_run;
+use axum::Json;
+use coordinator_tracking::{TrashContent, TrashEntry, TrashKind};
+use platform_proto::http::{TrashAction, TrashArtifacts, TrashChanged};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const MAX_PATHS: usize = 1_000;
+/// How long to wait for the files of a run that has just ended.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Whether `given` names the file at `path` or one of its folders.
+fn selects(given: &str, path: &str) -> bool {
+    let prefix = given
+        .strip_prefix("./")
+        .unwrap_or(given)
+        .trim_end_matches('/');
+    let rest = path.strip_prefix(prefix);
+    given == "." || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// POST /v1/trash/artifacts. Deletes, restores or purges files and folders of a run.
+pub async fn change(
+    call: Call,
+    Json(request): Json<TrashArtifacts>,
+) -> Result<Json<TrashChanged>, ApiError> {
+    require_upgraded(&call.app)?;
+    apply(&call, request).await.map(Json)
+}
+
+/// Like [`change`], but also during an upgrade, as MLflow's clients expect.
+pub async fn apply(call: &Call, request: TrashArtifacts) -> Result<TrashChanged, ApiError> {
+    let TrashArtifacts {
+        action,
+        run,
+        paths,
+        dry_run,
+    } = request;
+    if !(1..=MAX_PATHS).contains(&paths.len()) {
+        let message = format!("the request names {} paths", paths.len());
+        return Err(
+            ApiError::invalid(message).allowed(format!("1 to {MAX_PATHS} files or folders"))
+        );
+    }
+    let mut entries = Box::pin(candidates(call, action, &run)).await?;
+    let matches =
+        |given: &str, entry: &TrashEntry| entry.path().is_some_and(|path| selects(given, path));
+    entries.retain(|entry| paths.iter().any(|given| matches(given, entry)));
+    if let Some(given) = paths
+        .iter()
+        .find(|given| !entries.iter().any(|entry| matches(given, entry)))
+    {
+        let (what, flag) = match action {
+            TrashAction::Restore => ("deleted artifact", " --deleted"),
+            _ => ("artifact", ""),
+        };
+        return Err(
+            ApiError::not_found(format!("{run} has no {what} {given:?}")).hint(format!(
+                "see them with: platform artifacts list {run}{flag}"
+            )),
+        );
+    }
+    let selection = Selection {
+        action,
+        groups: vec![entries],
+        remains: Vec::new(),
+    };
+    selection.execute(call, dry_run).await
+}
+
+/// Returns all artifacts of a run that `action` applies to.
+async fn candidates(
+    call: &Call,
+    action: TrashAction,
+    run: &str,
+) -> Result<Vec<TrashEntry>, ApiError> {
+    let app = &call.app;
+    let OwnedRun { owners, summary } = call.find_own_run(run).await?;
+    if let Some(summary) =
+        summary.filter(|one| one.is_erased || one.is_deleted && action != TrashAction::Purge)
+    {
+        return Err(deleted_run(run, summary.is_erased));
+    }
+    let mut entries = match action {
+        TrashAction::Delete => Vec::new(),
+        _ => app.tracking.trash_of(TrashKind::Artifact, run).await?,
+    };
+    if action == TrashAction::Restore {
+        // A path that was deleted several times gets its latest content back.
+        let by_path = entries
+            .into_iter()
+            .map(|entry| (entry.path().map(str::to_owned), entry));
+        return Ok(by_path.collect::<BTreeMap<_, _>>().into_values().collect());
+    }
+    if let Some(id) = submitted_id(run) {
+        app.driver.read(|state| {
+            let is_ended_step =
+                state.pipelines().steps.contains_key(&id) && !state.live().contains(&id);
+            if is_ended_step {
+                state.check_unused(id)
+            } else {
+                Ok(())
+            }
+        })?;
+        let uploaded = tokio::time::timeout(UPLOAD_TIMEOUT, wait_for_uploads(app, |_| vec![id]));
+        uploaded.await.map_err(|_| {
+            ApiError::unavailable(format!("a node is still uploading the files of {id}"))
+                .hint("try again later")
+        })??;
+    }
+    let now_us = coordinator_driver::now_us();
+    for file in app.tracking.artifacts(run).await? {
+        entries.push(call.new_entry(run, &owners, now_us, TrashContent::Artifact(file)));
+    }
+    Ok(entries)
+}

@@ -1,0 +1,15 @@
+//! Deleting, restoring and purging runs, artifacts and models, for both the native and the MLflow API.
+//!
+//! `runs`, `artifacts` and `models` authorise a request and select trash entries, `steps` changes them, and `purge` erases
+//! their copies. `expiry` and `retention` do the same on the leader's schedule.
+
+pub mod artifacts;
+mod execute;
+pub(crate) mod expiry;
+pub(crate) mod items;
+mod lookup;
+pub mod models;
+mod purge;
+pub(crate) mod retention;
+pub mod runs;
+mod steps;
