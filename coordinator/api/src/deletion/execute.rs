@@ -36,6 +36,10 @@ impl Selection {
             dry_run,
             ..TrashChanged::default()
         };
+        if action == TrashAction::Purge {
+            // Once the rows are gone, a second attempt would not know which files to erase.
+            app.collector.check_erasable().await?;
+        }
         for group in &mut groups {
             if action == TrashAction::Restore {
                 app.tracking.check_restore(group).await?;
