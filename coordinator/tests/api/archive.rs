@@ -259,10 +259,13 @@ impl Scene {
     }
 
     async fn ask(&self, caller: &Caller, path: &str, body: &Value) -> (u16, Value) {
-        let method = if body.is_null() { "GET" } else { "POST" };
+        let (method, body) = match body {
+            Value::Null => ("GET", String::new()),
+            _ => ("POST", body.to_string()),
+        };
         let (status, text) = self
             .platform
-            .send(method, path, &caller.secret, body.to_string().into())
+            .send(method, path, &caller.secret, body.into())
             .await;
         let mut answer: Value = serde_json::from_str(&text).unwrap_or(Value::String(text));
         if let Some(fields) = answer.as_object_mut() {

@@ -22,7 +22,8 @@ fn uploading_nodes<'a>(
     run: &'a Run,
 ) -> impl Iterator<Item = &'a NodeName> {
     let ended_us = match run.phase {
-        RunPhase::Ended { at_us, .. } => Some(at_us),
+        // A run is archived only after its uploads.
+        RunPhase::Ended { at_us, .. } if !state.is_archived(run.id) => Some(at_us),
         _ => None,
     };
     let ended_recently =
