@@ -2,9 +2,9 @@
 
 use crate::harness::{Caller, Platform};
 use coordinator_api::tracking::blobs::address;
-use coordinator_core::commands::{Command, RegisterNode, Report};
+use coordinator_core::commands::{ArchiveRuns, Command, RegisterNode, Report};
 use coordinator_core::state::State;
-use coordinator_services::archive::{Archive, Limits};
+use coordinator_services::archive::{Archive, ArchiveFilter, Limits};
 use platform_spec::{Role, RunId};
 use serde_json::{Value, json};
 
@@ -416,5 +416,54 @@ async fn list_says_when_the_archive_is_unavailable() {
             .await
             .0,
         503
+    );
+}
+
+#[tokio::test]
+async fn archived_runs_are_deleted_restored_and_purged() {
+    let scene = Scene::new().await;
+    scene.fill().await;
+    let change = async |action: &str, run: &str| {
+        scene
+            .post("/v1/trash/runs", &json!({"action": action, "runs": [run]}))
+            .await
+    };
+    // A copy from before the purge must not replace the erased run.
+    change("purge", "run-1").await;
+    scene
+        .propose(Command::ArchiveRuns(ArchiveRuns {
+            runs: [RunId(1)].into(),
+            ..ArchiveRuns::default()
+        }))
+        .await;
+    assert_eq!(scene.archive(|_| true).await, 49);
+
+    for (action, is_shown) in [("delete", false), ("restore", true), ("purge", false)] {
+        change(action, "run-5").await;
+        let search = scene.post("/v1/search/runs", &json!({})).await;
+        for list in [
+            search,
+            scene.get("/v1/runs").await,
+            scene.get("/v1/pipelines/run-8/cache?key=data").await,
+        ] {
+            assert_eq!(
+                list.to_string().contains("run-5"),
+                is_shown,
+                "{action}: {list}"
+            );
+        }
+        let (status, _) = scene.ask(&scene.ada, "/v1/runs/run-5", &Value::Null).await;
+        assert_eq!(status == 200, is_shown, "{action}");
+    }
+    let mut scan = scene
+        .platform
+        .coordinator
+        .archive()
+        .scan(ArchiveFilter::default());
+    let mut erased = scan.take(100).await.unwrap();
+    erased.retain(|record| record.run.is_erased());
+    assert_eq!(
+        Vec::from_iter(erased.iter().map(|record| record.run.id.0)),
+        [5, 1]
     );
 }

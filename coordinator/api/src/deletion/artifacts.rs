@@ -100,15 +100,16 @@ async fn candidates(
         return Ok(by_path.collect::<BTreeMap<_, _>>().into_values().collect());
     }
     if let Some(id) = submitted_id(run) {
-        app.driver.read(|state| {
-            let is_ended_step =
-                state.pipelines().steps.contains_key(&id) && !state.live().contains(&id);
-            if is_ended_step {
-                state.check_unused(id)
-            } else {
-                Ok(())
-            }
-        })?;
+        app.archive()
+            .read_runs(&[id], |runs| {
+                let is_step = runs.state_of(id).pipelines().steps.contains_key(&id);
+                if is_step && !runs.state.live().contains(&id) {
+                    runs.state.check_unused(id)
+                } else {
+                    Ok(())
+                }
+            })
+            .await??;
         let uploaded = tokio::time::timeout(UPLOAD_TIMEOUT, wait_for_uploads(app, |_| vec![id]));
         uploaded.await.map_err(|_| {
             ApiError::unavailable(format!("a node is still uploading the files of {id}"))

@@ -371,7 +371,7 @@ pub async fn list(
         tag: tag.map(|(key, value)| (key.to_owned(), value.to_owned())),
         ..ArchiveFilter::default()
     });
-    let mut scan = scan.matching(|_, run| filter.matches(run));
+    let mut scan = scan.matching(|state, run| !state.is_deleted(run.id) && filter.matches(run));
     let wants_ended = matches!(
         query.state.as_deref(),
         None | Some("succeeded" | "failed" | "cancelled")

@@ -221,6 +221,7 @@ pub async fn list(
         tenants: identity.visible_tenants(),
         ..ArchiveFilter::default()
     });
+    scan = scan.matching(|state, run| !state.is_deleted(run.id));
     let mut pipelines = Vec::new();
     while pipelines.len() < limit
         && let Some(record) = scan.try_next().await?

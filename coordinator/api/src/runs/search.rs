@@ -307,7 +307,8 @@ impl Search {
             tenants: identity.visible_tenants(),
             ..ArchiveFilter::default()
         });
-        let mut untracked = scan.matching(|_, run| !visited.contains(&run.id));
+        let mut untracked =
+            scan.matching(|state, run| !state.is_deleted(run.id) && !visited.contains(&run.id));
         while let Some(record) = untracked.try_next().await? {
             let id = record.run.id.to_string();
             let run = JoinedRun::from_submitted(&id, &record.run, now_us);

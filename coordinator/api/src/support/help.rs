@@ -46,12 +46,13 @@ impl Call {
             user: Some(self.identity.user.to_string()),
             ..ArchiveFilter::default()
         });
-        let mut scan = scan.matching(|_, run| {
+        let mut scan = scan.matching(|state, run| {
             let is_replica = run
                 .spec
                 .serving
                 .is_some_and(|serving| serving.part == ServingRole::Replica);
             !is_replica
+                && !state.is_deleted(run.id)
                 && self.identity.owns(&run.user, run.submitter_tenant())
                 && self.identity.may_see(&run.tenant)
         });

@@ -9,6 +9,8 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct ArchiveRuns {
     pub runs: BTreeSet<RunId>,
+    /// Those that were already erased when they were copied. A run that was erased since must be copied again.
+    pub erased: BTreeSet<RunId>,
 }
 
 impl CommandHandler for ArchiveRuns {
@@ -17,7 +19,9 @@ impl CommandHandler for ArchiveRuns {
     }
 
     fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
-        let groups = state.archivable(|run| self.runs.contains(&run.id));
+        let groups = state.archivable(|run| {
+            self.runs.contains(&run.id) && run.is_erased() == self.erased.contains(&run.id)
+        });
         let ids: Vec<RunId> = groups.iter().flatten().map(|run| run.id).collect();
         state.remove_archived(&ids);
         // No event, and so no audit entry: only the place where the runs are stored has changed.

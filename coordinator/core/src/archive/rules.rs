@@ -110,6 +110,9 @@ impl State {
                 excerpt.derived.array_progress.insert(array.id, totals);
                 excerpt.arrays.insert(array.id, array);
             }
+            let (from, to) = (&self.deletions, &mut excerpt.deletions);
+            to.deleted_runs.extend(from.deleted_runs.get(&id));
+            to.erased_runs.extend(from.erased_runs.get(&id));
             excerpt.runs.insert(id, record.run);
         }
         excerpt.pipelines.reindex();

@@ -159,7 +159,7 @@ impl CommandHandler for SubmitStep {
         let accepts = |run: &RunId| self.accepts(*run);
         let mut events = Vec::new();
         let cached = state.find_cached_step(self.pipeline, &tenant, &key, self.newer_than, accepts);
-        let run = match self.archived.or(cached) {
+        let run = match self.archived.filter(|id| !state.is_deleted(*id)).or(cached) {
             Some(run) => run,
             None => {
                 // Skip the role check: the step inherits the pipeline's priority, which was checked at submission.

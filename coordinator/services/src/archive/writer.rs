@@ -90,9 +90,10 @@ impl Archive<'_> {
             });
             let rows = records.iter().map(encode).collect::<Result<_, _>>()?;
             tracking.store_archived(rows).await?;
-            command
-                .runs
-                .extend(records.iter().map(|record| record.run.id));
+            for RunRecord { run, .. } in records {
+                command.runs.insert(run.id);
+                command.erased.extend(run.is_erased().then_some(run.id));
+            }
         }
         let removed = driver
             .propose(LEADER, None, Command::ArchiveRuns(command))

@@ -137,6 +137,7 @@ impl Tracking {
                     insert(transaction, chunk).await?;
                 }
                 let ids: Vec<RunId> = rows.iter().map(|row| row.run).collect();
+                copy_tenants(transaction, &ids).await?;
                 count_experiments(transaction, &ids).await.map(Ok)
             })
         })
@@ -245,6 +246,20 @@ async fn insert(
             .bind(&row.body);
     }
     query.execute().await
+}
+
+/// Gives tracked runs the tenant of their submitted run, which decides who sees them. Older versions stored none.
+async fn copy_tenants(transaction: &mut Transaction<'_>, ids: &[RunId]) -> Result<(), sqlx::Error> {
+    let tenant = format!("(SELECT tenant FROM archived_run WHERE run = {RUN_NUMBER})");
+    let ids = id_list(ids);
+    let sql = format!(
+        "UPDATE tracked_run AS r SET tenant = {tenant} WHERE {RUN_NUMBER} IN {ids} AND tenant <> {tenant}"
+    );
+    transaction
+        .query(AssertSqlSafe(sql))
+        .uncached()
+        .execute()
+        .await
 }
 
 /// Recounts the time slots in which these runs started. Adding to the counts would be wrong for a run stored twice.

@@ -22,17 +22,6 @@ macro_rules! run_number {
     };
 }
 
-/// The tenant of `tracked_run r`. The archive also knows it for runs that an older version recorded without one.
-macro_rules! run_tenant {
-    () => {
-        concat!(
-            "COALESCE((SELECT tenant FROM archived_run WHERE run = ",
-            run_number!(),
-            "), r.tenant)"
-        )
-    };
-}
-
 /// The number of the submitted run to which `tracked_run r` belongs, or null. Must match `tracked_run_by_number`.
 pub(crate) const RUN_NUMBER: &str = run_number!();
 
@@ -43,9 +32,8 @@ pub(crate) const LOGGED: &str = "FROM tracked_run r WHERE parent IS NULL AND sta
 /// The `SELECT` clause for queries on `tracked_run r`.
 pub(crate) const RUN_COLUMNS: &str = concat!(
     "SELECT r.id, r.run, r.user_name, r.name, r.parent, r.status, r.started_us, r.ended_us, r.error, r.context, \
-     r.progress_done, r.progress_total, r.experiment, r.deleted_us, r.visibility, ",
-    run_tenant!(),
-    " AS tenant, (SELECT body FROM archived_run WHERE run = ",
+     r.progress_done, r.progress_total, r.experiment, r.deleted_us, r.visibility, r.tenant, \
+     (SELECT body FROM archived_run WHERE run = ",
     run_number!(),
     ") AS archived"
 );
@@ -138,24 +126,18 @@ impl Tracking {
     pub async fn referrers(&self, sha256: &str) -> Result<Vec<BlobReferrer>, TrackingError> {
         let mut snapshot = self.read().await?;
         let from_runs: Vec<(String, String, String, String)> = snapshot
-            .query(concat!(
-                "SELECT DISTINCT r.run, r.user_name, ",
-                run_tenant!(),
-                ", COALESCE(r.visibility, '') FROM artifact a \
-                 JOIN tracked_run r ON r.id = a.run_id WHERE a.sha256 = $1"
-            ))
+            .query("SELECT DISTINCT r.run, r.user_name, r.tenant, COALESCE(r.visibility, '') FROM artifact a \
+                 JOIN tracked_run r ON r.id = a.run_id WHERE a.sha256 = $1")
             .bind(sha256)
             .fetch_all()
             .await?;
         // Scan each version's JSON file list. This is fast enough, since there are far fewer models than runs.
         let from_models: Vec<(String, String, String, String)> = snapshot
-            .query(concat!(
-                "SELECT r.run, r.user_name, ",
-                run_tenant!(),
-                ", m.tenant FROM model_version v \
+            .query(
+                "SELECT r.run, r.user_name, r.tenant, m.tenant FROM model_version v \
                  JOIN tracked_run r ON r.id = v.run_id JOIN model m ON m.name = v.name \
-                 WHERE v.files LIKE $1"
-            ))
+                 WHERE v.files LIKE $1",
+            )
             .bind(&format!("%\"{sha256}\"%"))
             .fetch_all()
             .await?;
