@@ -73,6 +73,11 @@ fn record_totals(app: &App) {
             .map(|pool| state.queues().waiting(pool));
         gauge!("coordinator_runs_queued").set(queued.sum::<usize>() as f64);
         gauge!("coordinator_runs_live").set(state.live().len() as f64);
+        // The archiver sets it on the leader, but not on a former leader.
+        if !matches!(app.driver.role(), Role::Leader) {
+            gauge!("coordinator_unarchived_runs")
+                .set((state.runs().len() - state.live().len()) as f64);
+        }
         gauge!("coordinator_nodes").set(state.nodes().len() as f64);
         gauge!("coordinator_outbox_records").set(state.outbox().len() as f64);
     });

@@ -17,7 +17,9 @@ const DASHBOARD: &str = "deploy/grafana/cluster.json";
 const MANUAL: &str = "docs/monitoring.md";
 
 fn path(file: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(file)
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../..")
+        .join(file)
 }
 
 fn read(file: &str) -> String {
@@ -29,7 +31,12 @@ fn every_alert_passes_its_test_and_has_a_runbook_entry() {
     if !has_program("promtool") {
         return skip("promtool is not installed");
     }
-    finish(Command::new("promtool").args(["test", "rules"]).arg(path(RULE_TESTS))).expect(0);
+    finish(
+        Command::new("promtool")
+            .args(["test", "rules"])
+            .arg(path(RULE_TESTS)),
+    )
+    .expect(0);
     let names = |file: &str, prefix: &str| -> BTreeSet<String> {
         let name = |line: &str| Some(line.trim().strip_prefix(prefix)?.to_owned());
         read(file).lines().filter_map(name).collect()
@@ -45,7 +52,13 @@ struct Process(Child);
 
 impl Process {
     fn start(command: &mut Command) -> Self {
-        Self(command.stdout(Stdio::null()).stderr(Stdio::inherit()).spawn().unwrap())
+        Self(
+            command
+                .stdout(Stdio::null())
+                .stderr(Stdio::inherit())
+                .spawn()
+                .unwrap(),
+        )
     }
 }
 
@@ -66,10 +79,16 @@ impl Prometheus {
     fn start(cluster: &Cluster, agent: SocketAddr, gateway: SocketAddr) -> Self {
         let folder = cluster.folder();
         fs::write(folder.join("coordinator.token"), token(cluster, "viewer")).unwrap();
-        fs::copy(cluster.data(1).join("member/authority.pem"), folder.join("authority.pem")).unwrap();
+        fs::copy(
+            cluster.data(1).join("member/authority.pem"),
+            folder.join("authority.pem"),
+        )
+        .unwrap();
         fs::copy(path(RULES), folder.join("alerts.yml")).unwrap();
         let manual = read(MANUAL);
-        let config = manual.split("```").find_map(|block| block.strip_prefix("yaml"));
+        let config = manual
+            .split("```")
+            .find_map(|block| block.strip_prefix("yaml"));
         let coordinator = |id| cluster.url(id).replace("https://", "");
         let config = config
             .unwrap()
@@ -88,7 +107,10 @@ impl Prometheus {
         command.args(["--log.level=error", "--storage.tsdb.path=tsdb"]);
         command.arg(format!("--web.listen-address={address}"));
         Self {
-            http: HttpClient { address, token: None },
+            http: HttpClient {
+                address,
+                token: None,
+            },
             _process: Process::start(command.current_dir(folder)),
         }
     }
@@ -98,7 +120,9 @@ impl Prometheus {
         let encoded: Vec<_> = query.bytes().map(|byte| format!("%{byte:02x}")).collect();
         let path = format!("/api/v1/query?query={}", encoded.concat());
         let response = self.http.send("GET", &path, None, b"").ok();
-        let body = response.filter(|response| response.status != 503)?.expect_ok();
+        let body = response
+            .filter(|response| response.status != 503)?
+            .expect_ok();
         body["data"]["result"].as_array().map(Vec::len)
     }
 
@@ -108,7 +132,9 @@ impl Prometheus {
 }
 
 fn token(cluster: &Cluster, role: &str) -> String {
-    let created = cluster.cli(&["tokens", "create", "--user", role, "--role", role, "--quiet"]);
+    let created = cluster.cli(&[
+        "tokens", "create", "--user", role, "--role", role, "--quiet",
+    ]);
     created.expect(0).trim().to_owned()
 }
 
@@ -122,11 +148,18 @@ fn use_cluster(cluster: &Cluster, gateway: SocketAddr) {
         finish(cluster.administrator().command(&words).current_dir(&folder))
     };
     cli("run --tag team=nlp train.py").expect(0);
-    eventually("the model is registered", || (cli("models show flowers").code == 0).then_some(()));
+    eventually("the model is registered", || {
+        (cli("models show flowers").code == 0).then_some(())
+    });
     cli("deploy flowers").expect(0);
-    let http = HttpClient { address: gateway, token: Some(cluster.token().to_owned()) };
+    let http = HttpClient {
+        address: gateway,
+        token: Some(cluster.token().to_owned()),
+    };
     for (path, status) in [("/flowers/v1", 200), ("/unknown", 404)] {
-        eventually(path, || (http.send("POST", path, None, ROWS).ok()?.status == status).then_some(()));
+        eventually(path, || {
+            (http.send("POST", path, None, ROWS).ok()?.status == status).then_some(())
+        });
     }
     for _ in 0..2 {
         cli("run --detach --gpus 2 --tag team=nlp -- sleep 600").expect(0);
@@ -135,9 +168,14 @@ fn use_cluster(cluster: &Cluster, gateway: SocketAddr) {
 
 fn assert_all_named_metrics_exist(prometheus: &Prometheus) {
     let text = [RULES, DASHBOARD, MANUAL].map(read).concat();
-    let words: BTreeSet<&str> = text.split(|letter: char| !letter.is_alphanumeric() && letter != '_').collect();
+    let words: BTreeSet<&str> = text
+        .split(|letter: char| !letter.is_alphanumeric() && letter != '_')
+        .collect();
     for word in words {
-        if matches!(word.split_once('_'), Some(("coordinator" | "gateway" | "agent" | "platform", _))) {
+        if matches!(
+            word.split_once('_'),
+            Some(("coordinator" | "gateway" | "agent" | "platform", _))
+        ) {
             prometheus.wait_for(&format!("{word} or {word}_bucket"));
         }
     }
@@ -146,7 +184,11 @@ fn assert_all_named_metrics_exist(prometheus: &Prometheus) {
         for target in panel["targets"].as_array().unwrap() {
             let query = target["expr"].as_str().unwrap();
             // This cluster has no server errors to show.
-            prometheus.wait_for(&query.replace("$__rate_interval", "5m").replace("5..", "2.."));
+            prometheus.wait_for(
+                &query
+                    .replace("$__rate_interval", "5m")
+                    .replace("5..", "2.."),
+            );
         }
     }
 }
@@ -166,13 +208,26 @@ fn prometheus_gets_every_metric_and_sees_the_loss_of_the_majority() {
     cluster.leader();
     cluster.join();
     cluster.join();
-    cluster.cli(&["storage", "migrate", "--files", &minio.url()]).expect(0);
+    cluster
+        .cli(&["storage", "migrate", "--files", &minio.url()])
+        .expect(0);
 
     let token_file = cluster.folder().join("metrics.token");
     fs::write(&token_file, "0123456789abcdef\n").unwrap();
     let token_flag = format!("--metrics-token-file={}", token_file.display());
     let (agent, gateway, models) = (free_address(), free_address(), free_address());
-    cluster.join_node_with_flags("node-7", "2xT4", &[&format!("--metrics={agent}"), &token_flag]);
+    let readings = cluster.folder().join("readings.json");
+    fs::write(
+        &readings,
+        r#"{"0": {"used_percent": 100}, "1": {"used_percent": 50}}"#,
+    )
+    .unwrap();
+    let readings_flag = format!("--simulated-readings={}", readings.display());
+    cluster.join_node_with_flags(
+        "node-7",
+        "2xT4",
+        &[&format!("--metrics={agent}"), &token_flag, &readings_flag],
+    );
     let mut command = cluster.administrator().command(&["gateway", &token_flag]);
     command.args([format!("--metrics={gateway}"), format!("--listen={models}")]);
     command.env("PLATFORM_TOKEN", token(&cluster, "gateway"));
@@ -189,6 +244,7 @@ fn prometheus_gets_every_metric_and_sees_the_loss_of_the_majority() {
         "sum(coordinator_tenant_gpus_allocated{tenant='default'}) == 2",
         "coordinator_request_duration_seconds_count{method='POST', route='/v1/runs'}",
         "count(platform_certificate_expiry_timestamp_seconds - time() > 80000 < 86401) == 5",
+        "sum(coordinator_tenant_gpus_busy) == 1.5",
         "gateway_coordinator_up == 1",
     ] {
         prometheus.wait_for(query);
