@@ -194,11 +194,11 @@ fn assert_all_named_metrics_exist(prometheus: &Prometheus) {
 }
 
 #[test]
-fn prometheus_gets_every_metric_and_sees_the_loss_of_the_majority() {
+fn prometheus_gets_every_metric_and_sees_outages() {
     if !has_program("prometheus") {
         return skip("Prometheus is not installed");
     }
-    let (Some(minio), Some(postgres)) = (Minio::start(), Postgres::shared()) else {
+    let (Some(minio), Some(postgres)) = (Minio::start(), Postgres::start()) else {
         return;
     };
     let mut cluster = Cluster::start_on(1, Some(postgres.database()));
@@ -251,6 +251,11 @@ fn prometheus_gets_every_metric_and_sees_the_loss_of_the_majority() {
     }
     assert_all_named_metrics_exist(&prometheus);
     assert_eq!(prometheus.count("{route=~'.*(run-1|flowers).*'}"), Some(0));
+
+    postgres.stop();
+    prometheus.wait_for("count(coordinator_database_up == 0) == 3");
+    postgres.resume();
+    prometheus.wait_for("sum(coordinator_database_up) == 3");
 
     let leader = cluster.leader();
     for follower in (1..=3).filter(|id| *id != leader) {
