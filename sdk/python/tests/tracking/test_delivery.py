@@ -425,7 +425,7 @@ def test_corrupt_records_are_reported_and_later_ones_are_delivered(script, store
     assert kinds == ["open", "lost", "artifact", "lost", "tags", "close"]
     assert [record["s"] for record in store.records()] == [1, 2, 3, 4, 5, 6]
     assert good in store.blobs and damaged not in store.blobs
-    for message in ("no sequence number: b'garbage'", "'damaged' was rejected", "records 4 to 4", "sequence 900"):
+    for message in ("no sequence number: b'garbage'", "'damaged' was rejected", "records 4 to 4", "number 900"):
         assert result.stderr.count(message) == 1, (message, result.stderr)
 
 
