@@ -1,16 +1,21 @@
 //! Disaster recovery: inspects and restores state backups, and recovers a coordinator that has lost quorum.
 
+use coordinator_core::cluster::check_address;
 use coordinator_core::commands::{self, Command, Entry};
 use coordinator_core::state::{Event, State};
 use coordinator_driver::storage::{
     RealDisk, StartMode, Store, StoreError, load_snapshot, save_first_snapshot,
 };
 use coordinator_replica::{RestoredState, decode_entry};
+use coordinator_services::credentials::encryption::{KEY_FILE, SecretCipher};
+use coordinator_services::credentials::keys::{Keys, open_ca};
 use coordinator_services::credentials::member::{Member, MemberError, check_unused};
 use coordinator_services::credentials::secrets::random_hex;
-use platform_spec::{BucketRecord, BucketUrl};
+use coordinator_services::private_files::write_private;
+use platform_spec::{BucketRecord, BucketUrl, OPERATIONS_LEVEL};
 use raft::eraftpb::{EntryType, SnapshotMetadata};
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -90,14 +95,89 @@ pub struct Survivor {
     pub given_up: Vec<u64>,
 }
 
-/// Applies a stopped coordinator's entire log, including uncommitted entries, which no peer is left to confirm.
-fn load_survivor(data_folder: &Path) -> Result<(Survivor, SnapshotMetadata, State), BackupError> {
-    let member = Member::load(data_folder)?.ok_or_else(|| {
+fn load_member(data_folder: &Path) -> Result<Member, BackupError> {
+    Member::load(data_folder)?.ok_or_else(|| {
         BackupError::Rejected(format!(
             "{} does not belong to a cluster",
             data_folder.display()
         ))
-    })?;
+    })
+}
+
+/// Checks that `address` has the form `HOST:PORT`.
+pub fn parse_address(address: &str) -> Result<String, String> {
+    check_address(address).map_err(|_| "expected HOST:PORT, such as one.example:7477")?;
+    Ok(address.to_owned())
+}
+
+/// Changes the address of a stopped coordinator, and returns its id. `moved` has the new addresses of peers that move
+/// at the same time.
+pub fn set_address(
+    data_folder: &Path,
+    address: &str,
+    moved: BTreeMap<u64, String>,
+) -> Result<u64, BackupError> {
+    let member = load_member(data_folder)?;
+    let (Survivor { id, .. }, _, state) = load_survivor(data_folder)?;
+    let mut peers = state.cluster().coordinators.clone();
+    peers.remove(&id);
+    let reject = |message: String| Err(BackupError::Rejected(message));
+    if !peers.is_empty() && !state.cluster().supports(OPERATIONS_LEVEL) {
+        return reject("upgrade all coordinators before you change an address".to_owned());
+    }
+    if let Some(unknown) = moved.keys().find(|peer| !peers.contains_key(peer)) {
+        return reject(format!(
+            "{unknown} is not a peer of coordinator {id}, whose peers are {:?}",
+            peers.keys()
+        ));
+    }
+    let mut owners = BTreeMap::from([(address, id)]);
+    for (peer, known) in &peers {
+        let address = moved.get(peer).unwrap_or(&known.address);
+        if let Some(other) = owners.insert(address, *peer) {
+            return reject(format!(
+                "coordinators {other} and {peer} would both have the address {address}"
+            ));
+        }
+    }
+    let mut info = member.info.clone();
+    (info.address, info.moved) = (address.to_owned(), moved);
+    member.save_info(&info).map_err(MemberError::from)?;
+    Ok(id)
+}
+
+/// Checks `keys` against a backup, and updates their CA if the backup has a newer one. Returns the names of the secrets
+/// that they cannot decrypt. Fails if they decrypt nothing that was tried.
+pub fn match_keys(file: &Path, keys: &mut Keys) -> Result<Vec<String>, BackupError> {
+    let (_, state) = load_snapshot(file)?;
+    let cipher = SecretCipher::new(&keys.secrets_key);
+    let rotated = state.cluster().ca.as_ref().filter(|ca| ca.generation > 0);
+    let ca = rotated.and_then(|ca| open_ca(&cipher, ca));
+    let (mut is_proven, mut unreadable) = (ca.is_some(), Vec::new());
+    for tenant in state.tenants().keys() {
+        for (name, secret) in state.secrets(tenant) {
+            match cipher.decrypt(tenant, name, &secret.sealed) {
+                Some(_) => is_proven = true,
+                None => unreadable.push(format!("{tenant}/{name}")),
+            }
+        }
+    }
+    if !is_proven && (rotated.is_some() || !unreadable.is_empty()) {
+        let message = "the key decrypts none of this backup's secrets";
+        return Err(BackupError::Rejected(message.to_owned()));
+    }
+    keys.ca = keys
+        .ca
+        .take()
+        .into_iter()
+        .chain(ca)
+        .max_by_key(|ca| ca.generation);
+    Ok(unreadable)
+}
+
+/// Applies a stopped coordinator's entire log, including uncommitted entries, which no peer is left to confirm.
+fn load_survivor(data_folder: &Path) -> Result<(Survivor, SnapshotMetadata, State), BackupError> {
+    let member = load_member(data_folder)?;
     let id = member.info.id;
     let folder = data_folder.join("raft");
     let (store, restored) = Store::open(&folder, id, StartMode::Join, Arc::new(RealDisk))?;
@@ -183,22 +263,32 @@ pub fn inspect(file: &Path) -> Result<Summary, BackupError> {
     })
 }
 
-/// Restores a backup as a single-member cluster with a new CA, or as a standalone coordinator if `address` is `None`.
-/// Fails if the backup is unreadable or the folder is in use.
+/// Restores a backup as a single-member cluster, or as a standalone coordinator if `address` is `None`.
+/// Keys that are not given are generated. Fails if the backup is unreadable or the folder is in use.
 pub fn restore(
     file: &Path,
     data_folder: &Path,
     address: Option<&str>,
     files: RestoredFiles,
+    keys: Option<Keys>,
 ) -> Result<Summary, BackupError> {
     let summary = inspect(file)?;
-    match address {
-        Some(address) => drop(Member::bootstrap(data_folder, address)?),
-        None => check_unused(data_folder)?,
+    check_unused(data_folder)?;
+    let keeps_ca = address.is_some() && keys.as_ref().is_some_and(|keys| keys.ca.is_some());
+    match (address, keys) {
+        (Some(address), Some(Keys { secrets_key, ca })) => {
+            Member::bootstrap_with(data_folder, address, secrets_key, ca)?;
+        }
+        (Some(address), None) => drop(Member::bootstrap(data_folder, address)?),
+        (None, Some(keys)) => {
+            let path = data_folder.join(KEY_FILE);
+            write_private(&path, keys.secrets_key.as_bytes())
+                .map_err(|source| BackupError::File { path, source })?;
+        }
+        (None, None) => {}
     }
     let (metadata, mut state) = load_snapshot(file)?;
-    // Forget the old cluster's members, because their certificates come from a different CA.
-    state.leave_cluster();
+    state.leave_cluster(keeps_ca);
     state.restore_bucket(files.into_record()?);
     state.reset_after_restore(coordinator_driver::now_us());
     let folder = data_folder.join("raft");

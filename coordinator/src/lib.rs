@@ -30,6 +30,7 @@ pub use coordinator_services::blobs::bucket::FilesConfig;
 use coordinator_services::blobs::direct::DirectTransfers;
 use coordinator_services::blobs::{Blobs, Collector, Replication};
 use coordinator_services::credentials::encryption::{self, SecretCipher};
+use coordinator_services::credentials::maintenance::maintain;
 use coordinator_services::credentials::member::{self, Member};
 use coordinator_services::credentials::run_tokens::RunTokens;
 use coordinator_services::credentials::sso::SsoClient;
@@ -118,6 +119,7 @@ pub async fn start(
             raft_folder.clone(),
             member.info.coordinators.clone(),
         );
+        to_peers.set_moved(member.info.moved.clone());
         driver_config.replica = ReplicaConfig::new(member.info.id);
         driver_config.bootstrap = member.start_mode(folder).map_err(member_error)?;
         driver_config.send = to_peers.sender();
@@ -127,6 +129,7 @@ pub async fn start(
         tokio::task::spawn_blocking(move || coordinator_driver::start(driver_config))
             .await
             .map_err(|error| CoordinatorError::Start(error.to_string()))??;
+    let clustered = member.clone().zip(peers.clone());
     if let Some(peers) = &peers {
         peers.attach(driver.clone());
     }
@@ -231,7 +234,7 @@ pub async fn start(
         .clone()
         .run_until_cancelled_owned(post_weekly(app.clone()));
     background.spawn(async move { weekly_reports.await.unwrap_or_default() });
-    if let Some(member) = member {
+    if let Some((member, peers)) = clustered {
         let messages = PeerServer::service(driver.clone(), local_blobs, raft_folder, disk);
         router = router.route_service("/platform.peer.v1.PeerService/{*method}", messages);
         let acceptor = member

@@ -158,7 +158,7 @@ impl CoordinatorClient {
     pub async fn request_certificate(
         &self,
         certificate_request: String,
-    ) -> Result<String, CallError> {
+    ) -> Result<RenewalAnswer, CallError> {
         let json_error = |error: serde_json::Error| CallError::Unavailable(error.to_string());
         let request = RenewalRequest {
             certificate_request,
@@ -166,9 +166,7 @@ impl CoordinatorClient {
         let body = serde_json::to_vec(&request).map_err(json_error)?;
         let path = "/v1/routes/certificate";
         let response = self.send(Method::POST, path, &self.bearer, body, REPORT_TIMEOUT);
-        let response: RenewalAnswer =
-            serde_json::from_slice(&response.await?).map_err(json_error)?;
-        Ok(response.certificate)
+        serde_json::from_slice(&response.await?).map_err(json_error)
     }
 
     /// Queries why a replica disconnected during a request.

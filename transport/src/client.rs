@@ -1,4 +1,4 @@
-//! The HTTP client. It follows no redirects and uses no proxy, so credentials only go to the server that the caller names.
+//! The HTTP client. It follows no redirects, so credentials only go to the server that the caller names.
 
 use crate::{Connector, root_cause};
 use bytes::Bytes;

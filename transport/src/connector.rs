@@ -1,5 +1,7 @@
 //! Opens connections to coordinators, with failover between their addresses.
 
+use crate::error::is_certificate_error;
+use crate::proxy::{Dialer, Proxy};
 use crate::tls::SERVER_NAME;
 use crate::tls::external_client_config;
 use http::Uri;
@@ -9,8 +11,8 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -18,11 +20,34 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tower_service::Service;
 
+/// A list of server addresses. Clones share it, so that open clients follow a coordinator that moves.
+#[derive(Debug, Clone, Default)]
+pub struct Addresses(Arc<RwLock<Vec<Uri>>>);
+
+impl Addresses {
+    pub fn set(&self, addresses: Vec<Uri>) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = addresses;
+    }
+
+    pub fn get(&self) -> Vec<Uri> {
+        self.0
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+}
+
+impl From<Vec<Uri>> for Addresses {
+    fn from(addresses: Vec<Uri>) -> Self {
+        Self(Arc::new(RwLock::new(addresses)))
+    }
+}
+
 /// Connects to `https://` and `http://` URLs. Given several addresses, it sticks to the first that responds.
 #[derive(Debug, Clone)]
 pub struct Connector {
-    https: HttpsConnector<HttpConnector>,
-    addresses: Arc<[Uri]>,
+    https: HttpsConnector<Dialer>,
+    addresses: Addresses,
     current: Arc<AtomicUsize>,
     connect_timeout: Duration,
 }
@@ -36,18 +61,46 @@ impl Connector {
     /// Creates a connector for servers outside the cluster. It verifies host names, uses HTTP/1.1 and has no timeout.
     pub(crate) fn external() -> Self {
         let https = HttpsConnectorBuilder::new().with_tls_config(external_client_config());
+        let https = https.https_or_http().enable_http1();
+        Self::new(https.wrap_connector(dialer(Proxy::from_env(), None))).with_timeout(Duration::MAX)
+    }
+
+    /// Creates a connector for a platform with a public or company certificate. It verifies host names.
+    pub fn public(proxy: Proxy) -> Self {
+        let https = HttpsConnectorBuilder::new().with_tls_config(external_client_config());
+        let https = https.https_or_http().enable_http1().enable_http2();
+        Self::new(https.wrap_connector(dialer(proxy, Some(CONNECT_TIMEOUT))))
+    }
+
+    /// Creates a connector that expects a coordinator's certificate at every address.
+    pub fn cluster(config: ClientConfig, proxy: Proxy) -> Self {
+        let https = HttpsConnectorBuilder::new()
+            .with_tls_config(config)
+            .https_or_http()
+            .with_server_name_resolver(|_: &Uri| ServerName::try_from(SERVER_NAME))
+            .enable_http1()
+            .enable_http2();
+        Self::new(https.wrap_connector(dialer(proxy, Some(CONNECT_TIMEOUT))))
+    }
+
+    fn new(https: HttpsConnector<Dialer>) -> Self {
         Self {
-            https: https.https_or_http().enable_http1().build(),
-            addresses: Arc::default(),
+            https,
+            addresses: Addresses::default(),
             current: Arc::default(),
-            connect_timeout: Duration::MAX,
+            connect_timeout: CONNECT_TIMEOUT,
         }
     }
 
     /// Returns a connector that connects to any of `addresses`, ignoring the request URI.
     pub fn with_addresses(&self, addresses: Vec<Uri>) -> Self {
+        self.with_shared_addresses(addresses.into())
+    }
+
+    /// Like [`Self::with_addresses`], for a list that changes.
+    pub fn with_shared_addresses(&self, addresses: Addresses) -> Self {
         Self {
-            addresses: addresses.into(),
+            addresses,
             current: Arc::default(),
             ..self.clone()
         }
@@ -78,7 +131,7 @@ impl Service<Uri> for Connector {
     fn call(&mut self, uri: Uri) -> Self::Future {
         let mut connector = self.clone();
         Box::pin(async move {
-            let addresses = Arc::clone(&connector.addresses);
+            let addresses = connector.addresses.get();
             if addresses.is_empty() {
                 return timeout(connector.connect_timeout, connector.https.call(uri)).await?;
             }
@@ -104,6 +157,8 @@ impl Service<Uri> for Connector {
                         connector.current.store(index, Ordering::Relaxed);
                         return Ok(stream);
                     }
+                    // An untrusted certificate explains more than another address that is down.
+                    Ok(Some(_)) if is_certificate_error(&*last_error) => {}
                     Ok(Some(Ok((_, Ok(Err(error)))))) => last_error = error,
                     Ok(Some(Ok((_, Err(elapsed))))) => last_error = elapsed.into(),
                     Ok(Some(Err(join_error))) => last_error = join_error.into(),
@@ -115,25 +170,17 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// Creates a connector with the given TLS configuration and `TCP_NODELAY`.
+/// Creates a connector for direct connections to coordinators.
 pub fn connector(config: ClientConfig) -> Connector {
+    Connector::cluster(config, Proxy::NONE)
+}
+
+fn dialer(proxy: Proxy, connect_timeout: Option<Duration>) -> Dialer {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
-    tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-    let https = HttpsConnectorBuilder::new()
-        .with_tls_config(config)
-        .https_or_http()
-        .with_server_name_resolver(|_: &Uri| ServerName::try_from(SERVER_NAME))
-        .enable_http1()
-        .enable_http2()
-        .wrap_connector(tcp);
-    Connector {
-        https,
-        addresses: Arc::default(),
-        current: Arc::default(),
-        connect_timeout: CONNECT_TIMEOUT,
-    }
+    tcp.set_connect_timeout(connect_timeout);
+    Dialer { tcp, proxy }
 }
 
 #[cfg(test)]

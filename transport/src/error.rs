@@ -31,3 +31,17 @@ pub fn causes<'a>(
 pub fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
     causes(error).last().unwrap_or(error)
 }
+
+/// Whether a connection failed because the server's certificate is not trusted.
+pub fn is_certificate_error(error: &(dyn Error + 'static)) -> bool {
+    causes(error).any(|cause| match cause.downcast_ref::<std::io::Error>() {
+        // The `source` of an I/O error skips the error that it wraps.
+        Some(io) => io
+            .get_ref()
+            .is_some_and(|inner| is_certificate_error(inner)),
+        None => matches!(
+            cause.downcast_ref(),
+            Some(rustls::Error::InvalidCertificate(_))
+        ),
+    })
+}

@@ -8,10 +8,10 @@ pub(crate) mod agent_key;
 use agent_host::clock;
 use agent_host::crash_points::around;
 use agent_host::disk::replace_private;
-use platform_proto::http::{RenewalAnswer, RenewalRequest};
+use platform_proto::http::{NodeTrust, RenewalAnswer, RenewalRequest};
 use platform_transport::{
-    Backoff, CERTIFICATE_LIFETIME, CallError, Connector, Identity, JoinToken, Party, SERVER_NAME,
-    SigningRequest, TransportError, call, client_config, connector,
+    Addresses, Backoff, CERTIFICATE_LIFETIME, CallError, Connector, Identity, JoinToken, Party,
+    SERVER_NAME, SigningRequest, TransportError, call, client_config, connector,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -24,8 +24,8 @@ use tokio::net::UdpSocket;
 use tokio_util::sync::CancellationToken;
 
 const FILE: &str = "member.json";
-/// How often to check whether the certificate needs renewal. A single timer would pause while the node is suspended.
-const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(300);
+/// How often to check for an ageing certificate, a new CA and new coordinator addresses.
+const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The protocol feature level of an agent. Agents only need the base level.
 const FEATURE_LEVEL: u32 = 1;
@@ -68,11 +68,22 @@ struct MembershipRecord {
     coordinators: BTreeMap<u64, String>,
 }
 
+impl MembershipRecord {
+    fn addresses(&self) -> Vec<http::Uri> {
+        let urls = self
+            .coordinators
+            .values()
+            .map(|one| format!("https://{one}"));
+        urls.filter_map(|url| url.parse().ok()).collect()
+    }
+}
+
 /// The credentials of a node that has joined a cluster.
 #[derive(Debug)]
 pub struct Membership {
     folder: PathBuf,
     identity: Arc<Identity>,
+    addresses: Addresses,
     record: RwLock<MembershipRecord>,
 }
 
@@ -131,6 +142,7 @@ pub fn load(folder: &Path) -> Result<Option<Arc<Membership>>, JoinError> {
     Ok(Some(Arc::new(Membership {
         folder: folder.to_owned(),
         identity,
+        addresses: record.addresses().into(),
         record: RwLock::new(record),
     })))
 }
@@ -191,9 +203,21 @@ impl Membership {
     ///
     /// The CA certificate is invalid.
     pub(crate) fn connector(&self) -> Result<Connector, TransportError> {
-        let coordinators = self.record().coordinators.into_values();
-        let addresses = coordinators.filter_map(|one| format!("https://{one}").parse().ok());
-        Ok(connector(client_config(&self.identity)?).with_addresses(addresses.collect()))
+        Ok(connector(client_config(&self.identity)?).with_shared_addresses(self.addresses.clone()))
+    }
+
+    /// Also tries these comma-separated URLs, in case all coordinators have moved.
+    pub fn add_urls(&self, urls: &str) {
+        let mut addresses = self.addresses.get();
+        for url in urls.split(',') {
+            let address = url.trim().trim_start_matches("https://");
+            if let Ok(url) = format!("https://{address}").parse()
+                && !addresses.contains(&url)
+            {
+                addresses.push(url);
+            }
+        }
+        self.addresses.set(addresses);
     }
 
     /// Returns the node's TLS identity.
@@ -262,7 +286,7 @@ impl Membership {
         }
     }
 
-    /// Renews the certificate halfway through its lifetime, until `shutdown`.
+    /// Renews the certificate halfway through its lifetime, and when the CA or an address changes, until `shutdown`.
     pub(crate) async fn renew_periodically(&self, shutdown: CancellationToken) {
         let mut ticks = tokio::time::interval(RENEWAL_CHECK_INTERVAL);
         loop {
@@ -274,13 +298,31 @@ impl Membership {
                 () = shutdown.cancelled() => return,
                 _ = ticks.tick() => {}
             }
-            if self.certificate_age() < CERTIFICATE_LIFETIME / 2 {
+            if self.certificate_age() < CERTIFICATE_LIFETIME / 2 && !self.report_trust().await {
                 continue;
             }
-            if let Err(error) = self.renew().await {
-                tracing::warn!(%error, "failed to renew the certificate; will retry");
+            match self.renew().await {
+                // Report at once, because a rotation of the CA waits for this node.
+                Ok(()) => _ = self.report_trust().await,
+                Err(error) => tracing::warn!(%error, "failed to renew the certificate; will retry"),
             }
         }
+    }
+
+    /// Reports the stored CAs and addresses, and returns whether the cluster has others. Errors are ignored: the session
+    /// logs outages, and older coordinators lack the route.
+    async fn report_trust(&self) -> bool {
+        let record = self.record();
+        let stored = NodeTrust {
+            authority: record.authority,
+            coordinators: record.coordinators,
+        };
+        let Ok(connector) = self.connector() else {
+            return false;
+        };
+        let path = "/v1/cluster/trust";
+        let current = call(connector, SERVER_NAME, http::Method::POST, path, &stored).await;
+        current.is_ok_and(|current: NodeTrust| current != stored)
     }
 
     async fn renew(&self) -> Result<(), JoinError> {
@@ -300,14 +342,16 @@ impl Membership {
         .await?;
         drop(crash_point);
         let record = MembershipRecord {
-            authority: self.record().authority,
+            authority: response.authority.unwrap_or_else(|| self.ca_certificate()),
             certificate: response.certificate,
             key: request.key_pem,
             certified_us: clock::now().wall_us,
             coordinators: response.coordinators,
         };
         save(&self.folder, &record)?;
-        self.identity.renew(&record.certificate, &record.key)?;
+        self.identity
+            .renew(&record.authority, &record.certificate, &record.key)?;
+        self.addresses.set(record.addresses());
         *self.record.write().unwrap_or_else(PoisonError::into_inner) = record;
         Ok(())
     }
@@ -336,6 +380,7 @@ mod tests {
         };
         Membership {
             folder: PathBuf::new(),
+            addresses: Addresses::default(),
             identity: Identity::new(&record.authority, &record.certificate, &record.key).unwrap(),
             record: RwLock::new(record),
         }

@@ -1,12 +1,16 @@
-//! Fetches a cluster's CA certificate and verifies it against a fingerprint.
+//! Fetches a cluster's CA certificate by its fingerprint, and explains untrusted certificates.
 
 use cli_output::failure::Failure;
 use http::Method;
 use platform_proto::http::AuthorityView;
-use platform_transport::{call, connector, pinned_client_config};
+use platform_transport::{Connector, Proxy, call, pinned_client_config};
 
 /// Fetches the CA certificate with this `fingerprint`. Uses the first reachable coordinator that the CA has certified.
-pub async fn fetch_ca_certificate(urls: &str, fingerprint: &str) -> Result<String, Failure> {
+pub async fn fetch_ca_certificate(
+    urls: &str,
+    fingerprint: &str,
+    proxy: Proxy,
+) -> Result<String, Failure> {
     let mut last_error = Failure::usage(format!(
         "--ca-fingerprint requires an https URL, but got {urls}"
     ))
@@ -19,11 +23,11 @@ pub async fn fetch_ca_certificate(urls: &str, fingerprint: &str) -> Result<Strin
             Failure::unavailable(format!(
                 "failed to fetch the CA certificate from {address}: {error}"
             ))
-            .hint("compare the fingerprint with `platform cluster status` on a coordinator")
+            .hint("compare the fingerprint with `platform cluster status` on a coordinator; behind a reverse proxy, give no fingerprint")
         };
         let tls_config = pinned_client_config(fingerprint).map_err(|error| to_failure(&error))?;
         match call(
-            connector(tls_config),
+            Connector::cluster(tls_config, proxy.clone()),
             address,
             Method::GET,
             "/v1/authority",
@@ -36,4 +40,25 @@ pub async fn fetch_ca_certificate(urls: &str, fingerprint: &str) -> Result<Strin
         }
     }
     Err(last_error)
+}
+
+/// Builds the error for a server whose certificate was rejected.
+pub(crate) fn untrusted_server(url: &str, is_pinned: bool, reason: &str) -> Failure {
+    let login = format!("platform login --url {url} --ca-fingerprint FINGERPRINT");
+    let (problem, hint) = match is_pinned {
+        true => (
+            "the certificate authority saved at your login does not accept",
+            format!(
+                "if the cluster was restored or its CA rotated, get the new fingerprint from an administrator and \
+                 log in again: {login}. If it is now behind a reverse proxy: platform logout, then log in without a fingerprint"
+            ),
+        ),
+        false => (
+            "this machine does not trust",
+            format!(
+                "for a cluster's own CA: {login} (`platform cluster status` prints it). For a company CA, set SSL_CERT_FILE"
+            ),
+        ),
+    };
+    Failure::unauthenticated(format!("{problem} the certificate of {url} ({reason})")).hint(hint)
 }

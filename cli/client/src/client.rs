@@ -1,6 +1,7 @@
 //! The HTTP client used by all commands. It adds the bearer token, retries until a timeout, reuses one idempotency key
 //! across the retries of a write, and passes server errors through.
 
+use crate::authority::untrusted_server;
 use crate::config::Endpoint;
 use bytes::Bytes;
 use cli_output::failure::Failure;
@@ -13,12 +14,12 @@ use hyper::body::{Frame, Incoming};
 use platform_proto::http::{ErrorBody, IDEMPOTENCY_KEY};
 use platform_transport::transfer::BucketClient;
 use platform_transport::{
-    Backoff, HttpClient, RequestError, SERVER_NAME, anonymous_client_config, connector,
+    Backoff, Connector, HttpClient, Proxy, RequestError, SERVER_NAME, anonymous_client_config,
+    is_certificate_error, is_loopback,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fs::File;
-use std::net::IpAddr;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -80,18 +81,28 @@ impl Client {
         let has_ca = endpoint.ca_pem.is_some();
         let mut addresses = Vec::new();
         for url in endpoint.url.split(',') {
-            addresses.push(check_url(url, has_ca)?);
+            addresses.push(check_url(url)?);
         }
         let tls_config = anonymous_client_config(endpoint.ca_pem.as_deref()).map_err(|error| {
             Failure::error(format!("the saved CA certificate is invalid: {error}"))
         })?;
-        let (base, connector) = if addresses.len() > 1 {
-            let any = connector(tls_config).with_addresses(addresses);
-            (format!("https://{SERVER_NAME}"), any)
-        } else {
-            (endpoint.url.clone(), connector(tls_config))
+        let is_encrypted = addresses
+            .iter()
+            .any(|url| url.scheme_str() == Some("https"));
+        // A saved CA is the only one trusted. Falling back to the system's CAs would defeat the pinning.
+        let connector = match is_encrypted && !has_ca {
+            true => Connector::public(Proxy::from_env()),
+            false => Connector::cluster(tls_config, Proxy::from_env()),
         };
-        let timeout = if has_ca {
+        let (base, connector) = match endpoint.url.split_once(',') {
+            Some(_) if has_ca => (
+                format!("https://{SERVER_NAME}"),
+                connector.with_addresses(addresses),
+            ),
+            Some((first, _)) => (first.to_owned(), connector.with_addresses(addresses)),
+            None => (endpoint.url.clone(), connector),
+        };
+        let timeout = if is_encrypted {
             CLUSTER_RETRY_TIMEOUT
         } else {
             RETRY_TIMEOUT
@@ -137,6 +148,11 @@ impl Client {
     /// Returns the server's URL, or several separated by commas.
     pub fn url(&self) -> &str {
         &self.endpoint.url
+    }
+
+    /// Returns the cluster's CA certificate, if the client trusts only that.
+    pub fn pinned_ca(&self) -> Option<&str> {
+        self.endpoint.ca_pem.as_deref()
     }
 
     /// Passes the URL and token to an SDK subprocess through its environment.
@@ -419,6 +435,10 @@ impl Client {
         is_write: bool,
     ) -> Result<Response<Incoming>, Failure> {
         let response = result.map_err(|error| {
+            if is_certificate_error(&error) {
+                let reason = describe_transport_error(&error);
+                return untrusted_server(self.url(), self.pinned_ca().is_some(), &reason);
+            }
             // Assume that a write may have reached the server, unless the connection was never established.
             let outcome_unknown = is_write && !error.is_connect();
             self.no_response_error(&describe_transport_error(&error), outcome_unknown)
@@ -573,7 +593,7 @@ pub fn describe_transport_error(error: &(dyn std::error::Error + 'static)) -> St
 }
 
 /// Validates a server URL. Plain HTTP is allowed only on loopback, because it exposes the token.
-fn check_url(url: &str, has_ca: bool) -> Result<http::Uri, Failure> {
+fn check_url(url: &str) -> Result<http::Uri, Failure> {
     let invalid = |reason: &str| {
         Failure::usage(format!("cannot use the address `{url}`: {reason}"))
             .allowed("http://127.0.0.1:PORT, or https://HOST:PORT for a cluster")
@@ -581,23 +601,13 @@ fn check_url(url: &str, has_ca: bool) -> Result<http::Uri, Failure> {
     let uri: http::Uri = url.parse().map_err(|_| invalid("not a valid URL"))?;
     let is_encrypted = match uri.scheme_str() {
         Some("http") => false,
-        Some("https") if has_ca => true,
-        Some("https") => {
-            return Err(invalid("the cluster's CA certificate is not saved on this machine").hint(format!(
-                "platform login --url {url} --ca-fingerprint FINGERPRINT (`platform cluster status` prints the fingerprint)"
-            )));
-        }
+        Some("https") => true,
         _ => return Err(invalid("the URL must start with http:// or https://")),
     };
     if uri.path() != "/" && !uri.path().is_empty() || uri.query().is_some() {
         return Err(invalid("the URL must not include a path"));
     }
-    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-    let loopback = host == "localhost"
-        || host
-            .parse::<IpAddr>()
-            .is_ok_and(|address| address.is_loopback());
-    if !loopback && !is_encrypted {
+    if !is_loopback(&uri) && !is_encrypted {
         return Err(
             invalid("without TLS the token would be sent over the network unencrypted")
                 .hint("tunnel: ssh -L 7477:127.0.0.1:7477 HOST"),
@@ -657,19 +667,18 @@ mod tests {
             "http://localhost:1",
             "http://[::1]:7477",
         ] {
-            assert!(check_url(good, false).is_ok(), "{good}");
+            assert!(check_url(good).is_ok(), "{good}");
         }
-        assert!(check_url("https://10.0.0.1:7477", true).is_ok());
+        assert!(check_url("https://10.0.0.1:7477").is_ok());
         let refused: String = [
             "http://10.0.0.1:7477",
-            "https://platform",
             "ftp://x",
             "127.0.0.1:7477",
             "http://127.0.0.1/x",
             "http://a b",
         ]
         .iter()
-        .map(|url| format!("{}\n", check_url(url, false).expect_err(url)))
+        .map(|url| format!("{}\n", check_url(url).expect_err(url)))
         .collect();
         insta::assert_snapshot!(refused);
     }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 pub struct ClientFile {
     pub url: String,
     pub token: String,
-    /// The cluster's CA certificate in PEM format. `None` for a local server, which does not use TLS.
+    /// The cluster's CA certificate in PEM format. `None` without TLS, or if the system's CAs are trusted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authority: Option<String>,
 }

@@ -14,3 +14,4 @@ pub use authority::fetch_ca_certificate;
 pub use client::{Client, Payload, describe_transport_error, last_endpoint, random_hex};
 pub use global::{Global, TYPED_TOKEN};
 pub use paths::{escape, is_array, run_path, with_query};
+pub use platform_transport::Proxy;

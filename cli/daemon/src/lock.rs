@@ -63,6 +63,13 @@ pub fn acquire(folder: &Path) -> Result<DataFolderLock, Failure> {
     Ok(lock)
 }
 
+/// Returns the URL that the folder's current or last holder recorded.
+pub fn holder_url(folder: &Path) -> Option<String> {
+    let holder: LockHolder =
+        serde_json::from_slice(&std::fs::read(folder.join("lock")).ok()?).ok()?;
+    Some(holder.url).filter(|url| url.starts_with("http"))
+}
+
 impl DataFolderLock {
     /// Writes this process's PID and URL to the lock file, so that a locked-out process can say who holds the lock.
     pub fn record_holder(&mut self, url: &str) -> std::io::Result<()> {

@@ -26,6 +26,7 @@ pub const PAGES: &[(&str, f64, &str)] = pages! {
     "getting-started.md" = USERS,
     "install.md" = OTHERS,
     "maintain.md" = OTHERS,
+    "recovery.md" = OTHERS,
     "monitoring.md" = OTHERS,
     "nodes.md" = OTHERS,
     "notifications.md" = OTHERS,

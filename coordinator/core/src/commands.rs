@@ -9,6 +9,7 @@ pub use crate::arrays::commands::*;
 pub use crate::audit::commands::*;
 pub use crate::budgets::commands::*;
 pub use crate::cluster::bucket::SetBucket;
+pub use crate::cluster::ca::*;
 pub use crate::cluster::commands::*;
 pub use crate::cluster::storage::ChangeStorage;
 pub use crate::deletion::commands::*;
@@ -76,6 +77,7 @@ macro_rules! commands {
                     Self::ChangeSupport(command) => command.action(),
                     Self::ChangeStorage(command) => command.0.action(),
                     Self::SetException(SetException { reason: None, .. }) => "tenant.disallow",
+                    Self::SetCa(SetCa { is_rotating: false, .. }) => "ca.finish",
                     Self::ChangeSchedule(command) => command.action(),
                     $(Self::$name(_) => $action,)*
                     Self::Tick => "clock.tick",
@@ -160,6 +162,8 @@ commands! {
     AdoptRules(AdoptRules) = "cluster.rules",
     SetBucket(SetBucket) = "storage.bucket",
     ChangeStorage(ChangeStorage) = "storage.change",
+    SetCa(SetCa) = "ca.rotate",
+    ConfirmCa(ConfirmCa) = "ca.confirm",
     RevokeAgent(RevokeAgent) = "agent.revoke",
     Deploy(Deploy) = "deployment.deploy",
     Consent(Consent) = "deployment.consent",

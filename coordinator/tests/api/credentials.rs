@@ -66,7 +66,7 @@ async fn bootstrap_with(certificate: Option<Certificate>) -> Founder {
         .unwrap();
     Founder {
         coordinator,
-        ca: member.ca.certificate_pem().to_owned(),
+        ca: member.ca().certificate_pem().to_owned(),
         folder,
     }
 }
@@ -199,13 +199,17 @@ async fn each_credential_grants_only_its_own_apis() {
     };
     // Signed by the cluster CA, but for an unknown or revoked credential.
     let unknown_agent = caller_with_certificate(
-        &member.ca,
+        &member.ca(),
         "stranger",
         Party::Agent("node-8".to_owned()),
         "x",
     );
-    let former =
-        caller_with_certificate(&member.ca, "former coordinator", Party::Coordinator(9), "x");
+    let former = caller_with_certificate(
+        &member.ca(),
+        "former coordinator",
+        Party::Coordinator(9),
+        "x",
+    );
     let announcement = json!({"address": member.info.address, "feature_level": 1});
     let renewal = json!({"certificate_request": "not one"});
     // Columns: caller, list runs, agent blob, peer blob, renew certificate, announce.

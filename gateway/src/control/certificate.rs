@@ -59,9 +59,11 @@ async fn request_certificate(shared: &Shared, ca_pem: &str) -> Result<(), Certif
         key_pem,
         request_pem,
     } = SigningRequest::new()?;
-    let certificate = shared.coordinator.request_certificate(request_pem).await?;
+    let response = shared.coordinator.request_certificate(request_pem).await?;
+    let ca_pem = response.authority.as_deref().unwrap_or(ca_pem);
+    let certificate = response.certificate;
     match shared.identity.get() {
-        Some(identity) => identity.renew(&certificate, &key_pem)?,
+        Some(identity) => identity.renew(ca_pem, &certificate, &key_pem)?,
         None => {
             let identity = Identity::new(ca_pem, &certificate, &key_pem)?;
             // `set` cannot fail: certificate requests never overlap, so `identity` is still unset.

@@ -430,29 +430,36 @@ impl Cluster {
         self.coordinators[id as usize - 1].child = Some(child);
     }
 
+    /// Kills a coordinator, and returns the new address on which [`Self::restart`] will make it listen.
+    pub fn relocate(&mut self, id: u64) -> String {
+        self.kill(id);
+        let address = free_address();
+        self.coordinators[id as usize - 1].address = address;
+        address.to_string()
+    }
+
     /// Destroys the first coordinator and restores a backup as a new cluster at the same address.
     pub fn restore_from_backup(&mut self, backup: &str) {
+        let token = self.token.clone();
+        self.restore_with(&[backup]);
+        self.token = token;
+    }
+
+    /// Like [`Self::restore_from_backup`], with further arguments of `cluster restore`. Uses the new cluster's token.
+    pub fn restore_with(&mut self, arguments: &[&str]) {
         self.kill(1);
         let lost = fs::remove_dir_all(self.data(1))
             .and_then(|()| fs::remove_file(self.home().join("client.json")));
         lost.unwrap_or_else(|error| panic!("{error}"));
         let (data, address) = (self.data(1), self.coordinators[0].address.to_string());
         let data = data.to_string_lossy();
-        self.cli(&[
-            "cluster",
-            "restore",
-            backup,
-            "--data",
-            &data,
-            "--address",
-            &address,
-        ])
-        .expect(0);
+        let restore = ["cluster", "restore", "--data", &data, "--address", &address];
+        self.cli(&[&restore, arguments].concat()).expect(0);
         self.restart(1);
-        eventually("the new cluster is up", || {
-            let client = fs::read(self.home().join("client.json")).ok()?;
-            serde_json::from_slice::<Value>(&client).ok()
+        let client: Value = eventually("the new cluster is up", || {
+            serde_json::from_slice(&fs::read(self.home().join("client.json")).ok()?).ok()
         });
+        self.token = client["token"].as_str().unwrap_or_default().to_owned();
     }
 
     #[track_caller]

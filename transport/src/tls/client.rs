@@ -14,18 +14,15 @@ use std::sync::Arc;
 pub fn client_config(identity: &Arc<Identity>) -> Result<ClientConfig, TransportError> {
     Ok(ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
-        .with_root_certificates(identity.roots()?)
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(PolicyVerifier(Arc::clone(identity))))
         .with_client_cert_resolver(Arc::clone(identity) as Arc<dyn ResolvesClientCert>))
 }
 
 /// Returns a configuration that trusts `ca_pem` and has no client certificate, for clients that use a token. Without a
 /// CA, only `http://` URLs work. Fails if the CA certificate is invalid.
 pub fn anonymous_client_config(ca_pem: Option<&str>) -> Result<ClientConfig, TransportError> {
-    let mut roots = RootCertStore::empty();
-    if let Some(pem) = ca_pem {
-        roots.add(identity::parse_certificate(pem)?)?;
-    }
-    config_with_roots(roots)
+    config_with_roots(ca_pem.map_or_else(|| Ok(RootCertStore::empty()), identity::parse_roots)?)
 }
 
 /// Returns a configuration for servers outside the cluster. It trusts the system CAs, or those in `SSL_CERT_FILE`.
@@ -83,6 +80,6 @@ impl TrustPolicy for PinnedCa {
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
             .build()
             .map_err(|error| Error::General(error.to_string()))?;
-        verifier.verify_server_cert(end_entity, &[], server_name, ocsp_response, now)
+        verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
     }
 }

@@ -1,21 +1,70 @@
 //! TLS identities: a key and certificate that can be renewed in place.
 
 use super::crypto::provider;
+use super::verifier::TrustPolicy;
 use super::{SERVER_NAME, Subject};
 use crate::error::TransportError;
-use rustls::client::ResolvesClientCert;
+use rustls::client::danger::{
+    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier as _,
+};
+use rustls::client::{ResolvesClientCert, WebPkiServerVerifier};
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{
+    ClientHello, ResolvesServerCert, ServerSessionMemoryCache, StoresServerSessions,
+    WebPkiClientVerifier,
+};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{RootCertStore, ServerConfig, SignatureScheme};
+use rustls::{
+    DigitallySignedStruct, DistinguishedName, Error, RootCertStore, ServerConfig, SignatureScheme,
+};
 use std::sync::{Arc, PoisonError, RwLock};
 
-/// A process's certificate and trusted CA. After a renewal, new client and server connections use the new certificate.
+/// Resumable TLS sessions that a server remembers. This is the default of rustls.
+const MAX_SESSIONS: usize = 256;
+
+/// A process's certificate and trusted CAs. A renewal replaces both for new client and server connections.
 #[derive(Debug)]
 pub struct Identity {
-    ca: CertificateDer<'static>,
-    current: RwLock<Arc<CertifiedKey>>,
+    /// Subject of the CA, which a rotation does not change.
+    ca_names: Vec<DistinguishedName>,
+    current: RwLock<Arc<Credentials>>,
+}
+
+#[derive(Debug)]
+struct Credentials {
+    key: Arc<CertifiedKey>,
+    servers: Arc<WebPkiServerVerifier>,
+    clients: Arc<dyn ClientCertVerifier>,
+    /// A resumed session skips certificate checks, so it must not outlive the CAs that verified it.
+    sessions: Arc<ServerSessionMemoryCache>,
+}
+
+impl Credentials {
+    fn parse(
+        ca_pem: &str,
+        certificate_pem: &str,
+        key_pem: &str,
+    ) -> Result<Arc<Self>, TransportError> {
+        // The chain includes the CAs, so that a joining machine can check a fingerprint.
+        let certificate = Certificate {
+            chain: format!("{certificate_pem}\n{ca_pem}"),
+            key: key_pem.to_owned(),
+        };
+        let roots = Arc::new(parse_roots(ca_pem)?);
+        let servers = WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), provider());
+        let clients = WebPkiClientVerifier::builder_with_provider(roots, provider());
+        let malformed = |error: rustls::server::VerifierBuilderError| {
+            TransportError::Malformed(error.to_string())
+        };
+        Ok(Arc::new(Self {
+            key: certificate.parse()?,
+            servers: servers.build().map_err(malformed)?,
+            clients: clients.build().map_err(malformed)?,
+            sessions: ServerSessionMemoryCache::new(MAX_SESSIONS),
+        }))
+    }
 }
 
 impl Identity {
@@ -25,17 +74,21 @@ impl Identity {
         certificate_pem: &str,
         key_pem: &str,
     ) -> Result<Arc<Self>, TransportError> {
-        let ca = parse_certificate(ca_pem)?;
-        let current = certified_key(&ca, certificate_pem, key_pem)?;
+        let current = Credentials::parse(ca_pem, certificate_pem, key_pem)?;
         Ok(Arc::new(Self {
-            ca,
+            ca_names: current.clients.root_hint_subjects().to_vec(),
             current: RwLock::new(current),
         }))
     }
 
-    /// Replaces the certificate and key. Fails if they do not match.
-    pub fn renew(&self, certificate_pem: &str, key_pem: &str) -> Result<(), TransportError> {
-        let renewed = certified_key(&self.ca, certificate_pem, key_pem)?;
+    /// Replaces the trusted CAs, the certificate and the key. Fails like [`Self::new`].
+    pub fn renew(
+        &self,
+        ca_pem: &str,
+        certificate_pem: &str,
+        key_pem: &str,
+    ) -> Result<(), TransportError> {
+        let renewed = Credentials::parse(ca_pem, certificate_pem, key_pem)?;
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = renewed;
         Ok(())
     }
@@ -50,6 +103,10 @@ impl Identity {
     }
 
     fn certified_key(&self) -> Arc<CertifiedKey> {
+        Arc::clone(&self.current().key)
+    }
+
+    fn current(&self) -> Arc<Credentials> {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -59,26 +116,92 @@ impl Identity {
         self: &Arc<Self>,
         public: Option<&Certificate>,
     ) -> Result<ServerConfig, TransportError> {
-        let verifier =
-            WebPkiClientVerifier::builder_with_provider(Arc::new(self.roots()?), provider())
-                .allow_unauthenticated()
-                .build()
-                .map_err(|error| TransportError::Malformed(error.to_string()))?;
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?
-            .with_client_cert_verifier(verifier)
+            .with_client_cert_verifier(Arc::clone(self) as Arc<dyn ClientCertVerifier>)
             .with_cert_resolver(Arc::new(CertResolver {
                 identity: Arc::clone(self),
                 public: public.map(Certificate::parse).transpose()?,
             }));
+        config.session_storage = Arc::clone(self) as Arc<dyn StoresServerSessions>;
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(config)
     }
+}
 
-    pub(crate) fn roots(&self) -> Result<RootCertStore, TransportError> {
-        let mut roots = RootCertStore::empty();
-        roots.add(self.ca.clone())?;
-        Ok(roots)
+impl TrustPolicy for Arc<Identity> {
+    fn verify(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let servers = &self.current().servers;
+        servers.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
+    }
+}
+
+impl ClientCertVerifier for Identity {
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.ca_names
+    }
+
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let clients = &self.current().clients;
+        clients.verify_client_cert(end_entity, intermediates, now)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let clients = &self.current().clients;
+        clients.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let clients = &self.current().clients;
+        clients.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.current().clients.supported_verify_schemes()
+    }
+}
+
+impl StoresServerSessions for Identity {
+    fn put(&self, key: Vec<u8>, value: Vec<u8>) -> bool {
+        self.current().sessions.put(key, value)
+    }
+
+    fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.current().sessions.get(key)
+    }
+
+    fn take(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.current().sessions.take(key)
+    }
+
+    fn can_cache(&self) -> bool {
+        true
     }
 }
 
@@ -118,15 +241,8 @@ impl std::fmt::Debug for Certificate {
 }
 
 impl Certificate {
-    fn parse(&self) -> Result<Arc<CertifiedKey>, TransportError> {
-        let chain = CertificateDer::pem_slice_iter(self.chain.as_bytes());
-        let chain = chain.collect::<Result<Vec<_>, _>>().map_err(|error| {
-            TransportError::Malformed(format!("invalid PEM certificate: {error}"))
-        })?;
-        if chain.is_empty() {
-            let reason = "invalid PEM certificate: the file contains no certificates";
-            return Err(TransportError::Malformed(reason.to_owned()));
-        }
+    pub(crate) fn parse(&self) -> Result<Arc<CertifiedKey>, TransportError> {
+        let chain = parse_certificates(&self.chain)?;
         let key = PrivateKeyDer::from_pem_slice(self.key.as_bytes()).map_err(|error| {
             TransportError::Malformed(format!("invalid PEM private key: {error}"))
         })?;
@@ -154,19 +270,23 @@ pub fn public_server_config(certificate: &Certificate) -> Result<ServerConfig, T
     Ok(config)
 }
 
-pub(crate) fn parse_certificate(pem: &str) -> Result<CertificateDer<'static>, TransportError> {
-    CertificateDer::from_pem_slice(pem.as_bytes())
-        .map_err(|error| TransportError::Malformed(format!("invalid PEM certificate: {error}")))
+/// Parses one or more certificates.
+fn parse_certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, TransportError> {
+    let reason = match CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>()
+    {
+        Ok(chain) if chain.is_empty() => "the file contains no certificates".to_owned(),
+        Ok(chain) => return Ok(chain),
+        Err(error) => error.to_string(),
+    };
+    Err(TransportError::Malformed(format!(
+        "invalid PEM certificate: {reason}"
+    )))
 }
 
-/// Pairs a key with its certificate chain, which includes the CA so that a joining machine can check its fingerprint.
-fn certified_key(
-    ca: &CertificateDer<'static>,
-    certificate_pem: &str,
-    key_pem: &str,
-) -> Result<Arc<CertifiedKey>, TransportError> {
-    let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes())
-        .map_err(|error| TransportError::Malformed(format!("invalid PEM private key: {error}")))?;
-    let chain = vec![parse_certificate(certificate_pem)?, ca.clone()];
-    Ok(Arc::new(CertifiedKey::from_der(chain, key, &provider())?))
+pub(crate) fn parse_roots(pem: &str) -> Result<RootCertStore, TransportError> {
+    let mut roots = RootCertStore::empty();
+    for certificate in parse_certificates(pem)? {
+        roots.add(certificate)?;
+    }
+    Ok(roots)
 }

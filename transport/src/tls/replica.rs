@@ -4,8 +4,8 @@ use super::crypto::provider;
 use super::verifier::{PolicyVerifier, TrustPolicy};
 use super::{Identity, Party, Subject};
 use crate::error::TransportError;
-use rustls::client::danger::{ServerCertVerified, ServerCertVerifier as _};
-use rustls::client::{ResolvesClientCert, WebPkiServerVerifier};
+use rustls::client::ResolvesClientCert;
+use rustls::client::danger::ServerCertVerified;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, Error};
 use std::sync::Arc;
@@ -29,12 +29,8 @@ pub fn replica_config(
     identity: &Arc<Identity>,
     node: &str,
 ) -> Result<ClientConfig, TransportError> {
-    let roots = Arc::new(identity.roots()?);
-    let chain = WebPkiServerVerifier::builder_with_provider(roots, provider())
-        .build()
-        .map_err(|error| TransportError::Malformed(error.to_string()))?;
     let verifier = PinnedNode {
-        chain,
+        identity: Arc::clone(identity),
         party: Party::Agent(node.to_owned()),
     };
     let mut config = ClientConfig::builder_with_provider(provider())
@@ -49,7 +45,7 @@ pub fn replica_config(
 /// Verifies the certificate chain as usual, and also requires the certificate to belong to a specific node.
 #[derive(Debug)]
 struct PinnedNode {
-    chain: Arc<WebPkiServerVerifier>,
+    identity: Arc<Identity>,
     party: Party,
 }
 
@@ -62,13 +58,9 @@ impl TrustPolicy for PinnedNode {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verified = self.chain.verify_server_cert(
-            end_entity,
-            intermediates,
-            server_name,
-            ocsp_response,
-            now,
-        )?;
+        let verified =
+            self.identity
+                .verify(end_entity, intermediates, server_name, ocsp_response, now)?;
         match Subject::from_certificate(end_entity) {
             Some(subject) if subject.party == self.party => Ok(verified),
             _ => Err(Error::General(

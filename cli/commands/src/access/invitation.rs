@@ -33,7 +33,7 @@ pub struct Invite {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InvitationLink {
     pub url: String,
-    /// SHA-256 fingerprint of the cluster's CA. `None` for a local server, which does not use TLS.
+    /// SHA-256 fingerprint of the cluster's CA. `None` for a local server and behind a reverse proxy.
     pub ca_fingerprint: Option<String>,
     /// Invitation secret, which is exchanged for a token.
     pub secret: String,
@@ -84,7 +84,7 @@ pub async fn create(client: &Client, printer: &Printer, args: Invite) -> Outcome
     let created: TokenCreated = client.post("/v1/invitations", &request).await?;
     let link = InvitationLink {
         url: client.url().to_owned(),
-        ca_fingerprint: cluster.authority,
+        ca_fingerprint: cluster.authority.filter(|_| client.pinned_ca().is_some()),
         secret: created.secret,
     };
     let token = created.token;

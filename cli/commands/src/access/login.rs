@@ -4,7 +4,7 @@ use super::invitation::InvitationLink;
 use super::sso_login;
 use clap::Args;
 use cli_client::config::{self, ClientFile, Endpoint};
-use cli_client::{Client, Global, escape, fetch_ca_certificate};
+use cli_client::{Client, Global, Proxy, escape, fetch_ca_certificate};
 use cli_output::failure::{Failure, Outcome, exit, on_path};
 use cli_output::{Printer, terminal};
 use platform_proto::http::{
@@ -74,12 +74,26 @@ pub async fn login(global: &Global, printer: &Printer, args: Login) -> Outcome {
             .hint("platform login --url URL")
     })?;
     let mut endpoint: Endpoint = config::endpoint(Some(&url), Some(NO_TOKEN), None)?;
+    let saved = saved.filter(|file| file.url == endpoint.url);
     endpoint.ca_pem = match &args.authority {
-        Some(fingerprint) => Some(fetch_ca_certificate(&endpoint.url, fingerprint).await?),
-        None => saved
-            .filter(|file| file.url == endpoint.url)
-            .and_then(|file| file.authority),
+        Some(fingerprint) => {
+            Some(fetch_ca_certificate(&endpoint.url, fingerprint, Proxy::from_env()).await?)
+        }
+        None => saved.as_ref().and_then(|file| file.authority.clone()),
     };
+    // A token survives a restore and a rotation of the CA, and the user may have no other copy of it.
+    let would_prompt =
+        global.token.is_none() && !args.browser && !args.device && std::io::stdin().is_terminal();
+    if let Some(file) = saved.filter(|file| would_prompt && file.authority != endpoint.ca_pem) {
+        let with_saved_token = Endpoint {
+            token: file.token,
+            ..endpoint.clone()
+        };
+        match verify_and_save(printer, with_saved_token).await {
+            Err(failure) if failure.body.code == "unauthenticated" => {}
+            outcome => return outcome,
+        }
+    }
     let token = get_token(global, printer, &args, &Client::new(endpoint.clone())?).await?;
     endpoint.token = config::endpoint(Some(&url), Some(token.trim()), None)?.token;
     verify_and_save(printer, endpoint).await
@@ -122,7 +136,9 @@ async fn accept_invitation(
         Failure::usage("cannot determine your user name: USER is not set").hint("add --user NAME")
     })?;
     let ca_pem = match &link.ca_fingerprint {
-        Some(fingerprint) => Some(fetch_ca_certificate(&link.url, fingerprint).await?),
+        Some(fingerprint) => {
+            Some(fetch_ca_certificate(&link.url, fingerprint, Proxy::from_env()).await?)
+        }
         None => None,
     };
     let endpoint = Endpoint {

@@ -164,6 +164,8 @@ async fn send_request(
     let (base, path) = url.split_at(root.unwrap_or(url.len()));
     let gateway = Client::new(Endpoint {
         url: base.to_owned(),
+        // The cluster's CA issues no server certificates to gateways.
+        ca_pem: None,
         ..endpoint
     })?;
     let path = format!("{path}{route}");

@@ -6,6 +6,7 @@
 use super::backup_folder::{
     BackupSummary, FORMAT, Manifest, PARTS, blob_path, intact_size, part_path, sync,
 };
+use super::data_folder::coordinator_folder;
 use super::gc_pause::without_gc;
 use crate::lock;
 use crate::startup::parse_database;
@@ -15,8 +16,9 @@ use cli_client::{Client, Global, config};
 use cli_output::failure::{Failure, Outcome, exit, on_path};
 use cli_output::tables::pairs;
 use cli_output::{Printer, amounts};
-use coordinator::backup::RestoredFiles;
-use coordinator::{Database, backup};
+use coordinator::Database;
+use coordinator::backup::{self, RestoredFiles};
+use coordinator_services::credentials::keys::Keys;
 use futures::StreamExt as _;
 use http_body_util::BodyExt as _;
 use indicatif::ProgressBar;
@@ -67,11 +69,14 @@ pub struct Restore {
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// Address to advertise to other coordinators, agents and clients
-    #[arg(long, value_name = "HOST:PORT", required_unless_present = "standalone")]
+    #[arg(long, value_name = "HOST:PORT", required_unless_present = "standalone", value_parser = backup::parse_address)]
     address: Option<String>,
     /// Restore for `platform up`, or for a coordinator without a cluster
     #[arg(long, conflicts_with = "address")]
     standalone: bool,
+    /// Keep the secrets and the CA: an old coordinator's data folder, or a copy of its member/keys.json or secrets.key
+    #[arg(long, value_name = "PATH")]
+    key: Option<PathBuf>,
     /// An empty PostgreSQL database to restore into [default: SQLite in the data folder]
     #[arg(
         long,
@@ -149,7 +154,8 @@ fn print(printer: &Printer, contents: &BackupSummary) -> Result<(), Failure> {
     }
     fields.push((
         "not included",
-        "the key that decrypts secrets and notification channels".to_owned(),
+        "the key that decrypts secrets: member/keys.json or secrets.key in the data folder"
+            .to_owned(),
     ));
     printer.result(contents, |_| pairs(&fields))?;
     if contents.partial_database {
@@ -343,9 +349,11 @@ pub async fn restore(printer: &Printer, args: Restore) -> Outcome {
     let data = config::data_folder(args.data.clone(), "coordinator")?;
     coordinator_services::credentials::member::check_unused(&data)
         .map_err(|error| to_failure(error).hint("restore into an empty folder: --data DIR"))?;
+    let keys = read_keys(printer, &args)?;
+    let keeps_ca = keys.as_ref().is_some_and(|keys| keys.ca.is_some());
     let _lock = lock::acquire(&data)?;
     if args.file.is_dir() {
-        print(printer, &restore_folder(printer, &args, &data).await?)?;
+        print(printer, &restore_folder(printer, &args, &data, keys).await?)?;
     } else {
         let files = match backup::inspect(&args.file).map_err(to_failure)?.bucket {
             Some(original) => {
@@ -356,7 +364,7 @@ pub async fn restore(printer: &Printer, args: Restore) -> Outcome {
             }
             None => RestoredFiles::OnDisk(args.files.clone()),
         };
-        let state = backup::restore(&args.file, &data, args.address.as_deref(), files)
+        let state = backup::restore(&args.file, &data, args.address.as_deref(), files, keys)
             .map_err(to_failure)?;
         printer.result(&state, |_| summary_text(&state))?;
         printer.note(
@@ -378,21 +386,57 @@ pub async fn restore(printer: &Printer, args: Restore) -> Outcome {
             data.display()
         ),
     };
-    printer.note(&format!("restored; start the coordinator with: {start}\nusers' tokens stay valid; secrets and notification \
-     channels must be set up again"));
+    let secrets = match args.key {
+        Some(_) => "secrets use the given key",
+        None => {
+            "without --key, secrets, notification channels and the SSO client secret must be set again"
+        }
+    };
+    printer.note(&format!(
+        "restored; start the coordinator with: {start}\nusers' tokens stay valid; {secrets}"
+    ));
     if args.standalone {
         printer.note("a node whose agent data folder is gone stays `lost`; to let it rejoin, wait a minute after the \
          coordinator starts and run: platform nodes give-up NODE");
+    } else if keeps_ca {
+        printer.note("the CA is unchanged, so nodes and logins keep working; other coordinators must join again: platform cluster token");
     } else {
-        printer.note("coordinators and agents must join again: platform cluster token");
+        printer.note("the CA is new, so coordinators and agents must join again: platform cluster token\nusers must log in again \
+         with the fingerprint from: platform cluster status");
     }
     Ok(exit::DONE)
+}
+
+/// Reads `--key` and checks it against the backup, before anything is written.
+fn read_keys(printer: &Printer, args: &Restore) -> Result<Option<Keys>, Failure> {
+    let Some(path) = &args.key else {
+        return Ok(None);
+    };
+    let allowed = "the data folder of a coordinator that was backed up, its member/keys.json, or the secrets.key of `platform up`";
+    let mut keys = Keys::read(&coordinator_folder(path.clone()))
+        .map_err(|error| Failure::usage(format!("invalid --key: {error}")).allowed(allowed))?;
+    let snapshot = match args.file.is_dir() {
+        true => part_path(&args.file, &Manifest::read(&args.file)?.snapshot),
+        false => args.file.clone(),
+    };
+    let unreadable = backup::match_keys(&snapshot, &mut keys).map_err(|error| match error {
+        backup::BackupError::Rejected(message) => Failure::usage(message).allowed(allowed),
+        error => to_failure(error),
+    })?;
+    if !unreadable.is_empty() {
+        let names = unreadable.join(", ");
+        printer.stderr_line(&format!(
+            "warning: these secrets have another key, and must be set again: {names}"
+        ));
+    }
+    Ok(Some(keys))
 }
 
 async fn restore_folder(
     printer: &Printer,
     args: &Restore,
     data: &Path,
+    keys: Option<Keys>,
 ) -> Result<BackupSummary, Failure> {
     let folder = &args.file;
     if folder.canonicalize().ok() == data.canonicalize().ok() {
@@ -434,6 +478,7 @@ async fn restore_folder(
         data,
         args.address.as_deref(),
         RestoredFiles::OnDisk(args.files.clone()),
+        keys,
     )
     .map_err(to_failure)?;
     Ok(contents)

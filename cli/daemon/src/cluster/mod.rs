@@ -2,6 +2,8 @@
 
 mod backup_folder;
 mod backups;
+mod ca;
+mod data_folder;
 mod gc_pause;
 mod storage;
 
@@ -67,6 +69,15 @@ Examples:
         #[arg(long, short)]
         yes: bool,
     },
+    /// Get an administrator token with a coordinator's data folder
+    ///
+    /// Needs no login. The platform must be running. The token is valid for a day, and appears in the audit log.
+    AdminToken(data_folder::AdminToken),
+    /// Change the address of a stopped coordinator
+    SetAddress(data_folder::SetAddress),
+    /// Rotate the certificate authority
+    #[command(subcommand)]
+    Ca(ca::Ca),
     /// Create or verify a complete backup: state, database and files
     #[command(subcommand)]
     Backup(backups::Backup),
@@ -90,7 +101,7 @@ Examples:
     },
     /// Create a new cluster from a backup
     ///
-    /// The data folder must be empty. Coordinators and agents must join the new cluster again.
+    /// The data folder must be empty. With --key, secrets, logins and nodes keep working.
     Restore(backups::Restore),
 }
 
@@ -143,6 +154,9 @@ pub async fn run(global: &Global, printer: &Printer, subcommand: Cluster) -> Out
             let data = config::data_folder(data, "coordinator")?;
             recover(printer, &data, &reason, force)
         }
+        Cluster::AdminToken(args) => data_folder::admin_token(global, printer, args).await,
+        Cluster::SetAddress(args) => data_folder::set_address(printer, args),
+        Cluster::Ca(subcommand) => ca::run(&global.client()?, printer, subcommand).await,
         Cluster::Backup(subcommand) => backups::run(global, printer, subcommand).await,
         Cluster::Restore(args) => backups::restore(printer, args).await,
     }
@@ -278,7 +292,14 @@ fn status_text(view: &ClusterView, paint: Paint) -> String {
         ("elections", view.term.to_string()),
         ("log index", view.commit_index.to_string()),
         ("feature level", view.feature_level.to_string()),
-        ("CA fingerprint", view.authority.clone().unwrap_or_default()),
+        // Scripts find the fingerprint by this label.
+        (
+            "authority",
+            view.authority
+                .as_ref()
+                .map(|sha256| format!("{sha256} (CA fingerprint)"))
+                .unwrap_or_default(),
+        ),
     ]);
     let warnings = view
         .storage

@@ -67,6 +67,9 @@ async fn resolve_credentials(
         && let Some(member) =
             agent::membership::load(data).map_err(|error| Failure::error(error.to_string()))?
     {
+        if let Some(urls) = &global.url {
+            member.add_urls(urls);
+        }
         return Ok((member.urls(), AgentAuth::Certificate(member)));
     }
     let (Some(url), Some(token)) = (global.url.as_deref(), global.token.as_deref()) else {

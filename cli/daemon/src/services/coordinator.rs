@@ -96,7 +96,7 @@ pub async fn run(global: &Global, printer: &Printer, args: Coordinator) -> Outco
                 token: token.clone(),
                 authority: member
                     .as_ref()
-                    .map(|member| member.ca.certificate_pem().to_owned()),
+                    .map(|member| member.ca().certificate_pem().to_owned()),
             };
             Some(write_client_file(&home, &client)?)
         }
@@ -178,8 +178,8 @@ fn membership_error(error: MemberError) -> Failure {
         MemberError::Exists { .. } => Failure::error(error.to_string())
             .hint("start the coordinator with: platform coordinator --data DIR"),
         MemberError::Standalone { .. } => Failure::error(error.to_string()).hint(
-            "choose another folder with --data, or migrate the state: platform cluster snapshot save, then \
-             restore",
+            "choose another folder with --data, or migrate the state: platform cluster backup create, then \
+             restore with --key",
         ),
         MemberError::LogMissing { id, .. } => Failure::error(error.to_string()).hint(format!(
             "platform cluster remove {id}, then join as a new member with an empty data folder"

@@ -4,7 +4,7 @@ use crate::args::Gateway;
 use crate::metrics::init_metrics;
 use crate::startup::{gateway_error, init_logging, load_certificate, stop_on_signal};
 use crate::systemd::{Reload, run_watchdog};
-use cli_client::{Global, fetch_ca_certificate};
+use cli_client::{Global, Proxy, fetch_ca_certificate};
 use cli_output::Printer;
 use cli_output::failure::{Failure, Outcome, exit};
 use gateway::{GatewayConfig, GatewayError};
@@ -29,7 +29,9 @@ pub async fn run(global: &Global, printer: &Printer, args: Gateway) -> Outcome {
         tokio::spawn(metrics.serve(String::new));
     }
     let authority = match args.authority {
-        Some(fingerprint) => Some(fetch_ca_certificate(&endpoint.url, &fingerprint).await?),
+        Some(fingerprint) => {
+            Some(fetch_ca_certificate(&endpoint.url, &fingerprint, Proxy::NONE).await?)
+        }
         None => endpoint.ca_pem,
     };
     let public_url = args.public_url.as_deref();

@@ -15,16 +15,16 @@ use coordinator_replica::{MemberStatus, Role as RaftRole};
 use coordinator_services::credentials::member::Member;
 use coordinator_services::credentials::secrets::{self, hash_secret};
 use platform_proto::http::{
-    AGENT_KEY, AuthorityView, ClusterView, CoordinatorAnnouncement, CoordinatorView, JoinAnswer,
-    JoinRequest, JoinTokenCreated, JoinTokenRequest, LeaderRequest, NewCoordinator, RenewalAnswer,
-    RenewalRequest,
+    AGENT_KEY, AuthorityView, ClusterView, CoordinatorAnnouncement, CoordinatorView,
+    FORWARDED_HEADER, JoinAnswer, JoinRequest, JoinTokenCreated, JoinTokenRequest, LeaderRequest,
+    NewCoordinator, RenewalAnswer, RenewalRequest,
 };
 use platform_spec::{FEATURE_LEVEL, LEADER, NodeName, Role};
-use platform_transport::{Party, Subject};
+use platform_transport::{CertificateAuthority, Party, Subject};
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-fn member(app: &App) -> Result<&Member, ApiError> {
+pub(super) fn member(app: &App) -> Result<&Member, ApiError> {
     app.member.as_deref().ok_or_else(|| {
         ApiError::not_found("this coordinator is standalone and belongs to no cluster").hint(
             "create a cluster in a new data folder with: platform coordinator init --address HOST:PORT",
@@ -32,7 +32,7 @@ fn member(app: &App) -> Result<&Member, ApiError> {
     })
 }
 
-fn addresses(app: &App) -> BTreeMap<u64, String> {
+pub(super) fn addresses(app: &App) -> BTreeMap<u64, String> {
     app.driver.read(|state| {
         let coordinators = state.cluster().coordinators.iter();
         coordinators
@@ -99,7 +99,7 @@ async fn membership(app: &App) -> Result<Json<ClusterView>, ApiError> {
         feature_level,
         coordinators,
         storage: None,
-        authority: app.member.as_ref().map(|member| member.ca.fingerprint()),
+        authority: app.member.as_ref().map(|member| member.ca().fingerprint()),
     }))
 }
 
@@ -143,7 +143,7 @@ pub async fn create_token(
         Command::CreateJoinToken(commands::CreateJoinToken { hash, token }),
     )
     .await?;
-    let authority = member.ca.fingerprint();
+    let authority = member.ca().fingerprint();
     Ok(Json(JoinTokenCreated {
         token: platform_transport::JoinToken {
             secret,
@@ -157,7 +157,7 @@ pub async fn create_token(
 
 /// GET /v1/authority. Returns the cluster's CA certificate.
 pub async fn authority(State(app): State<App>) -> Result<Json<AuthorityView>, ApiError> {
-    let certificate = member(&app)?.ca.certificate_pem().to_owned();
+    let certificate = member(&app)?.ca().certificate_pem().to_owned();
     Ok(Json(AuthorityView { certificate }))
 }
 
@@ -211,14 +211,16 @@ pub async fn join(
         party,
         credential: credential.clone(),
     };
+    let ca = member.ca();
     Ok(Json(JoinAnswer {
         credential,
-        certificate: sign_certificate(member, &request.certificate_request, &subject)?,
-        authority: member.ca.certificate_pem().to_owned(),
+        certificate: sign_certificate(&ca, &request.certificate_request, &subject)?,
+        authority: ca.trust_bundle(),
         coordinators: addresses(&app),
         coordinator: id.map(|id| NewCoordinator {
             id,
-            authority_key: member.ca.key_pem().to_owned(),
+            authority_key: ca.key_pem().to_owned(),
+            keys: Some(member.keys()),
         }),
     }))
 }
@@ -250,10 +252,12 @@ fn check_no_other_agent(app: &App, hash: &str, headers: &HeaderMap) -> Result<()
 }
 
 /// Signs a certificate request. Coordinators choose the host names in their own certificates.
-fn sign_certificate(member: &Member, request: &str, subject: &Subject) -> Result<String, ApiError> {
-    member
-        .ca
-        .issue(request, subject, &[], SystemTime::now())
+fn sign_certificate(
+    ca: &CertificateAuthority,
+    request: &str,
+    subject: &Subject,
+) -> Result<String, ApiError> {
+    ca.issue(request, subject, &[], SystemTime::now())
         .map_err(|error| {
             ApiError::invalid(format!("invalid certificate request: {error}"))
                 .allowed("PKCS #10 in PEM, signed by its own key")
@@ -261,7 +265,7 @@ fn sign_certificate(member: &Member, request: &str, subject: &Subject) -> Result
 }
 
 /// Authenticates a coordinator or agent by its client certificate.
-fn authenticate_certificate(
+pub(super) fn authenticate_certificate(
     app: &App,
     caller: Option<&ConnectInfo<Caller>>,
     headers: &HeaderMap,
@@ -304,9 +308,23 @@ pub async fn renew(
     Json(request): Json<RenewalRequest>,
 ) -> Result<Json<RenewalAnswer>, ApiError> {
     let subject = authenticate_certificate(&app, caller.as_deref(), &headers)?;
+    // Coordinators sign their own certificates. An older one forwards anonymous requests in its own name.
+    if matches!(subject.party, Party::Coordinator(_)) && headers.contains_key(FORWARDED_HEADER) {
+        return Err(ApiError::forbidden("an agent certificate is required"));
+    }
+    renewal(&app, &request, &subject)
+}
+
+fn renewal(
+    app: &App,
+    request: &RenewalRequest,
+    subject: &Subject,
+) -> Result<Json<RenewalAnswer>, ApiError> {
+    let ca = member(app)?.ca();
     Ok(Json(RenewalAnswer {
-        certificate: sign_certificate(member(&app)?, &request.certificate_request, &subject)?,
-        coordinators: addresses(&app),
+        authority: Some(ca.trust_bundle()),
+        certificate: sign_certificate(&ca, &request.certificate_request, subject)?,
+        coordinators: addresses(app),
     }))
 }
 
@@ -321,10 +339,7 @@ pub async fn certify_gateway(
         party: Party::Gateway(identity.user.to_string()),
         credential: identity.token,
     };
-    Ok(Json(RenewalAnswer {
-        certificate: sign_certificate(member(&app)?, &request.certificate_request, &subject)?,
-        coordinators: addresses(&app),
-    }))
+    renewal(&app, &request, &subject)
 }
 
 /// PUT /v1/cluster/self. Records the address and version that a coordinator announces when it starts.

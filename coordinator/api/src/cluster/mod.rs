@@ -1,7 +1,9 @@
 //! Coordinators, nodes and their agents, and the settings of the cluster.
 
+pub(crate) mod admin_token;
 pub(crate) mod agents;
 pub(crate) mod bucket;
+pub(crate) mod ca;
 mod convert;
 pub(crate) mod database_move;
 pub(crate) mod members;

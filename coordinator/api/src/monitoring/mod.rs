@@ -86,7 +86,7 @@ fn record_totals(app: &App) {
         gauge!("coordinator_disk_size_bytes").set(disk.total_bytes as f64);
     }
     if let Some(member) = &app.member {
-        let ca = expiry_seconds(member.ca.certificate_pem());
+        let ca = expiry_seconds(member.ca().certificate_pem());
         for (certificate, expiry) in [("ca", ca), ("cluster", member.identity.expiry_seconds())] {
             if let Some(expiry) = expiry {
                 gauge!(EXPIRY_METRIC, "certificate" => certificate).set(expiry);

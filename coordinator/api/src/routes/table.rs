@@ -6,7 +6,8 @@ use super::builder::{Describe, Operation, Routes, routes};
 use super::openapi::document;
 use crate::access::{audit, invitations, logins, offboarding, secrets, sessions, sso, tokens};
 use crate::cluster::{
-    bucket, database_move, members, nodes, notifications, settings, storage, storage_space,
+    admin_token, bucket, ca, database_move, members, nodes, notifications, settings, storage,
+    storage_space,
 };
 use crate::costs::{budgets, finance, report, waste};
 use crate::deletion::{self, retention};
@@ -375,6 +376,13 @@ pub fn authenticated_routes() -> Routes {
         create_join_token = POST "/v1/cluster/tokens", Anyone(PlatformAdmin) => members::create_token;
         /// Make another coordinator the leader
         set_leader = POST "/v1/cluster/leader", Anyone(PlatformAdmin) => members::set_leader;
+        /// Show the certificate authority and the progress of its rotation
+        show_ca = GET "/v1/cluster/ca", Anyone(PlatformAdmin) => ca::show;
+        /// Begin to rotate the certificate authority
+        rotate_ca = POST "/v1/cluster/ca/rotate", Anyone(PlatformAdmin) => ca::rotate;
+        /// Stop trusting the previous certificate authority
+        /// The response is 409 while coordinators, nodes or runs depend on it.
+        finish_ca_rotation = POST "/v1/cluster/ca/finish", Anyone(PlatformAdmin) => ca::finish;
         /// Download a backup of the replicated state
         /// `platform cluster restore` reads it.
         read_snapshot = GET "/v1/cluster/snapshot", Anyone(PlatformAdmin) => members::snapshot;
@@ -504,6 +512,10 @@ pub fn tokenless_routes() -> Routes {
         renew_certificate = POST "/v1/certificates", Certified => members::renew;
         /// Announce the address and version of a coordinator that has started
         announce_coordinator = PUT "/v1/cluster/self", Certified => members::announce;
+        /// Compare a node's CAs and coordinator addresses with the cluster's
+        sync_node_trust = POST "/v1/cluster/trust", Certified => ca::sync_node;
+        /// Register an administrator token with the keys of a coordinator
+        create_admin_token = POST "/v1/cluster/admin-token", Certified => admin_token::create;
     }
 }
 

@@ -168,10 +168,10 @@ async fn forward(
     let uri: Uri = format!("https://{address}{path}")
         .parse()
         .map_err(|_| format!("invalid URL {address}{path}"))?;
-    let on_behalf_of = match subject(request.extensions().get(), request.headers()) {
-        Some(subject) if matches!(subject.party, Party::Agent(_)) => Some(subject.to_string()),
-        _ => None,
-    };
+    // Always name the caller. Without the header, the leader would treat the request as this coordinator's own.
+    let on_behalf_of = subject(request.extensions().get(), request.headers())
+        .and_then(|subject| subject.to_string().parse().ok())
+        .unwrap_or(HeaderValue::from_static("anonymous"));
     let client = forwarder.client_for(request);
     let mut forwarded = http::Request::new(std::mem::take(request.body_mut()));
     *forwarded.method_mut() = request.method().clone();
@@ -185,10 +185,7 @@ async fn forward(
         HeaderName::from_static(FORWARDED_HEADER),
         HeaderValue::from_static("1"),
     );
-    headers.remove(ON_BEHALF_OF);
-    if let Some(value) = on_behalf_of.and_then(|uri| uri.parse().ok()) {
-        headers.insert(HeaderName::from_static(ON_BEHALF_OF), value);
-    }
+    headers.insert(HeaderName::from_static(ON_BEHALF_OF), on_behalf_of);
     let response = client
         .request(forwarded)
         .await

@@ -10,6 +10,7 @@ use std::convert::Infallible;
 pub const MAX_KEY_BYTES: usize = 200;
 
 /// The raw header value. Validation is deferred to the handler, so that authorization errors take precedence.
+#[derive(Default)]
 pub struct IdempotencyKey(Option<HeaderValue>);
 
 impl<S: Sync> FromRequestParts<S> for IdempotencyKey {

@@ -180,18 +180,21 @@ pub async fn ask(
         return Ok(Json(request));
     }
     // Each step is idempotent, so a retry completes an interrupted request.
-    request.id = call
-        .change_support(&idempotency_key, ChangeSupport::OpenRequest(id))
-        .await?;
-    let asked_us = request.asked_us;
-    let request = help_requests::store(&app.tracking, request, None).await?;
-    if !is_own(identity, &request) {
-        return Err(ApiError::internal(format!(
-            "help request {} already exists: the database is newer than the coordinators' state",
-            request.id
-        ))
-        .hint("try again"));
-    }
+    let (asked_us, mut key) = (request.asked_us, idempotency_key);
+    let request = loop {
+        request.id = call
+            .change_support(&key, ChangeSupport::OpenRequest(id))
+            .await?;
+        let stored = help_requests::store(&app.tracking, request.clone(), None).await?;
+        if is_own(identity, &stored)
+            && stored.question == request.question
+            && stored.closed.is_none()
+        {
+            break stored;
+        }
+        // The number is taken, because the database is newer than the restored state. Take the next one.
+        key = IdempotencyKey::default();
+    };
     if request.asked_us == asked_us {
         app.count_friction(
             identity,

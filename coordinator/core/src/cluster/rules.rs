@@ -15,20 +15,27 @@ impl State {
         &self.cluster
     }
 
-    /// Clears the membership, so that this state can seed a new cluster.
-    pub fn leave_cluster(&mut self) {
-        self.cluster = Cluster::default();
+    /// Clears the membership, so that this state can seed a new cluster. Nodes stay members if it has the same CA.
+    pub fn leave_cluster(&mut self, keeps_ca: bool) {
+        let mut old = std::mem::take(&mut self.cluster);
+        if keeps_ca {
+            old.credentials
+                .retain(|_, holder| matches!(holder, CredentialHolder::Agent { .. }));
+            (self.cluster.credentials, self.cluster.ca) = (old.credentials, old.ca);
+        }
     }
 
     /// Prepares a state that was restored from a backup or a truncated log.
     ///
-    /// Nodes and the ledger may still refer to run ids and epochs from the lost entries, so both counters skip ahead.
+    /// Nodes, the database and calendars may still refer to ids and epochs from the lost entries, so counters skip ahead.
     /// No node gets new work until its agent reconnects.
     pub fn reset_after_restore(&mut self, now_us: u64) {
         // Use the time in microseconds as the next epoch. No cluster issues epochs fast enough to have reached it.
         self.next_epoch = self.next_epoch.max(now_us);
-        self.next_run = next_run_after_restore(self.next_run);
         self.storage.reset_after_restore();
+        self.next_run = next_id_after_restore(self.next_run);
+        self.support.last_request = next_id_after_restore(self.support.last_request);
+        self.support.last_entry = next_id_after_restore(self.support.last_entry);
         for node in self.nodes.values_mut() {
             node.is_unheard = !node.is_lost();
         }
@@ -258,11 +265,11 @@ impl State {
     }
 }
 
-/// Returns the first run ID after a restore, high enough to be unused even if lost log entries raised IDs tenfold.
-fn next_run_after_restore(next_run: u64) -> u64 {
-    const MIN_RUN_ID: u64 = 10_000;
-    let power = next_run.checked_ilog10().unwrap_or(0) + 2;
-    10_u64.saturating_pow(power).max(MIN_RUN_ID)
+/// Returns the first ID after a restore, high enough to be unused even if lost log entries raised IDs tenfold.
+fn next_id_after_restore(id: u64) -> u64 {
+    const MIN_ID: u64 = 10_000;
+    let power = id.checked_ilog10().unwrap_or(0) + 2;
+    10_u64.saturating_pow(power).max(MIN_ID)
 }
 
 fn unknown_coordinator(id: u64) -> Rejection {
@@ -273,7 +280,8 @@ fn unknown_coordinator(id: u64) -> Rejection {
     .hint("see the coordinators with: platform cluster status")
 }
 
-fn check_address(address: &str) -> Result<(), Rejection> {
+/// Checks that `address` has the form `HOST:PORT`.
+pub fn check_address(address: &str) -> Result<(), Rejection> {
     let is_valid = address.len() <= MAX_ADDRESS_BYTES
         && address.rsplit_once(':').is_some_and(|(host, port)| {
             let is_host = |byte: u8| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte);

@@ -21,6 +21,20 @@ pub struct Cluster {
     pub join_tokens: BTreeMap<String, JoinToken>,
     /// The coordinator or agent that holds each credential, by credential ID. A credential not listed here is revoked.
     pub credentials: BTreeMap<String, CredentialHolder>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<RotatedCa>,
+}
+
+/// The certificate authority, once it has been rotated. The first one exists only in the data folders.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct RotatedCa {
+    pub generation: u64,
+    /// Log index of the change.
+    pub index: u64,
+    /// Certificates and private key, encrypted like a secret.
+    pub sealed: Vec<u8>,
+    /// When each node confirmed that it uses this CA.
+    pub confirmed_us: BTreeMap<NodeName, u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -17,8 +17,8 @@ pub struct Support {
     pub counting_off: bool,
     /// Time when friction statistics were last enabled. Earlier events are not counted.
     pub counting_since_us: u64,
-    pub(super) last_entry: u64,
-    pub(super) last_request: u64,
+    pub(crate) last_entry: u64,
+    pub(crate) last_request: u64,
 }
 
 impl Support {

@@ -11,7 +11,7 @@ use raft::eraftpb::{Message, MessageType};
 use std::collections::{BTreeMap, HashMap};
 use std::io::Read as _;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -49,6 +49,8 @@ struct Shared {
     directory: PathBuf,
     /// Addresses learned when joining, used until the replicated state has them.
     seed_addresses: BTreeMap<u64, String>,
+    /// Addresses that take precedence over the replicated state, which cannot change while a majority has moved.
+    moved: Mutex<BTreeMap<u64, String>>,
     driver: OnceLock<DriverHandle>,
 }
 
@@ -67,6 +69,7 @@ impl Peers {
                 connector,
                 directory,
                 seed_addresses,
+                moved: Mutex::default(),
                 driver: OnceLock::new(),
             }),
         }
@@ -75,6 +78,15 @@ impl Peers {
     /// Sets the driver that receives delivery reports.
     pub fn attach(&self, driver: DriverHandle) {
         let _ = self.shared.driver.set(driver);
+    }
+
+    /// Overrides the addresses of peers.
+    pub fn set_moved(&self, moved: BTreeMap<u64, String>) {
+        *self
+            .shared
+            .moved
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = moved;
     }
 
     pub fn peer_ids(&self) -> Vec<u64> {
@@ -130,6 +142,8 @@ impl Shared {
                 coordinators.get(&peer).map(|one| one.address.clone())
             })
         });
+        let moved = self.moved.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = moved.get(&peer).cloned().or(known);
         known.or_else(|| self.seed_addresses.get(&peer).cloned())
     }
 

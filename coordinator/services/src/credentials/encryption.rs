@@ -1,8 +1,7 @@
 //! Encrypts secrets in the replicated state with ChaCha20-Poly1305 (RFC 8439).
 //!
-//! The key is never in the log or a snapshot, so backups reveal no secrets. Clustered coordinators derive it from the
-//! shared CA key, and a standalone coordinator from a key file. After a snapshot is restored into another cluster,
-//! secrets must be set again.
+//! The key is never in the log or a snapshot, so backups reveal no secrets. Clustered coordinators have it in
+//! `member/keys.json`, and a standalone coordinator in `secrets.key`. A restore needs one of them to keep the secrets.
 
 use super::member::Member;
 use super::secrets::{self, RandomError};
@@ -13,9 +12,10 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 use std::io::ErrorKind;
 use std::path::Path;
 
-const KEY_FILE: &str = "secrets.key";
+pub const KEY_FILE: &str = "secrets.key";
 /// BLAKE3 context for deriving the encryption key. Keys for other purposes use other contexts.
 const CONTEXT: &str = "engineersofai-platform 2026-12-21 values of tenants' secrets";
+const PROOF_CONTEXT: &str = "engineersofai-platform 2026-12-27 recovery of administrator access";
 const RECEIPT_CONTEXT: &str = "engineersofai-platform 2026-12-23 receipts of uploads";
 
 /// Encrypts and decrypts secrets, and signs upload receipts.
@@ -24,6 +24,7 @@ pub struct SecretCipher {
     values: LessSafeKey,
     /// Keyed hasher that signs upload receipts. It does not expose its key.
     receipts: blake3::Hasher,
+    proofs: blake3::Hasher,
 }
 
 impl SecretCipher {
@@ -32,11 +33,15 @@ impl SecretCipher {
         Ok(Self::new(&key_material(member, data_folder)?))
     }
 
-    fn new(material: &str) -> Self {
+    pub fn new(material: &str) -> Self {
         let key = blake3::derive_key(CONTEXT, material.as_bytes());
         let key = UnboundKey::new(&CHACHA20_POLY1305, &key).expect("a derived key has 32 bytes");
         Self {
             values: LessSafeKey::new(key),
+            proofs: blake3::Hasher::new_keyed(&blake3::derive_key(
+                PROOF_CONTEXT,
+                material.as_bytes(),
+            )),
             receipts: blake3::Hasher::new_keyed(&blake3::derive_key(
                 RECEIPT_CONTEXT,
                 material.as_bytes(),
@@ -76,6 +81,13 @@ impl SecretCipher {
         Some(plaintext.ok()?.to_vec())
     }
 
+    /// Returns a MAC proving that a holder of the key wants the token with this hash to be an administrator's.
+    pub fn admin_proof(&self, user: &str, hash: &str) -> String {
+        let mut hasher = self.proofs.clone();
+        hasher.update(format!("{user}\n{hash}").as_bytes());
+        hasher.finalize().to_string()
+    }
+
     /// Returns a MAC proving that `tenant` uploaded the blob with this hash.
     pub fn receipt(&self, tenant: &TenantName, sha256: &str) -> [u8; blake3::OUT_LEN] {
         let message = format!("{tenant}\n{sha256}");
@@ -87,7 +99,7 @@ impl SecretCipher {
 /// Loads or creates the material that keys are derived from. All coordinators of a cluster share it.
 pub fn key_material(member: Option<&Member>, data_folder: &Path) -> Result<String, FileError> {
     let material = match member {
-        Some(member) => member.ca.key_pem().to_owned(),
+        Some(member) => member.keys().secrets_key,
         None => load_or_create_key(data_folder)?,
     };
     Ok(material.trim().to_owned())

@@ -6,34 +6,33 @@
 use super::secrets;
 use crate::private_files;
 use crate::private_files::FileError;
-use coordinator_driver::DriverHandle;
 use coordinator_driver::storage::StartMode;
-use http::Method;
-use platform_proto::http::{ClusterView, CoordinatorAnnouncement, JoinAnswer};
+use platform_proto::http::{CaKeys, ClusterKeys, JoinAnswer};
 use platform_spec::FEATURE_LEVEL;
 use platform_transport::{
-    CERTIFICATE_LIFETIME, CallError, Certificate, CertificateAuthority, Connector, Identity,
-    JoinToken, Party, SigningRequest, Subject, TransportError, call, client_config, connector,
-    join,
+    CallError, Certificate, CertificateAuthority, Connector, Identity, JoinToken, Party,
+    SigningRequest, Subject, TransportError, client_config, connector, join,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::SystemTime;
 use tokio_rustls::TlsAcceptor;
-use tokio_util::sync::CancellationToken;
 
 const FOLDER: &str = "member";
 const STARTED_MARKER: &str = "begun";
-const ANNOUNCE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+const INFO_FILE: &str = "member.json";
+const KEYS_FILE: &str = "keys.json";
 
 /// Identity and credentials of a clustered coordinator.
 pub struct Member {
     /// Contents of `member.json`.
     pub info: MemberInfo,
-    pub ca: CertificateAuthority,
     pub identity: Arc<Identity>,
+    folder: PathBuf,
+    secrets_key: String,
+    ca: RwLock<Arc<CertificateAuthority>>,
 }
 
 /// Persistent identity of a cluster member.
@@ -45,6 +44,9 @@ pub struct MemberInfo {
     pub address: String,
     /// Peer addresses by id, as of the time of joining.
     pub coordinators: BTreeMap<u64, String>,
+    /// New addresses of peers, given by an operator, that the replicated state does not have yet.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub moved: BTreeMap<u64, String>,
 }
 
 /// Errors from creating, joining or loading a cluster membership.
@@ -61,6 +63,10 @@ pub enum MemberError {
         "the Raft log of coordinator {id} is missing from {}: voting with an empty log is unsafe", folder.display()
     )]
     LogMissing { folder: PathBuf, id: u64 },
+    #[error(
+        "this coordinator's key cannot decrypt the cluster's CA: copy member/keys.json from another coordinator"
+    )]
+    WrongKey,
     /// Reading or writing a membership file failed.
     #[error(transparent)]
     File(#[from] FileError),
@@ -77,16 +83,29 @@ pub enum MemberError {
 impl Member {
     /// Creates the first member of a new cluster. Fails if the folder is in use or not writable.
     pub fn bootstrap(data_folder: &Path, address: &str) -> Result<Self, MemberError> {
+        Self::bootstrap_with(data_folder, address, secrets::join_secret()?, None)
+    }
+
+    /// Like [`Self::bootstrap`], with the keys of an earlier installation.
+    pub fn bootstrap_with(
+        data_folder: &Path,
+        address: &str,
+        secrets_key: String,
+        ca: Option<CaKeys>,
+    ) -> Result<Self, MemberError> {
         check_unused(data_folder)?;
-        let ca = CertificateAuthority::new(SystemTime::now())?;
+        let ca = match ca {
+            Some(ca) => ca,
+            None => CertificateAuthority::new(SystemTime::now())?.keys().clone(),
+        };
         let info = MemberInfo {
             id: 1,
             credential: secrets::credential_id()?,
             address: address.to_owned(),
             coordinators: BTreeMap::new(),
+            moved: BTreeMap::new(),
         };
-        write(data_folder, &info, &ca)?;
-        Self::with_new_certificate(info, ca)
+        Self::create(data_folder, info, ClusterKeys { secrets_key, ca })
     }
 
     /// Joins a cluster. Fails if the folder is in use, the token is rejected, or the cluster is unreachable.
@@ -117,42 +136,117 @@ impl Member {
             let address = join_address.to_owned();
             return Err(CallError::Unavailable { address, reason }.into());
         };
-        let ca = CertificateAuthority::from_pem(&ca, &assigned.authority_key)?;
+        let keys = match assigned.keys {
+            Some(keys) => keys,
+            None => legacy_keys(&ca, &assigned.authority_key)?,
+        };
         let info = MemberInfo {
             id: assigned.id,
             credential,
             address: address.to_owned(),
             coordinators,
+            moved: BTreeMap::new(),
         };
-        write(data_folder, &info, &ca)?;
-        Self::with_new_certificate(info, ca)
+        Self::create(data_folder, info, keys)
+    }
+
+    /// Writes the membership files. `member.json` comes last, because it marks the folder as initialized.
+    fn create(
+        data_folder: &Path,
+        info: MemberInfo,
+        keys: ClusterKeys,
+    ) -> Result<Self, MemberError> {
+        let member = Self::with_new_certificate(data_folder.join(FOLDER), info, keys)?;
+        private_files::private_folder(&member.folder)?;
+        member.save_keys(&member.ca())?;
+        member.save_info(&member.info)?;
+        Ok(member)
     }
 
     /// Loads the membership, or `None` for a standalone coordinator. Fails if a file is missing or corrupt.
     pub fn load(data_folder: &Path) -> Result<Option<Self>, MemberError> {
         let folder = data_folder.join(FOLDER);
-        if !folder.join("member.json").exists() {
+        if !folder.join(INFO_FILE).exists() {
             return Ok(None);
         }
-        let info = read(&folder, "member.json")?;
-        let info: MemberInfo = serde_json::from_str(&info)
-            .map_err(|error| file_error(&folder.join("member.json"))(error.into()))?;
-        let ca = CertificateAuthority::from_pem(
-            &read(&folder, "authority.pem")?,
-            &read(&folder, "authority.key")?,
-        )?;
-        Self::with_new_certificate(info, ca).map(Some)
+        let info = read_json(&folder, INFO_FILE)?;
+        let keys = match folder.join(KEYS_FILE).exists() {
+            true => read_json(&folder, KEYS_FILE)?,
+            false => legacy_keys(
+                &read(&folder, "authority.pem")?,
+                &read(&folder, "authority.key")?,
+            )?,
+        };
+        Self::with_new_certificate(folder, info, keys).map(Some)
     }
 
     /// Issues a new certificate from the local CA key. This happens on every start.
     fn with_new_certificate(
+        folder: PathBuf,
         info: MemberInfo,
-        ca: CertificateAuthority,
+        keys: ClusterKeys,
     ) -> Result<Self, MemberError> {
+        let ca = CertificateAuthority::from_keys(keys.ca)?;
         let request = SigningRequest::new()?;
         let certificate = issue_certificate(&ca, &info, &request.request_pem)?;
-        let identity = Identity::new(ca.certificate_pem(), &certificate, &request.key_pem)?;
-        Ok(Self { info, ca, identity })
+        Ok(Self {
+            info,
+            identity: Identity::new(&ca.trust_bundle(), &certificate, &request.key_pem)?,
+            folder,
+            secrets_key: keys.secrets_key,
+            ca: RwLock::new(Arc::new(ca)),
+        })
+    }
+
+    pub fn ca(&self) -> Arc<CertificateAuthority> {
+        Arc::clone(&self.ca.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub fn keys(&self) -> ClusterKeys {
+        self.keys_with(&self.ca())
+    }
+
+    fn keys_with(&self, ca: &CertificateAuthority) -> ClusterKeys {
+        ClusterKeys {
+            secrets_key: self.secrets_key.clone(),
+            ca: ca.keys().clone(),
+        }
+    }
+
+    /// Stores and uses a CA, unless the current one is at least as new.
+    pub(super) fn set_ca(&self, keys: CaKeys) -> Result<(), MemberError> {
+        let mut current = self.ca.write().unwrap_or_else(PoisonError::into_inner);
+        if keys.generation > current.keys().generation {
+            let ca = CertificateAuthority::from_keys(keys)?;
+            self.save_keys(&ca)?;
+            self.renew_with(&ca)?;
+            *current = Arc::new(ca);
+        }
+        Ok(())
+    }
+
+    /// Writes `keys.json`. The two PEM files are copies, for other programs and for older versions.
+    fn save_keys(&self, ca: &CertificateAuthority) -> Result<(), FileError> {
+        self.write(
+            KEYS_FILE,
+            &format!("{:#}", serde_json::json!(self.keys_with(ca))),
+        )?;
+        self.write("authority.pem", &ca.trust_bundle())?;
+        self.write("authority.key", ca.key_pem())
+    }
+
+    /// Replaces `member.json`, which the next start reads.
+    pub fn save_info(&self, info: &MemberInfo) -> Result<(), FileError> {
+        self.write(INFO_FILE, &format!("{:#}", serde_json::json!(info)))
+    }
+
+    /// Writes a file unless it has this content already, so that a start needs no free space.
+    fn write(&self, name: &str, content: &str) -> Result<(), FileError> {
+        if read(&self.folder, name).is_ok_and(|stored| stored == content) {
+            return Ok(());
+        }
+        let path = self.folder.join(name);
+        private_files::write_private(&path, content.as_bytes()).map_err(file_error(&path))
     }
 
     pub fn is_bootstrap_member(&self) -> bool {
@@ -179,11 +273,10 @@ impl Member {
         data_folder.join(FOLDER).join(STARTED_MARKER).exists()
     }
 
-    /// Writes the marker that makes a missing Raft log an error on later starts.
-    pub fn mark_started(&self, data_folder: &Path) -> Result<(), MemberError> {
-        let path = data_folder.join(FOLDER).join(STARTED_MARKER);
-        private_files::write_private(&path, b"").map_err(file_error(&path))?;
-        Ok(())
+    /// Writes the marker that makes a missing Raft log an error on later starts, and any key file that is missing.
+    pub fn mark_started(&self) -> Result<(), FileError> {
+        self.save_keys(&self.ca())?;
+        self.write(STARTED_MARKER, "")
     }
 
     /// Returns a mutual TLS connector for peers. Fails if the CA certificate is invalid.
@@ -199,59 +292,25 @@ impl Member {
 
     /// Renews this member's certificate. Fails if the OS cannot supply random bytes.
     pub fn renew(&self) -> Result<(), TransportError> {
+        // Hold the lock, so that a concurrent rotation is not undone.
+        self.renew_with(&self.ca.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn renew_with(&self, ca: &CertificateAuthority) -> Result<(), TransportError> {
         let request = SigningRequest::new()?;
-        let certificate = issue_certificate(&self.ca, &self.info, &request.request_pem)?;
-        self.identity.renew(&certificate, &request.key_pem)
+        let certificate = issue_certificate(ca, &self.info, &request.request_pem)?;
+        self.identity
+            .renew(&ca.trust_bundle(), &certificate, &request.key_pem)
     }
 }
 
-/// Renews the certificate at half its lifetime, and announces changes of address or feature level.
-pub async fn maintain(member: Arc<Member>, driver: DriverHandle, shutdown: CancellationToken) {
-    let mut renewals = tokio::time::interval(CERTIFICATE_LIFETIME / 2);
-    renewals.tick().await;
-    let mut applied = driver.watch();
-    loop {
-        applied.borrow_and_update();
-        let is_announced = driver.read(|state| {
-            let known = state.cluster().coordinators.get(&member.info.id);
-            // A coordinator that is not yet or no longer a member has nothing to announce.
-            known.is_none_or(|known| {
-                known.address == member.info.address && known.feature_level == FEATURE_LEVEL
-            })
-        });
-        let retry = if is_announced {
-            None
-        } else {
-            announce(&member).await.err()
-        };
-        if let Some(error) = &retry {
-            tracing::warn!(%error, "failed to announce this coordinator's address and feature level");
-        }
-        tokio::select! {
-            () = shutdown.cancelled() => return,
-            _ = renewals.tick() => {
-                if let Err(error) = member.renew() {
-                    tracing::error!(%error, "failed to renew the certificate; the current one expires in 12 hours");
-                }
-            }
-            () = tokio::time::sleep(ANNOUNCE_RETRY_INTERVAL), if retry.is_some() => {}
-            changed = applied.changed(), if retry.is_none() => if changed.is_err() {
-                return;
-            },
-        }
-    }
-}
-
-/// Announces this coordinator's address and feature level through its own API, which forwards to the leader.
-async fn announce(member: &Member) -> Result<(), MemberError> {
-    let announcement = CoordinatorAnnouncement {
-        address: member.info.address.clone(),
-        feature_level: FEATURE_LEVEL,
-    };
-    let path = "/v1/cluster/self";
-    let to = &member.info.address;
-    let _: ClusterView = call(member.connector()?, to, Method::PUT, path, &announcement).await?;
-    Ok(())
+/// Returns the keys of a cluster that was created before feature level 17. Its first CA's key also protects secrets.
+fn legacy_keys(certificate_pem: &str, key_pem: &str) -> Result<ClusterKeys, TransportError> {
+    let ca = CertificateAuthority::from_pem(certificate_pem, key_pem)?;
+    Ok(ClusterKeys {
+        secrets_key: key_pem.trim().to_owned(),
+        ca: ca.keys().clone(),
+    })
 }
 
 fn issue_certificate(
@@ -284,25 +343,9 @@ pub fn check_unused(data_folder: &Path) -> Result<(), MemberError> {
     Ok(())
 }
 
-/// Writes the membership files. `member.json` comes last, because it marks the folder as initialized.
-fn write(
-    data_folder: &Path,
-    info: &MemberInfo,
-    ca: &CertificateAuthority,
-) -> Result<(), MemberError> {
-    let folder = data_folder.join(FOLDER);
-    crate::private_files::private_folder(&folder)?;
-    let text = serde_json::to_string_pretty(info)
-        .map_err(|error| file_error(&folder.join("member.json"))(error.into()))?;
-    for (name, content) in [
-        ("authority.pem", ca.certificate_pem()),
-        ("authority.key", ca.key_pem()),
-        ("member.json", &text),
-    ] {
-        let path = folder.join(name);
-        private_files::write_private(&path, content.as_bytes()).map_err(file_error(&path))?;
-    }
-    Ok(())
+fn read_json<T: serde::de::DeserializeOwned>(folder: &Path, name: &str) -> Result<T, FileError> {
+    let parsed = serde_json::from_str(&read(folder, name)?);
+    parsed.map_err(|error| file_error(&folder.join(name))(error.into()))
 }
 
 fn read(folder: &Path, name: &str) -> Result<String, FileError> {

@@ -1,6 +1,8 @@
 //! Keys, tokens and certificates, and the encryption of stored secrets.
 
 pub mod encryption;
+pub mod keys;
+pub mod maintenance;
 pub mod member;
 pub mod run_tokens;
 pub mod secrets;

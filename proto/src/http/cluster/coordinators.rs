@@ -1,6 +1,7 @@
 //! Coordinator cluster status, membership and joining.
 
 use super::bucket::BucketView;
+use super::recovery::ClusterKeys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -162,6 +163,9 @@ pub struct NewCoordinator {
     pub id: u64,
     /// Private key of the certificate authority (PEM): every coordinator signs certificates.
     pub authority_key: String,
+    /// All shared keys. Absent before feature level 17, when they were derived from `authority_key`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys: Option<ClusterKeys>,
 }
 
 /// The cluster's certificate authority. Check its fingerprint before you trust it.
@@ -182,6 +186,9 @@ pub struct RenewalRequest {
 /// A new certificate.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RenewalAnswer {
+    /// Certificates of the CAs to trust from now on (PEM).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub authority: Option<String>,
     /// Certificate (PEM).
     pub certificate: String,
     /// Addresses of all coordinators, by id.

@@ -5,6 +5,7 @@ mod coordinators;
 mod nodes;
 mod notifications;
 mod policy;
+mod recovery;
 mod storage_space;
 
 pub use bucket::*;
@@ -12,4 +13,5 @@ pub use coordinators::*;
 pub use nodes::*;
 pub use notifications::*;
 pub use policy::*;
+pub use recovery::*;
 pub use storage_space::*;

@@ -12,6 +12,7 @@ import ssl
 from urllib.parse import quote, urlsplit
 
 from .._errors import reason
+from .proxy import https_connection
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -114,10 +115,9 @@ class Client:
         failure: Optional[OSError] = None
         for address in list(self._addresses):
             secure, host, port, self._prefix = address
-            if secure:
-                connection: http.client.HTTPConnection = http.client.HTTPSConnection(
-                    host, port, timeout=CONNECT_SECONDS, blocksize=256 * 1024, context=_ssl_context(self._authority)
-                )
+            if secure and self._socket is None:
+                context = _ssl_context(self._authority)
+                connection: http.client.HTTPConnection = https_connection(host, port, CONNECT_SECONDS, context)
             else:
                 connection = http.client.HTTPConnection(host, port, timeout=CONNECT_SECONDS, blocksize=256 * 1024)
             try:
@@ -126,13 +126,30 @@ class Client:
                 else:
                     connection.sock = self._through_agent(self._socket, secure)
             except OSError as error:
-                failure = error
+                # An untrusted certificate explains more than another address that is down.
+                if not isinstance(failure, ssl.SSLCertVerificationError):
+                    failure = error
                 self._addresses.remove(address)
                 self._addresses.append(address)
                 continue
             connection.sock.settimeout(self._timeout_seconds)
             return connection
+        if isinstance(failure, ssl.SSLCertVerificationError):
+            raise Unreachable(self._untrusted(failure.verify_message), is_connect_error=True)
         raise failure or OSError("no address to connect to")
+
+    def _untrusted(self, cause: str) -> str:
+        login = f"`platform login --url {self.url} --ca-fingerprint FINGERPRINT`"
+        if self._authority:
+            return (
+                f"the certificate authority saved at your login does not accept the server's certificate ({cause}); "
+                "if the cluster was restored or its CA rotated, get the new fingerprint from an administrator and "
+                f"log in again with {login}"
+            )
+        return (
+            f"this machine does not trust the server's certificate ({cause}); for a cluster's own CA run {login}, "
+            "and for a company CA set SSL_CERT_FILE"
+        )
 
     def _through_agent(self, path: str, secure: bool) -> socket.socket:
         sock = socket.socket(socket.AF_UNIX)
