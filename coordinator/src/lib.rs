@@ -251,10 +251,10 @@ pub async fn start(
                 .await
                 .map_err(|error| CoordinatorError::Start(error.body.message))?;
         }
-        member.mark_started(folder).map_err(member_error)?;
-        let (member_driver, member_shutdown) = (driver.clone(), shutdown.clone());
-        background
-            .spawn(async move { member::maintain(member, member_driver, member_shutdown).await });
+        member.mark_started()?;
+        let maintenance = maintain(member, driver.clone(), peers);
+        let maintenance = shutdown.clone().run_until_cancelled_owned(maintenance);
+        background.spawn(async move { maintenance.await.unwrap_or_default() });
     }
     let _ = tokio::time::timeout(BUCKET_TIMEOUT, Box::pin(app.blobs.setting().poll())).await;
     let server = tokio::spawn(listener::serve(listener, tls, router, shutdown.clone()));

@@ -28,10 +28,11 @@ pub fn private_folder(folder: &Path) -> Result<(), FileError> {
 /// Atomically writes a file with mode 0600.
 pub fn write_private(path: &Path, content: &[u8]) -> std::io::Result<()> {
     let temporary = path.with_extension("new");
+    // Never reuse a leftover, which could be a link to another file.
+    let _ = std::fs::remove_file(&temporary);
     let mut file: File = OpenOptions::new()
         .write(true)
-        .create(true)
-        .truncate(true)
+        .create_new(true)
         .mode(0o600)
         .open(&temporary)?;
     let folder = File::open(path.with_file_name("."))?;
