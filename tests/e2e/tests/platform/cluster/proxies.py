@@ -37,7 +37,9 @@ async def main():
     site = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     site.load_cert_chain("site.pem", "site.key")
     upstream = ssl.create_default_context(cafile=CLUSTER_CA)
-    reverse = await asyncio.start_server(lambda *ends: relay(*ends, COORDINATOR_PORT, upstream), "127.0.0.1", 0, ssl=site)
+    reverse = await asyncio.start_server(
+        lambda *ends: relay(*ends, COORDINATOR_PORT, upstream), "127.0.0.1", 0, ssl=site
+    )
 
     async def tunnel(reader, writer):
         head = await reader.readuntil(b"\r\n\r\n")
