@@ -1,10 +1,10 @@
 //! Platform-wide settings managed by administrators.
 
+mod delivery;
 mod exceptions;
 mod finance;
 mod health;
 mod idle;
-mod mail;
 mod pools;
 mod priorities;
 mod retention;
@@ -15,11 +15,11 @@ mod serving;
 mod settings;
 mod sso;
 
+pub use delivery::*;
 pub use exceptions::Exception;
 pub use finance::*;
 pub use health::*;
 pub use idle::*;
-pub use mail::*;
 pub use pools::*;
 pub use priorities::*;
 pub use retention::*;

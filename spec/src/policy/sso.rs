@@ -1,4 +1,4 @@
-//! Settings of single sign-on through an OpenID Connect provider.
+//! Settings of single sign-on through an OpenID Connect provider, and what the provider reports about a user.
 
 use crate::dual::dual_struct;
 use crate::{Role, TenantName};
@@ -108,4 +108,29 @@ dual_struct! {
         /// Role that the group's members get.
         pub role: Role = Role::from_wire(&wire.role, GROUP_ROLES)?,
     }
+}
+
+/// The settings that need `OPERATIONS_LEVEL`.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub struct SsoExtension {
+    pub options: SsoOptions,
+    pub sealed_device_secret: Option<Vec<u8>>,
+}
+
+/// User attributes reported by the identity provider.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Profile {
+    /// The user's stable id at the provider.
+    pub subject: String,
+    pub email: Option<String>,
+    pub name: Option<String>,
+    pub groups: BTreeSet<String>,
+}
+
+/// Why refreshes of an account have failed since its last confirmation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RefreshFailure {
+    pub error: String,
+    /// Whether the provider declined to confirm this user, as opposed to an outage or a wrong client secret.
+    pub declined: bool,
 }

@@ -4,7 +4,8 @@
 //! message in flight, so messages arrive in order and retries are identical.
 
 use coordinator_admission::{Rejection, RejectionKind};
-use platform_spec::{MailOAuth, TenantName, UserName};
+pub use platform_spec::{DeliveryFailure, GiveUp, MailSettings};
+use platform_spec::{TenantName, UserName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -157,24 +158,6 @@ pub struct ChannelMessage {
     pub notices: Vec<Notice>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeliveryFailure {
-    /// Time of the first failed attempt to deliver the message.
-    pub since_us: u64,
-    pub error: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub give_up: Option<GiveUp>,
-}
-
-/// The consequence of a permanent delivery error.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum GiveUp {
-    /// The message is dropped.
-    Message,
-    /// The channel keeps its notices, but sends nothing while it has this revision.
-    Channel(u64),
-}
-
 /// A channel's pending notices and delivery status.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ChannelQueue {
@@ -258,22 +241,6 @@ impl Channel {
         let failure = self.queue.failure.as_ref();
         failure.is_some_and(|one| one.give_up == Some(GiveUp::Channel(self.revision)))
     }
-}
-
-/// The SMTP server of all e-mail channels.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MailSettings {
-    pub host: String,
-    pub port: u16,
-    /// `starttls`, `tls` or `none`.
-    pub security: String,
-    pub from: String,
-    /// User name, if the server requires authentication.
-    pub user: Option<String>,
-    /// Encrypted password, or client secret with `oauth`.
-    pub sealed_password: Vec<u8>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub oauth: Option<MailOAuth>,
 }
 
 /// Channels and the settings that they share.

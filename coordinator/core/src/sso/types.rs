@@ -1,18 +1,9 @@
 //! Settings and accounts for single sign-on with an OpenID Connect provider.
 
-use platform_spec::{Role, SignOnSettings, SsoOptions, TenantName, UserName};
+pub use platform_spec::{Profile, RefreshFailure, SsoExtension};
+use platform_spec::{Role, SignOnSettings, TenantName, UserName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// User attributes reported by the identity provider.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Profile {
-    /// The user's stable id at the provider.
-    pub subject: String,
-    pub email: Option<String>,
-    pub name: Option<String>,
-    pub groups: BTreeSet<String>,
-}
 
 /// An SSO user. Accounts are never removed, so that user names are never reused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,21 +36,6 @@ pub struct Account {
     pub sessions: BTreeMap<String, u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<Box<RefreshFailure>>,
-}
-
-/// Why refreshes of an account have failed since its last confirmation.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RefreshFailure {
-    pub error: String,
-    /// Whether the provider declined to confirm this user, as opposed to an outage or a wrong client secret.
-    pub declined: bool,
-}
-
-/// The settings that need `OPERATIONS_LEVEL`.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-pub struct SsoExtension {
-    pub options: SsoOptions,
-    pub sealed_device_secret: Option<Vec<u8>>,
 }
 
 impl Account {
