@@ -305,8 +305,7 @@ async fn save_part(
     create_parent(&partial)?;
     let saved = download(client, &format!("/v1/cluster/{part}"), &partial, bar).await;
     let sha256 = saved.map_err(|failure| match failure.body.code.as_str() {
-        "the coordinator runs an older version than this CLI: see \"Back up with other tools\" in \
-         docs/maintain.md" => failure.hint("the coordinator is older than this command: see \"Back up with other tools\" in docs/maintain.md"),
+        "not-found" => failure.hint("the coordinator is older than this command: see \"Back up with other tools\" in docs/maintain.md"),
         _ => failure,
     })?;
     fs::rename(&partial, part_path(folder, &sha256)).map_err(on_path("write", folder))?;

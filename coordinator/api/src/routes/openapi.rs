@@ -207,7 +207,7 @@ fn path_parameter(name: &str) -> (&'static str, Vec<&'static str>) {
         "pool" => "Name of the pool.",
         "budget" => "Name of the budget.",
         "note" => "Number of the note.",
-        "Id of the token (not the secret value)." => "Id of the token, which is not its secret.",
+        "token" => "Id of the token (not the secret value).",
         "decision" => "Id of the decision.",
         "coordinator" => "Id of the coordinator.",
         "replica" => "Id of the replica, for example `run-17-1-0`.",
