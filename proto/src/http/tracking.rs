@@ -67,7 +67,7 @@ pub struct TrackedRun {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
     /// `running`, `finished`, `failed` or `unknown` (the SDK has recorded no start). Clients of MLflow also set
-    /// `scheduled` and `killed`.
+    /// `scheduled` and `killed`. `deleted`: the run is shown only because its model versions still exist.
     pub status: String,
     /// User who recorded it.
     pub user: String,

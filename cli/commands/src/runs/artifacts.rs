@@ -157,6 +157,9 @@ async fn fetch_artifacts(
         .get::<TrackedRun>(&format!("/v1/tracking/{run}"))
         .await
     {
+        Ok(tracked) if tracked.status == "deleted" => {
+            Err(Failure::not_found(tracked.error.unwrap_or_default()))
+        }
         Ok(tracked) => {
             cli_views::held_outputs(&tracked, amounts::now_us())
                 .iter()

@@ -31,6 +31,9 @@ pub(crate) async fn fetch_run(client: &Client, run: &str) -> Result<RunDetails, 
         // Fall back to tracking data: the scheduler has no record of nested runs or of runs outside the platform.
         (Err(failure), tracked) if matches!(failure.exit, exit::NOT_FOUND | exit::USAGE) => {
             let tracked = match tracked {
+                Ok(tracked) if tracked.status == "deleted" && failure.exit == exit::NOT_FOUND => {
+                    return Err(failure);
+                }
                 Ok(tracked) => tracked,
                 // Tracking is the only source for this run, so retry with the normal timeout.
                 Err(_) => client.get(&tracked_path).await.map_err(|_| failure)?,

@@ -278,6 +278,9 @@ pub fn lineage(lineage: &Lineage, paint: Paint) -> String {
             run.user,
             amounts::utc(run.submitted_us)
         ),
+        None if lineage.tracked_run.starts_with("run-") => {
+            format!("{}, deleted or not visible to you", lineage.tracked_run)
+        }
         None => format!("{}, outside the platform", lineage.tracked_run),
     };
     let command = run

@@ -61,6 +61,10 @@ fn cost_micro(state: &State, run: &Run) -> u64 {
 
 /// Builds a step's view as seen by `pipeline`. A step that another pipeline started is shown as cached.
 fn step_view(runs: Runs<'_>, pipeline: RunId, id: RunId, needs: &[RunId]) -> Option<StepView> {
+    // Leave out a deleted step: the SDK looks up the run of each step of the previous pipeline run.
+    if runs.state.is_deleted(id) {
+        return None;
+    }
     let state = runs.state_of(id);
     let (run, step) = (state.runs().get(&id)?, state.pipelines().steps.get(&id)?);
     let used = runs

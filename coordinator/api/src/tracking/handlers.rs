@@ -2,7 +2,7 @@
 
 use super::pending_uploads;
 use super::permissions::{
-    check_access, check_readable, is_workload_writer, may_see_run, platform_run, submitted_run,
+    check_access, deletion_error, is_workload_writer, may_see_run, platform_run, submitted_run,
 };
 use crate::server::params::array_id;
 use crate::server::{ApiError, App, Call, Identity};
@@ -243,11 +243,24 @@ pub async fn show(
     Call { app, identity }: Call,
     Path(tracked): Path<String>,
 ) -> Result<Json<TrackedRun>, ApiError> {
-    let Some(run) = check_readable(&app, &identity, &tracked).await? else {
+    let Some(run) = check_access(&app, &identity, &tracked).await? else {
         let unknown = ApiError::not_found(format!("no tracking data for {tracked:?}"))
             .hint("to log metrics, use the Python package in your script: import engineersofai_platform as platform");
         return Err(app.with_gap_hint(unknown).await);
     };
+    if let Some(error) = deletion_error(&app, &run.summary).await? {
+        if run.models.is_empty() {
+            return Err(error);
+        }
+        // The SDK loads a model only after it has checked who owns the model's run.
+        return Ok(Json(TrackedRun {
+            status: "deleted".to_owned(),
+            error: Some(error.body.message),
+            tags: BTreeMap::new(),
+            models: run.models,
+            ..summary_view(run.summary)
+        }));
+    }
     let details = app.tracking.details(&tracked).await?;
     let (git, view) = app.driver.read(|state| {
         let git = submitted_run(state, &run.summary).and_then(|run| run.spec.launch.git.clone());
@@ -323,7 +336,11 @@ pub async fn series(
     Path(tracked): Path<String>,
     Query(query): Query<SeriesQuery>,
 ) -> Result<Json<MetricSeries>, ApiError> {
-    check_readable(&app, &identity, &tracked).await?;
+    if let Some(run) = check_access(&app, &identity, &tracked).await?
+        && let Some(error) = deletion_error(&app, &run.summary).await?
+    {
+        return Err(error);
+    }
     let max_points = query.max_points.unwrap_or(DEFAULT_POINTS);
     if !(2..=MAX_POINTS).contains(&max_points) {
         return Err(

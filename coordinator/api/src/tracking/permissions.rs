@@ -108,22 +108,19 @@ pub async fn check_access(
     }
 }
 
-/// Like [`check_access`], but fails for a run that is in the trash or erased.
-pub async fn check_readable(
+/// Returns the error for reading a run that is in the trash or erased, and `None` for any other run.
+pub async fn deletion_error(
     app: &App,
-    identity: &Identity,
-    tracked: &str,
-) -> Result<Option<store::TrackedRun>, ApiError> {
-    let found = check_access(app, identity, tracked).await?;
-    if let Some(run) = found.as_ref().filter(|run| run.summary.is_deleted) {
-        if run.summary.is_erased {
-            return Err(deleted_run(tracked, true));
-        }
-        if let Some(entry) = app.tracking.trashed_run(tracked).await? {
-            return Err(deleted_run(&entry.name, false));
-        }
+    run: &store::RunSummary,
+) -> Result<Option<ApiError>, ApiError> {
+    if !run.is_deleted {
+        return Ok(None);
     }
-    Ok(found)
+    if run.is_erased {
+        return Ok(Some(deleted_run(&run.run, true)));
+    }
+    let entry = app.tracking.trashed_run(&run.run).await?;
+    Ok(entry.map(|entry| deleted_run(&entry.name, false)))
 }
 
 /// Returns the error for a request about a deleted run.

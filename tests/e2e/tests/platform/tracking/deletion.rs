@@ -34,6 +34,19 @@ def flow():
     print("result", train().value)
 "#;
 
+const REGISTERING: &str = r#"
+import engineersofai_platform as platform
+
+@platform.model
+class Constant:
+    def predict(self, rows):
+        return ["yes" for _ in rows]
+
+if __name__ == "__main__":
+    with platform.training_run() as run:
+        run.register_model(Constant(), "constant", example=[[1.0]])
+"#;
+
 fn cli(platform: &Platform, line: &str) -> CommandOutput {
     platform.cli(&line.split(' ').collect::<Vec<_>>())
 }
@@ -156,4 +169,20 @@ fn forget_erases_help_requests_only_once_access_has_ended() {
     assert!(files_with(&platform, SECRET).contains("tracking.sqlite"));
     cli("people remove ada --forget --revoke-access").expect(0);
     assert!(!files_with(&platform, SECRET).contains("tracking.sqlite"));
+}
+
+#[test]
+fn model_loads_after_its_run_is_purged() {
+    let platform = Platform::start();
+    let load = "import engineersofai_platform as p; print(p.load_model('constant').predict([[1]]))";
+    let code = platform.code("model", &[("train.py", REGISTERING), ("load.py", load)]);
+    platform.cli_in(&code, &["run", "train.py"]).expect(0);
+    cli(&platform, "runs delete run-1 --purge --yes").expect(0);
+    cli(&platform, "runs show run-1").expect(4);
+    assert!(
+        platform
+            .cli_in(&code, &["run", "load.py"])
+            .expect(0)
+            .contains("yes")
+    );
 }
