@@ -149,7 +149,7 @@ fn secrets_and_runs_survive_move_to_cluster_ca_rotation_and_restore() {
     let rotation = cli(&cluster, "cluster ca rotate --json").json();
     assert_eq!(rotation["pending_nodes"][0], "node-1");
     assert_eq!(rotation["pending_runs"][0], "run-10000");
-    cli(&cluster, "wait run-10000").expect(0);
+    cli(&cluster, "runs wait run-10000").expect(0);
     ana.expect_access();
     // An agent checks for a new CA when it starts, which saves waiting for its next check.
     cluster.restart_agent(1, None);
