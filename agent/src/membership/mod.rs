@@ -183,8 +183,9 @@ impl Membership {
 
     /// Returns the comma-separated coordinator URLs.
     pub fn urls(&self) -> String {
-        let coordinators = self.record().coordinators.into_values();
-        let urls: Vec<String> = coordinators.map(|one| format!("https://{one}")).collect();
+        let addresses = self.addresses.get();
+        let hosts = addresses.iter().filter_map(http::Uri::authority);
+        let urls: Vec<String> = hosts.map(|host| format!("https://{host}")).collect();
         urls.join(",")
     }
 
@@ -380,7 +381,7 @@ mod tests {
         };
         Membership {
             folder: PathBuf::new(),
-            addresses: Addresses::default(),
+            addresses: record.addresses().into(),
             identity: Identity::new(&record.authority, &record.certificate, &record.key).unwrap(),
             record: RwLock::new(record),
         }
@@ -407,6 +408,13 @@ mod tests {
             () = &mut polling => unreachable!("polling never completes"),
             found = receiver.recv() => assert!(found.is_some()),
         }
+    }
+
+    #[test]
+    fn runs_get_added_urls_without_duplicates() {
+        let membership = membership(&["old:7477"]);
+        membership.add_urls("https://old:7477/, https://new:7477");
+        assert_eq!(membership.urls(), "https://old:7477,https://new:7477");
     }
 
     #[test]
