@@ -320,7 +320,7 @@ fn mps(facts: &NodeFacts) -> Finding {
             "installed; enforce GPU shares with `platform agent --mps`",
         ),
         (false, false) => good(
-            "not installed; GPU shares are enforced without MPS",
+            "MPS",
             "not installed; GPU shares are enforced without it",
         ),
         (false, true) => degraded(
