@@ -16,6 +16,7 @@ pub mod number;
 mod policy;
 mod records;
 pub mod renamed_fields;
+pub mod roster;
 pub mod runs;
 pub mod storage;
 mod team_calendar;

@@ -6,6 +6,7 @@
 mod context;
 mod discounts;
 mod error;
+pub mod finance_policy;
 mod format;
 mod hardware;
 pub mod quotas;

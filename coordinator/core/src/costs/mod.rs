@@ -6,7 +6,6 @@ mod ledger;
 mod prices;
 mod rules;
 mod types;
-pub(crate) mod validation;
 mod waste;
 
 pub use charges::*;

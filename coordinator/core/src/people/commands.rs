@@ -2,10 +2,10 @@
 //!
 //! The audit log records only user names, not full names or addresses, so that personal data can be erased.
 
-use super::types::{AdoptionNote, Person, PersonDetails, Roster, Tenure};
 use crate::audit::Record;
 use crate::state::{ApplyResult, CommandHandler, Event, State};
 use coordinator_admission::{Rejection, RejectionKind, ensure};
+use platform_spec::roster::{AdoptionNote, Person, PersonDetails, Roster, Tenure};
 use platform_spec::{PEOPLE_LEVEL, UserName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

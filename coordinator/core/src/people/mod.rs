@@ -1,6 +1,5 @@
 //! The list of engineers, for the adoption report.
 
 pub(crate) mod commands;
-mod types;
 
-pub use types::*;
+pub use platform_spec::roster::*;

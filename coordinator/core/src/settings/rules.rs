@@ -1,9 +1,9 @@
 //! Validates and sets pools and the policy.
 
 use super::commands::SetPool;
-use crate::costs::validation;
 use crate::idle::check_idle_policy;
 use crate::state::{ApplyResult, Event, State};
+use coordinator_admission::finance_policy;
 use coordinator_admission::runs::{self, priorities, unknown_pool};
 use coordinator_admission::{Rejection, RejectionKind, ensure, releases};
 use platform_spec::{Policy, Pool, ScheduledPrice, is_name};
@@ -173,7 +173,7 @@ impl State {
         })?;
         check_idle_policy(&policy.idle)?;
         priorities::check_classes(policy, &self.tenants)?;
-        validation::check(policy, &self.tenants)?;
+        finance_policy::check(policy, &self.tenants)?;
         releases::check_policy(&policy.serving)?;
         if let Some(image) = &policy.default_image {
             runs::check_image(image)?;

@@ -1,6 +1,6 @@
 //! Manually entered inputs of the adoption report: the engineer roster, and notes on off-platform work.
 
-use platform_spec::{NoteKind, UserName};
+use crate::{NoteKind, UserName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

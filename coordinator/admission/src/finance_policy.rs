@@ -1,7 +1,7 @@
 //! Validates a policy's discounts, cost centres and shared cost.
 
-use coordinator_admission::quotas::TenantTree;
-use coordinator_admission::{Rejection, Selector, ensure, list};
+use crate::quotas::TenantTree;
+use crate::{Rejection, Selector, ensure, list};
 use platform_spec::{Policy, SharedCost, TenantName, is_name};
 
 /// Maximum number of discounts. All of them are scanned each time a run starts.

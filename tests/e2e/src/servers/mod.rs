@@ -1,0 +1,4 @@
+//! Real storage servers that tests start.
+
+pub mod minio;
+pub mod postgres;
