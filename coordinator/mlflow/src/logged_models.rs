@@ -318,10 +318,28 @@ pub async fn finalize(Args(call, new): Args<Finalize>) -> Result<Json<Value>, Ml
     Ok(model_response(&change.await?))
 }
 
+/// Fails if a model version was registered from a logged model, because clients load the version from there.
+async fn check_unregistered(call: &Call, id: &str) -> Result<(), MlflowError> {
+    let model = find(call, id).await?;
+    for (version, tenant, source) in call.app.tracking.versions_mentioning(id).await? {
+        if id_in_uri(&source) == Some(id) || source.starts_with(model.location()) {
+            let version = match call.identity.may_see_named(&tenant) {
+                true => format!("model version {version}"),
+                false => "a model version of another tenant".to_owned(),
+            };
+            return Err(MlflowError::invalid(format!(
+                "logged model {id} is the source of {version}; delete that version first"
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// DELETE logged-models/ID. Deletes a logged model.
 pub async fn delete(Args(call, args): Args<ModelId>) -> Result<Json<Value>, MlflowError> {
     let id = args.model_id;
     call.require_owner(&resource(&call, &id).await?)?;
+    check_unregistered(&call, &id).await?;
     let document = id.clone();
     let remove = move |_, _| Ok((Edits::default().remove(document), ()));
     let removed = call

@@ -4,6 +4,7 @@ use crate::harness::Platform;
 use coordinator_tracking::{
     Author, Database, RunUpdate, Tracking, TrashContent, TrashEntry, TrashOwners,
 };
+use platform_spec::Role;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -56,6 +57,24 @@ async fn stopped_model_is_deleted_and_restored_with_its_alias() {
     assert_eq!(change("restore").await, 200);
     assert_eq!(show().await, before);
 
+    let (_, logged) = mlflow("POST", "logged-models", json!({"experiment_id": "0"})).await;
+    let logged: Value = serde_json::from_str(&logged).unwrap();
+    let id = logged["model"]["info"]["model_id"].as_str().unwrap();
+    let version = json!({"name": "churn", "source": format!("models:/{id}")});
+    assert_eq!(
+        mlflow("POST", "model-versions/create", version).await.0,
+        200
+    );
+    let route = format!("logged-models/{id}");
+    assert_eq!(mlflow("DELETE", &route, json!({})).await.0, 400);
+    assert_eq!(change("delete").await, 200);
+    assert_eq!(mlflow("DELETE", &route, json!({})).await.0, 200);
+
+    let bob = platform.caller("other", "bob", "nlp", Role::Member).await;
+    let create = "/api/2.0/mlflow/registered-models/create";
+    platform.json("POST", create, &bob.secret, &name()).await;
+    assert_eq!(change("restore").await, 409);
+
     // The database numbers the versions of names that cannot be deployed.
     for expected in ["1", "2"] {
         mlflow(
@@ -73,6 +92,43 @@ async fn stopped_model_is_deleted_and_restored_with_its_alias() {
         let purge = json!({"action": "purge", "model": "Free Name"});
         assert_eq!(send("POST", "/v1/trash/models", purge).await.0, 200);
     }
+}
+
+#[tokio::test]
+async fn overwritten_artifact_conflicts_with_a_restore_and_is_purged() {
+    let platform = Platform::start().await;
+    let token = platform.owner_in_nlp().await.secret;
+    let post = async |path: &str, body: Value| platform.json("POST", path, &token, &body).await;
+    let created = post("/api/2.0/mlflow/runs/create", json!({"experiment_id": "0"})).await;
+    let run = created["run"]["info"]["run_id"].as_str().unwrap();
+    let path = format!("/api/2.0/mlflow-artifacts/artifacts/0/{run}/artifacts/key");
+    let put = async |text: &str| {
+        platform
+            .send("PUT", &path, &token, text.to_owned().into())
+            .await
+            .0
+    };
+    let request = |action: &str| json!({"action": action, "run": run, "paths": ["key"]});
+    assert_eq!((put("secret").await, put("clean").await), (200, 200));
+    post("/v1/trash/artifacts", request("delete")).await;
+    assert_eq!(put("newer").await, 200);
+    let restore = request("restore").to_string();
+    let (status, text) = platform
+        .send("POST", "/v1/trash/artifacts", &token, restore.into())
+        .await;
+    assert_eq!(status, 409, "{text}");
+
+    let admin = platform.coordinator.admin_token.clone().unwrap();
+    let secret = "/v1/blobs/2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b";
+    let get = async || {
+        platform
+            .send("GET", secret, &admin, String::new().into())
+            .await
+            .0
+    };
+    assert_eq!(get().await, 200);
+    post("/v1/trash/artifacts", request("purge")).await;
+    assert_eq!(get().await, 404);
 }
 
 #[tokio::test]

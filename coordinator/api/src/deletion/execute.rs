@@ -2,7 +2,7 @@
 
 use super::items::item;
 use super::purge;
-use super::steps::Steps;
+use super::steps::{Steps, restore_error};
 use crate::server::{ApiError, Call};
 use coordinator_tracking::TrashEntry;
 use platform_proto::http::{TrashAction, TrashChanged};
@@ -42,7 +42,10 @@ impl Selection {
         }
         for group in &mut groups {
             if action == TrashAction::Restore {
-                app.tracking.check_restore(group).await?;
+                app.tracking
+                    .check_restore(group)
+                    .await
+                    .map_err(restore_error)?;
             }
             *group = match (action, std::mem::take(group)) {
                 (_, entries) if dry_run => entries,

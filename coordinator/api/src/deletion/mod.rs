@@ -9,6 +9,7 @@ pub(crate) mod expiry;
 pub(crate) mod items;
 mod lookup;
 pub mod models;
+mod overwritten;
 mod purge;
 pub(crate) mod retention;
 pub mod runs;

@@ -1,10 +1,12 @@
 //! Selects the models and versions to delete, restore or purge.
 
 use super::execute::Selection;
-use super::steps::require_upgraded;
+use super::steps::{require_upgraded, restore_error};
 use crate::server::{ApiError, App, Call};
 use axum::Json;
-use coordinator_tracking::{Selector, TrashContent, TrashEntry, TrashKind, TrashOwners};
+use coordinator_tracking::{
+    Selector, TrackingError, TrashContent, TrashEntry, TrashKind, TrashOwners,
+};
 use platform_proto::http::{TrashAction, TrashChanged, TrashModel};
 use platform_spec::Role;
 use serde_json::Value;
@@ -64,6 +66,11 @@ pub async fn apply(call: &Call, request: TrashModel) -> Result<TrashChanged, Api
     let versions: Vec<u64> = entries.iter().filter_map(TrashEntry::version).collect();
     if action != TrashAction::Restore {
         check_stopped(&call.app, &model, &versions, false)?;
+    } else if let Some(current) = Box::pin(registered(call, &model)).await?.pop()
+        && owner_of_model(&current) != entries.last().and_then(owner_of_model)
+    {
+        let message = format!("the name {model:?} now belongs to another user's model");
+        return Err(restore_error(TrackingError::Exists(message)));
     }
     if action == TrashAction::Purge && !dry_run {
         wait_for_replicas(&call.app, &model, &versions).await?;
@@ -74,6 +81,13 @@ pub async fn apply(call: &Call, request: TrashModel) -> Result<TrashChanged, Api
         remains: Vec::new(),
     };
     selection.execute(call, dry_run).await
+}
+
+fn owner_of_model(entry: &TrashEntry) -> Option<&String> {
+    match &entry.content {
+        TrashContent::Version { model_owner, .. } => Some(model_owner),
+        _ => entry.owners.users.first(),
+    }
 }
 
 fn describe(model: &str, version: Option<u64>) -> String {

@@ -1,6 +1,7 @@
 //! Erases trash entries at once from nodes, database and file store, and reports every copy that stays.
 
 use super::lookup::load_run;
+use super::overwritten;
 use super::steps::{ErasedRows, Steps, run_of_logs, submitted_run};
 use crate::server::{ApiError, App};
 use coordinator_core::runs::Run;
@@ -33,8 +34,13 @@ pub(super) async fn limits(app: &App, groups: &[Vec<TrashEntry>]) -> Result<Vec<
         limits.push("name, command line, cost tags and times, in bills and the audit log");
         limits.push("values of --env, in the coordinators' Raft logs and snapshots until those are replaced");
     }
+    limits.push(
+        "overwritten content that the audit log does not list, until garbage collection; \
+         an administrator can force it with: platform storage gc --grace 0s",
+    );
     limits.push("code, models and checkpoints in the caches of nodes, until they are evicted");
     if app.tracking.is_external().await? {
+        limits.push("after a move from SQLite, tracking/tracking.sqlite* in the coordinator's folder, until you delete them");
         limits.push(
             "old rows in PostgreSQL's own files, until VACUUM FULL and until its WAL is recycled",
         );
@@ -98,7 +104,9 @@ async fn erase_rows(
         clear_nodes(steps.app, &run, is_whole_run, deadline, result).await?;
         code = run.spec.source_sha256.clone().filter(|_| is_whole_run);
     }
+    let earlier = overwritten::files(steps.app, &entries).await?;
     let mut rows = steps.erase(entries).await?;
+    rows.files.extend(earlier);
     rows.files.extend(code.map(|sha256| Artifact {
         path: "the code".to_owned(),
         sha256,
@@ -182,6 +190,12 @@ async fn erase_files(
         .iter()
         .filter_map(|(sha256, reason)| Some(format!("{}: {reason}", labels.get(sha256)?)));
     result.remains.splice(0..0, kept);
+    for (sha256, reason) in &erased.protected {
+        result.failures.push(format!(
+            "{}: {reason}; once that has ended, an administrator can erase it with: platform storage gc --grace 0s",
+            labels.get(sha256).unwrap_or(sha256)
+        ));
+    }
     for id in erased.pending_coordinators {
         result.failures.push(format!(
             "coordinator {id} is down; it erases its copies when it is back"

@@ -9,7 +9,7 @@ use crate::tracking::changes::audit_command;
 use coordinator_core::commands::{Command, Deletion};
 use coordinator_core::state::Event;
 use coordinator_services::support::help_requests;
-use coordinator_tracking::{RunUpdate, TrashEntry, TrashKind, check_not_log};
+use coordinator_tracking::{RunUpdate, TrackingError, TrashEntry, TrashKind, check_not_log};
 use platform_spec::tracking::Artifact;
 use platform_spec::{OPERATIONS_LEVEL, RunId};
 
@@ -133,7 +133,10 @@ impl Steps<'_> {
         self.record("restore", Deletion::RestoreRun, &entries)
             .await?;
         let Some(run) = entries.first().filter(|entry| !entry.is_stored()) else {
-            return Ok(tracking.restore_from_trash(entries).await?);
+            return tracking
+                .restore_from_trash(entries)
+                .await
+                .map_err(restore_error);
         };
         // A run has no entry if an MLflow client only marked it, or if its deletion was interrupted.
         if tracking.summary(&run.name).await?.is_some() {
@@ -176,6 +179,15 @@ pub(super) struct ErasedRows {
     pub files: Vec<Artifact>,
     /// Whether a help request held a copy of an erased log.
     pub had_help_copy: bool,
+}
+
+/// Reports as a conflict that something has taken the place of a deleted item.
+pub(super) fn restore_error(error: TrackingError) -> ApiError {
+    match error {
+        TrackingError::Exists(message) => ApiError::new(axum::http::StatusCode::CONFLICT, "conflict", message)
+            .hint("nothing was restored; for your options, see \"Delete and restore\" in docs/deletion.md"),
+        other => other.into(),
+    }
 }
 
 /// Rejects the native requests until every coordinator knows the trash.

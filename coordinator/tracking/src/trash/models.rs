@@ -3,11 +3,39 @@
 use super::entry::{TrashContent, TrashEntry};
 use crate::database::{Transaction, column};
 use crate::documents::{self, Edits};
+use crate::error::TrackingError;
 use crate::registry::{HIGHEST_DELETED, highest_deleted};
+use crate::store::Tracking;
 use serde_json::Value;
 
 const MODEL: &str = "model";
 const VERSION: &str = "model-version";
+
+impl Tracking {
+    /// Returns `NAME/VERSION`, tenant and MLflow source of the registered versions whose metadata contains `id`.
+    pub async fn versions_mentioning(
+        &self,
+        id: &str,
+    ) -> Result<Vec<(String, String, String)>, TrackingError> {
+        let sql = "SELECT d.id, m.tenant, d.body FROM document d JOIN model m ON m.name = d.scope \
+                   WHERE d.kind = $1 AND d.body LIKE '%' || $2 || '%' ORDER BY d.id";
+        let mut snapshot = self.read().await?;
+        let rows: Vec<(String, String, String)> = snapshot
+            .query(sql)
+            .bind(VERSION)
+            .bind(id)
+            .fetch_all()
+            .await?;
+        let mut versions = Vec::with_capacity(rows.len());
+        for (version, tenant, body) in rows {
+            let body: Value =
+                serde_json::from_str(&body).map_err(|error| sqlx::Error::Decode(error.into()))?;
+            let source = body["source"].as_str().unwrap_or_default();
+            versions.push((version, tenant, source.to_owned()));
+        }
+        Ok(versions)
+    }
+}
 
 async fn put(
     transaction: &mut Transaction<'_>,

@@ -120,7 +120,10 @@ pub(super) async fn erase_artifacts(
     transaction: &mut Transaction<'_>,
     run: &str,
 ) -> Result<Vec<Artifact>, sqlx::Error> {
-    let sql = "DELETE FROM artifact WHERE run_id = (SELECT id FROM tracked_run WHERE run = $1 AND deleted_us = 0) \
+    let sql = "WITH trashed AS MATERIALIZED (SELECT body FROM document WHERE kind = 'trash' \
+               AND scope LIKE 'model/%' AND body LIKE '%\"run\":\"' || $1 || '\"%') \
+               DELETE FROM artifact WHERE run_id = (SELECT id FROM tracked_run WHERE run = $1 AND deleted_us = 0) \
+               AND NOT EXISTS (SELECT 1 FROM trashed WHERE body LIKE '%' || artifact.sha256 || '%') \
                AND NOT EXISTS (SELECT 1 FROM model_version v WHERE v.run_id = artifact.run_id \
                AND v.files LIKE '%' || artifact.sha256 || '%') RETURNING path, sha256, size_bytes";
     let rows: Vec<(String, String, i64)> = transaction.query(sql).bind(run).fetch_all().await?;

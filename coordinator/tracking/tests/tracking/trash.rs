@@ -91,6 +91,11 @@ async fn erased_run_keeps_its_model_and_drops_late_records(db: TestDatabase) {
     );
 
     let deleted = delete_oldest_version(&tracking, "churn").await;
+    // Erasing the run leaves the files of a version that can still be restored.
+    let again = vec![entry("run-1", TrashContent::Run { size_bytes })];
+    let again = tracking.move_to_trash(again).await.unwrap();
+    assert_eq!(tracking.erase_from_trash(again).await.unwrap().1, []);
+    assert_eq!(tracking.versions_mentioning("m-1").await.unwrap(), []);
     tracking.restore_from_trash(deleted).await.unwrap();
     assert_eq!(
         tracking.model("churn").await.unwrap().unwrap().versions,

@@ -29,8 +29,10 @@ const MAX_CLOCK_SKEW_US: u64 = 900 * 1_000_000;
 pub struct Erased {
     pub erased: Vec<String>,
     pub bytes: u64,
-    /// The reason why each of the other files stays, by SHA-256. It names nothing of other tenants.
+    /// The reason why each referenced file stays, by SHA-256. It names nothing of other tenants.
     pub kept: BTreeMap<String, String>,
+    /// The reason why each unreferenced file cannot be erased yet, by SHA-256.
+    pub protected: BTreeMap<String, String>,
     /// Unreachable coordinators. They delete their copies when they are back.
     pub pending_coordinators: Vec<u64>,
 }
@@ -235,14 +237,19 @@ impl Collector {
                 for (file, stored) in batch {
                     let reason = match protected.get(file) {
                         Some(Protection::Recent) => "the same content is being uploaded again",
-                        Some(_) => "a run that has not finished has uploaded the same content",
+                        Some(Protection::Run(_)) => {
+                            "a run that has not finished has uploaded the same content"
+                        }
+                        Some(Protection::AwaitingRecord) => {
+                            "a run that has not finished may have uploaded the same content"
+                        }
                         None => {
                             outcome.erased.push(hex(file));
                             outcome.bytes += stored.size_bytes;
                             continue;
                         }
                     };
-                    outcome.kept.insert(hex(file), reason.to_owned());
+                    outcome.protected.insert(hex(file), reason.to_owned());
                 }
             }
             drop(collecting);
