@@ -397,6 +397,14 @@ impl Blobs {
             Ok(Some(bucket)) if size_bytes > PART_BYTES as u64 => {
                 Box::pin(self.move_to(&bucket, &sha256)).await.is_ok()
             }
+            // Left to the background mover, a stream of small files would keep a migration from ever finishing.
+            Ok(Some(bucket)) => {
+                let moving = Box::pin(self.move_to(&bucket, &sha256));
+                matches!(
+                    tokio::time::timeout(SMALL_PUT_TIMEOUT, moving).await,
+                    Ok(Ok(()))
+                )
+            }
             _ => false,
         };
         if !is_moved {
