@@ -17,7 +17,7 @@ use coordinator_services::credentials::secrets::{self, hash_secret};
 use platform_proto::http::{
     AGENT_KEY, AuthorityView, ClusterView, CoordinatorAnnouncement, CoordinatorView,
     FORWARDED_HEADER, JoinAnswer, JoinRequest, JoinTokenCreated, JoinTokenRequest, LeaderRequest,
-    NewCoordinator, RenewalAnswer, RenewalRequest,
+    NewCoordinator, ON_BEHALF_OF, RenewalAnswer, RenewalRequest,
 };
 use platform_spec::{FEATURE_LEVEL, LEADER, NodeName, Role};
 use platform_transport::{CertificateAuthority, Party, Subject};
@@ -353,6 +353,14 @@ pub async fn announce(
     else {
         return Err(ApiError::forbidden("a coordinator certificate is required"));
     };
+    // Followers of earlier releases forward an anonymous request under their own certificate.
+    let is_anonymous =
+        headers.contains_key(FORWARDED_HEADER) && !headers.contains_key(ON_BEHALF_OF);
+    if is_anonymous {
+        return Err(ApiError::forbidden(
+            "an older coordinator forwarded the request without naming its sender",
+        ));
+    }
     let command = Command::SetCoordinator(commands::SetCoordinator {
         id,
         address: announcement.address,
