@@ -329,6 +329,13 @@ pub async fn submit_step(
             identity.tenant
         )));
     }
+    // A reused step stores no reference to its inputs, but later steps of this pipeline may need them.
+    let inputs = request
+        .files
+        .iter()
+        .map(|file| file.sha256.clone())
+        .collect();
+    Box::pin(app.collector.protect_recorded(pipeline, inputs)).await;
     let files_sha256 = match request.files.is_empty() {
         true => None,
         false => Some(
