@@ -56,6 +56,14 @@ impl Tracking {
                 .sum::<u64>()
                 > 1;
             if has_data && marker(&mut copy).await? != Some(source_id(&mut source).await?) {
+                // A move that failed at its last step leaves a copy without a marker, which has fallen behind since.
+                let id = source_id(&mut source).await?;
+                if !id.is_empty() && source_id(&mut copy).await? == id {
+                    return Err(TrackingError::Invalid(format!(
+                        "{target} holds a copy of {current} that may be outdated; use an empty database, or move the \
+                         SQLite folder away if the copy is the newer one"
+                    )));
+                }
                 return Err(TrackingError::Exists(format!(
                     "{target} already has data of a platform; create an empty database"
                 )));

@@ -62,7 +62,7 @@ async fn every_write_during_a_move_arrives_on_postgres() {
     let (_other_source, other) = filled().await;
     let overwrite = other.start_move(target.database()).await;
     assert!(
-        matches!(overwrite, Err(TrackingError::Exists(_))),
+        matches!(overwrite, Err(TrackingError::Invalid(_))),
         "{overwrite:?}"
     );
 }
