@@ -319,10 +319,7 @@ fn mps(facts: &NodeFacts) -> Finding {
             "MPS",
             "installed; enforce GPU shares with `platform agent --mps`",
         ),
-        (false, false) => good(
-            "MPS",
-            "not installed; GPU shares are enforced without it",
-        ),
+        (false, false) => good("MPS", "not installed; GPU shares are enforced without it"),
         (false, true) => degraded(
             "MPS",
             "enabled in the agent's settings, but not installed",

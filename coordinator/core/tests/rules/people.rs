@@ -125,7 +125,7 @@ fn one_invalid_row_rejects_entire_import() {
             })],
             "control characters",
         ),
-        (vec![good; 10_001], "10001 people"),
+        (vec![good; 10_001], "10001 entries"),
     ] {
         let rejection = World::new().reject(import(&people, true));
         assert!(rejection.message.contains(message), "{rejection:?}");

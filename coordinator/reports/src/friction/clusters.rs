@@ -169,13 +169,15 @@ mod tests {
         ]);
         let expected = json!([
             {
-                "cause": "team-tag", "words": "had a missing or invalid team tag", "people": ["ana", "ben", "eve"], "times": 4,
+                "cause": "team-tag", "words": "had a missing or invalid team tag", "description": "had a missing or invalid team tag",
+                "people": ["ana", "ben", "eve"], "times": 4,
                 "commands": [{"name": "platform run", "count": 3}, {"name": "platform deploy", "count": 1}],
                 "next": [{"name": "help.ask", "count": 1}, {"name": "run.submit", "count": 1}],
                 "stuck": ["eve"], "median_us": 200, "longest_us": 300,
             },
             {
-                "cause": "quota", "words": Quota.words(), "people": ["ana"], "times": 9,
+                "cause": "quota", "words": Quota.words(), "description": Quota.words(),
+                "people": ["ana"], "times": 9,
                 "commands": [{"name": "platform run", "count": 9}], "next": [], "stuck": ["ana"],
             },
         ]);

@@ -43,7 +43,8 @@ const VISIBILITY: Step = (
     include_str!("../../migrations/both/0010_visibility.sql"),
 );
 const ARCHIVE: Step = (
-    11, "archive",
+    11,
+    "archive",
     include_str!("../../migrations/both/0011_archive.sql"),
 );
 

@@ -371,7 +371,7 @@ mod tests {
         let left = changed(both.clone(), remove("T4")).unwrap();
         assert_eq!(left.scheduled_prices.len(), 1);
         insta::assert_snapshot!(changed(both, remove("H100")).unwrap_err(), @r"
-        the policy has no price for `H100` from 2027-01-01 UTC
+        the policy has no price for `H100` that takes effect on 2027-01-01 UTC
           allowed: A100 from 2027-01-01 UTC, T4 from 2027-01-01 UTC
         ");
     }
