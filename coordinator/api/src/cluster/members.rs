@@ -356,7 +356,10 @@ pub async fn announce(
     // Followers of earlier releases forward an anonymous request under their own certificate.
     let is_anonymous =
         headers.contains_key(FORWARDED_HEADER) && !headers.contains_key(ON_BEHALF_OF);
-    if is_anonymous {
+    // Such a follower's own announcement looks the same, but keeps its address and names an earlier feature level.
+    let is_change = announcement.feature_level >= platform_spec::OPERATIONS_LEVEL
+        || addresses(&app).get(&id) != Some(&announcement.address);
+    if is_anonymous && is_change {
         return Err(ApiError::forbidden(
             "an older coordinator forwarded the request without naming its sender",
         ));
