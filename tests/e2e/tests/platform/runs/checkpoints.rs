@@ -119,7 +119,7 @@ fn retry_and_resume_from_continue_metric_series() {
     platform.cli(&["tenants", "create", "other"]).expect(0);
     for (source, tenant, error) in [
         (&bare, "default", "has no complete checkpoint"),
-        (&run, "other", "tenant other has no"),
+        (&run, "other", "no such run in tenant other"),
     ] {
         let rejected = platform.cli(&["rerun", &run, "--resume-from", source, "--tenant", tenant]);
         assert!(
