@@ -65,7 +65,7 @@ fn explain_shows_blocking_runs_queue_position_and_suggestions_that_work() {
     );
     assert_eq!(
         estimate["position"],
-        json!({"ahead": 0, "waiting": 2, "turn": 1, "turns": 1})
+        json!({"ahead": 0, "waiting": 2, "turn": 1, "turns": 1, "tenant_position": 1, "waiting_tenants": 1})
     );
     assert_eq!(
         explain(&platform, &behind)["outlook"]["position"]["ahead"],
