@@ -59,8 +59,8 @@ pub struct Queue {
     /// How the pool orders runs, as in `platform pools set`
     #[arg(long, value_name = "ORDER", default_value = "least-attained", value_parser = ["fifo", "shortest-predicted", "least-attained"])]
     pub order: String,
-    /// Wait time after which a run moves to the front of the queue [default: 1d, or 12d for the policy
-    /// `least-attained`]
+    /// Wait time after which a run moves to the front of the queue. The policy `least-attained` uses 12d
+    /// [default: 1d]
     #[arg(long = "age-bound", value_name = "TIME", value_parser = parse::duration_ms)]
     pub age_bound_ms: Option<u64>,
 }

@@ -119,7 +119,7 @@ pub struct Set {
     /// Scopes to request besides openid [default: profile,email,groups,offline_access, if the provider offers them]
     #[arg(long, value_name = "SCOPE,...", value_delimiter = ',')]
     scopes: Option<Vec<String>>,
-    /// OpenID Connect `prompt` parameter for browser logins; '' omits it [default: consent; omitted for Entra ID]
+    /// OpenID Connect `prompt` parameter for browser logins; '' omits it. Entra ID gets none unless given [default: consent]
     #[arg(long, value_name = "PROMPT")]
     prompt: Option<String>,
     /// Claim from which new accounts get their user name [default: preferred_username]

@@ -53,7 +53,7 @@ pub struct Create {
     /// User or service that the token authenticates [default: you]
     #[arg(long, value_name = "USER")]
     user: Option<String>,
-    /// Tenant of the token [default: yours, or `default` if a platform administrator gives --user]
+    /// Tenant of the token. Defaults to yours, unless a platform administrator gives --user [default: default]
     #[arg(long, value_name = "TENANT")]
     tenant: Option<String>,
     /// Role of the token
