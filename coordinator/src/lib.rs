@@ -15,8 +15,9 @@ pub use config::{CoordinatorConfig, DEFAULT_LEASE, LEASE_RANGE};
 pub use error::CoordinatorError;
 pub use local_tokens::{ADMIN_TOKEN_FILE, SERVICE_TOKENS};
 
-use coordinator_admin::cluster::members::bootstrap;
+use coordinator_api::cluster::members::bootstrap;
 use coordinator_api::post_weekly;
+use coordinator_api::routes::router::router;
 use coordinator_api::server::forwarding::Forwarder;
 use coordinator_api::server::{
     App, AppState, LoginLimiter, RecentRejections, SessionCodes, listener,
@@ -24,7 +25,6 @@ use coordinator_api::server::{
 use coordinator_driver::peers::{PeerServer, Peers};
 use coordinator_driver::{DriverConfig, DriverHandle, DriverThread};
 use coordinator_replica::ReplicaConfig;
-use coordinator_routes::router::router;
 use coordinator_services::agents::exec::ExecSessions;
 use coordinator_services::agents::sessions;
 use coordinator_services::archive::Archive;

@@ -82,7 +82,7 @@ pub fn run_locally(printer: &Printer, args: RunArgs) -> Outcome {
 }
 
 pub fn http_reference() -> Result<String, Failure> {
-    Ok(coordinator_routes::reference::reference())
+    Ok(coordinator_api::routes::reference::reference())
 }
 
 /// Runs a server on a multi-threaded runtime.

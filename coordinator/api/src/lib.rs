@@ -3,19 +3,23 @@
 //! Handlers authorize the caller, propose a command or read the state, and convert types. Business rules belong in
 //! `coordinator_admission`, and state changes in `State::apply`.
 //!
-//! Each feature has a folder that builds on `server`, here or in `coordinator-admin`, and `coordinator-routes` lists
-//! the handlers. Request-level tests need a complete coordinator, so they are in `coordinator/tests/api`.
+//! Each feature has a folder that builds on `server` and declares its operations in `routes.rs`.
+//! Request-level tests need a complete coordinator, so they are in `coordinator/tests/api`.
 
+pub mod access;
+mod agents;
+pub mod cluster;
 pub mod costs;
 pub mod datasets;
 pub mod deletion;
+mod monitoring;
 pub mod provisioning;
+pub mod routes;
 pub mod runs;
 pub mod server;
 pub mod serving;
 pub mod support;
 pub mod tracking;
-pub mod workspace_saves;
 pub mod workspaces;
 
 pub use deletion::expiry::expire_deleted;

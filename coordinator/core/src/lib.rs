@@ -6,7 +6,7 @@
 //! [`state`] defines the state and applies log entries; [`commands`] lists the commands. Every other module is one feature.
 //! A feature has those of these files that it needs, and one more for each larger topic:
 //!
-//! - `types.rs`: what is stored, unless that is in `coordinator-types`.
+//! - `types.rs`: what is stored.
 //! - `index.rs`: what is derived from it, and rebuilt after a snapshot is read.
 //! - `rules.rs`: the methods of `State` that query and change it.
 //! - `commands.rs`: its log commands, with their feature levels and audit records.

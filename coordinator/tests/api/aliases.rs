@@ -1,7 +1,7 @@
 //! Deprecated route and JSON field names behave like their replacements.
 
 use crate::harness::Platform;
-use coordinator_routes::table;
+use coordinator_api::routes::table;
 use platform_proto::http::CoordinatorView;
 use serde_json::json;
 

@@ -3,8 +3,8 @@
 
 use super::table::table;
 use crate::harness::{ENV_VALUE, PRIVATE, Platform};
-use coordinator_routes::builder::Access::{Certified, Open};
-use coordinator_routes::table;
+use coordinator_api::routes::table;
+use coordinator_api::server::operations::Access::{Certified, Open};
 use platform_spec::Role::{self, Member, PlatformAdmin, TenantAdmin, Viewer};
 use serde_json::Value;
 use std::collections::BTreeMap;

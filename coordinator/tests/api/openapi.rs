@@ -3,9 +3,9 @@
 use crate::authorization::path_pattern;
 use crate::harness::Platform;
 use axum::http::{Request, header};
-use coordinator_routes::openapi::document;
-use coordinator_routes::reference::reference;
-use coordinator_routes::table;
+use coordinator_api::routes::openapi::document;
+use coordinator_api::routes::reference::reference;
+use coordinator_api::routes::table;
 use http_body_util::Full;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};

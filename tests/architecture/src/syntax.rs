@@ -30,8 +30,6 @@ pub struct Syntax {
     /// All identifiers, and each field access or method call as `receiver.name`.
     pub words: BTreeSet<String>,
     pub(crate) children: Vec<ModDeclaration>,
-    /// Lines of skipped test code, including that of inline modules.
-    pub(crate) test_lines: usize,
 }
 
 /// One leaf of a `use` declaration.
@@ -56,7 +54,6 @@ struct Token {
     /// The token's text, or the opening delimiter of a group. `::` is one token.
     text: String,
     inner: Vec<Token>,
-    span: proc_macro2::Span,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -93,11 +90,8 @@ impl Syntax {
                 ["#", "[", ..] => {
                     let attribute = &tokens[at + 1].inner;
                     if is_cfg_test(attribute) {
-                        let length = element_length(rest);
-                        let last_line = tokens[at + length - 1].span.end().line;
-                        self.test_lines += last_line + 1 - tokens[at].span.start().line;
                         path_attribute = None;
-                        length
+                        element_length(rest)
                     } else {
                         match self::texts(attribute)[..] {
                             ["path", "=", file] => path_attribute = Some(file.replace('"', "")),
@@ -122,7 +116,6 @@ impl Syntax {
                 }
                 ["mod", name, body @ (";" | "{"), ..] => {
                     let inline = (*body == "{").then(|| Self::parse_module(&tokens[at + 2].inner));
-                    self.test_lines += inline.as_ref().map_or(0, |inline| inline.test_lines);
                     self.children.push(ModDeclaration {
                         name: (*name).to_owned(),
                         is_public,
@@ -224,7 +217,6 @@ impl Syntax {
 fn tokens(stream: TokenStream) -> Vec<Token> {
     let mut list: Vec<Token> = Vec::new();
     for tree in stream {
-        let span = tree.span();
         let (text, inner) = match tree {
             TokenTree::Group(group) => {
                 let opening = match group.delimiter() {
@@ -238,7 +230,7 @@ fn tokens(stream: TokenStream) -> Vec<Token> {
         };
         match list.last_mut() {
             Some(last) if text == ":" && last.text == ":" => last.text.push(':'),
-            _ => list.push(Token { text, inner, span }),
+            _ => list.push(Token { text, inner }),
         }
     }
     list

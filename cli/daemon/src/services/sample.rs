@@ -7,7 +7,7 @@ use cli_client::Client;
 use cli_output::Printer;
 use cli_output::failure::{Failure, on_path};
 use coordinator::ADMIN_TOKEN_FILE;
-use coordinator_admin::cluster::demo::require_empty;
+use coordinator_api::cluster::demo::require_empty;
 use coordinator_api::server::{ApiError, App};
 use platform_portable::beneath::remove_folder;
 use platform_proto::http::{DeploymentList, NodeList, SessionCode, Whoami};

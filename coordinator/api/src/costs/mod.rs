@@ -7,4 +7,5 @@ pub mod finance;
 pub mod off_platform;
 pub mod report;
 pub mod revisions;
+pub(crate) mod routes;
 pub mod waste;

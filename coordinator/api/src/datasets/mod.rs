@@ -4,3 +4,4 @@ pub mod deletion;
 pub(crate) mod lineage;
 pub mod registry;
 pub mod resolution;
+pub(crate) mod routes;

@@ -12,6 +12,7 @@ pub mod models;
 mod overwritten;
 mod purge;
 pub mod retention;
+pub(crate) mod routes;
 pub mod runs;
 mod sharing;
 mod steps;

@@ -4,3 +4,4 @@ pub mod convert;
 pub mod ephemeral;
 pub mod files;
 pub mod jobs;
+pub(crate) mod routes;

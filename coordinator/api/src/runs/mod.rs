@@ -15,6 +15,7 @@ pub mod outputs;
 pub mod pipelines;
 pub mod provenance;
 pub mod queue;
+pub(crate) mod routes;
 pub mod schedules;
 pub mod search;
 mod start_estimates;

@@ -12,6 +12,7 @@ mod identity;
 pub mod listener;
 pub mod login_tickets;
 pub mod media_types;
+pub mod operations;
 pub mod params;
 pub mod paths;
 mod rejections;

@@ -5,5 +5,6 @@ pub mod deployments;
 pub mod gateways;
 pub mod llm;
 mod rollback;
+pub(crate) mod routes;
 mod services;
 pub mod token_usage;

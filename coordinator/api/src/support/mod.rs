@@ -9,3 +9,4 @@ mod forget;
 pub mod friction;
 pub mod help;
 pub mod people;
+pub(crate) mod routes;

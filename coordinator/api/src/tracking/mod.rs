@@ -8,5 +8,7 @@ pub mod handlers;
 pub(crate) mod pending_uploads;
 pub mod permissions;
 pub mod ranges;
+pub(crate) mod routes;
+pub mod saved_views;
 mod storage_quota;
 pub mod visibility;

@@ -1,7 +1,7 @@
 //! Audit entries for changes to the tracking database, whose content is not part of the replicated state.
 
+use super::record::Record;
 use crate::state::{ApplyResult, CommandHandler, Event, State};
-use coordinator_types::audit::Record;
 use platform_spec::INTEGRITY_LEVEL;
 use serde::{Deserialize, Serialize};
 

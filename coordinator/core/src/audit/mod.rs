@@ -2,5 +2,6 @@
 
 pub(crate) mod commands;
 pub(crate) mod legacy;
+mod record;
 
-pub use coordinator_types::audit::*;
+pub use record::*;

@@ -1,8 +1,8 @@
 //! Keeps the charges of archived runs and of node overhead, so that a budget that is set or recounted later includes them.
 
+use super::{Budget, BudgetPeriod, BudgetScope};
 use crate::state::State;
 use coordinator_admission::quotas::tenant_and_ancestors;
-use coordinator_types::budgets::{Budget, BudgetPeriod, BudgetScope};
 use platform_spec::LedgerRow;
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! Commands that set and remove budgets.
 
+use super::Budget;
 use crate::audit::Record;
 use crate::state::{ApplyResult, CommandHandler, Event, State};
-use coordinator_types::budgets::Budget;
 use serde::{Deserialize, Serialize};
 
 /// Create or replace a budget. `apply` sets `created_us`.

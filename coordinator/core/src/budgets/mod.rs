@@ -3,5 +3,7 @@
 mod archived;
 pub(crate) mod commands;
 mod rules;
+mod types;
+mod validation;
 
-pub use coordinator_types::budgets::*;
+pub use types::*;

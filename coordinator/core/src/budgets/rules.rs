@@ -4,14 +4,14 @@
 //! recomputed only when the budget is set, a tenant changes parent or the time zone changes. Timed events (warning,
 //! exhaustion, end of period) are indexed by due time and processed once.
 
+use super::{
+    Budget, BudgetAccount, BudgetEvent, BudgetMeter, BudgetScope, charge_micro, validation,
+};
 use crate::audit::Record;
 use crate::runs::{Run, RunPhase};
 use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::quotas::tenant_and_ancestors;
 use coordinator_admission::{Rejection, RejectionKind};
-use coordinator_types::budgets::{
-    Budget, BudgetAccount, BudgetEvent, BudgetMeter, BudgetScope, charge_micro, validation,
-};
 use platform_spec::{LedgerRow, RankKey, RunId, TenantName, WorkloadSpec};
 use std::collections::BTreeMap;
 

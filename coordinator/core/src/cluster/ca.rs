@@ -1,8 +1,8 @@
 //! Rotation of the certificate authority (CA). The log carries the new CA to every coordinator.
 
+use super::types::RotatedCa;
 use crate::state::{ApplyResult, CommandHandler, Event, State};
 use coordinator_admission::{Rejection, RejectionKind};
-use coordinator_types::cluster::RotatedCa;
 use platform_spec::{NodeName, OPERATIONS_LEVEL};
 use serde::{Deserialize, Serialize};
 

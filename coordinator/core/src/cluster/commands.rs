@@ -1,8 +1,8 @@
 //! Commands for cluster membership and credentials.
 
+use super::types::JoinToken;
 use crate::audit::Record;
 use crate::state::{ApplyResult, CommandHandler, Event, State};
-use coordinator_types::cluster::JoinToken;
 use platform_spec::{NodeName, RULES_LEVEL};
 use serde::{Deserialize, Serialize};
 

@@ -5,6 +5,7 @@ pub(crate) mod ca;
 pub(crate) mod commands;
 mod rules;
 pub(crate) mod storage;
+mod types;
 
-pub use coordinator_types::cluster::*;
 pub use rules::check_address;
+pub use types::*;

@@ -1,10 +1,10 @@
 //! Cluster membership: addresses, feature levels and credentials. Raft decides which coordinators vote.
 
-use crate::state::{ApplyResult, Event, State};
-use coordinator_admission::{Rejection, RejectionKind};
-use coordinator_types::cluster::{
+use super::types::{
     Cluster, Coordinator, CredentialHolder, JoinToken, Joiner, MAX_JOIN_TOKEN_TTL_US,
 };
+use crate::state::{ApplyResult, Event, State};
+use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{Epoch, NodeName};
 
 /// Maximum length of `HOST:PORT`, enough for a host name of 253 characters.

@@ -3,8 +3,8 @@
 //! That is start-up, the time between runs and after the last one, and the unused rest of a GPU. A meter is stored
 //! apart from its node, because the node leaves before the host reports when the job ended.
 
+use super::{grant_rows, row_template};
 use crate::runs::{DeviceGrant, Run};
-use coordinator_types::costs::{grant_rows, row_template};
 use platform_spec::provisioning::{JobState, JobStatus};
 use platform_spec::{LedgerRow, NodeName, PoolName, WorkloadSpec};
 use serde::{Deserialize, Serialize};

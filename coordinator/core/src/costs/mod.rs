@@ -1,10 +1,17 @@
 //! Prices, ledger rows and wasted GPU time.
 
+mod charges;
 mod clock_jumps;
+mod history;
+mod ledger;
 mod meters;
 mod overhead;
 mod prices;
 mod rules;
+mod waste;
 
-pub use coordinator_types::costs::*;
+pub use charges::*;
+pub use history::*;
+pub use ledger::*;
 pub(crate) use meters::NodeMeter;
+pub use waste::*;

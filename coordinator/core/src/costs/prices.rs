@@ -1,10 +1,10 @@
 //! The charges for devices in use: their start, their ledger rows so far, and changes of their prices.
 
+use super::run_open_rows;
 use crate::nodes::Node;
 use crate::runs::Rank;
 use crate::state::State;
 use coordinator_admission::{Rejection, discount_percent};
-use coordinator_types::costs::run_open_rows;
 use platform_spec::{LedgerRow, Policy, RankPhase, RunId, ScheduledPrice};
 
 /// Maximum scheduled price changes, enough for a few changes a year to a few dozen GPU models.

@@ -1,8 +1,8 @@
 //! Records changes to prices, devices and chargeback rules, so that reports for past months never change.
 
+use super::{ChargebackRules, FinanceHistory, NodeDevices, PriceList};
 use crate::nodes::Node;
 use crate::state::{Event, State};
-use coordinator_types::costs::{ChargebackRules, FinanceHistory, NodeDevices, PriceList};
 use platform_spec::{NodeName, PEOPLE_LEVEL};
 use std::collections::BTreeMap;
 

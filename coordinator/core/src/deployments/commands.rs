@@ -1,9 +1,9 @@
 //! Commands for deployments and releases.
 
+use super::types::{AccuracyDrop, ApprovalDecision};
 use crate::audit::{Record, release_subject};
 use crate::state::{ApplyResult, CommandHandler, Event, State};
 use coordinator_admission::releases::DeployRequest;
-use coordinator_types::deployments::{AccuracyDrop, ApprovalDecision};
 use platform_spec::{
     DEPLOYMENTS_LEVEL, HEALTH_LEVEL, INTEGRITY_LEVEL, MEASURED_MEMORY_LEVEL, ModelName,
     PIPELINES_LEVEL, Role, SERVICES_LEVEL, TenantName, UserName,

@@ -6,6 +6,7 @@ mod rules;
 mod services;
 mod spread;
 pub(crate) mod token_limits;
+mod types;
 
-pub use coordinator_types::deployments::*;
 pub use rules::*;
+pub use types::*;

@@ -4,12 +4,12 @@
 //! so the next entry completes any work that a leader failure interrupted.
 
 use super::rules::changed;
+use super::types::{CANARY_WEIGHTS_PERCENT, Deployment, Release, ReleasePhase};
 use crate::audit::{self, Record};
 use crate::nodes::NodeCondition;
 use crate::runs::{Cancellation, Rank, RankEnd, Run, RunOutcome, RunPhase, StopReason};
 use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::releases::Goal;
-use coordinator_types::deployments::{CANARY_WEIGHTS_PERCENT, Deployment, Release, ReleasePhase};
 use platform_spec::{ModelName, PROVISIONING_LEVEL, RunId, TenantName, WorkloadSpec, duration};
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -3,12 +3,10 @@
 //! A release's spec is fixed at admission, so an approval covers exactly the spec that all replicas use.
 
 use super::services::supersede_rollouts;
+use super::types::{AccuracyDrop, Approval, ApprovalDecision, Deployment, Release, ReleasePhase};
 use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::releases::{self, AdmittedRelease, DeployRequest, Goal};
 use coordinator_admission::{Rejection, RejectionKind};
-use coordinator_types::deployments::{
-    AccuracyDrop, Approval, ApprovalDecision, Deployment, Release, ReleasePhase,
-};
 use platform_spec::{ModelName, Role, TenantName, UserName, has_tenant, may_be_same_actor};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

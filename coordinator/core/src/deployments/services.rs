@@ -3,10 +3,10 @@
 //! A service shares its version numbers with the registered model of the same name. So one deployment can move between
 //! the model server and an engine by canary and rollback.
 
+use super::types::{Deployment, ReleasePhase};
 use crate::state::State;
 use coordinator_admission::releases::{DeployRequest, Goal};
 use coordinator_admission::{Rejection, RejectionKind};
-use coordinator_types::deployments::{Deployment, ReleasePhase};
 use platform_spec::{ModelName, TenantName};
 
 impl State {

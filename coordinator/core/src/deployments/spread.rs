@@ -1,10 +1,10 @@
 //! Spreads a release's replicas across nodes and racks when scaling up and down.
 
+use super::types::Release;
 use crate::placement::Placement;
 use crate::runs::Run;
 use crate::state::State;
 use coordinator_admission::NodeDescription;
-use coordinator_types::deployments::Release;
 use platform_spec::{INTEGRITY_LEVEL, ModelName, RunId, ServingRole};
 use std::collections::BTreeSet;
 

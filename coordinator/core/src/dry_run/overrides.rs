@@ -1,8 +1,8 @@
 //! What-if changes to queued runs and pools. Use only on a copy of the replicated state.
 
+use crate::prefetch::PrefetchStep;
 use crate::runs::RunPhase;
 use crate::state::State;
-use coordinator_types::prefetch::PrefetchStep;
 use platform_spec::{RunId, WorkloadSpec};
 use std::sync::Arc;
 

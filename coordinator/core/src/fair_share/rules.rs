@@ -2,9 +2,9 @@
 //!
 //! The averages are stored in snapshots, because they cannot be derived from active runs. A missing entry means 0.
 
+use super::types::{RecentUse, RecentUseByPool};
 use crate::state::State;
 use coordinator_admission::quotas::tenant_and_ancestors;
-use coordinator_types::fair_share::{RecentUse, RecentUseByPool};
 use platform_spec::{PoolName, TenantName};
 
 /// Rounding error allowed when comparing a tenant's average GPU use with the sum of its children's averages.

@@ -1,10 +1,10 @@
 //! Applies the health policy to reported faults, and handles manual quarantine.
 
+use super::types::{KnownFault, MAX_FAULTS, merge_faults};
 use crate::nodes::NodeCondition;
 use crate::runs::StopReason;
 use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::{Rejection, RejectionKind};
-use coordinator_types::health::{KnownFault, MAX_FAULTS, merge_faults};
 use platform_spec::{DeviceId, Fault, FaultResponse, NodeName, RunId};
 use std::collections::BTreeSet;
 

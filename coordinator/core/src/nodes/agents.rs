@@ -4,9 +4,9 @@
 //! operator can let another agent take the name, by giving up the node or issuing a join token. The takeover waits
 //! until the node has no allocations, because the old agent may keep its runs going until its lease expires.
 
+use super::types::{AgentIdentity, BoundAgent};
 use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::{Rejection, RejectionKind};
-use coordinator_types::nodes::{AgentIdentity, BoundAgent};
 use platform_spec::NodeName;
 
 impl State {

@@ -4,9 +4,9 @@
 //! [`State::mark_end_time_changed`]. [`State::violations`] verifies the index against a full scan.
 
 use super::index::Capacity;
+use super::types::Node;
 use crate::state::State;
 use coordinator_admission::NodeShapes;
-use coordinator_types::nodes::Node;
 use platform_spec::{NodeName, PoolName, RunId};
 use std::collections::BTreeMap;
 

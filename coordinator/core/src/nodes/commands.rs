@@ -1,9 +1,9 @@
 //! Commands that register and manage nodes.
 
+use super::types::AgentIdentity;
 use crate::audit::Record;
 use crate::state::{ApplyResult, CommandHandler, Event, State};
 use coordinator_admission::NodeDescription;
-use coordinator_types::nodes::AgentIdentity;
 use platform_spec::{
     ACTUAL_END_TIME_LEVEL, AGENT_KEYS_LEVEL, Epoch, GANG_NETWORKS_LEVEL, LOCALITY_LEVEL, NodeName,
 };

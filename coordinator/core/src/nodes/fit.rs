@@ -1,7 +1,7 @@
 //! Checks whether a rank (the part of a run on one node) fits in a node's free capacity.
 
+use super::types::Node;
 use coordinator_admission::runs::{Shortfall, fits};
-use coordinator_types::nodes::Node;
 use platform_spec::RankDemand;
 
 /// Checks that `demand` fits in the node's free capacity, regardless of whether the node is cordoned or lost.

@@ -1,7 +1,7 @@
 //! Keeps running totals of each pool's GPU capacity, and of how much of it is unallocated.
 
+use super::types::Node;
 use coordinator_admission::{NodeDescription, NodeShapes};
-use coordinator_types::nodes::Node;
 use platform_spec::{NodeName, PoolName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

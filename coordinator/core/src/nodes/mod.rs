@@ -8,9 +8,10 @@ mod first_node;
 mod fit;
 mod index;
 mod rules;
+mod types;
 mod unsent;
 
-pub use coordinator_types::nodes::*;
 pub use fit::*;
 pub(crate) use index::*;
 pub use rules::*;
+pub use types::*;

@@ -1,9 +1,9 @@
 //! Registers, cordons and drains nodes, and handles their loss.
 
+use super::types::{DeviceGrants, Node, NodeCondition};
 use crate::runs::{EndKind, RankEnd, StopReason};
 use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::{NodeDescription, Rejection, RejectionKind};
-use coordinator_types::nodes::{DeviceGrants, Node, NodeCondition};
 use platform_spec::{DeviceId, NodeName, Pool, RankKey};
 
 /// Maximum milli-CPUs or MiB that a node may report. Low enough that cluster-wide sums cannot overflow.

@@ -1,12 +1,12 @@
 //! Commands for notification channels, settings and delivery. URLs, secrets and message text are not audited.
 
-use crate::audit::Record;
-use crate::state::{ApplyResult, CommandHandler, Event, State};
-use coordinator_admission::{Rejection, RejectionKind};
-use coordinator_types::notifications::{
+use super::types::{
     Audience, Channel, ChannelKey, ChannelQueue, ChannelTarget, DeliveryFailure, GiveUp,
     MailSettings, Notice, Topic,
 };
+use crate::audit::Record;
+use crate::state::{ApplyResult, CommandHandler, Event, State};
+use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{DAY_US, OPERATIONS_LEVEL, PEOPLE_LEVEL, is_name};
 use serde::{Deserialize, Serialize};
 

@@ -3,14 +3,12 @@
 //! A notice is queued by the log entry that causes it, so a crash cannot lose it. A user's channel receives only what
 //! that user may read through the API at that time.
 
+use super::types::{Audience, ChannelOwner, Notice, Notifications, Topic, truncate_with_ellipsis};
 use crate::audit;
 use crate::budgets::{BudgetScope, validation};
 use crate::runs::{Run, RunOutcome, RunPhase};
 use crate::state::{Event, State};
 use coordinator_admission::quotas::tenant_and_ancestors;
-use coordinator_types::notifications::{
-    Audience, ChannelOwner, Notice, Notifications, Topic, truncate_with_ellipsis,
-};
 use platform_spec::{ArrayId, ModelName, NodeName, Role, TenantName, utc_text};
 use std::collections::BTreeMap;
 

@@ -1,10 +1,10 @@
 //! Commands issued by a running pipeline.
 
+use super::types::{ModelDecision, Step, full_key};
 use crate::audit::{Record, release_subject};
 use crate::deployments::{Release, ReleasePhase};
 use crate::state::{ApplyResult, CommandHandler, Event, State};
 use coordinator_admission::{Rejection, ensure};
-use coordinator_types::pipelines::{ModelDecision, Step, full_key};
 use platform_spec::{
     DataSource, INTEGRITY_LEVEL, LaunchOptions, ModelName, PIPELINE_TAG, PIPELINES_LEVEL, PoolName,
     RunId, STEP_TAG, StepOptions, WorkloadSpec, check_function_name,

@@ -3,10 +3,10 @@
 //! A step can reuse any of the tenant's runs with the same cache key. The pipeline checks those runs' inputs and picks
 //! one. If the pipeline has already used one of them, it gets the same run again, which lets it resume after a crash.
 
+use super::types::{Pipelines, can_succeed, full_key};
 use crate::runs::{Run, RunPhase};
 use crate::state::{Event, State};
 use coordinator_admission::{Rejection, RejectionKind};
-use coordinator_types::pipelines::{Pipelines, can_succeed, full_key};
 use platform_spec::{LEADER, RunId, TenantName};
 use std::collections::BTreeSet;
 

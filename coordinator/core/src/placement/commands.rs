@@ -1,8 +1,8 @@
 //! Commands that carry a scheduler's plan.
 
+use super::types::{Placement, Preemption};
 use crate::audit::Record;
 use crate::state::{ApplyResult, CommandHandler, Event, State};
-use coordinator_types::placement::{Placement, Preemption};
 use platform_spec::TIME_SHARING_LEVEL;
 use serde::{Deserialize, Serialize};
 

@@ -5,8 +5,9 @@ mod index;
 mod locality;
 mod preemption;
 mod rules;
+mod types;
 
-pub use coordinator_types::placement::*;
 pub(crate) use index::*;
 pub use locality::*;
 pub use rules::*;
+pub use types::*;

@@ -1,10 +1,10 @@
 //! Applies planned preemptions, after rechecking that each is allowed and that the run to stop has run long enough.
 
+use super::types::Preemption;
 use crate::nodes::fits_now;
 use crate::runs::{Run, RunPhase, StopReason};
 use crate::state::{Event, State};
 use coordinator_admission::quotas::QuotaDimension;
-use coordinator_types::placement::Preemption;
 use platform_spec::{CHECKPOINTS_LEVEL, NodeName, RankDemand, RunId, TenantName};
 use std::cmp::Ordering;
 

@@ -1,12 +1,12 @@
 //! Allocates devices to runs, and frees them. No other module changes allocations.
 
+use super::types::{Placement, RankPlacement};
 use crate::costs;
 use crate::nodes::fits_now;
 use crate::quotas::by_model;
 use crate::runs::{Attempt, DeviceGrant, EndKind, Rank, RankEnd, RunPhase, StopReason};
 use crate::state::{Event, State, index_preemptible};
 use coordinator_admission::discount_percent;
-use coordinator_types::placement::{Placement, RankPlacement};
 use core::net::IpAddr;
 use platform_spec::{
     Epoch, Exception, Grant, OutboxBody, PoolName, RankDemand, RankKey, RankPhase, RunId,

@@ -1,9 +1,9 @@
 //! Commands that record the nodes' data caches and the scheduler's prefetch decisions.
 
+use super::types::{DataCache, PrefetchStep};
 use crate::audit::Record;
 use crate::nodes::unknown_node;
 use crate::state::{ApplyResult, CommandHandler, Event, State};
-use coordinator_types::prefetch::{DataCache, PrefetchStep};
 use platform_spec::{DATASETS_LEVEL, NodeName, RunId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

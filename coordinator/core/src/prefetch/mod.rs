@@ -2,5 +2,6 @@
 
 pub(crate) mod commands;
 mod rules;
+mod types;
 
-pub use coordinator_types::prefetch::*;
+pub use types::*;

@@ -1,9 +1,9 @@
 //! Starts and ends a run's wait for its data sets. The scheduler chooses the nodes that fetch them.
 
+use super::types::{PrefetchStep, RunData};
 use crate::nodes::{Node, fits_now};
 use crate::runs::{EndKind, RankEnd, Run, RunOutcome, RunPhase};
 use crate::state::{Event, State};
-use coordinator_types::prefetch::{PrefetchStep, RunData};
 use platform_spec::{RunId, TenantName, WorkloadSpec};
 use std::collections::BTreeSet;
 

@@ -1,11 +1,11 @@
 //! Keeps each job and its nodes consistent with the job's run, the host's reports and the time.
 
 use super::commands::ReportJobs;
+use super::types::Job;
 use crate::nodes::{Node, NodeCondition};
+use crate::notifications::truncate_with_ellipsis;
 use crate::runs::{Attempt, EndKind, RankEnd, Run, RunPhase, StopReason};
 use crate::state::{Event, State};
-use coordinator_types::notifications::truncate_with_ellipsis;
-use coordinator_types::provisioning::Job;
 use platform_spec::provisioning::{JobState, JobStatus};
 use platform_spec::{NodeName, PoolName};
 use std::collections::BTreeSet;

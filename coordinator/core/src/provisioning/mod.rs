@@ -15,5 +15,6 @@ mod invariants;
 mod jobs;
 mod placement;
 mod pools;
+mod types;
 
-pub use coordinator_types::provisioning::*;
+pub use types::*;

@@ -1,12 +1,12 @@
 //! Places runs in provisioned pools: on an idle job that fits, or else on a new job.
 
 use super::pools::placeholder_device;
+use super::types::{Job, JobRequest};
 use crate::nodes::Node;
 use crate::placement::{Placement, RankPlacement};
+use crate::prefetch::with_runtime_variant;
 use crate::runs::{Rank, Run};
 use crate::state::State;
-use coordinator_types::prefetch::with_runtime_variant;
-use coordinator_types::provisioning::{Job, JobRequest};
 use platform_spec::provisioning::{JobState, JobStatus};
 use platform_spec::{PoolName, RankDemand, WorkloadSpec};
 

@@ -1,5 +1,6 @@
 //! Creates and resizes provisioned pools, and adds and removes their nodes.
 
+use super::types::{MAX_PROVISIONED_NODES, ProvisionedNode, ProvisionedPool};
 use crate::cluster::{CredentialHolder, Joiner};
 use crate::nodes::{MAX_CAPACITY, Node};
 use crate::settings::commands::SetPool;
@@ -7,7 +8,6 @@ use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::{
     DeviceDescription, DeviceTopology, NodeDescription, Rejection, RejectionKind, ensure,
 };
-use coordinator_types::provisioning::{MAX_PROVISIONED_NODES, ProvisionedNode, ProvisionedPool};
 use platform_spec::provisioning::Provisioning;
 use platform_spec::{DeviceId, NodeName, PoolName};
 use std::collections::BTreeMap;

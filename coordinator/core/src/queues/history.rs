@@ -3,8 +3,8 @@
 //! A prediction uses the user's narrowest group with enough samples: same model (or name) and GPU count, then same
 //! model or name, then all runs. Integer milliseconds and LRU eviction keep the history deterministic and bounded.
 
+use super::RecentDurations;
 use crate::runs::{EndKind, Run, RunOutcome};
-use coordinator_types::queues::RecentDurations;
 use platform_spec::{UserName, WorkloadSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,8 +6,8 @@
 //! The index is derived, and [`crate::state::State::reindex`] rebuilds it.
 
 use super::types::QueuePosition;
+use crate::prefetch::with_runtime_variant;
 use crate::runs::Run;
-use coordinator_types::prefetch::with_runtime_variant;
 use platform_spec::{PoolName, RankDemand, RunId, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
 

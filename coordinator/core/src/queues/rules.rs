@@ -4,10 +4,10 @@
 
 use super::index::QueueEntry;
 use super::types::QueuePosition;
+use super::{AgeBound, WaitTime};
+use super::{LevelSchedule, OVERDUE, level_of};
 use crate::runs::Run;
 use crate::state::State;
-use coordinator_types::queues::{AgeBound, WaitTime};
-use coordinator_types::queues::{LevelSchedule, OVERDUE, level_of};
 use platform_spec::{
     Pool, PoolName, PoolOrder, RunId, TIME_SHARING_LEVEL, TenantName, UserName, WorkloadSpec,
 };

@@ -28,7 +28,7 @@ impl QueuePosition {
         self.run
     }
 
-    /// Returns the run's queue tier. Lower tiers go first, starting with [`coordinator_types::queues::OVERDUE`].
+    /// Returns the run's queue tier. Lower tiers go first, starting with [`super::OVERDUE`].
     pub fn level(self) -> u32 {
         self.level
     }

@@ -1,8 +1,8 @@
 //! Commands by which users control runs and agents report on them.
 
+use super::RankEnd;
 use crate::audit::{Record, spec_record};
 use crate::state::{ApplyResult, CommandHandler, Event, State};
-use coordinator_types::runs::RankEnd;
 use platform_spec::{
     ACTUAL_END_TIME_LEVEL, Epoch, HEALTH_LEVEL, NodeName, RESULTS_LEVEL, RankKey, RankPhase, Role,
     RunId, TenantName, UserName, WorkloadSpec,

@@ -1,9 +1,12 @@
 //! The life cycle of runs and their attempts.
 
 pub(crate) mod commands;
+mod lifecycle;
+mod messages;
 mod reports;
 mod rules;
+mod run;
 
-pub use coordinator_types::runs::*;
 pub use reports::*;
 pub(crate) use rules::*;
+pub use run::*;

@@ -1,9 +1,9 @@
 //! Applies agents' status reports about ranks. Reports from an outdated attempt (a stale epoch) change nothing.
 
 use super::commands::RankReport;
+use super::{EndKind, Rank, RankEnd};
 use crate::nodes::NodeCondition;
 use crate::state::{Event, State};
-use coordinator_types::runs::{EndKind, Rank, RankEnd};
 use platform_spec::{NodeName, RankPhase};
 
 /// A node is cordoned after causing this many launch failures in a row, so that it cannot fail every queued run.

@@ -1,11 +1,11 @@
 //! Submits, cancels, requeues and ends runs.
 
+use super::{
+    Attempt, Cancellation, EndKind, MAX_LOSSES, RankEnd, Run, RunOutcome, RunPhase, StopReason,
+};
 use crate::state::{ApplyResult, Event, State, index_preemptible};
 use coordinator_admission::runs::{self, AdmittedRun};
 use coordinator_admission::{Rejection, RejectionKind};
-use coordinator_types::runs::{
-    Attempt, Cancellation, EndKind, MAX_LOSSES, RankEnd, Run, RunOutcome, RunPhase, StopReason,
-};
 use platform_spec::{
     ArrayElement, CHECKPOINTS_LEVEL, RankPhase, Role, RunId, Submission, TenantName, UserName,
     WorkloadSpec, has_tenant,

@@ -3,12 +3,12 @@
 //! Each leader command carries the state that the leader observed and is a no-op if that state is stale. It is
 //! therefore safe to propose a command twice, or from two leaders.
 
+use super::types::{
+    DataCheck, Schedule, ScheduleKey, SchedulePause, ScheduledData, ScheduledStart,
+};
 use crate::audit::{Record, spec_record};
 use crate::state::{ApplyResult, CommandHandler, Event, State};
 use coordinator_admission::{Rejection, RejectionKind, ensure};
-use coordinator_types::schedules::{
-    DataCheck, Schedule, ScheduleKey, SchedulePause, ScheduledData, ScheduledStart,
-};
 use platform_spec::{
     DATASETS_LEVEL, INTEGRITY_LEVEL, LEADER, Missed, ModelName, Overlap, PEOPLE_LEVEL,
     PIPELINES_LEVEL, Role, RunId, TenantName, Triggers, UserName, WorkloadSpec,

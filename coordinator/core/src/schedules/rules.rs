@@ -3,10 +3,10 @@
 //! A trigger only adds a start to the schedule's queue. The leader then proposes that start as a separate command, so
 //! each run gets an audit entry and a leader change neither repeats nor loses a start.
 
+use super::types::{Schedule, ScheduleKey, ScheduledStart};
 use crate::runs::{RunOutcome, RunPhase};
 use crate::state::State;
 use coordinator_admission::Rejection;
-use coordinator_types::schedules::{Schedule, ScheduleKey, ScheduledStart};
 use platform_spec::{LEADER, ModelName, PEOPLE_LEVEL, Role, RunId, TenantName, UserName};
 use std::collections::BTreeMap;
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod commands;
 mod rules;
+mod types;
 
-pub use coordinator_types::secrets::*;
 pub use rules::*;
+pub use types::*;

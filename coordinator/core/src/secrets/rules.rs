@@ -1,8 +1,8 @@
 //! Stores tenant secrets, validates the secrets that runs request, and resolves them for ranks.
 
+use super::types::{MAX_SECRET_BYTES, SECRET_NAME_GRAMMAR, Secret, is_secret_name};
 use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::{Rejection, RejectionKind};
-use coordinator_types::secrets::{MAX_SECRET_BYTES, SECRET_NAME_GRAMMAR, Secret, is_secret_name};
 use platform_spec::{Epoch, NodeName, RankKey, RankPhase, TenantName};
 
 /// Maximum secrets per tenant.

@@ -1,9 +1,9 @@
 //! Applies one log entry: timers, idempotency, the command, its consequences and the audit entry.
 
 use super::data::State;
+use super::event::Event;
 use crate::audit::{self, legacy};
 use crate::commands::Entry;
-use coordinator_types::events::Event;
 use platform_spec::{PROVISIONING_LEVEL, without_tenant};
 
 /// How long responses are cached by idempotency key. An offline client may retry for hours.

@@ -1,6 +1,7 @@
 //! Defines the coordinator's replicated state, with its accessors and its encoding.
 
 use super::derived::DerivedIndexes;
+use super::event::Event;
 use crate::access::Token;
 use crate::archive::ArchiveSummary;
 use crate::arrays::Array;
@@ -22,10 +23,9 @@ use crate::schedules::Schedules;
 use crate::secrets::Secrets;
 use crate::sso::SsoDirectory;
 use crate::support::Support;
+use crate::workspaces::Workspace;
 use coordinator_admission::quotas::{Tenant, TenantTree};
 use coordinator_admission::{AdmissionContext, Rejection, RejectionKind};
-use coordinator_types::events::Event;
-use coordinator_types::workspaces::Workspace;
 use platform_spec::storage::StorageState;
 use platform_spec::volumes::Volume;
 use platform_spec::{

@@ -1,9 +1,9 @@
 //! The trait that every command implements.
 
 use super::data::State;
+use super::event::Event;
 use crate::audit::Record;
 use coordinator_admission::Rejection;
-use coordinator_types::events::Event;
 
 /// Applies a command to the state and describes it for the audit log.
 pub(crate) trait CommandHandler {

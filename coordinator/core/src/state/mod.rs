@@ -7,13 +7,14 @@
 mod apply;
 mod data;
 mod derived;
+mod event;
 mod handler;
 mod invariants;
 mod reindex;
 
 pub use apply::*;
-pub use coordinator_types::events::*;
 pub use data::*;
 pub use derived::*;
+pub use event::*;
 pub(crate) use handler::*;
 pub use invariants::*;

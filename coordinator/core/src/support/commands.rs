@@ -2,10 +2,10 @@
 //!
 //! Request texts and friction counts are in the tracking store. The state only numbers and audits requests.
 
+use super::types::Support;
 use crate::audit::Record;
 use crate::state::{ApplyResult, CommandHandler, Event, State};
 use coordinator_admission::{Rejection, RejectionKind};
-use coordinator_types::support::Support;
 use platform_spec::{CalendarEntry, PEOPLE_LEVEL, RunId, UserName};
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,6 @@
 //! User support: onboarding buddies (volunteers who help new users), the calendar and help requests.
 
 pub(crate) mod commands;
+mod types;
 
-pub use coordinator_types::support::*;
+pub use types::*;

@@ -1,9 +1,9 @@
 //! Commands that start and delete workspaces. A stop is the cancellation of the workspace's run.
 
+use super::types::{Workspace, check_settings};
 use crate::audit::{Record, spec_record};
 use crate::state::{ApplyResult, CommandHandler, Event, State};
 use coordinator_admission::{Rejection, RejectionKind};
-use coordinator_types::workspaces::{Workspace, check_settings};
 use platform_spec::services::{HttpServer, WORKSPACE_COMMAND, WorkspaceOptions};
 use platform_spec::{Role, RunId, SERVICES_LEVEL, TenantName, UserName, WorkloadSpec};
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,8 @@
 //! Finds workspaces, and notes when their routes change.
 
+use super::types::Workspace;
 use crate::runs::Run;
 use crate::state::{Event, State};
-use coordinator_types::workspaces::Workspace;
 use platform_spec::{RunId, TenantName, UserName};
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Access rows for logins, tokens, people and the audit log.
 
 use super::row::{AccessRow, none};
-use coordinator_routes::builder::Access::{Anyone, Open, Owner, Tenant};
+use coordinator_api::server::operations::Access::{Anyone, Open, Owner, Tenant};
 use platform_spec::Role::{PlatformAdmin, TenantAdmin, Viewer};
 use serde_json::json;
 

@@ -1,7 +1,7 @@
 //! Access rows for coordinators, nodes, storage and the policy.
 
 use super::row::{AccessRow, change, dry, none};
-use coordinator_routes::builder::Access::{Anyone, Certified, Open, Provisioners, Tenant};
+use coordinator_api::server::operations::Access::{Anyone, Certified, Open, Provisioners, Tenant};
 use platform_spec::Role::{Member, PlatformAdmin, Viewer};
 use serde_json::{Value, json};
 

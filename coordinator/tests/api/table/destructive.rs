@@ -1,7 +1,7 @@
 //! Access rows for the operations that overwrite, cancel or delete what other rows read.
 
 use super::row::{AccessRow, none};
-use coordinator_routes::builder::Access::{Anyone, Owner, Tenant};
+use coordinator_api::server::operations::Access::{Anyone, Owner, Tenant};
 use platform_spec::Role::{Member, PlatformAdmin};
 use serde_json::json;
 

@@ -1,7 +1,7 @@
 //! A row of the access table, common request bodies, and which callers a row allows.
 
 use crate::harness::Caller;
-use coordinator_routes::builder::Access::{
+use coordinator_api::server::operations::Access::{
     self, Anyone, Certified, Gateways, Open, OwnRun, Owner, Provisioners, Tenant, User,
 };
 use platform_spec::Role::{self, PlatformAdmin, TenantAdmin};

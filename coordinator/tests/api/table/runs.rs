@@ -1,7 +1,7 @@
 //! Access rows for runs, pipelines and schedules.
 
 use super::row::{AccessRow, none};
-use coordinator_routes::builder::Access::{Anyone, OwnRun, Owner, Tenant};
+use coordinator_api::server::operations::Access::{Anyone, OwnRun, Owner, Tenant};
 use platform_spec::Role::{Member, PlatformAdmin, Viewer};
 use serde_json::json;
 

@@ -1,7 +1,7 @@
 //! Access rows for deployments and gateways.
 
 use super::row::{AccessRow, change, dry, none};
-use coordinator_routes::builder::Access::{Anyone, Gateways, Owner, Tenant};
+use coordinator_api::server::operations::Access::{Anyone, Gateways, Owner, Tenant};
 use platform_spec::Role::{TenantAdmin, Viewer};
 use serde_json::json;
 

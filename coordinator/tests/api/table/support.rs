@@ -1,7 +1,7 @@
 //! Access rows for help, notifications and adoption.
 
 use super::row::{AccessRow, change, none};
-use coordinator_routes::builder::Access::{Anyone, Tenant, User};
+use coordinator_api::server::operations::Access::{Anyone, Tenant, User};
 use platform_spec::Role::{PlatformAdmin, Viewer};
 use serde_json::json;
 

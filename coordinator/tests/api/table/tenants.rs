@@ -1,7 +1,7 @@
 //! Access rows for tenants, quotas and costs.
 
 use super::row::{AccessRow, change, none};
-use coordinator_routes::builder::Access::{Anyone, Tenant};
+use coordinator_api::server::operations::Access::{Anyone, Tenant};
 use platform_spec::Role::{Member, PlatformAdmin, Viewer};
 use serde_json::json;
 

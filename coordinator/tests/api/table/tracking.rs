@@ -1,7 +1,7 @@
 //! Access rows for tracked runs, models, files and the trash.
 
 use super::row::{AccessRow, change, none};
-use coordinator_routes::builder::Access::{Anyone, Owner, Tenant};
+use coordinator_api::server::operations::Access::{Anyone, Owner, Tenant};
 use platform_spec::Role::{Member, Viewer};
 use serde_json::json;
 

@@ -25,8 +25,6 @@ pub struct ModuleTree(Vec<Module>);
 pub struct Module {
     pub file: String,
     pub path: Vec<String>,
-    /// Number of non-test lines in the file. 0 for an inline module.
-    pub source_lines: usize,
     /// Definitions, imports and paths in the module.
     pub syntax: Syntax,
     is_public: bool,
@@ -221,7 +219,6 @@ fn parse_first(candidates: &[String], read: Reader<'_>) -> Module {
     let syntax = Syntax::parse(&text).unwrap_or_else(|error| panic!("{file}: {error}"));
     Module {
         file: file.clone(),
-        source_lines: text.lines().count().saturating_sub(syntax.test_lines),
         syntax,
         ..Module::default()
     }

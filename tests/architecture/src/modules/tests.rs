@@ -129,11 +129,10 @@ fn skips_test_code_but_not_what_follows_it() {
 }
 
 #[test]
-fn counts_lines_and_words_outside_tests() {
+fn collects_words_outside_tests() {
     let tree =
         load("// A comment.\n\n#[cfg(test)]\nmod tests {\n    struct T;\n}\nfn g() { x.y }\n");
     let a = &tree.modules()[1];
-    assert_eq!(a.source_lines, 3);
     assert_eq!(
         Vec::from_iter(&a.syntax.words),
         ["fn", "g", "x", "x.y", "y"]

@@ -15,8 +15,7 @@ const LAYERS: &str = "
 
     coordinator/admission:  spec
     coordinator/engines:    coordinator/admission
-    coordinator/types:      coordinator/admission
-    coordinator/core:       coordinator/types
+    coordinator/core:       coordinator/admission
     coordinator/scheduler:  coordinator/core
     coordinator/simulation: coordinator/scheduler
     coordinator/replica:    coordinator/core
@@ -27,12 +26,10 @@ const LAYERS: &str = "
     coordinator/sso:        transport
     coordinator/driver:     coordinator/replica coordinator/tracking transport
     coordinator/services:   coordinator/driver coordinator/scheduler coordinator/delivery coordinator/reports coordinator/sso datasets
-    coordinator/api:        coordinator/services coordinator/finance coordinator/engines portable
-    coordinator/admin:      coordinator/api coordinator/simulation
-    coordinator/routes:     coordinator/admin
+    coordinator/api:        coordinator/services coordinator/finance coordinator/engines coordinator/simulation portable
     coordinator/mlflow:     coordinator/api
     coordinator/demo:       coordinator/api
-    coordinator:            coordinator/mlflow coordinator/routes
+    coordinator:            coordinator/mlflow
 
     agent/core:             spec
     agent/host:             agent/core portable

@@ -8,7 +8,6 @@ const CHECKER: &str = "tests/checker/src/";
 const PLANNER: &[&str] = &[
     "spec/src/",
     "coordinator/admission/src/",
-    "coordinator/types/src/",
     "coordinator/core/src/",
     "coordinator/scheduler/src/",
 ];

@@ -13,7 +13,6 @@ const PURE_CRATES: &[(&str, &str)] = &[
     ("agent/core", ""),
     ("coordinator/admission", ""),
     ("coordinator/engines", ""),
-    ("coordinator/types", ""),
     ("coordinator/core", ""),
     ("coordinator/scheduler", ""),
     ("coordinator/replica", "protobuf raft slog"),

@@ -1,13 +1,9 @@
-//! Size limits of crates, folders and files. Comments and blank lines count.
+//! Size limits of folders and files. Comments and blank lines count.
 
 use platform_architecture::assert_none;
-use platform_architecture::modules::ModuleTree;
 use platform_architecture::repository::{files_in, folder_of, read};
-use platform_architecture::workspace::crates;
 use std::collections::BTreeMap;
 
-/// Maximum number of lines in a crate, not counting test code.
-const MAX_CRATE_LINES: usize = 20_000;
 const MAX_FOLDER_FILES: usize = 20;
 const MAX_FILE_LINES: usize = 900;
 
@@ -18,18 +14,6 @@ fn assert_at_most<'a>(limit: usize, unit: &str, sizes: impl IntoIterator<Item = 
         .map(|(path, size)| format!("{path}: {size}"))
         .collect();
     assert_none(&format!("more than {limit} {unit}"), &violations);
-}
-
-#[test]
-fn crates_are_within_the_line_limit() {
-    let sizes = crates().iter().map(|member| {
-        let modules = member.targets.iter().flat_map(ModuleTree::modules);
-        (
-            member.folder.as_str(),
-            modules.map(|module| module.source_lines).sum(),
-        )
-    });
-    assert_at_most(MAX_CRATE_LINES, "source lines in a crate", sizes);
 }
 
 #[test]

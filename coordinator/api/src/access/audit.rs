@@ -1,0 +1,153 @@
+//! Serves the audit log from the database. Responses include the latest hash, so clients can detect missing entries.
+
+use crate::server::{ApiError, Call, Identity};
+use axum::Json;
+use axum::extract::Query;
+use coordinator_core::state::State as Replicated;
+use coordinator_tracking::AuditFilter;
+use platform_proto::http::{AuditHead, AuditPage, ReportWithGaps};
+use platform_spec::{OutboxBody, Role, user_actor, without_tenant};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+const EXPORT_WAIT: Duration = Duration::from_secs(1);
+const DEFAULT_PAGE_SIZE: u32 = 50;
+/// Maximum audit entries per page, about 2 MB. `platform audit verify` reads pages of this size.
+const MAX_PAGE_SIZE: u32 = 5_000;
+
+/// Filters of the audit log.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AuditQuery {
+    /// Only entries with a higher number, oldest first.
+    after: Option<u64>,
+    /// Only entries with a lower number.
+    before: Option<u64>,
+    /// Only changes by this user, agent or coordinator, for example `user:ana@nlp`.
+    actor: Option<String>,
+    /// Only this kind of change, for example `run.submit`.
+    action: Option<String>,
+    /// Only changes to this resource, for example `run-17`.
+    subject: Option<String>,
+    /// Only changes since this time.
+    since_us: Option<u64>,
+    /// Only changes before this time.
+    until_us: Option<u64>,
+    /// Maximum number of entries to return.
+    #[schemars(range(min = 1, max = MAX_PAGE_SIZE), extend("default" = DEFAULT_PAGE_SIZE))]
+    limit: Option<u32>,
+}
+
+/// GET /v1/audit. Platform administrators see all entries, others their own.
+pub async fn page(
+    Call { app, identity }: Call,
+    Query(query): Query<AuditQuery>,
+) -> Result<Json<ReportWithGaps<AuditPage>>, ApiError> {
+    let limit = query.limit.unwrap_or(DEFAULT_PAGE_SIZE);
+    if limit == 0 || limit > MAX_PAGE_SIZE {
+        return Err(ApiError::invalid(format!("limit {limit} is out of range"))
+            .allowed(format!("1 to {MAX_PAGE_SIZE}")));
+    }
+    let sees_all = identity.role.includes(Role::PlatformAdmin);
+    let filter = AuditFilter {
+        after: query.after,
+        before: query.before,
+        actors: app.driver.read(|state| {
+            if sees_all {
+                let requested = query.actor.as_deref();
+                Ok(requested.map_or_else(Vec::new, |requested| actors(state, requested)))
+            } else {
+                own_actors(state, &identity, query.actor.as_deref())
+            }
+        })?,
+        action: query.action,
+        subject: query.subject,
+        since_us: query.since_us,
+        until_us: query.until_us,
+    };
+    // Earlier changes are usually exported within milliseconds, so wait briefly instead of reporting them as missing.
+    let latest = app.driver.read(Replicated::outbox_sequence);
+    let is_pending = |state: &Replicated| {
+        state
+            .outbox()
+            .front()
+            .is_some_and(|record| record.sequence <= latest)
+    };
+    let mut applied = app.driver.watch();
+    let exported =
+        async { while app.driver.read(is_pending) && applied.changed().await.is_ok() {} };
+    _ = tokio::time::timeout(EXPORT_WAIT, exported).await;
+    // Read the head of the hash chain before the entries, so that the database has every entry up to that head.
+    let stored = app.tracking.export_watermark().await?;
+    let (waiting, sequence, hash) = app.driver.read(|state| {
+        let waiting = state.outbox().iter().filter(|record| {
+            (stored + 1..=latest).contains(&record.sequence)
+                && matches!(&record.body, OutboxBody::Audit(entry) if filter.matches(entry))
+        });
+        let (sequence, hash) = state.audit_head_through(stored);
+        (waiting.count() as u64, sequence, hash.to_owned())
+    });
+    let entries = app.tracking.audit(&filter, limit).await?;
+    let head = AuditHead {
+        sequence,
+        hash,
+        in_parts: app.tracking.is_partial(),
+    };
+    let page = AuditPage {
+        entries,
+        waiting,
+        head: sees_all.then_some(head),
+    };
+    app.with_gaps(query.since_us.unwrap_or(0), page).await
+}
+
+/// Returns the audit log actors (such as `user:ana@nlp`) for a name. A bare user name matches in every tenant.
+fn actors(state: &Replicated, requested: &str) -> Vec<String> {
+    let mut matches = BTreeSet::from([requested.to_owned()]);
+    for token in state.tokens().values() {
+        let actor = user_actor(&token.user, &token.tenant);
+        if without_tenant(&actor) == requested {
+            matches.insert(actor);
+        }
+    }
+    // An SSO user can change tenants, and no token records the previous tenants, so match the user in every tenant.
+    for account in state
+        .accounts()
+        .filter(|one| requested.strip_prefix("user:") == Some(one.user.as_str()))
+    {
+        matches.extend(
+            state
+                .tenants()
+                .keys()
+                .map(|tenant| user_actor(&account.user, tenant)),
+        );
+    }
+    matches.into_iter().collect()
+}
+
+/// Returns the names under which the caller appears in the audit log. Rejects a request for anyone else's entries.
+fn own_actors(
+    state: &Replicated,
+    identity: &Identity,
+    requested: Option<&str>,
+) -> Result<Vec<String>, ApiError> {
+    let own = user_actor(&identity.user, &identity.tenant);
+    let unqualified = without_tenant(&own);
+    if let Some(other) =
+        requested.filter(|requested| *requested != own && *requested != unqualified)
+    {
+        return Err(ApiError::forbidden(format!(
+            "the audit entries of {other:?} are not visible to {}, who has the role {}",
+            identity.user,
+            identity.role.as_str()
+        ))
+        .allowed(format!("{own}, or role platform-admin")));
+    }
+    // Old entries name the user without a tenant, so include them only if no other tenant has a user of this name.
+    let legacy = identity
+        .has_unique_name(state)
+        .then(|| unqualified.to_owned());
+    Ok(legacy.into_iter().chain([own]).collect())
+}

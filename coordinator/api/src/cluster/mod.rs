@@ -1,0 +1,18 @@
+//! Coordinators, nodes, and the settings of the cluster.
+
+pub mod admin_token;
+pub mod bucket;
+pub mod ca;
+mod convert;
+pub mod database_move;
+pub mod demo;
+pub mod members;
+pub mod nodes;
+pub mod notifications;
+pub mod pools;
+pub mod previews;
+pub(crate) mod routes;
+pub mod settings;
+pub mod storage;
+pub mod storage_space;
+pub mod volumes;

@@ -1,6 +1,0 @@
-//! Spending limits per calendar period.
-
-mod types;
-pub mod validation;
-
-pub use types::*;
