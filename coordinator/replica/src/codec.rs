@@ -96,13 +96,7 @@ pub fn write_snapshot(
     writer.write_all(&[SNAPSHOT_VERSION])?;
     writer.write_all(&length.to_le_bytes())?;
     writer.write_all(&metadata)?;
-    state
-        .write(&mut writer)
-        .map_err(|source| CodecError::Encode {
-            what: "snapshot",
-            source,
-        })?;
-    Ok(())
+    write_state(&mut writer, state)
 }
 
 /// Reads a snapshot written by [`write_snapshot`].
@@ -128,11 +122,28 @@ pub fn read_snapshot(mut reader: impl Read) -> Result<(SnapshotMetadata, State),
     reader.read_exact(&mut metadata)?;
     let metadata = SnapshotMetadata::parse_from_bytes(&metadata)
         .map_err(|error| CodecError::Metadata(error.to_string()))?;
-    let state = State::read(&mut reader).map_err(|source| CodecError::Decode {
+    Ok((metadata, read_state(&mut reader)?))
+}
+
+/// Writes the body of a snapshot.
+///
+/// The derived serde code is large. The trait object makes it compile once, and in this crate, which the `dev` profile
+/// does not optimise.
+#[inline(never)]
+pub fn write_state(writer: &mut dyn Write, state: &State) -> Result<(), CodecError> {
+    rmp_serde::encode::write_named(writer, state).map_err(|source| CodecError::Encode {
         what: "snapshot",
         source,
-    })?;
-    Ok((metadata, state))
+    })
+}
+
+/// Reads a state written by [`write_state`].
+#[inline(never)]
+pub fn read_state(reader: &mut dyn Read) -> Result<State, CodecError> {
+    rmp_serde::from_read(reader).map_err(|source| CodecError::Decode {
+        what: "snapshot",
+        source,
+    })
 }
 
 pub fn encode_snapshot(metadata: &SnapshotMetadata, state: &State) -> Result<Vec<u8>, CodecError> {

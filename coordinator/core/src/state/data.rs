@@ -396,25 +396,4 @@ impl State {
         let hasher = writer.into_inner().expect("writes to a hasher cannot fail");
         *hasher.finalize().as_bytes()
     }
-
-    /// Writes the state as `MessagePack` with named fields. The writer is a trait object so that the serde code, which is
-    /// large, is compiled once and not for each caller's writer type.
-    ///
-    /// # Errors
-    ///
-    /// The writer failed.
-    #[inline(never)]
-    pub fn write(&self, writer: &mut dyn std::io::Write) -> Result<(), rmp_serde::encode::Error> {
-        rmp_serde::encode::write_named(writer, self)
-    }
-
-    /// Decodes a state written by [`State::write`].
-    ///
-    /// # Errors
-    ///
-    /// Fails if the input is invalid or truncated.
-    #[inline(never)]
-    pub fn read(reader: &mut dyn std::io::Read) -> Result<Self, rmp_serde::decode::Error> {
-        rmp_serde::from_read(reader)
-    }
 }

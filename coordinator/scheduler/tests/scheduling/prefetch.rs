@@ -4,6 +4,7 @@ use coordinator_core::commands::{self, Command};
 use coordinator_core::prefetch::{DataCache, add_runtime_variants};
 use coordinator_core::runs::{EndKind, MAX_LOSSES, RunOutcome};
 use coordinator_core::state::State;
+use coordinator_fixtures::stored::{decode_state, encode_state};
 use coordinator_fixtures::*;
 use coordinator_scheduler::explain::{WaitKind, explain};
 use coordinator_scheduler::prefetch::{self, Problem, ProblemKind};
@@ -108,9 +109,7 @@ fn run_holds_no_gpu_during_the_fetch_and_keeps_its_age() {
         WaitKind::WaitingForData
     );
 
-    let mut snapshot = Vec::new();
-    world.state.write(&mut snapshot).unwrap();
-    world.state = State::read(&mut snapshot.as_slice()).unwrap();
+    world.state = decode_state(&encode_state(&world.state));
     assert_eq!(
         prefetch::plan(&world.state, &[], 0),
         [],

@@ -6,6 +6,7 @@ use coordinator_core::commands::{self, Command};
 use coordinator_core::provisioning::Job;
 use coordinator_core::runs::EndKind;
 use coordinator_core::state::{Event, State};
+use coordinator_fixtures::stored::{decode_state, encode_state};
 use coordinator_fixtures::{World, gang, gpus, share, submit, tenant_name};
 use coordinator_scheduler::plan;
 use platform_spec::provisioning::JobState;
@@ -206,8 +207,7 @@ proptest! {
         for step in steps {
             take(&mut world, step);
         }
-        let mut snapshot = Vec::new();
-        world.state.write(&mut snapshot)?;
+        let snapshot = encode_state(&world.state);
         let applied = world.entries.len();
 
         world.accept(resize(3));
@@ -218,7 +218,7 @@ proptest! {
         assert_nothing_left(&world);
         assert_budget_equals_ledger(&world, "nlp");
 
-        let mut replica = State::read(&mut snapshot.as_slice())?;
+        let mut replica = decode_state(&snapshot);
         for (index, entry) in (1..).zip(&world.entries).skip(applied) {
             replica.apply(index, entry);
         }
