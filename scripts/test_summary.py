@@ -9,26 +9,32 @@ import argparse
 import re
 import sys
 from collections import Counter
-from fnmatch import fnmatchcase
 from pathlib import Path
 
-# Patterns for the final summary lines printed by cargo, pytest and tests/released.
+# Patterns for the final summary lines printed by nextest, cargo, pytest and tests/released.
 CLOSING_LINES = (
+    r"^ +Summary \[.*\] .* run: .*$",
     r"^test result: .*$",
     r"^=*\s*((?:\d+ \w+, )*\d+ (?:passed|failed|skipped|error)[^=\n]*) in [\d.]+s",
     r"^\d+ passed, \d+ failed$",
 )
-OUTCOMES = {"passed": "passed", "failed": "failed", "error": "failed"}
+OUTCOMES = {"passed": "passed", "failed": "failed", "error": "failed", "timed out": "failed"}
+NEXTEST_STATUS = r"^ *([A-Z][A-Z +]*) \[[ >\d.]+s\] (?:\(.*?\) )?(.*)$"
 CAUSE_LINES = 6
 LINE_WIDTH = 240
 
 
 def skips(log: str) -> list[str]:
     """What was skipped, as `NAME (REASON)`."""
-    ignored = re.findall(r"^test (\S+) \.\.\. ignored(?:, (.*))?$", log, re.M)
     named: list[str] = re.findall(r"^skipped: (.*)$", log, re.M)
     # Remove duplicates, because a skipped test may report the same missing precondition twice.
-    return list(dict.fromkeys(named)) + [f"ignored test {test} ({reason or 'no reason'})" for test, reason in ignored]
+    return list(dict.fromkeys(named))
+
+
+def identifier(skip: str) -> str | None:
+    """The identifier in `NAME (IDENTIFIER)` or `NAME (IDENTIFIER: TEXT)`."""
+    found = re.search(r" \(([a-z0-9-]+)(?:: .*)?\)$", skip)
+    return found[1] if found else None
 
 
 def count(log: str) -> Counter[str]:
@@ -44,12 +50,11 @@ def count(log: str) -> Counter[str]:
     return counts
 
 
-def cause(log: str, test: str) -> list[str]:
-    """The first lines of a Rust test's first panic. Later panics are often caused by the first."""
-    output = log.partition(f"\n---- {test} stdout ----\n")[2]
-    output = re.split(r"^(?:---- \S+ stdout ----|failures:)$", output, maxsplit=1, flags=re.M)[0]
-    panic = re.search(r"panicked (at .*?)(?:^stack backtrace:|^note: run with|\Z)", output, re.M | re.S)
-    return indented((panic[1] if panic else output).strip().splitlines()[:CAUSE_LINES])
+def cause(output: str) -> list[str]:
+    """The first lines of a Rust test's first panic or its error. Later panics are often caused by the first."""
+    text = "\n".join(line.removeprefix("    ") for line in output.splitlines())
+    found = re.search(r"(?:panicked (?=at )|^(?=Error: ))(.*?)(?:^stack backtrace:|^note: run |\Z)", text, re.M | re.S)
+    return indented(found[1].strip().splitlines()[:CAUSE_LINES]) if found else []
 
 
 def indented(lines: list[str]) -> list[str]:
@@ -57,13 +62,15 @@ def indented(lines: list[str]) -> list[str]:
 
 
 def failed_tests(log: str) -> list[str]:
-    """The tests that failed under cargo and pytest, as lines to print."""
+    """The tests that failed under nextest and pytest, as lines to print."""
     lines = [line[:LINE_WIDTH] for line in re.findall(r"^(?:FAILED|ERROR) \S+\.py\b.*$", log, re.M)]
-    listed = re.findall(r"^failures:\n((?:    \S+\n)+)", log, re.M)
-    for test in dict.fromkeys("".join(listed).split()):
-        lines += [f"FAILED {test}", *cause(log, test)]
-    # A test binary that is killed by a signal lists no failures, so also report cargo's error.
-    return lines + re.findall(r"^ +(process didn't exit successfully: .*\(signal: .*)$", log, re.M)
+
+    # nextest prints a test's output below its status, and repeats the status of failed tests at the end.
+    _, *parts = re.split(NEXTEST_STATUS, re.split(CLOSING_LINES[0], log, flags=re.M)[0], flags=re.M)
+    for status, test, output in zip(parts[::3], parts[1::3], parts[2::3]):
+        if status not in ("PASS", "LEAK", "SLOW", "TERMINATING"):
+            lines += [f"{status} {test}", *cause(output.partition("\n───")[0])]
+    return lines
 
 
 def failed_step(log: str) -> list[str]:
@@ -76,33 +83,36 @@ def failed_step(log: str) -> list[str]:
     return [f"failed: {name}", *(failed_tests(log) or indented(output[-CAUSE_LINES:]))]
 
 
-def summary(logs: list[str], allowed: list[str] | None) -> tuple[list[str], bool]:
-    """The lines to print, and whether the run passed. `allowed` has patterns of skips; None allows all."""
+def summary(logs: list[str], allowed: list[str] | None, has_tests: bool) -> tuple[list[str], bool]:
+    """The lines to print, and whether the run passed. `allowed` has identifiers of skips; None allows all."""
     skipped = sorted(skip for log in logs for skip in skips(log))
     passed = sum(count(log)["passed"] for log in logs)
     # A step that fails without printing a test count counts as one failed test.
     failed = sum(count(log)["failed"] or bool(failed_step(log)) for log in logs)
     problems = [line for log in logs for line in failed_step(log)]
     if allowed is not None:
-        unexpected = [skip for skip in skipped if not any(fnmatchcase(skip, pattern) for pattern in allowed)]
+        unexpected = [skip for skip in skipped if identifier(skip) not in allowed]
         problems += [f"failed: this skip is not allowed in CI: {skip}" for skip in unexpected]
-    if not (passed or failed or problems):
+    if has_tests and not (passed or failed or problems):
         problems.append("failed: no test ran")
+    if not has_tests:
+        passed = sum(bool(re.search(r": ok, \d+ s$", log)) for log in logs)
     counts = f"{passed} passed, {failed} failed, {len(skipped)} skipped"
     return [*(f"skipped: {skip}" for skip in skipped), counts, *problems], not (failed or problems)
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("logs", type=Path, help="folder with one .log file for each step")
-    parser.add_argument("--allowed-skips", type=Path, help="fail on skips that match no pattern of this file")
+    parser.add_argument("logs", type=Path, nargs="+", help="folders with one .log file for each step")
+    parser.add_argument("--no-tests", action="store_true", help="count steps, because they run no tests")
+    parser.add_argument("--allowed-skips", type=Path, help="fail on skips whose identifier is not in this file")
     arguments = parser.parse_args()
     allowed = None
     if arguments.allowed_skips:
         lines = map(str.strip, arguments.allowed_skips.read_text().splitlines())
         allowed = [line for line in lines if line and not line.startswith("#")]
-    logs = [log.read_text(errors="replace") for log in sorted(arguments.logs.glob("*.log"))]
-    report, passed = summary(logs, allowed)
+    logs = [log.read_text(errors="replace") for folder in arguments.logs for log in sorted(folder.glob("*.log"))]
+    report, passed = summary(logs, allowed, not arguments.no_tests)
     print("\n".join(report))
     return 0 if passed else 1
 

@@ -44,4 +44,7 @@ LONG_HELM=provisioning::helm::
 # Not ignored: without CRASH_SEED=all it tries only one fifth of the crash points.
 CRASH_MATRIX=agent_crashes::runs_complete_exactly_once_at_every_agent_crash_point
 # The commits from which the long tier upgrades a cluster.
-RELEASES=(aa1ee43 a4bea99)
+RELEASES=(aa1ee43 a4bea99 c991630)
+
+# Not tests: another test starts and kills them.
+CHILD_PROCESSES=(durability::crash::ingest_until_killed)

@@ -265,7 +265,7 @@ fn run_does_not_inherit_launcher_oom_protection() {
     if preconditions::succeeds("sh", &["-c", "echo -300 >/proc/self/oom_score_adj"]) {
         cases.push(("run-2-1-0", "-300", "0"));
     } else {
-        skip_part("the negative score case", "needs CAP_SYS_RESOURCE");
+        skip_part("the negative score case", "no-cap-sys-resource");
     }
     let launcher = Launcher::start();
     let (mut connection, _) = launcher.connect();

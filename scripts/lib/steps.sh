@@ -1,12 +1,31 @@
 # shellcheck shell=bash
-# Runs the steps of scripts/test. Each step has a log in $logs, which scripts/test_summary.py reads at the end.
+# Runs the steps of scripts/check and scripts/test. Each step has a log in $logs, which scripts/test_summary.py reads.
 # A step that cannot run on this machine prints `skipped: NAME (REASON)` last and exits with 3.
 
 background=()
 
+# Sets `logs` to an empty folder, and prepares the environment of the steps.
+begin_steps() { # NAME
+  logs=$PWD/target/test-logs/$1
+  rm -rf "$logs" && mkdir -p "$logs" && scripts/check-python || return
+
+  # Tests start Python thousands of times, and the shim of a version manager such as pyenv is slower than Python itself.
+  # Nodes install packages with uv if it is on the path.
+  PATH=$PWD/target/tools/bin:$PWD/target/tools/servers/bin:$(python3 -c 'import os, sys; print(os.path.dirname(sys.executable))'):$PATH
+  # Keeps the caches of uv, pip and npm inside the checkout.
+  export XDG_CACHE_HOME=$PWD/target/cache npm_config_cache=$PWD/target/cache/npm
+}
+
+summarize() { # [--no-tests] FOLDER...
+  local allowed=()
+  [[ ${CI:-} != true ]] || allowed=(--allowed-skips tests/allowed-skips.txt)
+  printf '\n== summary, after %d min %d s\n' $((SECONDS / 60)) $((SECONDS % 60))
+  python3 scripts/test_summary.py "${allowed[@]}" "$@"
+}
+
 # Thousands of passing tests would hide everything else. The log has them.
 hide_passing_tests() {
-  grep --line-buffered --text --invert-match --extended-regexp '^(test .* \.\.\. ok|running [0-9]+ tests?|)$|^test result: ok\. 0 passed'
+  grep --line-buffered --text --invert-match --extended-regexp '^ +(PASS|LEAK) \[|^$'
 }
 
 step() { # NAME COMMAND...

@@ -283,7 +283,7 @@ mod tests {
             return skip("needs root");
         }
         if fs::create_dir(&group).is_err() {
-            return skip("no cgroup v1 freezer");
+            return skip("no-cgroup-v1-freezer");
         }
         let mut sleeping = std::process::Command::new("sleep")
             .arg("1000")

@@ -66,10 +66,7 @@ impl DockerDaemon {
 
     /// Like [`Self::require`], for [`Self::start_newest`].
     pub fn require_newest() -> bool {
-        Self::require_program(
-            Path::new(LATEST_DOCKERD).exists(),
-            "no latest Docker release",
-        )
+        Self::require_program(Path::new(LATEST_DOCKERD).exists(), "no-newest-docker")
     }
 
     fn require_program(is_installed: bool, if_missing: &str) -> bool {

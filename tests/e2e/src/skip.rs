@@ -2,9 +2,10 @@
 //! `scripts/test_summary.py` counts these lines instead.
 //!
 //! A test may skip only on a precondition that it checks without running the product; see [`crate::preconditions`].
-//! Reasons are fixed strings, because CI compares them with a list.
+//! CI accepts only reasons that start with an identifier from `tests/allowed-skips.txt`.
 
 use std::cell::Cell;
+use std::fs::File;
 use std::io::Write as _;
 
 /// Reports that the current test does not run. Call it on the test's own thread.
@@ -38,4 +39,11 @@ fn report(what: &str, reason: &str) {
     let line = format!("\nskipped: {what} ({reason})\n");
     let written = std::io::stderr().write_all(line.as_bytes());
     written.expect("failed to write to stderr");
+
+    // nextest discards the output of a test that passes.
+    if let Some(path) = std::env::var_os("TEST_SKIPS_FILE") {
+        let file = File::options().append(true).open(path);
+        let written = file.and_then(|mut file| file.write_all(line.as_bytes()));
+        written.expect("failed to record the skip");
+    }
 }

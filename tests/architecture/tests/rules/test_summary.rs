@@ -3,31 +3,30 @@
 use std::fs;
 use std::process::Command;
 
-const CARGO: &str = "running 5 tests
-test disks::a_failed_fsync_is_fatal ... ok
+const NEXTEST: &str = "    Starting 4 tests across 1 binary
+        PASS [   0.004s] (1/4) agent disks::a_failed_fsync_is_fatal
+        FAIL [ 300.004s] (2/4) agent runs::one_ends
+  stdout ───
+    test result: FAILED. 0 passed; 1 failed; 0 ignored; 0 measured; 3 filtered out; finished in 0.87s
+  stderr ───
+    some output
+
+    thread 'runs::one_ends' (8) panicked at tests/runs.rs:12:5:
+    waited 300s in vain: it ends
+    stack backtrace:
+       0: __rustc::rust_begin_unwind
+
+        PASS [   0.004s] (3/4) agent docker::starts
+        FAIL [   0.004s] (4/4) agent runs::one_starts
+  stderr ───
+    Error: no such pool
+
+────────────
+     Summary [ 300.870s] 4 tests run: 2 passed, 2 failed, 9 skipped
+        FAIL [ 300.004s] (2/4) agent runs::one_ends
+        FAIL [   0.004s] (4/4) agent runs::one_starts
 
 skipped: test docker::starts (no Docker daemon)
-test docker::starts ... ok
-test crash::child ... ignored, started by its parent
-
-failures:
-
----- runs::one_ends stdout ----
-some output
-
-thread 'runs::one_ends' (8) panicked at tests/runs.rs:12:5:
-waited 300s in vain: it ends
-stack backtrace:
-   0: __rustc::rust_begin_unwind
-
----- runs::one_starts stdout ----
-Error: no such pool
-
-failures:
-    runs::one_ends
-    runs::one_starts
-
-test result: FAILED. 2 passed; 2 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.87s
 == Rust: FAILED, 1 s
 ";
 
@@ -38,7 +37,7 @@ FAILED tests/test_run.py::test_tags - assert 1 == 2
 ";
 
 const PASSED: &str = "16 passed, 0 failed\n== released data: ok, 9 s\n";
-const NO_GPU: &str = "skipped: gpu (no NVIDIA device)\n== GPU tests: skipped, 0 s\n";
+const NO_GPU: &str = "skipped: gpu (no-gpu: no NVIDIA device)\n== GPU tests: skipped, 0 s\n";
 
 /// Returns the summary of `logs`, and whether it reports success.
 fn summary(logs: &[&str], allowed_skips: Option<&str>) -> (String, bool) {
@@ -50,9 +49,9 @@ fn summary(logs: &[&str], allowed_skips: Option<&str>) -> (String, bool) {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/test_summary.py");
     let mut command = Command::new("python3");
     command.arg(script).arg(folder.path());
-    if let Some(patterns) = allowed_skips {
+    if let Some(identifiers) = allowed_skips {
         let list = folder.path().join("allowed.txt");
-        fs::write(&list, patterns).expect("failed to write the skip list");
+        fs::write(&list, identifiers).expect("failed to write the skip list");
         command.arg("--allowed-skips").arg(list);
     }
     let output = command.output().expect("failed to run python3");
@@ -63,30 +62,34 @@ fn summary(logs: &[&str], allowed_skips: Option<&str>) -> (String, bool) {
 
 #[test]
 fn summary_lists_skipped_tests_then_failed_tests_with_their_causes() {
-    let expected = "skipped: gpu (no NVIDIA device)
-skipped: ignored test crash::child (started by its parent)
+    let expected = "skipped: gpu (no-gpu: no NVIDIA device)
 skipped: test docker::starts (no Docker daemon)
 skipped: test tests/test_run.py::test_fork (no fork)
-57 passed, 4 failed, 4 skipped
+57 passed, 4 failed, 3 skipped
 failed: Rust
-FAILED runs::one_ends
+FAIL agent runs::one_ends
     at tests/runs.rs:12:5:
     waited 300s in vain: it ends
-FAILED runs::one_starts
+FAIL agent runs::one_starts
     Error: no such pool
 failed: SDK
 FAILED tests/test_run.py::test_tags - assert 1 == 2
 ";
-    let logs = [CARGO, PYTEST, PASSED, NO_GPU];
+    let logs = [NEXTEST, PYTEST, PASSED, NO_GPU];
     assert_eq!(summary(&logs, None), (expected.to_owned(), false));
 }
 
 #[test]
-fn killed_test_binary_counts_as_failure() {
-    let killed = "process didn't exit successfully: `deps/agent-94e3` (signal: 9, SIGKILL: kill)";
-    let log = format!("Caused by:\n  {killed}\n== Rust: FAILED, 1 s\n");
-    let expected = format!("0 passed, 1 failed, 0 skipped\nfailed: Rust\n{killed}\n");
-    assert_eq!(summary(&[&log], None), (expected, false));
+fn killed_and_hung_tests_count_as_failures() {
+    let log = "     SIGKILL [   0.004s] (1/2) agent killed
+ TERMINATING [>600.000s] (───) agent hangs
+     TIMEOUT [ 600.004s] (2/2) agent hangs
+     Summary [ 600.005s] 2 tests run: 0 passed, 1 failed, 1 timed out, 0 skipped
+== Rust: FAILED, 1 s
+";
+    let expected =
+        "0 passed, 2 failed, 0 skipped\nfailed: Rust\nSIGKILL agent killed\nTIMEOUT agent hangs\n";
+    assert_eq!(summary(&[log], None), (expected.to_owned(), false));
 }
 
 #[test]
@@ -108,8 +111,8 @@ fn summary_fails_if_a_ci_step_is_unfinished_or_no_tests_ran() {
 fn only_listed_skips_are_allowed_in_ci() {
     let logs = [PASSED, NO_GPU];
     assert!(summary(&logs, None).1);
-    assert!(summary(&logs, Some("# Hardware.\n* (no NVIDIA device)\n")).1);
-    let (printed, passed) = summary(&logs, Some("* (no Landlock)\n"));
+    assert!(summary(&logs, Some("# Hardware.\nno-gpu\n")).1);
+    let (printed, passed) = summary(&logs, Some("no-landlock\n"));
     assert!(!passed);
-    assert!(printed.ends_with("not allowed in CI: gpu (no NVIDIA device)\n"));
+    assert!(printed.ends_with("not allowed in CI: gpu (no-gpu: no NVIDIA device)\n"));
 }

@@ -348,7 +348,7 @@ fn launcher_moves_itself_into_a_child_of_its_delegated_cgroup() {
     let probed = finish(in_mount_namespace(RUN_IN_DELEGATED_CGROUP).arg("true"));
     finish(&mut in_mount_namespace(REMOVE_CGROUP));
     if probed.code != 0 {
-        return skip("no cgroup v2");
+        return skip("no-cgroup-v2");
     }
     let mut launcher = in_mount_namespace(RUN_IN_DELEGATED_CGROUP)
         .arg(binary())

@@ -167,7 +167,7 @@ fn run_ends_only_after_all_its_processes_exit() {
         return skip("needs root");
     }
     if std::fs::create_dir(group).is_err() {
-        return skip("no cgroup v1 freezer");
+        return skip("no-cgroup-v1-freezer");
     }
     let rig = GpuFixture::with(&[board(1)]);
     let ended = rig.platform.folder().join("ended");

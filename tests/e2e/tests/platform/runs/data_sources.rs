@@ -212,7 +212,7 @@ fn bucket_is_fetched_once_per_version_and_only_for_its_tenant() {
 #[test]
 fn model_from_the_hub_is_fetched_once() {
     let Ok(addresses) = ("huggingface.co", 443).to_socket_addrs() else {
-        return skip("no access to the Hugging Face hub");
+        return skip("no-model-hub");
     };
     let mut platform = Platform::prepare(Default::default());
     platform.set_environment(&[("PLATFORM_LOG", "info")]);

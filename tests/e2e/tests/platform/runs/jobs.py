@@ -86,8 +86,8 @@ class Jobs(unittest.TestCase):
         self.assertEqual({run.params["v"] for run in sweep.trials}, {"1.10", "1.1"})
         self.assertIn(" 1.10 ", repr(sweep.trials))
         self.assertIn("no trial was stopped early: loss never got past step 0", sweep._view()["notice"])
-        with self.assertRaisesRegex(platform.PlatformError, "make all values strings"):
-            platform.sweep("train.py", {"v": ["1.10", 2]})
+        mixed = platform.sweep(["train.py", "{v}"], {"v": ["1.10", 2]}).wait(check=False)
+        self.assertEqual({run.params["v"] for run in mixed.trials}, {1.1, 2})
 
     def test_run_without_tracking_calls_takes_notes_and_is_found_by_status(self):
         job = platform.submit(["true"]).wait()

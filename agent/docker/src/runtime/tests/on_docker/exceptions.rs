@@ -43,9 +43,9 @@ async fn each_sandbox_exception_lifts_one_restriction_and_is_reported() {
         assert!(made.unwrap().success());
         table.push((Some("infiniband"), "infiniband\ntried\n"));
     } else if adapter.exists() {
-        skip_part("the InfiniBand case", "has an InfiniBand adapter");
+        skip_part("the InfiniBand case", "has-infiniband");
     } else {
-        skip_part("the InfiniBand case", "needs CAP_SYS_RESOURCE");
+        skip_part("the InfiniBand case", "no-cap-sys-resource");
     }
     for (run, (exception, opened)) in (1..).zip(table) {
         let mut attempt = node.shell(run, PROBE_SCRIPT);

@@ -9,7 +9,6 @@ use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::Once;
 
 /// The platform's OIDC client secret. Must match `tests/sso/provider.js`.
 const CLIENT_SECRET: &str = "a secret: 100%+";
@@ -30,20 +29,22 @@ impl Drop for SsoFixture {
 
 /// Returns the folder of the test SSO provider, with its npm packages installed.
 fn provider_folder() -> PathBuf {
-    static INSTALL: Once = Once::new();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../sso");
-    INSTALL.call_once(|| {
-        // Use a temporary cache, or npm would write its cache and logs into the home folder.
-        let cache = tempfile::tempdir().unwrap();
-        let npm = |arguments: &[&str]| {
-            let mut npm = Command::new("npm");
-            npm.env("npm_config_cache", cache.path());
-            finish(npm.args(arguments).current_dir(&folder))
-        };
-        if npm(&["ls", "--all"]).code != 0 {
-            npm(&["ci", "--ignore-scripts", "--no-audit", "--no-fund"]).expect(0);
-        }
-    });
+
+    // Tests run in separate processes, and only one may install.
+    let lock = std::fs::File::open(&folder).unwrap();
+    lock.lock().unwrap();
+
+    // Use a temporary cache, or npm would write its cache and logs into the home folder.
+    let cache = tempfile::tempdir().unwrap();
+    let npm = |arguments: &[&str]| {
+        let mut npm = Command::new("npm");
+        npm.env("npm_config_cache", cache.path());
+        finish(npm.args(arguments).current_dir(&folder))
+    };
+    if npm(&["ls", "--all"]).code != 0 {
+        npm(&["ci", "--ignore-scripts", "--no-audit", "--no-fund"]).expect(0);
+    }
     folder
 }
 

@@ -56,8 +56,14 @@ fn start(coordinators: usize, database: Option<String>) -> Option<Cluster> {
 /// Skips run ids so that parallel tests get different ids, and thus different PyTorch rendezvous ports.
 fn skip_run_ids(cluster: &Cluster) {
     const MAX_RUNS_PER_TEST: u32 = 4;
-    static SKIPPED: AtomicU32 = AtomicU32::new(MAX_RUNS_PER_TEST);
-    let count = SKIPPED.fetch_add(MAX_RUNS_PER_TEST, Ordering::Relaxed);
+    static STARTED: AtomicU32 = AtomicU32::new(0);
+
+    // nextest runs each test in a process, and `cargo test` in a thread.
+    let slot = match std::env::var("NEXTEST_TEST_GLOBAL_SLOT") {
+        Ok(slot) => slot.parse().unwrap(),
+        Err(_) => STARTED.fetch_add(1, Ordering::Relaxed),
+    };
+    let count = (slot + 1) * MAX_RUNS_PER_TEST;
     cli(
         cluster,
         &format!("run --tag team=nlp --array 1-{count} -- true"),
