@@ -23,6 +23,13 @@ from ._tracking.journal import publish, store_file
 MAX_FILES = 10_000
 # Delays in seconds between attempts to copy files that are still being written, for example by another rank.
 RETRY_DELAYS = (0.1, 0.4, 1.5, 3.0)
+# A text file that still changes after this many retries (2 s) counts as a log.
+TEXT_RETRIES = 3
+# Must match `is_log` in the agent.
+_LOG = re.compile(r"tfevents|(\.log|\.out|\.jsonl|log\.txt|metrics\.csv|\.wandb|\.lock)$")
+_WEIGHTS = re.compile(r"\.(pth?|ckpt|safetensors|distcp|np[yz]|pkl|joblib|h5|keras|msgpack)\b|model|optim|shard")
+# Files that earlier snapshots copied while they changed. Later snapshots do not wait for them again.
+_known_logs: set[str] = set()
 
 
 class Checkpoint(NamedTuple):
@@ -44,9 +51,22 @@ class SnapshotFile(NamedTuple):
     link: Optional[str] = None
 
 
-def _listing(paths: list[str]) -> list[tuple[str, str, int, int]]:
-    files = ((name, file, os.stat(file)) for path in paths for name, file in artifacts.files_of(path, None))
-    return [(name, file, info.st_size, info.st_mtime_ns // 1000) for name, file, info in files]
+class _Entry(NamedTuple):
+    """A file in a listing."""
+
+    name: str
+    source: str
+    size_bytes: int
+    modified_us: int
+
+
+def _listing(paths: list[str]) -> list[_Entry]:
+    entries = []
+    for name, file in (pair for path in paths for pair in artifacts.files_of(path, None)):
+        with contextlib.suppress(FileNotFoundError):
+            info = os.stat(file)
+            entries.append(_Entry(name, file, info.st_size, info.st_mtime_ns // 1000))
+    return entries
 
 
 def _folder_links(paths: list[str]) -> dict[str, str]:
@@ -61,28 +81,78 @@ def _folder_links(paths: list[str]) -> dict[str, str]:
 
 
 def snapshot(paths: list[str], files_folder: str) -> list[SnapshotFile]:
-    """Makes a consistent copy of the files. Raises OSError on failure."""
+    """Makes a consistent copy of the files, with logs as they are. Raises OSError on failure."""
     import shutil
 
     # Stage the copies in a separate folder, so that a failed snapshot frees its space.
     staging = os.path.join(files_folder, ".snapshot-" + os.urandom(8).hex())
-    for delay in (0.0, *RETRY_DELAYS):
+    try:
+        copied = _stage(paths, staging)
+        for link, target in _folder_links(paths).items():
+            copied.append(SnapshotFile("", link, *store_file(staging, os.devnull), time.time_ns() // 1000, target))
+
+        for sha256 in {file.sha256 for file in copied}:
+            publish(os.path.join(staging, sha256), os.path.join(files_folder, sha256))
+        return copied
+    finally:
+        shutil.rmtree(staging, ignore_errors=True)
+
+
+def _stage(paths: list[str], staging: str) -> list[SnapshotFile]:
+    """Copies the files, and again those that changed meanwhile, until only logs change."""
+    copies: dict[_Entry, SnapshotFile] = {}
+    listing = _listing(paths)
+    for retry, delay in enumerate((0.0, *RETRY_DELAYS)):
         time.sleep(delay)
-        try:
-            before = _listing(paths)
-            copied = [SnapshotFile(name, file, *store_file(staging, file), at_us) for name, file, _, at_us in before]
-            for link, target in _folder_links(paths).items():
-                copied.append(SnapshotFile("", link, *store_file(staging, os.devnull), time.time_ns() // 1000, target))
-            if _listing(paths) == before:
-                for sha256 in {file.sha256 for file in copied}:
-                    publish(os.path.join(staging, sha256), os.path.join(files_folder, sha256))
-                return copied
-        except FileNotFoundError:
-            # Retry: a temporary file was renamed during the copy.
-            pass
-        finally:
-            shutil.rmtree(staging, ignore_errors=True)
-    raise OSError("its files keep changing; log the checkpoint after it is fully written")
+        before = listing
+        _update_copies(copies, before, staging)
+
+        listing = _listing(paths)
+        stable = copies.keys() & set(listing)
+        changing = {*before, *listing} - stable
+        if stable:
+            changing = {entry for entry in changing if not _LOG.search(os.path.basename(entry.source))}
+        largest_bytes = max((entry.size_bytes for entry in stable), default=0)
+        unfinished = [entry.source for entry in changing if not (stable and _is_log_like(entry, retry, largest_bytes))]
+        if unfinished:
+            continue
+
+        for source in sorted({entry.source for entry in changing} - _known_logs):
+            notify(f"{source} keeps changing, so checkpoints copy it as it is, like a log")
+            _known_logs.add(source)
+        return [copies[entry] for entry in before if entry in copies]
+    raise OSError(f"its files keep changing, such as {min(unfinished)}; log the checkpoint after it is fully written")
+
+
+def _update_copies(copies: dict[_Entry, SnapshotFile], listing: list[_Entry], staging: str) -> None:
+    """Deletes outdated copies, and copies the files that have none."""
+    outdated = {copies.pop(entry).sha256 for entry in copies.keys() - set(listing)}
+    for sha256 in outdated - {file.sha256 for file in copies.values()}:
+        os.unlink(os.path.join(staging, sha256))
+
+    for entry in listing:
+        if entry not in copies:
+            # A temporary file may have been renamed. The next listing shows that as a change.
+            with contextlib.suppress(FileNotFoundError):
+                stored = store_file(staging, entry.source)
+                copies[entry] = SnapshotFile(entry.name, entry.source, *stored, entry.modified_us)
+
+
+def _is_log_like(entry: _Entry, retry: int, largest_bytes: int) -> bool:
+    """Whether to stop waiting for a changing file. Half-written weights must never replace a good checkpoint."""
+    if entry.source in _known_logs:
+        return True
+    if retry < TEXT_RETRIES:
+        return False
+
+    with contextlib.suppress(FileNotFoundError), open(entry.source, "rb") as file:
+        start = file.read(4096)
+        if start and not re.search(rb"[\x00-\x06]", start):
+            return True
+
+    # Plots, traces and databases are small compared with the weights.
+    is_small = entry.size_bytes * 10 <= largest_bytes
+    return retry == len(RETRY_DELAYS) and is_small and not _WEIGHTS.search(os.path.basename(entry.source))
 
 
 def _number(variable: str, default: int) -> int:

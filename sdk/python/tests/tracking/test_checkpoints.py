@@ -59,3 +59,43 @@ def test_a_file_of_several_blocks_is_stored_under_its_hash(tmp_path, size):
     sha256 = hashlib.sha256(content).hexdigest()
     assert journal.store_file(str(tmp_path), str(tmp_path / "weights")) == (sha256, size)
     assert (tmp_path / sha256).read_bytes() == content
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "copies"),
+    [
+        ("gpu.log", b"busy", 1),
+        ("events.out.tfevents.1", b"\0", 1),
+        ("history.csv", b"1,2", 4),
+        ("stdout", b"epoch", 4),
+        ("trace.db", b"\0", 5),
+        ("rank1.pt", b"\0", None),
+        ("part1", bytes(100), None),
+    ],
+)
+def test_growing_logs_are_copied_as_they_are_but_weights_are_not(tmp_path, monkeypatch, name, content, copies):
+    folder, files = tmp_path / "out", tmp_path / "files"
+    folder.mkdir()
+    (folder / "weights").write_bytes(bytes(1000))
+    (folder / name).write_bytes(content)
+    copied = []
+
+    def store_while_the_file_grows(staging, source):
+        copied.append(os.path.basename(source))
+        with open(folder / name, "ab") as file:
+            file.write(content)
+        return journal.store_file(staging, source)
+
+    monkeypatch.setattr(_checkpoints, "store_file", store_while_the_file_grows)
+    monkeypatch.setattr(_checkpoints, "RETRY_DELAYS", (0, 0, 0, 0))
+    if copies is None:
+        with pytest.raises(OSError, match=f"keep changing, such as .*{name}"):
+            _checkpoints.snapshot([str(folder)], str(files))
+        return
+
+    # The second snapshot does not wait for the same file again.
+    for expected in (copies, 1):
+        copied.clear()
+        stored = _checkpoints.snapshot([str(folder)], str(files))
+        assert {file.name for file in stored if (files / file.sha256).exists()} == {"out/weights", f"out/{name}"}
+        assert (copied.count("weights"), copied.count(name)) == (1, expected)
