@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 
-from ._errors import PlatformError
+from ._errors import PlatformError, notify
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -117,12 +117,22 @@ def _parameter(name: str, values: Union[str, Iterable[Any]]) -> str:
     if not texts:
         raise PlatformError(f"parameter {name!r} has no values; expected at least one")
     ambiguous = [value for value in values if isinstance(value, str) and _looks_typed(value)]
-    if ambiguous and not all(isinstance(value, str) for value in values):
-        raise PlatformError(
-            f"the string {ambiguous[0]!r} of parameter {name!r} would not stay a string among values of other types; "
-            "make all values strings, or give this one as a number or a boolean"
+    listed = ",".join(texts)
+    if not ambiguous or str(name).endswith(":text"):
+        return f"{name}={listed}"
+
+    if all(isinstance(value, str) for value in values):
+        notify(
+            f"warning: trials get the values of {name!r} as strings, such as {ambiguous[0]!r}; convert them if you "
+            f"need numbers or booleans, or name the parameter '{name}:text' to confirm strings"
         )
-    return f"{name}{':text' if ambiguous else ''}={','.join(texts)}"
+        return f"{name}:text={listed}"
+
+    notify(
+        f"warning: {name!r} has values of several types, so the string {ambiguous[0]!r} becomes a number or a boolean; "
+        f"name the parameter '{name}:text' to pass all values as strings"
+    )
+    return f"{name}={listed}"
 
 
 def _looks_typed(text: str) -> bool:

@@ -3,6 +3,13 @@
 from __future__ import annotations
 
 import json
+import pickle
+
+import pytest
+
+from engineersofai_platform import Sweep, _sweeps
+from engineersofai_platform._jobs.job import _Log
+from engineersofai_platform.pipelines.values import Encoder
 
 SWEPT = '{"depth": 3, "kind": "svm", "lr": 0.01}'
 
@@ -56,3 +63,27 @@ def test_invalid_sweeps_are_rejected(script):
         'command [] must be a script or a non-empty list such as ["train.py", "--fast"]',
         "seed applies only to random sweeps; pass samples=N too",
     ]
+
+
+@pytest.mark.parametrize(
+    ("name", "values", "flag", "warns"),
+    [
+        ("lr", ["0.1", "0.01"], "lr:text=0.1,0.01", True),
+        ("lr", ["0.1", 2], "lr=0.1,2", True),
+        ("version:text", ["3.10"], "version:text=3.10", False),
+        ("lr", [0.1, "auto"], "lr=0.1,auto", False),
+    ],
+)
+def test_strings_that_look_like_numbers_give_a_warning(capsys, name, values, flag, warns):
+    assert _sweeps._parameter(name, values) == flag
+    assert ("string" in capsys.readouterr().err) == warns
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("kind", [Sweep, _Log])
+def test_subclasses_of_str_are_serialized_as_text(kind):
+    import yaml
+
+    text = pickle.loads(pickle.dumps(kind("array-7")))
+    assert yaml.safe_dump([text, text]) == yaml.dump([text, text]) == "- array-7\n" * 2
+    assert Encoder(None).encode(text) == "array-7"

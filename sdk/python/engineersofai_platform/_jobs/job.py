@@ -17,12 +17,17 @@ from .handle import Handle, View, cost_of
 if TYPE_CHECKING:
     from .._files import Artifact
     from .._registered import ModelVersion
+from .text import register_with_yaml
 
 FAILURE_LOG_LINES = 20
 
 
 class _Log(str):
     """Text that a notebook shows as lines, not as one quoted string."""
+
+    def __new__(cls, text: str) -> _Log:
+        register_with_yaml(cls)
+        return super().__new__(cls, text)
 
     def _repr_pretty_(self, printer: Any, cycle: bool) -> None:
         printer.text(str(self))

@@ -16,10 +16,15 @@ from .._display.progress import Frame
 from .._errors import PlatformError
 from .handle import Handle, View, cost_of
 from .job import Job
+from .text import register_with_yaml
 
 
 class Sweep(Handle, str):
     """The runs of `platform.sweep`. It is also the string of its id, such as `array-17`."""
+
+    def __new__(cls, array_id: str) -> Sweep:
+        register_with_yaml(cls)
+        return str.__new__(cls, array_id)
 
     def __init__(self, array_id: str) -> None:
         self.id = str(array_id)

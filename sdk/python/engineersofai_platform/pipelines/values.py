@@ -65,6 +65,9 @@ class Encoder:
         kind = type(value)
         if kind is str:
             return self.text(value)
+        if isinstance(value, str) and self.folder is None and kind.__module__.startswith(__name__.partition(".")[0]):
+            # A sweep is also its id, and a pipeline's parameter cannot be a pickle.
+            return self.text(str(value))
         if kind in _SCALARS:
             return value
         if kind in _SEQUENCES:
