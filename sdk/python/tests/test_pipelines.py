@@ -205,6 +205,7 @@ def parameter(**declared):
         ({"default": pathlib.Path("a")}, "2026", pathlib.Path("2026")),
         ({}, "2026-11-03", "2026-11-03"),
         ({"default": None}, "3", 3),
+        ({"annotation": pathlib.Path}, "gs://lake/daily", "gs://lake/daily"),
     ],
 )
 def test_a_parameter_is_parsed_by_its_type(declared, text, value):
@@ -214,10 +215,36 @@ def test_a_parameter_is_parsed_by_its_type(declared, text, value):
         assert repr(parameters.parse(parameters.unparse(passed, declaration), declaration)) == repr(passed)
 
 
-@pytest.mark.parametrize(("default", "text"), [(True, "maybe"), (True, ""), (0.1, "0,5"), (1, "ten"), (["a"], "a,b")])
-def test_a_parameter_that_does_not_fit_its_type_is_rejected(default, text):
+@pytest.mark.parametrize(
+    ("declared", "text"),
+    [
+        ({"default": True}, "maybe"),
+        ({"default": True}, ""),
+        ({"annotation": float}, "0,5"),
+        ({"annotation": int}, "ten"),
+        ({"annotation": list}, "a,b"),
+    ],
+)
+def test_a_parameter_that_does_not_fit_its_type_is_rejected(declared, text):
     with pytest.raises(platform.PlatformError, match=f"--param x={text} is not valid; expected"):
-        parameters.parse(text, parameter(default=default))
+        parameters.parse(text, parameter(**declared))
+
+
+@pytest.mark.parametrize(
+    ("default", "text", "value"),
+    [
+        (100, "all", "all"),
+        (100, "false", False),
+        (("eu",), "eu,us", "eu,us"),
+        ([1], "3", 3),
+        (datetime.date.min, "today", "today"),
+        (datetime.date.min, "2026-11-03", datetime.date(2026, 11, 3)),
+        (pathlib.Path("out"), "s3://lake/daily", "s3://lake/daily"),
+    ],
+)
+def test_the_type_of_a_default_is_a_hint_and_guesses_are_reported(capsys, default, text, value):
+    assert repr(parameters.parse(text, parameter(default=default))) == repr(value)
+    assert "--param x" in capsys.readouterr().err
 
 
 def test_globals_that_the_script_sets_in_another_module_are_passed_to_steps(script):
@@ -247,7 +274,7 @@ def test_pointing_a_symlink_at_another_target_counts_as_a_change(tmp_path):
     assert len(found) == 2
 
 
-def test_submission_fails_if_the_main_guard_sets_globals_that_steps_use(script, online):
+def test_submission_warns_if_the_main_guard_sets_globals_that_steps_use(script, online):
     code = """
         RATE = 1
 
@@ -263,7 +290,8 @@ def test_submission_fails_if_the_main_guard_sets_globals_that_steps_use(script, 
             RATE = unused = 2
             flow()
         """
-    assert "the script sets RATE under" in script(code, fails=True, **online)[1]
+    _, err = script(code, fails=True, PLATFORM_BINARY="/nowhere/platform", **online)
+    assert "warning: the script sets RATE under" in err and "cannot start /nowhere/platform" in err
 
 
 @pytest.mark.parametrize(

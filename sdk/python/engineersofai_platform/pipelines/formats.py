@@ -10,7 +10,7 @@ import json
 import os
 import sys
 
-from .._errors import PlatformError
+from .._errors import PlatformError, notify
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -146,6 +146,8 @@ def _read_pretrained(path: str, kind: Any) -> Any:
         module.training = name in state["training"]
     for name, weight in model.named_parameters():
         weight.requires_grad_(name not in state["frozen"])
+    if model.training:
+        notify(f"{kind.__name__} was passed in training mode; call eval() before you evaluate it", once="training mode")
     return model
 
 

@@ -1,4 +1,7 @@
-"""Parses `--param NAME=VALUE` by the annotation of the parameter, or else by the type of its default."""
+"""Parses `--param NAME=VALUE` by the annotation of the parameter, or else by the type of its default.
+
+An annotation is a rule. A default is only a hint, except for booleans: any text would count as true.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,8 @@ _READERS: dict[str, tuple[Callable[[str], Any], str]] = {
     "list": (lambda text: list(_literal(text, list, tuple)), 'a list such as [1, 2] or ["a", "b"]'),
     "tuple": (lambda text: tuple(_literal(text, list, tuple)), 'a list such as [1, 2] or ["a", "b"]'),
     "dict": (lambda text: _literal(text, dict), 'an object such as {"a": 1}'),
-    "path": (pathlib.Path, "a path"),
+    # `Path` would turn s3://lake into s3:/lake.
+    "path": (lambda text: text if "://" in text else pathlib.Path(text), "a path"),
 }
 
 
@@ -54,7 +58,42 @@ def _types(parameter: inspect.Parameter) -> list[str]:
 
 
 def parse(text: str, parameter: inspect.Parameter) -> Any:
-    """The value for a parameter. Raises PlatformError if the text does not fit its type."""
+    """The value for a parameter. Raises PlatformError if the text does not fit its annotation or a boolean."""
+    given = f"--param {parameter.name}={text}"
+    is_declared = parameter.annotation is not parameter.empty or isinstance(parameter.default, (bool, str))
+    try:
+        value = _typed(text, parameter)
+    except PlatformError:
+        if is_declared:
+            raise
+        value = _untyped(text)
+        notify(f"{given} does not fit the type of the default, {parameter.default!r}; passing {value!r}")
+        return value
+
+    if isinstance(value, str):
+        if "://" in value and set(_types(parameter)) - {"none"} == {"path"}:
+            notify(f"--param {parameter.name} is a URL, so it is passed as text instead of a Path")
+    elif not is_declared and type(value) is not type(_untyped(text)):
+        notify(
+            f"{given} is passed as {value!r}, like its default; annotate the parameter to confirm the type, or quote "
+            f"the value to pass text: '\"{text}\"'"
+        )
+    return value
+
+
+def _json(text: str) -> Any:
+    return json.loads({"True": "true", "False": "false", "None": "null"}.get(text, text))
+
+
+def _untyped(text: str) -> Any:
+    try:
+        return Decoder(None).decode(_json(text))
+    except ValueError:
+        return text
+
+
+def _typed(text: str, parameter: inspect.Parameter) -> Any:
+    """Raises PlatformError if the text does not fit the parameter's type."""
     if typing.get_origin(parameter.annotation) is typing.Literal and not text.startswith(('"', "{")):
         choices = typing.get_args(parameter.annotation)
         for choice in choices:
@@ -66,7 +105,7 @@ def parse(text: str, parameter: inspect.Parameter) -> Any:
     types = _types(parameter)
     readers = [_READERS[name] for name in types if name in _READERS]
     try:
-        value = json.loads({"True": "true", "False": "false", "None": "null"}.get(text, text))
+        value = _json(text)
     except ValueError:
         pass
     else:
@@ -93,7 +132,7 @@ def unparse(value: Any, parameter: inspect.Parameter) -> str:
     """Formats a value so that `parse` returns exactly that value."""
     expression = Encoder(None).encode(value)
     with contextlib.suppress(PlatformError):
-        if type(parse(to_json(expression), parameter)) is type(value):
+        if type(_typed(to_json(expression), parameter)) is type(value):
             return to_json(expression)
     return to_json({"$part": [expression, None]})
 

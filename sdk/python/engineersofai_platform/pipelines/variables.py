@@ -17,7 +17,7 @@ import re
 import sys
 import types
 
-from .._errors import PlatformError
+from .._errors import notify
 from .._models import bundling
 from . import script
 from .caching import sources
@@ -65,10 +65,18 @@ def _all() -> Iterator[tuple[Name, Any]]:
                 yield from (((module, name, key), item) for key, item in list(vars(value).items()) if key[0] != "_")
 
 
+class _StatePickler(pickle.Pickler):
+    def reducer_override(self, value: Any) -> Any:
+        """Reduces a loaded model to its object. Its own pickle has all its files, and changes form when it is used."""
+        if hasattr(type(value), "_embedded_requirements"):
+            return tuple, ([value.name, value.version, vars(value).get("model")],)
+        return NotImplemented
+
+
 def _hash(value: Any) -> str:
     content = hashlib.sha256()
     try:
-        pickle.Pickler(types.SimpleNamespace(write=content.update), protocol=5).dump(value)
+        _StatePickler(types.SimpleNamespace(write=content.update), protocol=5).dump(value)
     except Exception:  # each class has its own error; such a value is compared by identity
         return f"{id(value)} {len(value) if type(value) in (list, dict) else ''}"
     return content.hexdigest()
@@ -154,7 +162,7 @@ def apply(variables: list[tuple[Name, bool, Any]]) -> None:
 
 
 def check_guard(pipeline: str) -> None:
-    """Raises if the main guard sets a variable that steps use, in a script that plain `python` started."""
+    """Warns if the main guard sets a variable that steps use, in a script that plain `python` started."""
     main = vars(sys.modules["__main__"])
     if baseline is not None or not os.path.isfile(main.get("__file__", "")):
         return
@@ -166,7 +174,7 @@ def check_guard(pipeline: str) -> None:
         assigned.update(name for node in ast.walk(function) if isinstance(node, ast.Global) for name in node.names)
     lost = ", ".join(sorted(assigned & _script(pipeline)[0]))
     if lost:
-        raise PlatformError(
-            f'the script sets {lost} under `if __name__ == "__main__"`, which the steps would not see; pass the value '
-            f"as an argument, or use: platform pipelines run {os.path.relpath(main['__file__'])}"
+        notify(
+            f'warning: the script sets {lost} under `if __name__ == "__main__"`, but steps see only what its top level '
+            f"sets; pass the value as an argument, or use: platform pipelines run {os.path.relpath(main['__file__'])}"
         )
