@@ -72,6 +72,8 @@ class Run:
         self._artifacts_waiting: list[tuple[str, str]] = []
         self._save: Optional[Callable[[], object]] = None
         self._checkpoint: Optional[Checkpoint] = None
+        # Called with the model that this run registers, or the value that its step returns. Set by `autolog`.
+        self._on_result: Callable[[Run, Any], None] = lambda run, result: None
 
     # Metrics. This is the hot path.
 
@@ -366,6 +368,7 @@ class Run:
             reference_answers=reference_answers,
             ready_within_seconds=ready_within_seconds,
         )
+        self._on_result(self, model)
         sequence = self._record_now(
             "model", name=name, framework=saved.framework, manifest=saved.manifest, files=saved.files
         )
@@ -600,3 +603,12 @@ _now_ns = time.time_ns
 
 def _count(number: Any) -> int:
     return min(max(0, int(number)), 2**63 - 1)
+
+
+if not TYPE_CHECKING:
+
+    def __getattr__(name: str) -> Any:
+        """Resolves public names that pickles of earlier releases look up in this module."""
+        if name in ("ModelVersion", "training_run"):
+            return getattr(sys.modules[__package__], name)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -14,7 +14,7 @@ import traceback
 
 from .. import _process
 from .._errors import notify
-from . import runs
+from . import results, runs
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -123,6 +123,7 @@ class Fit:
         # Whether metrics from nested training calls belong to this model.
         self.is_one_model = False
         self._owns_run = False
+        self.training: Optional[results.Training] = None
 
     def open(self, params: Optional[dict[str, Any]]) -> None:
         """Logs the parameters to the open run or a new one. `params` is None if the call trains no model."""
@@ -133,6 +134,7 @@ class Fit:
         is_fold = _is_called_by("sklearn.model_selection.")
         self.run, self._owns_run = runs.run_for(str(params["model_class"]), resumable, is_fold)
         runs.log_params(self.run, params)
+        self.training = results.Training(self.run, self._owns_run, params, resumable)
 
     def end(self, error: Optional[BaseException]) -> None:
         """Closes the run if it was opened for this training."""
@@ -183,6 +185,8 @@ def with_logging(
             result = original(*arguments, **options)
             if finish is not None and own.run is not None:
                 guarded(finish, own.run, arguments, options)
+            if own.training is not None:
+                guarded(own.training.finish, result)
             return result
         except BaseException as raised:
             error = raised

@@ -67,7 +67,7 @@ def _try_assign(run: Run, resumable: Any) -> bool:
         return True
     notify(
         f"autolog: run {run.name!r} has the parameters and metrics of its first model; later models get nested runs. "
-        "Deployment checks use this run's metrics, so log test metrics for the model that you register",
+        "Deployment checks use this run's metrics, so a later model's are copied to it if you register that object",
         once="autolog nested",
     )
     return False

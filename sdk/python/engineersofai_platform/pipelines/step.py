@@ -88,6 +88,7 @@ def main(path: str, target: str, call: str, *arguments: str) -> int:
         started = time.time()
         with step_run(run):
             value = function(*args, **kwargs)
+        run._on_result(run, value)
         saving.save(run, value, started, lambda: dependencies.record(trace, strings))
     except (Exception, SystemExit) as error:
         # Treat even `sys.exit(0)` as a failure, because the step has returned no result.

@@ -246,3 +246,26 @@ def test_concurrent_trainings_log_to_their_own_runs(script, store, online):
     for run in store.runs():
         assert str(store.records(run, "params")[0]["params"]["depth"]) == store.records(run, "open")[0]["name"]
         assert store.series(run) == {"valid_l2": [(0, 0.5)]}
+
+
+def test_a_run_gets_the_metrics_of_the_model_that_it_registers(script, store, online):
+    code = """
+        platform.autolog()
+        from sklearn.dummy import DummyClassifier
+        from sklearn.tree import DecisionTreeClassifier
+
+        def train():
+            return [kind().fit([[0], [1]], [0, 1]) for kind in (DummyClassifier, DecisionTreeClassifier)]
+
+        for name, chosen in {"first": [0], "second": [1], "both": [0, 1], "own": [1]}.items():
+            with platform.training_run(name) as run:
+                models = train()
+                if name == "own":
+                    run.log_metric("training_score", 0.25)
+                for index in chosen:
+                    run.register_model(models[index], name)
+        """
+    _, err = script(code, **online)
+    scores = {store.records(run, "open")[0]["name"]: store.series(run)["training_score"][-1][1] for run in store.runs()}
+    assert [scores[name] for name in ("first", "second", "both", "own")] == [0.5, 1, 0.5, 0.25]
+    assert "run 'both' has registered its first model too" in err

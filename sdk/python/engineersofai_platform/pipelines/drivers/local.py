@@ -114,6 +114,7 @@ class Local:
                     run.log_params(saving.params_of(bound.arguments))
                     encoder = saving.ResultEncoder(_folder(), time.time())
                     value = step.function(*bound.args, **bound.kwargs)
+                    run._on_result(run, value)
                 metadata = (run.id, metrics_of(metrics), run._params, False, step.resources)
                 try:
                     document, _ = encoder.in_file({"value": encoder.encode(value)})
