@@ -27,20 +27,21 @@ def test_invalid_labels_are_rejected(given, message):
         labels.check(given, 2, [0, 1])
 
 
-@pytest.mark.parametrize("label", ["Stays", "stays ", "stasy"])
-def test_one_misspelled_label_rejects_the_request(serve, label):  # noqa: F811
+@pytest.mark.parametrize(("label", "accuracy"), [("Stays", 1), ("stays ", 1), ("stasy", 0.5)])
+def test_one_misspelled_label_is_counted_with_a_warning(serve, label, accuracy):  # noqa: F811
     model, rows, _ = KINDS["sklearn_classifier"][1]()
     url, body = serve(model), {"rows": rows, "labels": [label, "leaves"]}
-    status, response = url.request(body, "/labels")
-    assert status == 400 and f"{label!r} (did you mean 'stays'?)" in response["error"]
+    _, response = url.request(body, "/labels")
+    (warning,) = response["warnings"]
+    assert response["accuracy"] == accuracy and repr(label) in warning and "'stays'" in warning
+
     _, response = url.request(body, "/labels?new_class=" + label.replace(" ", "+"))
-    assert (response["live_rows"], response["live_accuracy"]) == (2, 0.5)
+    assert (response["live_rows"], response["accuracy"]) == (4, 0.5) and "warnings" not in response
 
 
 def test_without_declared_classes_labels_are_compared_with_the_predictions():
     accuracy = labels.Accuracy(ReplicaMetrics(), CollectorRegistry())
     assert accuracy.add([1, False], ["1.0", "FALSE"])["accuracy"] == 1
-    with pytest.raises(InvalidRequest, match="did you mean 'spam'"):
-        accuracy.add(["spam"], ["SPAM"])
+    assert accuracy.add(["spam"], ["SPAM"])["warnings"] == ["'SPAM' counted as 'spam'"]
     measured = accuracy.add(["spam"], ["spma"])
-    assert measured["live_rows"] == 3 and "'spma'" in measured["warnings"][0]
+    assert measured["live_rows"] == 4 and "'spma'" in measured["warnings"][0]

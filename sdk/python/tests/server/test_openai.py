@@ -115,7 +115,7 @@ def test_truncation_of_too_long_input_text_is_reported(serve, capsys, monkeypatc
         assert "did you mean 'likes'" in url.request({"rows": ["a"], "labels": ["lieks"]}, "/labels")[1]["error"]
     if name == "sentence_embeddings":
         status, response = url.request({"input": [fits, long]}, "/v1/embeddings")
-        assert status == 400 and message in response["error"]["message"]
+        assert status == 200 and message in response["warnings"][0]
         _, response = url.request({"input": [fits, long], "truncate_prompt_tokens": -1}, "/v1/embeddings")
         assert response["usage"]["total_tokens"] == 128
         assert response["data"][0]["embedding"] == pytest.approx(response["data"][1]["embedding"], abs=1e-5)

@@ -16,6 +16,7 @@ import uuid
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response, StreamingResponse
 
+from ..._errors import notify
 from ..backends.detokenizer import Generation
 from ..backends.generation import GREEDY
 from ..model import PREDICTIONS
@@ -79,8 +80,7 @@ def routes(service: Service) -> list[tuple[str, str, Callable[[Request], Awaitab
             if form not in ("float", "base64"):
                 raise InvalidRequest(f"encoding_format is {form!r}; expected float or base64")
             limit = model.predictor.token_limit
-            if limit is not None:
-                _check_length(texts, limit, body.get("truncate_prompt_tokens"))
+            warning = None if limit is None else _truncation_warning(texts, limit, body.get("truncate_prompt_tokens"))
 
             def finish(predictions: dict[str, Any]) -> Any:
                 vectors = _vectors(predictions[PREDICTIONS], form == "base64", body.get("dimensions"))
@@ -89,7 +89,8 @@ def routes(service: Service) -> list[tuple[str, str, Callable[[Request], Awaitab
                 ]
                 count = limit.used(texts) if limit is not None else 0
                 usage = {"prompt_tokens": count, "total_tokens": count}
-                return {"object": "list", "data": listed, "model": model.name, "usage": usage}
+                response = {"object": "list", "data": listed, "model": model.name, "usage": usage}
+                return {**response, "warnings": [warning]} if warning else response
 
             return InferenceRequest(texts, finish)
 
@@ -149,17 +150,22 @@ def _texts(given: Any, name: str) -> list[str]:
     return texts
 
 
-def _check_length(texts: list[str], limit: TokenLimit, truncate: Any) -> None:
-    """Rejects long texts as OpenAI does, unless the caller allows truncation with vLLM's option."""
+def _truncation_warning(texts: list[str], limit: TokenLimit, truncate: Any) -> Optional[str]:
+    """Describes the texts that are too long, unless the caller requests truncation with vLLM's option."""
     if truncate in (-1, limit.max_tokens):
-        return
+        return None
     if truncate:
         raise InvalidRequest(
             f"truncate_prompt_tokens is {truncate!r}; expected -1, which truncates to {limit.max_tokens} tokens"
         )
     excess = limit.excess(texts)
-    if excess:
-        raise InvalidRequest(f'{excess}; split long texts, or allow truncation with "truncate_prompt_tokens": -1')
+    if not excess:
+        return None
+
+    warning = f'{excess}; the rest was truncated; split long texts, or confirm with "truncate_prompt_tokens": -1'
+    # Log it too, because OpenAI's clients do not show unknown fields.
+    notify(warning, once="truncated embedding")
+    return warning
 
 
 def _vectors(predictions: Any, is_packed: bool, dimensions: Any) -> list[Any]:

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 MAX_ROWS = 1000
 # Maximum number of distinct predictions remembered as classes, if the model does not list its classes.
 MAX_CLASSES = 10_000
+_DECLARE = "declare a class that the model never learned with --new-class (?new_class=)"
 
 
 def split(body: Any) -> tuple[Any, list[Any]]:
@@ -43,7 +44,7 @@ def known_classes(classes: Any, new_classes: list[str]) -> Optional[list[Any]]:
 
 
 def check(labels: list[Any], rows: int, classes: Optional[list[Any]]) -> None:
-    """Rejects labels that would count as wrong predictions only because of their spelling."""
+    """Rejects malformed labels, and a request in which no label is a class of the model."""
     if len(labels) != rows:
         raise InvalidRequest(f"the request has {rows} rows and {len(labels)} labels; expected a label for each row")
     odd = [label for label in labels if _class_of(label) is None]
@@ -51,20 +52,17 @@ def check(labels: list[Any], rows: int, classes: Optional[list[Any]]) -> None:
         raise InvalidRequest(f"{odd[0]!r} is not a valid label; expected a string, an integer or a boolean")
     known = _names(classes or [])
     unknown = [name for name in _resolved(labels, known) if name not in known]
-    if known and unknown:
-        raise _unknown_labels(unknown, len(labels), known)
+    if known and unknown and len(unknown) == len(labels):
+        raise InvalidRequest(
+            f"no label is a class of the model: {_with_suggestion(unknown, known)}; its classes are "
+            f"{_listed(sorted(known))}. Nothing was counted. Correct the labels, or {_DECLARE}"
+        )
 
 
-def _unknown_labels(unknown: list[str], rows: int, known: set[str]) -> InvalidRequest:
+def _with_suggestion(unknown: list[str], known: set[str]) -> str:
     spellings = {_folded(name): name for name in sorted(known)}
     close = difflib.get_close_matches(_folded(unknown[0][:100]), spellings, 1)
-    hint = f" (did you mean {spellings[close[0]]!r}?)" if close else ""
-    amount = "no label is" if len(unknown) == rows else f"the label in {len(unknown)} of {rows} rows is not"
-    return InvalidRequest(
-        f"{amount} a class of the model: {_listed(unknown)}{hint}; its classes are {_listed(sorted(known))}. Nothing "
-        "was counted. Correct the labels, or declare a class that the model never learned with --new-class "
-        "(?new_class=)"
-    )
+    return _listed(unknown) + (f" (did you mean {spellings[close[0]]!r}?)" if close else "")
 
 
 def _listed(names: list[str]) -> str:
@@ -88,6 +86,16 @@ def _resolved(labels: list[Any], known: set[str]) -> list[str]:
         return number if name not in known and number in known else name
 
     return [resolve(_class_of(label) or "") for label in labels]
+
+
+def _respelled(labels: list[str], known: set[str]) -> dict[str, str]:
+    """Maps each unknown label that differs from exactly one class only in case or spaces to that class."""
+    spellings = collections.defaultdict(list)
+    for name in known:
+        spellings[_folded(name)].append(name)
+
+    candidates = {label: spellings[_folded(label)] for label in labels if label not in known}
+    return {label: classes[0] for label, classes in candidates.items() if len(classes) == 1}
 
 
 def _class_of(value: Any) -> Optional[str]:
@@ -115,8 +123,8 @@ class Accuracy:
     def add(self, predictions: Any, labels: list[Any], declared: Optional[list[Any]] = None) -> dict[str, Any]:
         """Adds a request's labelled rows to the window. Returns the accuracy of the request and of the window.
 
-        A label that is not a `declared` class and was never predicted may be misspelled. It is rejected if it differs
-        from a class only in case or spaces, and otherwise counted with a warning.
+        A label that is not a `declared` class and was never predicted may be misspelled. If it differs from one class
+        only in case or spaces, it counts as that class, and otherwise as a wrong prediction. Both give a warning.
         """
         classes = [_class_of(result_for) for result_for in predictions] if isinstance(predictions, list) else []
         if len(classes) != len(labels) or None in classes:
@@ -126,11 +134,9 @@ class Accuracy:
             if len(known) <= MAX_CLASSES:
                 self._predicted |= _names(classes)
             true = _resolved(labels, known)
+            respelled = _respelled(true, known)
+            true = [respelled.get(name, name) for name in true]
             unknown = [name for name in true if name not in known]
-            spellings = set(map(_folded, known))
-            misspelled = [name for name in unknown if _folded(name) in spellings or not name.strip()]
-            if misspelled:
-                raise _unknown_labels(misspelled, len(labels), known)
             correct = [found == label for found, label in zip(classes, true)]
             self._correct.extend(correct)
             rows = len(self._correct)
@@ -139,9 +145,13 @@ class Accuracy:
             self._recording.log({"live/accuracy": live, "live/rows": rows})
         result: dict[str, Any] = {"rows": len(correct), "accuracy": sum(correct) / len(correct)}
         result.update(live_rows=rows, live_accuracy=live)
+
+        warnings = []
+        if respelled:
+            warnings.append(f"{_listed(list(respelled))} counted as {_listed(list(respelled.values()))}")
         if unknown:
-            result["warnings"] = [
-                f"the model has not predicted {_listed(unknown)} for any labelled row, so {len(unknown)} of "
-                f"{len(labels)} rows count as wrong; check the spelling"
-            ]
-        return result
+            warnings.append(
+                f"the model has not predicted {_with_suggestion(unknown, known)} for any labelled row, so "
+                f"{len(unknown)} of {len(labels)} rows count as wrong; check the spelling, or {_DECLARE}"
+            )
+        return {**result, "warnings": warnings} if warnings else result
