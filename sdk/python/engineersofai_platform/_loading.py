@@ -7,18 +7,18 @@ the user who registered the model, or with `trusted=True`.
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import os
+import pickle
 import re
 import shutil
 import sys
 import time
 
-from . import _settings
 from ._client.api import ApiClient
 from ._client.transport import quoted
 from ._errors import PlatformError, reason
 from ._files import Artifact, fetch
+from ._models import embedding
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -39,6 +39,11 @@ _STALE_SECONDS = 24 * 3600
 class LoadedModel:
     """A registered model in memory. `predict` matches the deployed model, and `model` is the framework's object."""
 
+    # The folder of the model's files. None if it was unpickled without them.
+    _folder: Optional[str] = None
+    # Whether user code has had access to the framework's object, which may then differ from the files.
+    _is_exposed = False
+
     def __init__(self, name: str, version: int, manifest: dict[str, Any], model: Model) -> None:
         from .server.local import LocalModel
 
@@ -46,10 +51,60 @@ class LoadedModel:
         self.version = version
         self.framework: str = str(manifest.get("framework") or "")
         self.signature: Optional[dict[str, Any]] = manifest.get("signature")
-        self.model: Any = model.predictor.model
         self._local = LocalModel(name, model)
+        # Pickles of all releases have the object under this key.
+        vars(self)["model"] = model.predictor.model
+
+    @property
+    def model(self) -> Any:
+        """The framework's own object."""
+        self._is_exposed = True
+        return vars(self)["model"]
+
+    @model.setter
+    def model(self, model: Any) -> None:
+        self._is_exposed = True
+        vars(self)["model"] = model
+
+    def _current_folder(self) -> Optional[str]:
+        """The folder of the model's files, unless the model in memory may have been changed since it was loaded."""
+        from .server import loading
+
+        folder, model = self._folder, vars(self).get("model")
+        if folder is None or not os.path.isdir(folder):
+            return None
+        if not self._is_exposed or model is None or self.framework == "onnx":
+            return folder
+
+        # Compare with a fresh copy only where loading one has no side effects.
+        manifest = loading.manifest_of(folder)
+        if loading.format_of(manifest) in _INERT_FORMATS:
+            with contextlib.suppress(pickle.PicklingError, AttributeError, TypeError):
+                if pickle.dumps(model) == pickle.dumps(loading.load_predictor(manifest, folder).model):
+                    return folder
+        return None
+
+    def _embedded_requirements(self) -> Optional[list[str]]:
+        """The requirements of the files in this object's pickle. None if the pickle holds objects instead."""
+        from .server import loading
+
+        folder = self._current_folder()
+        return None if folder is None else list(loading.manifest_of(folder).get("requirements") or ())
+
+    def __getstate__(self) -> dict[str, Any]:
+        state = {key: value for key, value in vars(self).items() if key not in ("_folder", "_is_exposed")}
+        folder = self._current_folder()
+        if folder is not None:
+            del state["model"], state["_local"]
+            state["_files"] = embedding.pack(folder)
+        return state
 
     def __setstate__(self, state: dict[str, Any]) -> None:
+        if "_files" in state:
+            from .server import loading
+
+            folder = embedding.unpack(state.pop("_files"))
+            vars(self).update(vars(_load(state["name"], state["version"], loading.manifest_of(folder), folder)))
         vars(self).update(state)
         if "_answering" in state:
             # Upgrade an object pickled by SDK 0.1.0, which passed inputs to the model unchanged.
@@ -65,12 +120,16 @@ class LoadedModel:
         """Predictions for a DataFrame, an array or a list of rows.
 
         As in the deployed model, columns are matched by name and converted to their training types.
-        Input that does not fit raises a `PlatformError` that is also a `ValueError`.
+        Input that does not fit is passed on with a warning. If the model fails on it, the error is a `PlatformError`
+        and a `ValueError`.
         """
+        # A custom class may change its state when it predicts.
+        self._is_exposed |= self.framework == "pickle"
         return self._local.predict(inputs)
 
     def predict_proba(self, inputs: Any) -> Any:
         """A classifier's probability of each class, for the same inputs as `predict`."""
+        self._is_exposed |= self.framework == "pickle"
         return self._local.predict_proba(inputs)
 
     def __repr__(self) -> str:
@@ -106,7 +165,9 @@ def _load(name: str, version: int, manifest: dict[str, Any], folder: str) -> Loa
 
     try:
         with isolation.code_of(manifest, folder):
-            return LoadedModel(name, version, manifest, loading.model_of(manifest, folder))
+            loaded = LoadedModel(name, version, manifest, loading.model_of(manifest, folder))
+        loaded._folder = folder
+        return loaded
     except PlatformError as error:
         missing = error.__cause__
         if not isinstance(missing, ImportError):
@@ -136,9 +197,8 @@ def _version(api_client: ApiClient, name: str, version: Optional[int]) -> dict[s
 def _cached(api_client: ApiClient, name: str, view: dict[str, Any]) -> str:
     """Downloads a version atomically into a content-addressed cache folder, and returns that folder."""
     files = [Artifact(item) for item in view["files"]]
-    content = "\n".join(sorted(f"{file.sha256} {file.path}" for file in files))
-    models = os.path.join(_settings.cache_folder(), "models")
-    folder = os.path.join(models, hashlib.sha256(content.encode()).hexdigest()[:32])
+    folder = embedding.cache_path({file.path: file.sha256 for file in files})
+    models = os.path.dirname(folder)
     if os.path.isdir(folder):
         return folder
     private = f"{folder}.part-{os.urandom(4).hex()}"

@@ -42,6 +42,9 @@ _STATUSES = {
 class RecordedRun:
     """A snapshot of a recorded run, taken when it was fetched."""
 
+    # The default for objects that SDK 0.1.0 pickled.
+    note: Optional[str] = None
+
     def __init__(self, view: dict[str, Any], is_whole: bool = True) -> None:
         self._view = view
         self._is_whole = is_whole
@@ -52,7 +55,7 @@ class RecordedRun:
         self.status: str = view["status"]
         self.user: str = view.get("user") or ""
         self.tags: dict[str, str] = dict(view.get("tags") or {})
-        self.note: Optional[str] = view.get("note")
+        self.note = view.get("note")
         self.params: dict[str, Any] = dict(view.get("params") or {})
         latest = view.get("metrics") or {}
         self.metrics: dict[str, float] = {key: float(item["value"]) for key, item in latest.items()}
@@ -102,6 +105,12 @@ class RecordedRun:
                     row = rows.setdefault((step, repeats[step]), {"step": step, "time": None})
                     row["time"] = _time(point["time_us"])
                     row[key] = float(point["value"])
+                if len(repeats) < len(series["points"]):
+                    notify(
+                        f"{key!r} of {self.id} has several values at one step, and history() has a row for each; "
+                        'for one row per step, use .groupby("step").last()',
+                        once="history repeats",
+                    )
         return _table([rows[place] for place in sorted(rows)], ["step", "time", *names])
 
     def log(self) -> str:
@@ -143,6 +152,8 @@ class RecordedRuns(Sequence[RecordedRun]):
 
     # The parameters of the sweep, if these runs are its trials.
     _swept: Sequence[str] = ()
+    # The default for objects that SDK 0.1.0 pickled.
+    _metric: Optional[str] = None
 
     def __init__(self, where: Optional[str], order: Optional[str], limit: Optional[int]) -> None:
         self._asked = {"details": "true"}
@@ -152,7 +163,7 @@ class RecordedRuns(Sequence[RecordedRun]):
             self._asked["sort"] = order
         self._limit = limit
         # The metric that the runs are ordered by, which a table shows first.
-        self._metric: Optional[str] = (order or "").split(",")[0].strip().split(" ")[0].removeprefix("metrics.")
+        self._metric = (order or "").split(",")[0].strip().split(" ")[0].removeprefix("metrics.")
         self._found: list[RecordedRun] = []
         # Cursor of the next page. None after the last page.
         self._after: Optional[str] = ""

@@ -11,6 +11,7 @@ import ast
 import importlib.util
 import os
 import pickle
+import re
 import shutil
 import symtable
 import sys
@@ -150,6 +151,11 @@ class _ObjectWalker(pickle.Pickler):
         if value is int:
             return NotImplemented
         self._code.add(value)
+        embedded = value._embedded_requirements() if hasattr(type(value), "_embedded_requirements") else None
+        if embedded is not None:
+            # A loaded model is pickled as files, which bring their own code but name no packages.
+            self._code.packages.update(name for line in embedded for name in re.findall(r"^\w[\w.-]*", line))
+            return int, ()
         is_tensor = hasattr(value, "detach") and hasattr(value, "storage")
         if isinstance(value, type) or hasattr(value, "__code__") or is_tensor:
             # Return a placeholder to stop the traversal. The output is never read.

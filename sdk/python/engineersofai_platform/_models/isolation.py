@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from types import ModuleType
     from typing import Any, Optional
 
-_lock = threading.Lock()
+# Reentrant, because a model may hold another loaded model.
+_lock = threading.RLock()
 
 
 @contextlib.contextmanager

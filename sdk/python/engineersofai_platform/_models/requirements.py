@@ -47,7 +47,8 @@ def versions_and_lines(
             distribution = metadata.distribution(name)
             versions[name] = distribution.version
             lines += _lines(name, distribution, module in stable)
-    return versions, lines
+    # A package may be named both by its module and by its distribution.
+    return versions, list(dict.fromkeys(lines))
 
 
 def modules_from_folders() -> Iterator[str]:

@@ -5,3 +5,9 @@ MLServer, LitServe and KServe have dependencies that could conflict with the mod
 
 Version routing, authentication and TLS are left to the gateway, which is the only client that can reach a replica.
 """
+
+import sys
+
+from . import moved
+
+sys.meta_path.append(moved.Finder())

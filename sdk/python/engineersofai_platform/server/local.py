@@ -2,28 +2,45 @@
 
 Values go through the same `Inputs` and `Model` as a request, so both give the same predictions. Arrays and columns that
 already have the signature's type are passed on as they are, because converting millions of values would be slow.
+
+Unlike the server, this module does not enforce the signature: the model decides about input that does not fit it.
 """
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import importlib
 import re
 import threading
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from .._errors import PlatformError, notify
+from .._models import mentions
 from .._models.signatures import describe, is_table, to_jsonable
 from .model import PREDICTIONS, PROBABILITIES, Model
 from .schema import columns
 from .schema.inputs import ROWS, Inputs, InvalidRequest, require_unique, rows_of
 
 _REQUEST_KEYS = {*ROWS, "columns", "data", "index", "dataframe_split", "params"}
+_DIRECT_CALL = "to pass input unchanged, call .model.predict"
 
 
 class InvalidInput(PlatformError, ValueError):
     """The input does not fit the model. Also a `ValueError`, which callers expect from ML frameworks."""
+
+
+class _Attempt(NamedTuple):
+    """One form in which the input is offered to the model."""
+
+    inputs: Any
+    # Shown if the model accepts this form.
+    warnings: list[str]
+    # Whether the caller expects one prediction instead of a list.
+    is_one_row: bool = False
+    # Whether this is the caller's object, for one call of the model whatever its signature says.
+    is_original: bool = False
 
 
 class LocalModel:
@@ -63,35 +80,142 @@ class LocalModel:
             raise InvalidInput(f"{self._name}: {error}") from error.__cause__
 
     def _call(self, given: Any, output: str) -> Any:
+        mismatches: list[str] = []
+        errors: list[Exception] = []
+        for attempt in self._attempts(given, mismatches):
+            try:
+                result = self._run(attempt, output)
+            except Exception as error:  # a model may raise anything on unexpected input
+                errors.append(error)
+                continue
+
+            if mismatches:
+                notify(
+                    f"{self._name} accepted input that its deployment would reject: {'; '.join(mismatches)}",
+                    once=("mismatch", self._name),
+                )
+            for warning in attempt.warnings:
+                notify(f"{self._name}: {warning}", once=(warning, self._name))
+            return result
+
+        if mismatches:
+            raise InvalidRequest(mismatches[0]) from (errors[0] if errors else None)
+        raise errors[0]
+
+    def _run(self, attempt: _Attempt, output: str) -> Any:
+        model = self._model
+        if attempt.is_original:
+            function = model.predict if output == PREDICTIONS else model.predictor.probabilities
+            assert function is not None
+            return function(attempt.inputs)
+
+        result = model.call(attempt.inputs, (output,))[output]
+        for warning in model.warnings(attempt.inputs):
+            notify(f"{self._name}: {warning}", once=("truncated", self._name))
+        return result[0] if attempt.is_one_row else result
+
+    def _attempts(self, given: Any, mismatches: list[str]) -> Iterator[_Attempt]:
+        """Yields the converted input, then the original. Adds what does not fit the signature to `mismatches`."""
         model, input_schema = self._model, self._model.input_schema
         is_one_row = _is_one_row(given, input_schema)
-        given = [given] if is_one_row else given
-        if is_table(given) and input_schema.kind == "tensor":
-            given = self._in_training_order(given)
+        rows = [given] if is_one_row else given
         try:
-            inputs = _convert(given, input_schema)
-        except InvalidRequest:
+            if is_table(rows) and input_schema.kind == "tensor":
+                rows = self._in_training_order(rows)
+            inputs = _convert(rows, input_schema, mismatches)
+        except (InvalidRequest, TypeError, ValueError, AttributeError, OverflowError, ImportError) as error:
             is_tokenized = model.framework == "transformers" and isinstance(given, Mapping) and "input_ids" in given
-            if self._has_signature and not is_tokenized or input_schema.kind == "table":
-                raise
-            # Do not enforce an inferred signature: a neural network may accept other shapes too.
-            inputs = given
-        result = model.call(inputs, (output,))[output]
-        for warning in model.warnings(inputs):
-            notify(f"{self._name}: {warning}", once=("truncated", self._name))
-        return result[0] if is_one_row else result
+            # An inferred shape is only a guess: a neural network may accept other shapes too.
+            is_guess = not self._has_signature and input_schema.kind != "table" and not is_table(rows)
+            if not (is_tokenized or is_guess):
+                mismatches.append(str(error))
+            else:
+                yield _Attempt(rows, [], is_one_row)
+        else:
+            yield from self._converted_attempts(given, inputs, is_one_row)
+            is_unchanged = _is_same(inputs, rows) and is_one_row == input_schema.is_single
+            if is_unchanged or not (mismatches or model.framework in ("pickle", "sklearn")):
+                return
+
+        if not self._would_confuse_columns(given):
+            warnings = [] if mismatches else ["the model failed on the converted input, so it got the original"]
+            yield _Attempt(given, warnings, is_original=True)
+
+    def _converted_attempts(self, given: Any, inputs: Any, is_one_row: bool) -> Iterator[_Attempt]:
+        """Leaves out a table's extra columns, unless the model's code names them and accepts them."""
+        wanted = self._columns()
+        extra = _extra_labels(given, wanted) if wanted and is_table(given) else []
+        named = [label for label in extra if label in self._mentioned]
+        if named and is_table(inputs):
+            if hasattr(inputs, "iloc"):
+                is_pandas = hasattr(given, "iloc")
+                values = {label: given[label].array if is_pandas else given[label].to_list() for label in named}
+                wider = inputs.assign(**values)
+            else:
+                wider = given[[*inputs.columns, *named]]
+            warning = f"passing columns that the model's code names, but its signature lacks: {', '.join(named)}"
+            yield _Attempt(wider, [warning, *_ignored([label for label in extra if label not in named])])
+
+        yield _Attempt(inputs, [*_ignored(extra), *self._reinterpretations(given, inputs, is_one_row)], is_one_row)
+
+    def _reinterpretations(self, given: Any, inputs: Any, is_one_row: bool) -> Iterator[str]:
+        """Describes a conversion after which the result may differ from that of a direct call."""
+        model = self._model
+        if is_one_row:
+            if not model.input_schema.is_single and not model.predictor.validates_input:
+                yield "a single text gets one prediction, not a list; pass [text] to get a list"
+        elif model.input_schema.is_single:
+            yield f"the example is one row, so the model is called once for each row; {_DIRECT_CALL}"
+        elif self._would_confuse_columns(given):
+            yield "columns are matched by name, not by their position in this table"
+        elif model.framework == "pickle":
+            if type(given) is not type(inputs) or isinstance(given, list) and not _is_same(given, inputs):
+                yield f"the {type(given).__name__} was converted to the types of the example; {_DIRECT_CALL}"
+
+    @functools.cached_property
+    def _mentioned(self) -> set[str]:
+        is_object = self._model.framework in ("pickle", "sklearn")
+        return mentions.strings_of(self._model.predictor.model) if is_object else set()
+
+    def _columns(self) -> list[columns.Column]:
+        """The columns of the signature, or else those that the estimator was trained with."""
+        if self._model.input_schema.kind != "tensor":
+            return self._model.input_schema.columns
+        names = to_jsonable(getattr(self._model.predictor.model, "feature_names_in_", None))
+        return [columns.Column({"name": name, "dtype": "object"}) for name in names or ()]
+
+    def _would_confuse_columns(self, given: Any) -> bool:
+        """Whether the model may read columns by position, and this table has one of them in another position."""
+        model = self._model
+        checks_names = model.framework == "sklearn" and hasattr(model.predictor.model, "feature_names_in_")
+        if not is_table(given) or checks_names:
+            return False
+        positions = {column.name: position for position, column in enumerate(self._columns())}
+        moved = [label for at, label in enumerate(given.columns) if positions.get(str(label), at) != at]
+        if model.framework == "pickle" and not self._mentioned.isdisjoint(positions):
+            return False
+        # With fewer columns, a model that depends on positions fails by itself.
+        return bool(moved) and len(given.columns) >= len(positions)
 
     def _in_training_order(self, table: Any) -> Any:
         """Converts a table to an array, in the estimator's training column order if that is known."""
-        model = self._model.predictor.model
-        names = to_jsonable(getattr(model, "feature_names_in_", None))
-        if names and not set(names).isdisjoint(table.columns):
-            known = [columns.Column({"name": name, "dtype": "object"}) for name in names]
+        known = self._columns()
+        if any(column.name in table.columns for column in known):
             table = table[_labels(table, known)]
         elif len(table.columns) > 1:
             notify(f"{self._name} has no column names, so columns are used by position", once=("position", self._name))
         array = table.to_numpy()
         return array[:, 0] if self._model.input_schema.described["shape"] == [-1] and array.shape[1] == 1 else array
+
+
+def _is_same(first: Any, second: Any) -> bool:
+    """Whether two inputs are known to be equal."""
+    if first is second or type(first) is not type(second):
+        return first is second
+    try:
+        return bool(first.equals(second) if is_table(first) else first == second)
+    except Exception:  # arrays and tensors have no truth value
+        return False
 
 
 def _is_one_row(given: Any, input_schema: Inputs) -> bool:
@@ -112,7 +236,7 @@ def _is_request(given: Any, input_schema: Inputs) -> bool:
     return set(given) <= _REQUEST_KEYS - names
 
 
-def _convert(given: Any, input_schema: Inputs) -> Any:
+def _convert(given: Any, input_schema: Inputs, mismatches: list[str]) -> Any:
     """Converts the caller's object to the model's input type."""
     if input_schema.kind is None:
         return given
@@ -126,13 +250,14 @@ def _convert(given: Any, input_schema: Inputs) -> Any:
                 given, columns=[item.name for item in input_schema.columns]
             )
     if input_schema.kind == "table" and is_table(given):
-        return _table(given, input_schema)
+        return _table(given, input_schema, mismatches)
     if input_schema.kind == "tensor" and not input_schema.is_single and hasattr(given, "dtype"):
         return _tensor(given, input_schema)
     if input_schema.fields and isinstance(given, Mapping) and not _is_request(given, input_schema):
         values = columns.by_name({str(name): item for name, item in given.items()}, input_schema.columns, "the input")
         if all(hasattr(item, "dtype") for item in values):
-            return {name: _convert(item, field) for (name, field), item in zip(input_schema.fields.items(), values)}
+            fields = zip(input_schema.fields.items(), values)
+            return {name: _convert(item, field, mismatches) for (name, field), item in fields}
     if is_table(given):
         rows = [list(row) for row in zip(*(to_jsonable(given[name].to_list()) for name in given.columns))]
         is_unnamed = (input_schema.described.get("items") or {}).get("kind") == "list"
@@ -167,14 +292,24 @@ def _labels(table: Any, wanted: list[columns.Column]) -> list[Any]:
     if list(table.columns) == list(range(len(wanted))) and names.isdisjoint(labels):
         # A DataFrame built from an array has no column names, so use its columns by position.
         return list(table.columns)
-    unused = [name for name in labels if names.isdisjoint((name, re.sub(r"\s", "_", name)))]
-    found = columns.by_name({name: label for name, label in labels.items() if name not in unused}, wanted, "the table")
-    if unused:
-        notify(f"ignoring columns that are not in the model's signature: {', '.join(unused)}", once=("unused", *unused))
-    return found
+    extra = _extra_labels(table, wanted)
+    return columns.by_name({name: label for name, label in labels.items() if label not in extra}, wanted, "the table")
 
 
-def _table(given: Any, input_schema: Inputs) -> Any:
+def _extra_labels(table: Any, wanted: list[columns.Column]) -> list[Any]:
+    """The labels of the columns that are not wanted. None are extra if no name matches: positions count then."""
+    names = {column.name for column in wanted}
+    extra = [label for label in table.columns if names.isdisjoint((str(label), re.sub(r"\s", "_", str(label))))]
+    return extra if len(extra) < len(table.columns) else []
+
+
+def _ignored(labels: list[Any]) -> Iterator[str]:
+    if labels:
+        yield f"ignoring columns that are not in the model's signature: {', '.join(map(str, labels))}; {_DIRECT_CALL}"
+
+
+def _table(given: Any, input_schema: Inputs, mismatches: list[str]) -> Any:
+    """Orders and casts the columns. A column that does not fit keeps its values, and is added to `mismatches`."""
     labels = _labels(given, input_schema.columns)
     is_pandas = hasattr(given, "iloc")
     if not is_pandas and None not in labels and describe(given[labels]) == input_schema.described:
@@ -190,10 +325,24 @@ def _table(given: Any, input_schema: Inputs) -> Any:
             converted[column.label] = given[label].to_numpy(column.dtype)
             continue
         values = [None] * len(given) if label is None else given[label].to_list()
-        cells = [[column.read(_cell(value, column), row)] for row, value in enumerate(values, 1)]
-        converted[column.label] = columns.table(cells, [column])[column.label] if cells else []
+        try:
+            cells = [[column.read(_cell(value, column), row)] for row, value in enumerate(values, 1)]
+            converted[column.label] = columns.table(cells, [column])[column.label] if cells else []
+        except InvalidRequest as error:
+            if label is None:
+                raise
+            mismatches.append(str(error))
+            converted[column.label] = _uncast(given[label] if is_pandas else pandas.Series(values), column)
     table = pandas.DataFrame(converted)
     return table.set_axis(given.index, axis=0) if is_pandas else table
+
+
+def _uncast(values: Any, column: columns.Column) -> Any:
+    """Keeps a column's values. Unseen categories are appended, so that the known ones keep their indices."""
+    if column.categories is None or getattr(values.dtype, "ordered", False):
+        return values.reset_index(drop=True)
+    unseen = [value for value in values.dropna().unique() if value not in column.categories]
+    return values.astype("category").array.set_categories([*column.categories, *unseen])
 
 
 def _has_type(values: Any, column: columns.Column) -> bool:

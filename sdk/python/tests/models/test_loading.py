@@ -139,7 +139,7 @@ def test_loaded_model_can_be_pickled_and_pickles_from_earlier_releases_still_pre
             run.register_model(DecisionTreeClassifier().fit(rows, ["no", "yes"]), "tree", example=rows)
         current = platform.load_model("tree")
         released = object.__new__(platform.LoadedModel)
-        vars(released).update(name="tree", _answering=Answering(current.model.predict))
+        vars(released).update(name="tree", framework="sklearn", _answering=Answering(current.model.predict))
         for model in (current, released):
             print(*pickle.loads(pickle.dumps(model)).predict(rows))
         """

@@ -72,8 +72,7 @@ def test_load_model_and_the_server_give_the_model_the_same_table(serve, seed):  
         assert loaded.predict(given) == wanted
     assert loaded.predict(shuffled[table.columns].to_numpy()) == wanted
     assert loaded.predict(shuffled[:0]) == []
-    with pytest.raises(ValueError, match="row 1: size is 'xl'"):
-        loaded.predict(shuffled.assign(size="xl"))
+    assert all("size='xl'" in row for row in loaded.predict(shuffled.assign(size="xl")))
 
 
 def test_load_model_takes_sparse_matrices_and_the_server_rejects_ambiguous_requests(serve):  # noqa: F811
