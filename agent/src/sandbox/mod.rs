@@ -421,4 +421,35 @@ mod tests {
             "the run should be killed by a signal"
         );
     }
+
+    #[test]
+    fn run_with_secrets_can_create_shared_memory() {
+        if !preconditions::has_landlock() {
+            return skip("no Landlock");
+        }
+        let secrets = tempfile::tempdir_in("/dev/shm").unwrap();
+        for name in ["own", "other"] {
+            fs::create_dir(secrets.path().join(name)).unwrap();
+            fs::write(secrets.path().join(name).join("KEY"), format!("{name}\n")).unwrap();
+        }
+        let mut fixture = fixture();
+        fixture.rules.set(secrets.path(), Access::Closed);
+        fixture.rules.set(&secrets.path().join("own"), Access::Open);
+
+        let folder = secrets.path().display();
+        let script = format!(
+            "echo new >{folder}.new; cat {folder}.new {folder}/own/KEY $M/home/token; rm {folder}.new"
+        );
+        let detected = SandboxSupport::detect();
+        for mounts in [false, detected.mounts] {
+            let support = SandboxSupport { mounts, ..detected };
+            assert_eq!(run_sandboxed(&fixture, support, &script), ["new", "own"]);
+        }
+        if detected.mounts {
+            assert_eq!(
+                run_sandboxed(&fixture, detected, &format!("cat {folder}/*/KEY")),
+                ["own"]
+            );
+        }
+    }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Landlock never restricts paths in this folder, because runs could then not create shared memory files in it.
+/// Landlock never closes paths in this folder, because runs could then not create shared memory files in it.
 const SHARED_MEMORY: &str = "/dev/shm";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,8 +84,15 @@ impl FileRules {
 
     /// Converts the rules to an allowlist of recursive grants, as Landlock requires.
     pub(super) fn grants(&self) -> Vec<(PathBuf, Access)> {
-        let mut changes = self.effective_rules();
-        changes.retain(|one| one.access != Access::Closed || !one.path.starts_with(SHARED_MEMORY));
+        // Drop the closed folders first, so that the exceptions inside them become redundant and are dropped too.
+        let shared_memory =
+            fs::canonicalize(SHARED_MEMORY).unwrap_or_else(|_| SHARED_MEMORY.into());
+        let mut rules = self.clone();
+        rules
+            .0
+            .retain(|path, access| *access != Access::Closed || !path.starts_with(&shared_memory));
+
+        let changes = rules.effective_rules();
         let mut grants = Vec::new();
         grant(Path::new("/"), Access::Open, &changes, &mut grants);
         grants
