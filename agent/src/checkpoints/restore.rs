@@ -89,7 +89,7 @@ pub(crate) async fn restore(
         uploads::add(attempt, &restored).map_err(storage)?;
         if let Some(path) = foreign_file(&work, &plan) {
             attempt.log_notice(&format!(
-                "{path:?} was uploaded with the code and is not part of the checkpoint; list its folder in .platformignore"
+                "{path:?} was uploaded with the code and is not part of the checkpoint; to keep it out of the upload, list its folder in .gitignore"
             ));
         }
     }

@@ -17,6 +17,9 @@ pub(super) struct Output {
     pub(super) status: OutputStatus,
     /// Whether the output size limit ignores this file: it is listed in `--keep`, or was uploaded during the run.
     pub(super) is_exempt: bool,
+    /// Whether `.platformignore` names the file or one of its folders.
+    #[serde(default)]
+    pub(super) is_excluded: bool,
     /// Hash of the file's content. Set once the coordinator has that content.
     pub(super) sha256: Option<String>,
 }
@@ -28,6 +31,7 @@ impl Output {
             stamp: Stamp::default(),
             status,
             is_exempt: false,
+            is_excluded: false,
             sha256: None,
         }
     }
@@ -63,9 +67,18 @@ pub(super) fn artifact_name(path: &Path) -> String {
 
 pub(super) fn groups(files: &[Output]) -> Vec<OutputGroup> {
     let mut files: Vec<&Output> = files.iter().collect();
-    files.sort_by_key(|file| (file.status, Reverse(file.stamp.size_bytes), &file.path));
+    let is_excluded = |file: &Output| file.is_excluded && file.is_retained();
+    files.sort_by_key(|file| {
+        (
+            file.status,
+            is_excluded(file),
+            Reverse(file.stamp.size_bytes),
+            &file.path,
+        )
+    });
     let group = |files: &[&Output]| OutputGroup {
         status: files[0].status,
+        excluded: is_excluded(files[0]),
         count: files.len() as u64,
         size_bytes: files
             .iter()
@@ -78,7 +91,7 @@ pub(super) fn groups(files: &[Output]) -> Vec<OutputGroup> {
             .collect(),
     };
     files
-        .chunk_by(|one, other| one.status == other.status)
+        .chunk_by(|one, other| one.status == other.status && is_excluded(one) == is_excluded(other))
         .map(group)
         .collect()
 }

@@ -85,6 +85,14 @@ impl Outputs {
             let can_retain = limit_bytes != UPLOAD_ALL_OUTPUTS;
             if can_retain {
                 select::apply_limit(&mut self.files, limit_bytes);
+            } else if self
+                .files
+                .iter()
+                .any(|file| file.is_excluded && file.status == OutputStatus::Stored)
+            {
+                attempt.log_notice(
+                    "outputs named by .platformignore are uploaded, because a node of a provisioned pool cannot keep files",
+                );
             }
             let upload = uploader.upload(&work, &mut self.files);
             with_progress(attempt, "uploading outputs", upload).await?;

@@ -96,6 +96,7 @@ pub(super) fn outputs(
         .iter()
         .map(|attachment| attachment.path_in(attempt))
         .collect();
+    let mut excluded_folders = BTreeSet::new();
     let unreadable = tree::walk(&work, Path::new(""), |path, metadata| {
         let (name, stamp) = (artifact_name(path), Stamp::of(metadata));
         // Mount points are created after the baseline.
@@ -103,10 +104,19 @@ pub(super) fn outputs(
         let is_unchanged = is_mount_point || baseline.get(&name) == Some(&stamp);
         let is_kept = keep.iter().any(|kept| path.starts_with(kept));
         let is_ancestor_of_kept = keep.iter().any(|kept| kept.starts_with(path));
-        let is_ignored = !is_ancestor_of_kept
-            && (is_ignored_by_default(&work, path, metadata.is_dir())
-                || !is_kept && rules.ignore(path, metadata.is_dir()));
+        let is_ignored =
+            !is_ancestor_of_kept && is_ignored_by_default(&work, path, metadata.is_dir());
+        // As in git, no rule includes a file again whose folder is excluded.
+        let is_excluded = !is_kept
+            && !is_ancestor_of_kept
+            && (path
+                .parent()
+                .is_some_and(|folder| excluded_folders.contains(folder))
+                || rules.ignore(path, metadata.is_dir()));
         if metadata.is_dir() {
+            if is_excluded {
+                excluded_folders.insert(path.to_owned());
+            }
             // Bytecode is not an output of the script, so it is not reported.
             let is_bytecode = path.ends_with("__pycache__");
             if is_ignored && !is_unchanged && !is_bytecode {
@@ -135,15 +145,19 @@ pub(super) fn outputs(
         found.push(Output {
             stamp,
             is_exempt: is_kept,
+            is_excluded,
             ..Output::new(path, status)
         });
         false
     });
-    found.extend(
-        unreadable
-            .into_iter()
-            .map(|path| Output::new(path, Status::Failed)),
-    );
+    found.extend(unreadable.into_iter().map(|path| {
+        Output {
+            is_excluded: path
+                .ancestors()
+                .any(|folder| excluded_folders.contains(folder)),
+            ..Output::new(path, Status::Failed)
+        }
+    }));
     let missing = workload
         .launch
         .keep
@@ -267,7 +281,16 @@ pub(super) fn match_uploads(
 }
 
 /// Selects the files that fit in `limit_bytes`, smallest first, so that one large file cannot displace the rest.
+/// Excluded files never fit. They have no status of their own, because older coordinators and clients could not parse it.
 pub(super) fn apply_limit(files: &mut [Output], limit_bytes: u64) {
+    for file in files.iter_mut() {
+        if file.is_excluded && file.status == Status::Stored {
+            file.status = Status::OverLimit;
+            // The stored copy, such as a checkpoint, may be collected before the file is requested.
+            file.sha256 = None;
+        }
+    }
+
     files.sort_by(|one, other| {
         (one.stamp.size_bytes, &one.path).cmp(&(other.stamp.size_bytes, &other.path))
     });

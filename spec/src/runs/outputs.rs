@@ -39,12 +39,15 @@ impl OutputReport {
 pub struct OutputGroup {
     /// Upload status of the files.
     pub status: OutputStatus,
-    /// Number of files. An excluded folder counts as one.
+    /// Number of files. An `ignored` folder counts as one.
     pub count: u64,
-    /// Total size in bytes, without excluded folders.
+    /// Total size in bytes, without `ignored` folders.
     pub size_bytes: u64,
     /// Paths of the largest files, at most 20.
     pub largest: Vec<String>,
+    /// Whether `.platformignore` names these files, which were not uploaded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub excluded: bool,
 }
 
 /// Upload status of an output file.
@@ -55,13 +58,13 @@ pub struct OutputGroup {
 pub enum OutputStatus {
     /// Stored as an artifact.
     Stored,
-    /// Exceeds the size limit for an attempt's outputs. Kept on the node and uploaded on demand.
+    /// Exceeds the size limit for an attempt's outputs, or is `excluded`. Kept on the node and uploaded on demand.
     OverLimit,
     /// Contains a secret of the run, or could not be scanned. Retained on the node and never uploaded.
     Secret,
     /// Could not be read or stored. Retained on the node.
     Failed,
-    /// Skipped as a cache, virtual environment, credentials file or `.platformignore` match.
+    /// Skipped as a cache, virtual environment or credentials file. Older agents also skip `.platformignore` matches.
     Ignored,
     /// Skipped as a link or special file.
     NotAFile,

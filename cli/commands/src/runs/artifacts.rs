@@ -48,7 +48,7 @@ Examples:
         /// Destination folder [default: a folder named after the run]
         #[arg(long, value_name = "DIR")]
         to: Option<PathBuf>,
-        /// First fetch the outputs that stayed on the nodes because they exceeded the size limit
+        /// First fetch the outputs that stayed on the nodes because of the size limit or .platformignore
         #[arg(long)]
         from_node: bool,
     },

@@ -28,6 +28,9 @@ pub const DEFAULT_LIMIT_BYTES: u64 = 500 << 20;
 /// Maximum files and folders per upload. Larger uploads are slow to unpack and likely hold a data set or environment.
 const MAX_ENTRIES: usize = 100_000;
 
+/// Where hints advise to exclude a file. Unlike `.platformignore`, git's rules do not apply to the run's outputs.
+const UPLOAD_RULES: &str = ".gitignore (.platformignore for files that git tracks)";
+
 /// This level compresses source code with no noticeable delay. Slightly higher levels save only a few percent.
 const ZSTD_LEVEL: i32 = 3;
 
@@ -85,6 +88,18 @@ impl Listing {
 
     pub fn contains(&self, path: &Path) -> bool {
         self.entries.contains_key(path)
+    }
+
+    /// Returns whether a packed `.platformignore` excludes anything. The node applies its rules to the run's outputs.
+    pub fn excludes_outputs(&self) -> bool {
+        let has_exclusion = |path: &PathBuf| {
+            rules::read(&self.root, &self.root.join(path))
+                .is_ok_and(|rules| rules.num_ignores() > 0)
+        };
+        self.entries
+            .keys()
+            .filter(|path| path.ends_with(OWN_RULES))
+            .any(has_exclusion)
     }
 
     /// For an existing `path` that is not packed, returns its outermost excluded parent folder, or else `path` itself.
@@ -162,7 +177,7 @@ pub fn list_without(
         if path.to_str().is_none() {
             return Err(
                 Failure::error(format!("file name {} is not UTF-8", path.display()))
-                    .hint("rename it, or add its folder to .platformignore"),
+                    .hint(format!("rename it, or add its folder to {UPLOAD_RULES}")),
             );
         }
         let metadata =
@@ -195,7 +210,7 @@ pub fn list_without(
                 root.display()
             ))
             .allowed(format!("{MAX_ENTRIES} entries"))
-            .hint("run the command from your project folder (-C DIR), or upload data folders with `platform data add` and list them in .platformignore"));
+            .hint(format!("run the command from your project folder (-C DIR), or upload data folders with `platform data add` and list them in {UPLOAD_RULES}")));
         }
     }
     if !external_links.is_empty() {
@@ -206,7 +221,7 @@ pub fn list_without(
             "cannot pack special files: {}",
             truncated_list(&special)
         ))
-        .hint("add these files to .platformignore"));
+        .hint(format!("add these files to {UPLOAD_RULES}")));
     }
     check_size(&listing, limit_bytes)?;
     listing.warnings.extend(walker.warning());
@@ -221,7 +236,9 @@ fn external_links_error(links: &[String]) -> Failure {
         "cannot pack symlinks that point outside the folder: {}",
         truncated_list(links)
     ))
-    .hint("copy their targets into the folder, or add them to .platformignore")
+    .hint(format!(
+        "copy their targets into the folder, or add them to {UPLOAD_RULES}"
+    ))
 }
 
 /// Restores what a folder on Windows lacks: executable bits, symlinks, and Unix line endings in scripts.
@@ -333,6 +350,16 @@ fn check_size(listing: &Listing, limit_bytes: u64) -> Result<(), Failure> {
         .first()
         .map(|(path, _)| os::with_slashes(&path.to_string_lossy()))
         .unwrap_or_default();
+
+    let rule = if untracked_bytes(listing, &ignored)
+        >= largest.first().map_or(0, |(_, size)| size / 2)
+    {
+        format!("echo '/{ignored}' >> .gitignore")
+    } else {
+        format!(
+            "echo '/{ignored}' >> .platformignore (git tracks it), with --keep '{ignored}' if the run writes there"
+        )
+    };
     Err(Failure::error(format!(
         "the folder is too large to upload ({}); largest entries: {}",
         bytes(listing.folder_bytes),
@@ -341,8 +368,22 @@ fn check_size(listing: &Listing, limit_bytes: u64) -> Result<(), Failure> {
     .allowed(format!("{} before compression", bytes(limit_bytes)))
     .hint(format!(
         "upload data once with `platform data add NAME {ignored}`, use it with --data, and exclude it here: \
-         echo '{ignored}' >> .platformignore; or raise the limit with --max-upload"
+         {rule}; or raise the limit with --max-upload"
     )))
+}
+
+/// Returns the size of the files below `top` that git does not track, which are those that `.gitignore` can exclude.
+fn untracked_bytes(listing: &Listing, top: &str) -> u64 {
+    let tracked = rules::tracked(&listing.root).unwrap_or_default();
+    listing
+        .entries
+        .iter()
+        .filter(|(path, _)| path.starts_with(top) && !tracked.contains(&listing.root.join(path)))
+        .map(|(_, entry)| match entry {
+            Entry::File { size_bytes, .. } => *size_bytes,
+            _ => 0,
+        })
+        .sum()
 }
 
 /// Writes the listed entries to a temporary archive.
@@ -625,6 +666,20 @@ mod tests {
     }
 
     #[test]
+    fn oversized_folder_hint_advises_gitignore_unless_git_tracks_the_data() {
+        let folder = folder(&[("out/README", "x"), ("out/old.pt", &"a".repeat(3000))]);
+        git::git(folder.path(), &["init"]).unwrap();
+        for (tracked, advice) in [
+            ("out/README", ">> .gitignore"),
+            ("out/old.pt", "--keep 'out/'"),
+        ] {
+            git::git(folder.path(), &["add", "--force", tracked]).unwrap();
+            let error = list(folder.path(), 1000).unwrap_err().to_string();
+            assert!(error.contains(advice), "{error}");
+        }
+    }
+
+    #[test]
     fn oversized_folder_error_lists_largest_entries() {
         let folder = folder(&[
             ("train.py", "x"),
@@ -635,7 +690,7 @@ mod tests {
         insta::assert_snapshot!(list(folder.path(), 4096).unwrap_err(), @r"
         the folder is too large to upload (7.8 KiB); largest entries: data/ (5.8 KiB), weights.pt (1.9 KiB), train.py (1 B)
           allowed: 4.0 KiB before compression
-          hint: upload data once with `platform data add NAME data/`, use it with --data, and exclude it here: echo 'data/' >> .platformignore; or raise the limit with --max-upload
+          hint: upload data once with `platform data add NAME data/`, use it with --data, and exclude it here: echo '/data/' >> .gitignore; or raise the limit with --max-upload
         ");
     }
 

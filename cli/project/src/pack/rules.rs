@@ -254,7 +254,7 @@ impl Repository {
 }
 
 /// Parses the ignore file at `path`, with patterns relative to `folder`.
-fn read(folder: &Path, path: &Path) -> Result<Gitignore, Failure> {
+pub(super) fn read(folder: &Path, path: &Path) -> Result<Gitignore, Failure> {
     if !path.is_file() {
         return Ok(Gitignore::empty());
     }
@@ -302,7 +302,7 @@ fn exclude_files(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// Lists the files under `folder` that git tracks.
-fn tracked(folder: &Path) -> Result<BTreeSet<PathBuf>, String> {
+pub(super) fn tracked(folder: &Path) -> Result<BTreeSet<PathBuf>, String> {
     let listed = git(folder, &["ls-files", "-z"])?;
     let names = listed.split(|byte| *byte == 0);
     let names = names.filter(|name| !name.is_empty());

@@ -28,6 +28,8 @@ pub struct Upload {
     pub packed_bytes: u64,
     /// Whether the server already has this packed folder, so that no upload is needed.
     pub stored: bool,
+    /// Whether the folder has `.platformignore` rules that apply to the run's outputs.
+    pub excludes_outputs: bool,
 }
 
 /// Renders the preview of a run's settings and price that is shown before the run is submitted.
@@ -38,7 +40,7 @@ pub fn plan(plan: &SubmitResponse, upload: Option<&Upload>, paint: Paint) -> Str
     rows.extend(scheduling_rows(&plan.spec));
     rows.extend(array_rows(plan));
     rows.extend(limit_rows(plan));
-    rows.extend(checkpoint_rows(&plan.spec));
+    rows.extend(checkpoint_rows(&plan.spec, upload));
     rows.extend([
         ("price", price(plan)),
         ("budgets", applicable_budgets(&plan.budgets)),
@@ -195,7 +197,7 @@ fn limit_rows(plan: &SubmitResponse) -> Rows {
 }
 
 /// Returns the rows for non-default checkpoint and output settings.
-fn checkpoint_rows(spec: &RunSpec) -> Rows {
+fn checkpoint_rows(spec: &RunSpec, upload: Option<&Upload>) -> Rows {
     let launch = &spec.launch;
     let outputs = match (launch.no_keep, launch.keep.join(", ")) {
         (true, paths) if paths.is_empty() => "discarded".to_owned(),
@@ -203,6 +205,15 @@ fn checkpoint_rows(spec: &RunSpec) -> Rows {
         (false, paths) if paths.is_empty() => paths,
         (false, paths) => format!("all of {paths}; other files up to the size limit"),
     };
+    let mut outputs = plain(&outputs);
+    if !launch.no_keep && upload.is_some_and(|upload| upload.excludes_outputs) {
+        if !outputs.is_empty() {
+            outputs.push('\n');
+        }
+        outputs += "those named by .platformignore stay on the node for three days (a provisioned pool uploads them)\n\
+                    to store them, add --keep PATH or move the rule to .gitignore";
+    }
+
     vec![
         (
             "resumes from",
@@ -216,7 +227,7 @@ fn checkpoint_rows(spec: &RunSpec) -> Rows {
             "stall timeout",
             launch.stall_timeout_ms.map(duration_ms).unwrap_or_default(),
         ),
-        ("outputs", plain(&outputs)),
+        ("outputs", outputs),
     ]
 }
 

@@ -120,13 +120,17 @@ fn output_group(run: &str, report: &OutputReport, group: &OutputGroup, now_us: u
         OutputStatus::Stored if report.member == 0 => format!("kept: {files}"),
         OutputStatus::Stored => format!("kept in node-{}/: {files}", report.member),
         OutputStatus::OverLimit => held(
-            "over the limit",
+            if group.excluded {
+                "named by .platformignore"
+            } else {
+                "over the limit"
+            },
             &format!("fetch them with:\n  platform artifacts download {run} --from-node"),
         ),
         OutputStatus::Secret => held("not uploaded, may contain a secret", by_administrator),
         OutputStatus::Failed => held("could not be uploaded", by_administrator),
         OutputStatus::Ignored => {
-            format!("not kept (cache, credentials or .platformignore): {names}")
+            format!("not kept (ignored, such as caches and credentials): {names}")
         }
         OutputStatus::NotAFile => format!("not kept (link or special file): {names}"),
         OutputStatus::Discarded => format!("not kept (--no-keep): {files}"),
@@ -216,6 +220,7 @@ mod tests {
     fn output_that_is_neither_uploaded_nor_retained_is_lost() {
         let group = OutputGroup {
             status: OutputStatus::Secret,
+            excluded: false,
             count: 1,
             size_bytes: 9,
             largest: vec!["model.txt".to_owned()],

@@ -313,6 +313,7 @@ fn renders_plan_and_summary() {
         folder_bytes: 12_345,
         packed_bytes: 4_321,
         stored: false,
+        excludes_outputs: false,
     };
     insta::assert_snapshot!("plan_waiting", plan::plan(&planned(), Some(&upload), PLAIN));
     let looked_ahead = SubmitResponse {

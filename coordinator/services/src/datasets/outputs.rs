@@ -67,7 +67,7 @@ fn check_complete(
             None => continue,
         };
         let is_exempt = keep.iter().any(|kept| relative(path, kept).is_some());
-        for group in &report.groups {
+        for group in report.groups.iter().filter(|group| !group.excluded) {
             let reason = match group.status {
                 OutputStatus::OverLimit if !is_exempt => "exceeded the size limit for outputs",
                 OutputStatus::Secret => "may contain a secret",
@@ -116,6 +116,7 @@ mod tests {
         });
         let group = OutputGroup {
             status: OutputStatus::OverLimit,
+            excluded: false,
             count: held,
             size_bytes: 1,
             largest: vec!["big/b".to_owned()],

@@ -127,6 +127,8 @@ pub async fn plan_with_package(
         folder_bytes: listing.folder_bytes,
         packed_bytes: package.packed_bytes,
         stored,
+        excludes_outputs: spec.command != platform_spec::services::WORKSPACE_COMMAND
+            && listing.excludes_outputs(),
     };
     if let Some(seed) = seed {
         printer.note(&format!("sampled with --seed {seed}"));

@@ -316,9 +316,9 @@ fn project_folder_is_validated_before_upload() {
     assert_rejected(
         &run(&folder, &["--max-upload", "1M", "train.py"]),
         1,
-        &["data/", "5", "1", ".platformignore", "--max-upload"],
+        &["data/", "5", "1", ".gitignore", "--max-upload"],
     );
-    std::fs::write(folder.join(".platformignore"), "data/\n").unwrap();
+    std::fs::write(folder.join(".gitignore"), "/data/\n").unwrap();
     run(&folder, &["--max-upload", "1M", "train.py"]).expect(0);
 
     assert_rejected(

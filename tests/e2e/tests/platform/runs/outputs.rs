@@ -56,7 +56,8 @@ fn every_output_is_stored_or_reported() {
             "over the limit: big.bin (",
             "platform artifacts download run-1 --from-node",
             "may contain a secret: config.yaml",
-            ".platformignore): .cache/, env/, scratch/",
+            "credentials): .cache/, env/",
+            "named by .platformignore: scratch/final/y, scratch/x",
             "special file): link",
         ],
     );
@@ -143,4 +144,37 @@ with platform.training_run() as run:
             content
         );
     }
+}
+
+#[test]
+fn excluded_outputs_stay_on_the_node() {
+    let platform = Platform::start();
+    set_secret_from_stdin(&platform, "HF_TOKEN");
+    let script = "mkdir -p out saves/deep; touch out/score saves/deep/config.json; echo weights >model.pt\n\
+                  cp $PLATFORM_SECRETS/HF_TOKEN saves/token; cd saves; touch $(seq 30)";
+    let folder = platform.code(
+        "excludes",
+        &[
+            ("train.sh", script),
+            (".platformignore", "saves/\n*.pt\n!*.json\n"),
+        ],
+    );
+    let cli = |command: &str| {
+        let output = platform.cli_in(&folder, &command.split(' ').collect::<Vec<_>>());
+        output.expect(0).to_owned()
+    };
+    assert!(cli("run --dry-run train.sh").contains(".platformignore stay on the node"));
+
+    cli("run --secret HF_TOKEN train.sh");
+    assert_eq!(artifacts(&platform, "run-1"), ["out/score"]);
+    // Excluded files do not make the stored outputs an incomplete data set.
+    cli("run --data scores=run-1:out -- test -f data/scores/score");
+
+    cli("artifacts download run-1 --from-node");
+    assert_eq!(
+        std::fs::read(folder.join("run-1/model.pt")).unwrap(),
+        b"weights\n"
+    );
+    assert!(folder.join("run-1/saves/deep/config.json").exists());
+    assert!(!folder.join("run-1/saves/token").exists());
 }
