@@ -4,6 +4,7 @@
 //! port. Architecture invariant: this crate only performs I/O. The logic is in the pure crates below it.
 
 pub mod backup;
+pub mod backup_history;
 mod config;
 mod database;
 mod error;

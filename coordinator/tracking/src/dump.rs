@@ -163,6 +163,32 @@ pub fn check_dump(dump: &mut dyn BufRead) -> Result<u64, TrackingError> {
     Ok(reader.rows)
 }
 
+/// Calls `visit` with the number and the hash of each audit entry in a dump, in no particular order.
+pub fn visit_audit_hashes(
+    dump: &mut dyn BufRead,
+    visit: &mut dyn FnMut(u64, &str),
+) -> Result<(), TrackingError> {
+    let (mut reader, _) = DumpReader::open(dump)?;
+    let columns = loop {
+        match reader.read()? {
+            DumpLine::Table { table, columns } if table == "audit" => break columns,
+            DumpLine::End { .. } => return Ok(()),
+            _ => {}
+        }
+    };
+
+    while let DumpLine::Row(row) = reader.read()? {
+        let value = |name: &str| row.get(columns.iter().position(|column| column == name)?);
+        let number = value("entry_sequence").and_then(Json::as_u64);
+        let hash = value("hash").and_then(Json::as_str);
+        let (number, hash) = number
+            .zip(hash)
+            .ok_or_else(|| invalid("an audit entry has no number or hash"))?;
+        visit(number, hash);
+    }
+    Ok(())
+}
+
 impl Database {
     /// Loads a dump into an empty database, in one transaction. Skips outbox records after `outbox_sequence`, because
     /// the cluster state is restored from an earlier snapshot and will reuse those sequence numbers.

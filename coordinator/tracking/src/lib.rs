@@ -48,7 +48,7 @@ pub use blobs::{
 pub use database::Database;
 pub use disk_reserve::{DiskReserve, DiskSpace};
 pub use documents::{Document, Edits, Selector};
-pub use dump::check_dump;
+pub use dump::{check_dump, visit_audit_hashes};
 pub use error::TrackingError;
 pub use limits::{MAX_CALL_BYTES, MAX_KEYS_PER_RUN, MAX_NAME_BYTES, MAX_SERIES_POINTS};
 pub use metrics::points::CHUNK_POINTS;

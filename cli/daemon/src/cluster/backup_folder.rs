@@ -7,6 +7,7 @@ use cli_client::checksum;
 use cli_output::Printer;
 use cli_output::failure::{Failure, on_path};
 use coordinator::backup::{self, Summary};
+use coordinator::backup_history::{History, Loss};
 use platform_spec::is_sha256;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
@@ -105,15 +106,86 @@ impl Manifest {
         let replace = || -> io::Result<()> {
             fs::rename(&partial, folder.join(MANIFEST))?;
             File::open(folder)?.sync_all()?;
-            for entry in fs::read_dir(&parts)? {
-                let path = entry?.path();
-                if !path.ends_with(&self.snapshot) && !path.ends_with(&self.database) {
-                    fs::remove_file(path)?;
-                }
-            }
-            Ok(())
+            self.remove_other_parts(folder)
         };
         replace().map_err(on_path("write", folder))
+    }
+
+    /// Deletes every snapshot and database dump but this backup's.
+    pub fn remove_other_parts(&self, folder: &Path) -> io::Result<()> {
+        for entry in fs::read_dir(folder.join(PARTS))? {
+            let path = entry?.path();
+            if !path.ends_with(&self.snapshot) && !path.ends_with(&self.database) {
+                fs::remove_file(path)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the backup that an update of the folder would replace, if there is one.
+    pub fn read_previous(folder: &Path) -> Result<Option<Self>, Failure> {
+        let path = folder.join(MANIFEST);
+        if !path.try_exists().map_err(on_path("read", &path))? {
+            return Ok(None);
+        }
+        Self::read(folder)
+            .map(Some)
+            .map_err(|failure| failure.hint("back up into a new folder"))
+    }
+
+    /// Fails if this backup lacks history that `previous` has.
+    pub fn check_continues(
+        &self,
+        previous: &Self,
+        folder: &Path,
+        printer: &Printer,
+    ) -> Result<(), Failure> {
+        let earlier = previous.history(folder, printer)?;
+        let cause = match self.history(folder, printer)?.loss_since(&earlier) {
+            None => return Ok(()),
+            Some(Loss::State) => {
+                "this platform is another installation, has lost its data folder, or was restored from an older backup"
+            }
+            Some(Loss::Database) if self.partial_database => {
+                "the coordinators share no database, and the current leader's lacks records that the backup has"
+            }
+            Some(Loss::Database) => {
+                "this platform's database lacks records that the backup has, so it was lost or is outdated"
+            }
+        };
+
+        let folder = folder.display();
+        Err(Failure::error(format!("the backup in {folder} was not replaced: {cause}")).hint(
+            "recover lost data with `platform cluster restore`; to save this platform as it is, back up into a new folder",
+        ))
+    }
+
+    /// Reads the history from the intact parts, so that an update can still repair a damaged backup.
+    fn history(&self, folder: &Path, printer: &Printer) -> Result<History, Failure> {
+        let is_intact = |sha256: &str| {
+            let path = part_path(folder, sha256);
+            let is_intact = intact_size(&path, sha256).is_some();
+            if !is_intact {
+                printer.stderr_line(&format!(
+                    "warning: {} is damaged, and cannot be compared with this platform",
+                    path.display()
+                ));
+            }
+            is_intact
+        };
+
+        let mut history = History::default();
+        if is_intact(&self.snapshot) {
+            history
+                .read_snapshot(&part_path(folder, &self.snapshot))
+                .map_err(|error| Failure::error(error.to_string()))?;
+        }
+        if is_intact(&self.database) {
+            history
+                .read_dump(&mut self.open_dump(folder)?)
+                .map_err(|error| Failure::error(error.to_string()))?;
+        }
+        Ok(history)
     }
 
     pub fn open_dump(&self, folder: &Path) -> Result<BufReader<File>, Failure> {

@@ -42,7 +42,8 @@ const LOCK_FILE: &str = "backup.lock";
 pub enum Backup {
     /// Save the state, the database and all files of a running platform
     ///
-    /// If the folder has a backup already, it is updated, and only new files are downloaded.
+    /// If the folder has a backup already, it is updated, and only new files are downloaded. The update fails
+    /// if the platform is another installation, or has lost records that the backup has.
     Create(BackupArgs),
     /// Check every byte of a backup, without a cluster
     Verify(BackupArgs),
@@ -107,8 +108,7 @@ pub async fn run(global: &Global, printer: &Printer, subcommand: Backup) -> Outc
     let (contents, target) = match subcommand {
         Backup::Create(target) => {
             let client = global.client()?;
-            let contents =
-                without_gc(&client, Box::pin(create(&client, printer, &target.folder))).await?;
+            let contents = without_gc(&client, Box::pin(create(&client, printer, &target))).await?;
             (contents, target)
         }
         Backup::Verify(target) => (
@@ -237,8 +237,9 @@ pub async fn download(
 async fn create(
     client: &Client,
     printer: &Printer,
-    folder: &Path,
+    target: &BackupArgs,
 ) -> Result<BackupSummary, Failure> {
+    let folder = target.folder.as_path();
     let lock_path = folder.join(LOCK_FILE);
     create_parent(&lock_path)?;
     let mut entries = fs::read_dir(folder)
@@ -256,10 +257,11 @@ async fn create(
     let _lock = locked
         .ok_or_else(|| to_failure(format!("another backup is writing to {}", folder.display())))?;
 
+    let previous = Manifest::read_previous(folder)?;
     let bar = printer.bar(0, "saving {msg} {bytes} {bytes_per_sec}");
     let snapshot = save_part(client, folder, "snapshot", &bar).await?;
     let database = save_part(client, folder, "database", &bar).await?;
-    let listed: BackupContents = client.get("/v1/cluster/files").await?;
+    let mut listed: BackupContents = client.get("/v1/cluster/files").await?;
     let mut manifest = Manifest {
         format: FORMAT,
         snapshot,
@@ -268,6 +270,18 @@ async fn create(
         files: Vec::new(),
         unavailable: Vec::new(),
     };
+
+    if let Some(previous) = &previous {
+        if let Err(failure) = manifest.check_continues(previous, folder, printer) {
+            bar.finish_and_clear();
+            previous
+                .remove_other_parts(folder)
+                .map_err(on_path("write", folder))?;
+            return Err(failure);
+        }
+        add_lost_files(&mut listed, previous, folder, printer);
+    }
+
     let unavailable = BTreeSet::from_iter(&listed.unavailable);
     let mut downloads = futures::stream::iter(&listed.files)
         .map(|sha256| save_file(client, folder, sha256, !unavailable.contains(sha256), &bar))
@@ -290,11 +304,47 @@ async fn create(
     }
     bar.finish_and_clear();
     let contents = manifest.verify_parts(folder)?;
-    manifest.commit(folder)?;
+
+    let is_acceptable = manifest.unavailable.is_empty() || target.allow_missing;
+    match previous {
+        Some(previous) if !is_acceptable && previous.unavailable.is_empty() => {
+            previous
+                .remove_other_parts(folder)
+                .map_err(on_path("write", folder))?;
+            printer.stderr_line(
+                "warning: the previous backup was not replaced, because the new one is incomplete",
+            );
+        }
+        _ => manifest.commit(folder)?,
+    }
     Ok(BackupSummary {
         file_bytes,
         ..contents
     })
+}
+
+/// Adds all files of the previous backup if the platform has lost any of them. The platform cannot list everything that
+/// it lacks, because a lost file, such as a data set's manifest, may name further files.
+fn add_lost_files(
+    listed: &mut BackupContents,
+    previous: &Manifest,
+    folder: &Path,
+    printer: &Printer,
+) {
+    let saved = BTreeSet::from_iter(&previous.files);
+    if !listed.unavailable.iter().any(|file| saved.contains(file)) {
+        return;
+    }
+    printer.stderr_line(&format!(
+        "warning: the platform lacks files that the backup has, so the backup retains all its earlier files\n  \
+         hint: copy {} into the data folder of a coordinator",
+        folder.join("blobs").display()
+    ));
+
+    let known = BTreeSet::from_iter(&listed.files);
+    let unlisted: Vec<String> = saved.difference(&known).copied().cloned().collect();
+    listed.files.extend(unlisted.iter().cloned());
+    listed.unavailable.extend(unlisted);
 }
 
 async fn save_part(

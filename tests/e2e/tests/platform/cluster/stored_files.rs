@@ -1,7 +1,7 @@
 //! Stored files survive damaged copies, replaced coordinators, and a restore from a backup.
 
 use super::replication::{state, submit};
-use platform_e2e::{Cluster, eventually};
+use platform_e2e::{Cluster, Platform, eventually};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -130,4 +130,58 @@ fn backup_can_be_verified_repaired_and_restored() {
         .cli(&["storage", "gc", "--accept-lost-records"])
         .expect(0);
     cluster.cli(&["storage", "gc"]).expect(0);
+    cluster
+        .cli(&["cluster", "backup", "create", path])
+        .expect(0);
+}
+
+fn restart_without(platform: &mut Platform, lost: &str) {
+    platform.kill();
+    fs::remove_dir_all(platform.home().join("data/coordinator").join(lost)).unwrap();
+    platform.launch();
+    platform.wait_until_ready();
+}
+
+#[test]
+fn backup_survives_updates_from_a_platform_that_lost_its_data() {
+    let mut platform = Platform::start();
+    let folder = platform.folder().join("backup");
+    let backup = |platform: &Platform, verb| {
+        platform.cli(&[
+            "cluster",
+            "backup",
+            verb,
+            folder.to_str().unwrap(),
+            "--json",
+        ])
+    };
+    let add_data = |platform: &Platform, name| {
+        let data = platform.code(name, &[("rows.csv", name)]);
+        platform
+            .cli_in(&data, &["data", "add", name, "."])
+            .expect(0);
+    };
+    add_data(&platform, "first");
+    let saved = backup(&platform, "create").json();
+
+    restart_without(&mut platform, "blobs");
+    let updated = backup(&platform, "create");
+    assert!(updated.stderr.contains("lacks files"), "{updated:?}");
+    assert_eq!(updated.json()["files"], saved["files"]);
+
+    let assert_rejected = |platform: &Platform, cause| {
+        let rejected = backup(platform, "create");
+        assert!(
+            rejected.code == 1 && format!("{rejected:?}").contains(cause),
+            "{rejected:?}"
+        );
+        assert_eq!(backup(platform, "verify").json(), updated.json());
+        assert_eq!(fs::read_dir(folder.join("parts")).unwrap().count(), 2);
+    };
+    add_data(&platform, "second");
+    restart_without(&mut platform, "blobs");
+    assert_rejected(&platform, "incomplete");
+    restart_without(&mut platform, "tracking");
+    assert_rejected(&platform, "database lacks records");
+    assert_rejected(&Platform::start(), "another installation");
 }
