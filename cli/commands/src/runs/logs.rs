@@ -135,6 +135,12 @@ fn empty_log_reason(run: &RunView) -> Option<String> {
     {
         return Some(format!("{id} has no log: it {}", plain(cause)));
     }
+    if let Some(unsent) = run.unsent.first() {
+        return Some(format!(
+            "{id} has no stored log: it printed nothing, or node {} has not uploaded it",
+            plain(&unsent.node)
+        ));
+    }
     let detail = run.detail.as_deref().filter(|_| state == "queued");
     let detail = detail
         .map(|detail| format!(" ({})", plain(detail)))

@@ -12,7 +12,7 @@ use axum::http::header;
 use axum::response::IntoResponse as _;
 use coordinator_tracking::BlobError;
 use futures::TryStreamExt;
-use platform_spec::{NodeName, RankKey, RankPhase, RunId};
+use platform_spec::{EndKind, NodeName, RankKey, RankPhase, RunId};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::ops::{ControlFlow, Range};
@@ -167,6 +167,29 @@ async fn check_not_lost(app: &App, id: RunId, query: &LogQuery) -> Result<(), Ap
     Ok(())
 }
 
+/// Whether no log is expected any more from an ended rank whose node is away. Nodes do not store empty logs.
+async fn is_upload_over(app: &App, key: RankKey) -> Result<bool, ApiError> {
+    let node = app.archive().read_run(key.run, |state| {
+        let attempt = state.runs().get(&key.run)?.attempt(key.attempt)?;
+        let rank = attempt.members.get(key.member as usize)?;
+        (rank.end.as_ref()?.kind != EndKind::Lost).then(|| rank.node.clone())
+    });
+    let Some(name) = node.await? else {
+        return Ok(false);
+    };
+
+    let has_reported = app.agent_sessions.has_unsent(key, &name).is_some();
+    Ok(app.driver.read(|state| {
+        let is_away = state
+            .nodes()
+            .get(&name)
+            .is_none_or(|node| node.is_lost() || node.is_unheard);
+        // A restored cluster only presumes that a node it never heard from has uploads left.
+        let is_presumed = state.storage().is_restored && !has_reported;
+        is_away && (is_presumed || !state.has_unsent_on_lost_node(key, &name))
+    }))
+}
+
 fn log_path(attempt: u32, member: u32) -> String {
     format!("logs/attempt-{attempt}-member-{member}.log")
 }
@@ -261,7 +284,7 @@ impl LogSource {
                 ApiError::unavailable(format!("the stored log of {} is missing", self.id))
             });
         }
-        if *has_ended && has_left(app, node) {
+        if *has_ended && (has_left(app, node) || is_upload_over(app, *key).await?) {
             return Ok(0);
         }
         let reader = app.agent_sessions.read_log(node, *key, PAST_THE_END, false);
@@ -401,7 +424,7 @@ impl LogStreamer<'_> {
                 }
                 // Treat a finished rank's missing log as empty: a node stores any non-empty log before it deletes its
                 // record of the rank.
-                if ended && absent {
+                if ended && (absent || is_upload_over(self.app, key).await?) {
                     return Ok(());
                 }
                 if ended && !self.follow {

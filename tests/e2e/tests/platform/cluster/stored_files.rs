@@ -112,6 +112,8 @@ fn backup_can_be_verified_repaired_and_restored() {
             .expect(0)
             .contains("result.txt")
     );
+    // The run printed nothing, and its node has not joined the restored cluster.
+    assert_eq!(cluster.cli(&["logs", &run]).expect(0), "");
     // Back up into a new folder, to prove that every file of the restored cluster is readable.
     let restored = cluster
         .cli(&["cluster", "backup", "create", "second", "--json"])
