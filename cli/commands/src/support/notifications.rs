@@ -116,8 +116,6 @@ pub struct Add {
         requires = "secret_file"
     )]
     webhook: Option<String>,
-    // tests/released/surface.json has recorded `-base64` here and `--team` below as flags. Both must stay on the first
-    // line of their help.
     /// File with the secret (openssl rand -base64 32) that signs webhook requests
     #[arg(long, value_name = "FILE", conflicts_with_all = ["slack", "teams", "email"])]
     secret_file: Option<PathBuf>,
