@@ -13,4 +13,13 @@ mod snapshots;
 pub(crate) use cache::SnapshotCache;
 pub(crate) use restore::{is_resumed, restore};
 pub(crate) use saver::FolderSaver;
-pub(crate) use snapshots::{STATE as SNAPSHOT_STATE, record_exit, record_start};
+pub(crate) use snapshots::{STATE as SNAPSHOT_STATE, record_start};
+
+use agent_core::Exit;
+use agent_runtime::attempt::Attempt;
+
+/// Handles the end of the workload. Idempotent.
+pub(crate) fn record_exit(attempt: &Attempt, exit: &Exit) {
+    snapshots::record_exit(attempt, exit);
+    restore::explain_failure(attempt, exit);
+}

@@ -3,9 +3,10 @@
 
 use super::SnapshotCache;
 use crate::session::transfer::{TransferClient, TransferError};
+use agent_core::Exit;
 use agent_host::{beneath, tree};
 use agent_runtime::Progress;
-use agent_runtime::attempt::{Attempt, LaunchFailure, storage_failure, uploads};
+use agent_runtime::attempt::{Attempt, LaunchFailure, records, state, storage_failure, uploads};
 use agent_runtime::cache::blobs::{BlobSource as _, FetchError};
 use cap_std::fs::Dir;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -22,6 +23,8 @@ const SETTINGS: &str = "checkpoints.json";
 /// Spool folder for downloaded files, each named by its index in the restore plan. Files that belong outside the
 /// working directory stay here until the SDK moves them with the run's permissions.
 const STAGING: &str = "restored";
+/// State file with the path of one restored file, until a failure of the attempt has been explained.
+const RESTORED: &str = "restored.json";
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const PARALLEL_DOWNLOADS: usize = 4;
 
@@ -87,6 +90,9 @@ pub(crate) async fn restore(
         // Removal fails, as intended, if the folder still holds files for the SDK to move.
         let _ = spool.remove_dir(STAGING);
         uploads::add(attempt, &restored).map_err(storage)?;
+        if let Some(file) = restored.first() {
+            state::save_or_warn(attempt, RESTORED, &file.path);
+        }
         if let Some(path) = foreign_file(&work, &plan) {
             attempt.log_notice(&format!(
                 "{path:?} was uploaded with the code and is not part of the checkpoint; to keep it out of the upload, list its folder in .gitignore"
@@ -98,6 +104,32 @@ pub(crate) async fn restore(
     Ok(written
         .filter(|file| file.modified_us != super::snapshots::SOURCE_FILE_MTIME_US)
         .collect())
+}
+
+/// Names the restored checkpoint as a possible cause if a later attempt fails by itself. A script that never resumes may
+/// expect a fresh folder, and can report that in any words.
+pub(super) fn explain_failure(attempt: &Attempt, exit: &Exit) {
+    let launch = &attempt.assignment.workload.launch;
+    let has_failed = matches!(exit, Exit::Exited { code } if *code != 0);
+    if !has_failed || launch.resume_from.is_some() || records::stop_cause(attempt).is_some() {
+        return;
+    }
+    let Some(path) = state::load::<String>(attempt, RESTORED) else {
+        return;
+    };
+
+    let alternative = if launch.checkpoint_dir.is_some() {
+        "omit --checkpoint-dir"
+    } else {
+        "save with log_artifact in place of log_checkpoint"
+    };
+    attempt.log_notice(&format!(
+        "this attempt started with a restored checkpoint, including {path:?}. If it failed because a file or folder \
+         already exists, let the script accept that, as with os.makedirs(..., exist_ok=True). To start every attempt \
+         in a fresh folder, {alternative}"
+    ));
+    // A restarted agent observes the exit again.
+    let _ = std::fs::remove_file(state::folder(&attempt.folder).join(RESTORED));
 }
 
 /// Returns the indices of the files to restore. A checkpoint can include code or settings that the original run never

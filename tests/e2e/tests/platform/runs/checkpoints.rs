@@ -441,3 +441,33 @@ platform.training_run().log_checkpoint(".", 1)
         "{tracked}"
     );
 }
+
+#[test]
+fn failure_after_a_restore_names_the_checkpoint_and_working_remedies() {
+    let platform = without_delays(Platform::start());
+    let script = r#"
+import os, pathlib
+import engineersofai_platform as platform
+os.makedirs("saves")
+pathlib.Path("saves/last.pt").write_text("weights")
+with platform.training_run() as run:
+    run.log_checkpoint("saves/last.pt")
+assert os.environ["PLATFORM_ATTEMPT"] == "2"
+"#;
+    let run = submit(&platform, script, "--retries 1");
+    platform.cli(&["runs", "wait", &run]).expect(1);
+    let text = log(&platform, &run);
+    assert!(
+        text.contains(r#"restored checkpoint, including "saves/last.pt""#),
+        "{text}"
+    );
+
+    for (old, new) in [
+        ("log_checkpoint", "log_artifact"),
+        (r#""saves")"#, r#""saves", exist_ok=True)"#),
+    ] {
+        let run = submit(&platform, &script.replace(old, new), "--retries 1");
+        wait_for_success(&platform, &run);
+        assert!(!log(&platform, &run).contains("already exists"));
+    }
+}
