@@ -1,7 +1,8 @@
 """Prepares every Python process of a run for `platform runs stacks`, for reporting the first failure, and for W&B.
 
 Nodes put this file on PYTHONPATH next to the SDK; pip does not install it. To keep start-up fast, it imports only
-built-in modules until something fails. It must never print or raise, and any Python 3 must be able to parse it.
+built-in modules until something fails. It must never raise or write to stdout, and any Python 3 must be able to
+parse it.
 """
 
 import os
@@ -85,6 +86,44 @@ class _WandbKey:
             pass
 
 
+class _DefaultNotices:
+    """An import hook that reports, once per attempt, where a default of the node changes what a library does."""
+
+    def __init__(self, spool: str) -> None:
+        self.spool = spool
+
+    def find_spec(self, name: str, path: object = None, target: object = None) -> None:
+        if name == "wandb":
+            from importlib.machinery import PathFinder
+
+            # Libraries also probe for W&B where it is not installed.
+            if PathFinder.find_spec(name) is not None:
+                self.report(
+                    "WANDB_MODE",
+                    "nothing is sent to W&B's server, even after wandb.login(); to log there too, "
+                    "add --secret WANDB_API_KEY, or --env WANDB_MODE=online if the script logs in",
+                )
+        elif name == "torch.distributed.run" and _is_bare_torchrun():
+            self.report("PET_NPROC_PER_NODE", "torchrun starts one worker per GPU; --nproc-per-node sets the number")
+
+    def report(self, variable: str, effect: str) -> None:
+        default = os.environ.get("PLATFORM_DEFAULT_" + variable)
+        if default is None or os.environ.get(variable) != default:
+            return
+        try:
+            os.close(os.open(os.path.join(self.spool, "reported-" + variable), os.O_CREAT | os.O_EXCL, 0o600))
+            os.write(2, ("[platform: " + variable + "=" + default + " is the default, so " + effect + "]\n").encode())
+        except OSError:
+            pass
+
+
+def _is_bare_torchrun() -> bool:
+    # The program's name is "-m" while Python looks for the module to run.
+    words = getattr(sys, "argv", None) or [""]
+    is_torchrun = words[0] == "-m" or words[0].endswith(("torchrun", "torch/distributed/launch.py"))
+    return is_torchrun and not any(word.startswith("--nproc") for word in words)
+
+
 def _install() -> None:
     spool = os.environ.get("PLATFORM_SPOOL")
     # Skip programs started by `platform exec`: they inherit the run's environment but are not part of the run.
@@ -93,6 +132,7 @@ def _install() -> None:
     _register_stack_file(spool, _rank())
     if os.environ.get("PLATFORM_SECRETS") and os.path.exists(_WandbKey.path):
         sys.meta_path.insert(0, _WandbKey())
+    sys.meta_path.insert(0, _DefaultNotices(spool))
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(after_in_child=lambda: _register_stack_file(spool, None))
     if any(os.environ.get(name, "1") != "1" for name in ("WORLD_SIZE", "PET_NPROC_PER_NODE")):

@@ -161,6 +161,27 @@ pub fn unused_gpus(spec: &RunSpec, code: &ScriptSource) -> Option<String> {
     ))
 }
 
+/// Returns a warning if torchrun is left to its default, which is one worker elsewhere and one per GPU on the platform.
+pub fn bare_torchrun(spec: &RunSpec, code: &ScriptSource) -> Option<String> {
+    let gpus = spec.gpus.unwrap_or(1);
+    let is_shell = spec
+        .command
+        .first()
+        .is_some_and(|program| program.ends_with("sh"));
+    let is_called = matches!(launcher::detect(spec), Some(("torchrun", _)))
+        || is_shell && code.mentions(&["torchrun "]);
+    let is_chosen = spec.environment.contains_key("PET_NPROC_PER_NODE")
+        || code.mentions(&[
+            "--nproc",
+            "PET_NPROC_PER_NODE=",
+            "engineersofai_platform.launch",
+        ]);
+
+    (gpus > 1 && spec.nodes == 1 && is_called && !is_chosen).then(|| {
+        format!("torchrun starts {gpus} workers here, one per GPU; if the script needs all GPUs in one process, give torchrun --nproc-per-node 1")
+    })
+}
+
 /// Returns a warning if the run can be preempted and appears to save no checkpoints, so that it would start over.
 pub fn unsaved_work(spec: &RunSpec, code: &ScriptSource) -> Option<String> {
     let launch = &spec.launch;
@@ -273,6 +294,29 @@ mod tests {
         ] {
             let (spec, code) = run("python train.py", 1, 1, module);
             assert_eq!(unsaved_work(&spec, &code).is_some(), is_warned);
+        }
+    }
+
+    #[test]
+    fn warns_when_torchrun_gets_its_number_of_workers_from_the_platform() {
+        for (command, gpus, is_warned) in [
+            ("torchrun train.py", 4, true),
+            ("python -m torch.distributed.run train.py", 4, true),
+            ("sh -c torchrun train.py", 4, true),
+            ("torchrun train.py", 1, false),
+            ("torchrun --nproc-per-node gpu train.py", 4, false),
+            (
+                "python -m engineersofai_platform.launch torchrun train.py",
+                4,
+                false,
+            ),
+        ] {
+            let (spec, code) = run(command, gpus, 1, "");
+            assert_eq!(
+                bare_torchrun(&spec, &code).is_some(),
+                is_warned,
+                "{command}"
+            );
         }
     }
 }

@@ -164,6 +164,8 @@ pub async fn plan_with_package(
     let code = advice::ScriptSource::load(&args.folder, &plan.spec.command);
     plan.warnings.extend(advice::unused_gpus(&plan.spec, &code));
     plan.warnings
+        .extend(advice::bare_torchrun(&plan.spec, &code));
+    plan.warnings
         .extend(advice::unsaved_work(&plan.spec, &code).filter(|_| args.dry_run));
     Ok(PlannedSubmission {
         request,
