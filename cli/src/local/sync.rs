@@ -134,6 +134,18 @@ async fn send(
     }
 }
 
+/// Whether the records start a run that SDK 0.1 tracked outside the platform. Its author expected it to be private.
+fn opens_formerly_private_run(run: &str, lines: &[u8]) -> bool {
+    let first = lines
+        .split(|byte| *byte == b'\n')
+        .next()
+        .unwrap_or_default();
+    let record: serde_json::Value = serde_json::from_slice(first).unwrap_or_default();
+    run.starts_with("local-")
+        && record["context"]["sdk"] == "0.1.0"
+        && record["tags"]["platform.visibility"].is_null()
+}
+
 /// Whether repeating the request would fail in the same way.
 fn is_permanent(failure: &Failure) -> bool {
     matches!(
@@ -276,6 +288,13 @@ impl Destination for HttpDestination<'_> {
             }
             other => other.map_err(SendError::Destination)?,
         };
+        if opens_formerly_private_run(&self.writer.run, &batch.lines) {
+            self.printer.stderr_line(&format!(
+                "warning: {0} was recorded by SDK 0.1, when runs were private, but your tenant can now read new runs; \
+                 to hide it: platform runs unshare {0}",
+                self.writer.run
+            ));
+        }
         let mut results = Vec::new();
         for result in response.results {
             if let Some(error) = &result.error {
@@ -303,5 +322,25 @@ impl Destination for HttpDestination<'_> {
         self.bar.inc(batch.lines.len() as u64);
         self.writer.remove_files(batch);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_local_runs_of_the_first_sdk_were_private() {
+        for (run, sdk, expected) in [
+            ("local-a", "0.1.0", true),
+            ("local-a", "0.2.0", false),
+            ("run-1", "0.1.0", false),
+        ] {
+            let open = serde_json::json!({"s": 1, "k": "open", "context": {"sdk": sdk}});
+            assert_eq!(
+                opens_formerly_private_run(run, format!("{open}\n{{}}\n").as_bytes()),
+                expected
+            );
+        }
     }
 }

@@ -39,6 +39,11 @@ def sync(spool: str) -> int:
         client = Client(server)
         for uploader in uploaders:
             ended = end_if_dead(uploader.folder)
+            if _opens_formerly_private_run(uploader):
+                notify(
+                    f"{uploader.run} was recorded by SDK 0.1, when runs were private, but your tenant can now read new "
+                    f"runs; to hide it: platform runs unshare {uploader.run}"
+                )
             try:
                 while uploader.step(client):
                     pass
@@ -65,6 +70,18 @@ def sync(spool: str) -> int:
         for run, count in sorted(sent.items()):
             print(f"run {run}: {count} records sent")
     return FAILED if rejected else DONE
+
+
+def _opens_formerly_private_run(uploader: Uploader) -> bool:
+    """Whether the unsent records start a run that SDK 0.1 tracked outside the platform."""
+    if uploader.watermark or not uploader.run.startswith("local-"):
+        return False
+    try:
+        with open(os.path.join(uploader.folder, segment_name(1)), "rb") as file:
+            record = json.loads(file.readline())
+        return record["context"]["sdk"] == "0.1.0" and "platform.visibility" not in record["tags"]
+    except (OSError, ValueError, KeyError, TypeError, RecursionError):
+        return False
 
 
 def writers(spool: str) -> list[str]:
