@@ -165,15 +165,15 @@ impl NodeContext {
         if !has_secret_key && !WANDB_SETTINGS.into_iter().any(is_set) {
             variables.insert("WANDB_MODE".to_owned(), "offline".to_owned());
             variables.insert(
-                "PLATFORM_DEFAULT_WANDB_MODE".to_owned(),
+                "_PLATFORM_DEFAULT_WANDB_MODE".to_owned(),
                 "offline".to_owned(),
             );
         }
-        // With the `PLATFORM_DEFAULT_` variables, `sitecustomize` reports a default when it takes effect.
+        // With the `_PLATFORM_DEFAULT_` variables, `sitecustomize` reports a default when it takes effect.
         let gpus = assignment.devices.len();
         if gpus > 1 && !is_gang(assignment) && !user_path.contains_key(TORCHRUN_NPROC_VARIABLE) {
             variables.insert(
-                format!("PLATFORM_DEFAULT_{TORCHRUN_NPROC_VARIABLE}"),
+                format!("_PLATFORM_DEFAULT_{TORCHRUN_NPROC_VARIABLE}"),
                 gpus.to_string(),
             );
         }

@@ -107,7 +107,7 @@ class _DefaultNotices:
             self.report("PET_NPROC_PER_NODE", "torchrun starts one worker per GPU; --nproc-per-node sets the number")
 
     def report(self, variable: str, effect: str) -> None:
-        default = os.environ.get("PLATFORM_DEFAULT_" + variable)
+        default = os.environ.get("_PLATFORM_DEFAULT_" + variable)
         if default is None or os.environ.get(variable) != default:
             return
         try:

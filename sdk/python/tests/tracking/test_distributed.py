@@ -168,7 +168,7 @@ def test_default_offline_mode_is_reported_once_when_wandb_is_imported(script, in
     (script.folder / "wandb.py").write_text("")
     assert script("import wandb", WANDB_MODE="offline", **inside) == ("", "")
 
-    inside.update(WANDB_MODE="offline", PLATFORM_DEFAULT_WANDB_MODE="offline")
+    inside.update(WANDB_MODE="offline", _PLATFORM_DEFAULT_WANDB_MODE="offline")
     assert script("import os; os.environ['WANDB_MODE'] = 'online'; import wandb", **inside) == ("", "")
     assert "--env WANDB_MODE=online" in script("import wandb", **inside)[1]
     assert script("import wandb", **inside) == ("", "")
@@ -178,7 +178,7 @@ def test_default_number_of_workers_is_reported_for_a_bare_torchrun(script, insid
     (script.folder / "torch/distributed").mkdir(parents=True)
     for file in ("__init__.py", "distributed/__init__.py", "distributed/run.py"):
         (script.folder / "torch" / file).write_text("")
-    inside.update(PET_NPROC_PER_NODE=4, PLATFORM_DEFAULT_PET_NPROC_PER_NODE=4)
+    inside.update(PET_NPROC_PER_NODE=4, _PLATFORM_DEFAULT_PET_NPROC_PER_NODE=4)
 
     for command, is_reported in [("train.py", False), ("torchrun --nproc_per_node=4", False), ("bin/torchrun", True)]:
         _, errors = script(f"import sys; sys.argv = {command.split()}; import torch.distributed.run", **inside)
