@@ -141,7 +141,7 @@ fn opens_formerly_private_run(run: &str, lines: &[u8]) -> bool {
         .next()
         .unwrap_or_default();
     let record: serde_json::Value = serde_json::from_slice(first).unwrap_or_default();
-    run.starts_with("local-")
+    !run.starts_with("run-")
         && record["context"]["sdk"] == "0.1.0"
         && record["tags"]["platform.visibility"].is_null()
 }

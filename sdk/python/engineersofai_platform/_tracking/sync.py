@@ -74,7 +74,7 @@ def sync(spool: str) -> int:
 
 def _opens_formerly_private_run(uploader: Uploader) -> bool:
     """Whether the unsent records start a run that SDK 0.1 tracked outside the platform."""
-    if uploader.watermark or not uploader.run.startswith("local-"):
+    if uploader.watermark or uploader.run.startswith("run-"):
         return False
     try:
         with open(os.path.join(uploader.folder, segment_name(1)), "rb") as file:

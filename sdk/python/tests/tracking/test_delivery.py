@@ -494,3 +494,13 @@ def test_cluster_tls_always_uses_the_coordinator_server_name():
         context = transport._ClusterSslContext(ssl.PROTOCOL_TLS_CLIENT)
         with context.wrap_socket(ours, server_hostname="one.example", do_handshake_on_connect=False) as wrapped:
             assert wrapped.server_hostname == "coordinator.platform.internal"
+
+
+def test_sync_warns_that_a_run_of_the_first_sdk_becomes_visible(script, store):
+    script(POINTS.format(count=1))
+    assert "unshare" not in script.sync(store).stderr
+
+    script(POINTS.format(count=1))
+    (segment,) = script.spool.glob("*/w-*/0*.ndjson")
+    segment.write_text(segment.read_text().replace('"sdk":', '"sdk":"0.1.0","replaced":'))
+    assert "platform runs unshare local-" in script.sync(store).stderr
