@@ -55,6 +55,7 @@ pub const PAGES: &[(&str, f64, &str)] = pages! {
     "storage.md" = OTHERS,
     "support.md" = OTHERS,
     "troubleshooting.md" = USERS,
+    "upgrade.md" = OTHERS,
 };
 
 /// A Markdown heading and the text up to the next heading.

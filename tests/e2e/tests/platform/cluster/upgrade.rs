@@ -1,4 +1,4 @@
-//! A rolling upgrade from an earlier release, following docs/maintain.md.
+//! A rolling upgrade from an earlier release, following docs/upgrade.md.
 
 use super::replication::{state, submit};
 use platform_e2e::{Cluster, Postgres, binary, eventually};
