@@ -13,13 +13,13 @@ pub mod workspace_saves;
 /// The agent protocol, generated from `proto/platform/agent/v1/agent.proto`.
 #[allow(missing_docs, clippy::all)]
 pub mod agent {
-    tonic::include_proto!("platform.agent.v1");
+    include!("../generated/platform.agent.v1.rs");
 }
 
 /// The protocol between coordinators, generated from `proto/platform/peer/v1/peer.proto`.
 #[allow(missing_docs, clippy::all)]
 pub mod peer {
-    tonic::include_proto!("platform.peer.v1");
+    include!("../generated/platform.peer.v1.rs");
 }
 
 /// Version of the agent protocol that this build speaks.

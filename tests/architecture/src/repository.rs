@@ -25,12 +25,12 @@ pub fn run(program: &str, arguments: &str) -> String {
     String::from_utf8(output.stdout).expect("output is valid UTF-8")
 }
 
-/// Lists all files that git does not ignore, including untracked ones.
+/// Lists all files that git does not ignore, including untracked ones, but no generated code.
 pub fn files() -> impl Iterator<Item = &'static str> {
     static FILES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
         run("git", "ls-files -z --cached --others --exclude-standard")
             .split('\0')
-            .filter(|path| root().join(path).is_file())
+            .filter(|path| root().join(path).is_file() && !path.starts_with("proto/generated/"))
             .map(str::to_owned)
             .collect()
     });

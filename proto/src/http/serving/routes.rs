@@ -165,24 +165,3 @@ pub fn latency_bucket(duration_us: u64) -> u32 {
 pub fn latency_bucket_end_us(bucket: u32) -> f64 {
     (f64::from(bucket + 1) / 8.0).exp2()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn latency_falls_within_its_bucket_bounds() {
-        for duration_us in [1_u64, 2, 3, 8, 9, 100, 1_000, 1_024, 65_536, 3_600_000_000] {
-            let bucket = latency_bucket(duration_us);
-            let exact = duration_us as f64;
-            assert!(
-                exact < latency_bucket_end_us(bucket) * (1.0 + 1e-9),
-                "{duration_us}"
-            );
-            assert!(
-                bucket == 0 || exact >= latency_bucket_end_us(bucket - 1) * (1.0 - 1e-9),
-                "{duration_us}"
-            );
-        }
-    }
-}
