@@ -17,7 +17,7 @@ mod validate;
 
 pub use codec::{
     CodecError, ENTRY_VERSION, SNAPSHOT_VERSION, decode_entry, encode_entry, encode_snapshot,
-    read_snapshot, write_snapshot,
+    read_snapshot, read_state, write_snapshot, write_state,
 };
 pub use membership::{GroupStatus, MemberStatus, MembershipChange, Role};
 pub use replica::{

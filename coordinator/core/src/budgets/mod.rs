@@ -4,6 +4,6 @@ mod archived;
 pub(crate) mod commands;
 mod rules;
 mod types;
-mod validation;
+pub(crate) mod validation;
 
 pub use types::*;

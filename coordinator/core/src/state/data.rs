@@ -388,10 +388,13 @@ impl State {
     }
 
     /// Returns the state's BLAKE3 hash, which is equal on all coordinators at the same log index (invariant I11).
+    ///
+    /// It is inline so that this optimised crate does not compile the encoder. Callers share that of `replica::codec`.
+    #[inline]
     pub fn digest(&self) -> [u8; 32] {
         // Buffer the encoder's many small writes, because each hasher update has a fixed cost.
         let mut writer = std::io::BufWriter::with_capacity(64 * 1024, blake3::Hasher::new());
-        self.write(&mut writer)
+        rmp_serde::encode::write_named(&mut writer as &mut dyn std::io::Write, self)
             .expect("the state is always serializable");
         let hasher = writer.into_inner().expect("writes to a hasher cannot fail");
         *hasher.finalize().as_bytes()

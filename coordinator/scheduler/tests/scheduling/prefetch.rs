@@ -3,7 +3,6 @@
 use coordinator_core::commands::{self, Command};
 use coordinator_core::prefetch::{DataCache, add_runtime_variants};
 use coordinator_core::runs::{EndKind, MAX_LOSSES, RunOutcome};
-use coordinator_core::state::State;
 use coordinator_fixtures::stored::{decode_state, encode_state};
 use coordinator_fixtures::*;
 use coordinator_scheduler::explain::{WaitKind, explain};

@@ -189,9 +189,7 @@ impl References {
             }
         }
         let mut encoded = Vec::new();
-        state
-            .into_file_referrers()
-            .write(&mut encoded)
+        coordinator_replica::write_state(&mut encoded, &state.into_file_referrers())
             .map_err(io::Error::other)?;
         for mention in find_mentions(&encoded) {
             self.add_mention("", mention, Kind::Other);

@@ -5,7 +5,7 @@ use super::host::*;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::provisioning::Job;
 use coordinator_core::runs::EndKind;
-use coordinator_core::state::{Event, State};
+use coordinator_core::state::Event;
 use coordinator_fixtures::stored::{decode_state, encode_state};
 use coordinator_fixtures::{World, gang, gpus, share, submit, tenant_name};
 use coordinator_scheduler::plan;
