@@ -132,6 +132,9 @@ class LocalModel:
             else:
                 yield _Attempt(rows, [], is_one_row)
         else:
+            if mismatches and type(given).__name__ == "ndarray":
+                # In an array, numbers may be the indices of categories. In a table they would be unseen categories.
+                yield _Attempt(given, [], is_original=True)
             yield from self._converted_attempts(given, inputs, is_one_row)
             is_unchanged = _is_same(inputs, rows) and is_one_row == input_schema.is_single
             if is_unchanged or not (mismatches or model.framework in ("pickle", "sklearn")):
@@ -161,6 +164,11 @@ class LocalModel:
     def _reinterpretations(self, given: Any, inputs: Any, is_one_row: bool) -> Iterator[str]:
         """Describes a conversion after which the result may differ from that of a direct call."""
         model = self._model
+        if model.framework in ("pickle", "sklearn") and (changed := _with_none(given) - _with_none(inputs)):
+            used = [column.name for column in self._columns() if column.name in changed]
+            if used:
+                yield f"None became NaN in {', '.join(used)}, which an encoder may treat differently; {_DIRECT_CALL}"
+
         if is_one_row:
             if not model.input_schema.is_single and not model.predictor.validates_input:
                 yield "a single text gets one prediction, not a list; pass [text] to get a list"
@@ -206,6 +214,14 @@ class LocalModel:
             notify(f"{self._name} has no column names, so columns are used by position", once=("position", self._name))
         array = table.to_numpy()
         return array[:, 0] if self._model.input_schema.described["shape"] == [-1] and array.shape[1] == 1 else array
+
+
+def _with_none(table: Any) -> set[str]:
+    """The names of a pandas table's columns that hold None."""
+    if not (is_table(table) and hasattr(table, "iloc")):
+        return set()
+    missing = {str(label): values[values.isna()] for label, values in table.items() if values.dtype == object}
+    return {name for name, values in missing.items() if any(value is None for value in values)}
 
 
 def _is_same(first: Any, second: Any) -> bool:

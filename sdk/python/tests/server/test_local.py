@@ -171,3 +171,22 @@ def test_names_in_released_pickles_resolve() -> None:
     for module, names in PICKLED_NAMES.items():
         for name in names.split():
             assert callable(pickle.loads(f"cengineersofai_platform.{module}\n{name}\n.".encode()))
+
+
+def test_array_of_category_indices_reaches_the_model_unchanged(load):
+    rows = pandas.DataFrame({"grade": pandas.Categorical(list("abc") * 50)})
+    model = trees().fit(rows, [0, 10, 100] * 50)
+    indices = numpy.array([[0.0], [1], [2]])
+
+    assert len(set(model.predict(indices))) == 3
+    assert list(load(model, rows[:3]).predict(indices)) == list(model.predict(indices))
+
+
+def test_warns_when_none_becomes_nan(load, capsys):
+    rows = pandas.DataFrame({"city": pandas.Series(["Bonn", "Ulm", None] * 5, dtype=object)})
+    loaded = load(encoded().fit(rows, [0, 10, 100] * 5), rows[:3])
+
+    loaded.predict(rows[:2])
+    assert "None" not in capsys.readouterr().err
+    loaded.predict(rows[:3])
+    assert "None became NaN in city" in capsys.readouterr().err
