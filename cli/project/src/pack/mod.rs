@@ -354,10 +354,10 @@ fn check_size(listing: &Listing, limit_bytes: u64) -> Result<(), Failure> {
     let rule = if untracked_bytes(listing, &ignored)
         >= largest.first().map_or(0, |(_, size)| size / 2)
     {
-        format!("echo '/{ignored}' >> .gitignore")
+        format!("add the line /{ignored} to .gitignore")
     } else {
         format!(
-            "echo '/{ignored}' >> .platformignore (git tracks it), with --keep '{ignored}' if the run writes there"
+            "add the line /{ignored} to .platformignore (git tracks it), with --keep '{ignored}' if the run writes there"
         )
     };
     Err(Failure::error(format!(
@@ -670,7 +670,7 @@ mod tests {
         let folder = folder(&[("out/README", "x"), ("out/old.pt", &"a".repeat(3000))]);
         git::git(folder.path(), &["init"]).unwrap();
         for (tracked, advice) in [
-            ("out/README", ">> .gitignore"),
+            ("out/README", "to .gitignore"),
             ("out/old.pt", "--keep 'out/'"),
         ] {
             git::git(folder.path(), &["add", "--force", tracked]).unwrap();
@@ -690,7 +690,7 @@ mod tests {
         insta::assert_snapshot!(list(folder.path(), 4096).unwrap_err(), @r"
         the folder is too large to upload (7.8 KiB); largest entries: data/ (5.8 KiB), weights.pt (1.9 KiB), train.py (1 B)
           allowed: 4.0 KiB before compression
-          hint: upload data once with `platform data add NAME data/`, use it with --data, and exclude it here: echo '/data/' >> .gitignore; or raise the limit with --max-upload
+          hint: upload data once with `platform data add NAME data/`, use it with --data, and exclude it here: add the line /data/ to .gitignore; or raise the limit with --max-upload
         ");
     }
 

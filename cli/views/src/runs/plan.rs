@@ -211,7 +211,7 @@ fn checkpoint_rows(spec: &RunSpec, upload: Option<&Upload>) -> Rows {
             outputs.push('\n');
         }
         outputs += "those named by .platformignore stay on the node for three days (a provisioned pool uploads them)\n\
-                    to store them, add --keep PATH or move the rule to .gitignore";
+                    to store them, add --keep PATH; for files that git does not track, use .gitignore instead";
     }
 
     vec![
