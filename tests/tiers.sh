@@ -43,6 +43,13 @@ LONG_CLUSTERS=(thirty_runs slurm::long_tier:: kubernetes::waits_are_explained)
 LONG_HELM=provisioning::helm::
 # Not ignored: without CRASH_SEED=all it tries only one fifth of the crash points.
 CRASH_MATRIX=agent_crashes::runs_complete_exactly_once_at_every_agent_crash_point
+# Not ignored either: tests of several minutes, of which the system tier runs a quicker variant.
+LONG_VARIANTS=(
+  database_move::data_of_later_releases
+  distributed::lightning_checkpoints_on_preemption_and_resumes
+  frameworks::serves_models_in_platform_built_containers
+  pipelines::cache::results_are_equal_with_cache_without_cache_and_locally_after_random_edits
+)
 # The commits from which the long tier upgrades a cluster.
 RELEASES=(aa1ee43 a4bea99 c991630)
 
