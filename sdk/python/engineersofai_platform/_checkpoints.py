@@ -112,8 +112,8 @@ def _stage(paths: list[str], staging: str) -> list[SnapshotFile]:
         changing = {*before, *listing} - stable
         if stable:
             changing = {entry for entry in changing if not _LOG.search(os.path.basename(entry.source))}
-        largest_bytes = max((entry.size_bytes for entry in stable), default=0)
-        unfinished = [entry.source for entry in changing if not (stable and _is_log_like(entry, retry, largest_bytes))]
+        max_size_bytes = max((entry.size_bytes for entry in stable), default=0)
+        unfinished = [entry.source for entry in changing if not (stable and _is_log_like(entry, retry, max_size_bytes))]
         if unfinished:
             continue
 
@@ -138,7 +138,7 @@ def _update_copies(copies: dict[_Entry, SnapshotFile], listing: list[_Entry], st
                 copies[entry] = SnapshotFile(entry.name, entry.source, *stored, entry.modified_us)
 
 
-def _is_log_like(entry: _Entry, retry: int, largest_bytes: int) -> bool:
+def _is_log_like(entry: _Entry, retry: int, max_size_bytes: int) -> bool:
     """Whether to stop waiting for a changing file. Half-written weights must never replace a good checkpoint."""
     if entry.source in _known_logs:
         return True
@@ -151,7 +151,7 @@ def _is_log_like(entry: _Entry, retry: int, largest_bytes: int) -> bool:
             return True
 
     # Plots, traces and databases are small compared with the weights.
-    is_small = entry.size_bytes * 10 <= largest_bytes
+    is_small = entry.size_bytes * 10 <= max_size_bytes
     return retry == len(RETRY_DELAYS) and is_small and not _WEIGHTS.search(os.path.basename(entry.source))
 
 
