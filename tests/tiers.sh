@@ -46,8 +46,10 @@ CRASH_MATRIX=agent_crashes::runs_complete_exactly_once_at_every_agent_crash_poin
 # Not ignored either: tests of several minutes, of which the system tier runs a quicker variant.
 LONG_VARIANTS=(
   database_move::data_of_later_releases
+  distributed::ddp_ends_with_equal_weights
   distributed::lightning_checkpoints_on_preemption_and_resumes
   frameworks::serves_models_in_platform_built_containers
+  frameworks::serves_pytorch_and_transformers_models
   pipelines::cache::results_are_equal_with_cache_without_cache_and_locally_after_random_edits
 )
 # The commits from which the long tier upgrades a cluster.
