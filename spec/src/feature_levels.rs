@@ -93,5 +93,8 @@ pub const SERVICES_LEVEL: u32 = 20;
 /// Feature level that adds the search digests of archived runs.
 pub const RUN_DIGESTS_LEVEL: u32 = 21;
 
+/// Feature level that adds the precedence of production, rolling updates, replica restarts and access lists.
+pub const PRODUCTION_LEVEL: u32 = 22;
+
 /// This build's feature level. Coordinators and agents exchange it to avoid using unsupported features.
-pub const FEATURE_LEVEL: u32 = 21;
+pub const FEATURE_LEVEL: u32 = 22;

@@ -173,3 +173,28 @@ impl Ide {
         }
     }
 }
+
+/// Whether a deployment's production version has its replicas.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "DeploymentHealth")]
+pub enum Health {
+    /// All replicas are ready.
+    Healthy,
+    /// Some replicas are ready.
+    Degraded,
+    /// No replica is ready.
+    Down,
+}
+
+impl Health {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Healthy => "healthy",
+            Self::Degraded => "degraded",
+            Self::Down => "down",
+        }
+    }
+}

@@ -14,6 +14,8 @@ pub use crate::cluster::commands::*;
 pub use crate::cluster::storage::ChangeStorage;
 pub use crate::deletion::commands::*;
 pub use crate::deployments::commands::*;
+pub use crate::deployments::health::NoteOutage;
+pub use crate::deployments::restarts::*;
 pub use crate::deployments::token_limits::LimitTokens;
 pub use crate::health::commands::*;
 pub use crate::idle::commands::*;
@@ -193,6 +195,10 @@ commands! {
     NumberModel(NumberModel) = "model.register",
     NoteMemory(NoteMemory) = "deployment.memory",
     ExpireStart(ExpireStart) = "deployment.start-timeout",
+    Restart(Restart) = "deployment.restart",
+    ReplaceReplica(ReplaceReplica) = "deployment.replace-replica",
+    MakeRoom(MakeRoom) = "deployment.make-room",
+    NoteOutage(NoteOutage) = "deployment.outage",
     NoteDrift(NoteDrift) = "deployment.drift",
     NoteAccuracy(NoteAccuracy) = "deployment.accuracy",
     Pause(Pause) = "deployment.pause",

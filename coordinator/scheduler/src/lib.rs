@@ -1,7 +1,7 @@
 //! The GPU scheduler. [`plan()`] proposes changes, and [`coordinator_core::state::State::apply`] commits them.
 //!
 //! Planning is read-only. Stale or partial plans are safe, because `apply` revalidates every item. Each pool schedules
-//! preemptors first, then runs within quota, then borrowers ([`allocation`]). A run within quota that does not fit
+//! production, preemptors, runs within quota, then borrowers ([`allocation`]). A run within quota that does not fit
 //! reclaims capacity from borrowers ([`preemption`]). [`placement`] selects nodes and devices. Time-sharing pools also
 //! move small runs to make room for larger ones.
 //!

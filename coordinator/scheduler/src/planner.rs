@@ -69,6 +69,7 @@ impl Planner {
         let mut passes = self.begin_passes(state, now_us);
         for (pool, tenants) in state.queues().pools() {
             if let Some((pass, _)) = passes.get_mut(pool) {
+                pass.place_production(&mut plan);
                 pass.place_preemptors(&mut plan);
                 pass.place_waiting(tenants, &mut plan);
             }

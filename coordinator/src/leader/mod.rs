@@ -61,7 +61,7 @@ const TASKS: &[LeaderTask] = &[
     |leader| serving::traffic::run(leader).boxed(),
     |leader| serving::alerts::run(leader).boxed(),
     |leader| serving::memory::run(leader).boxed(),
-    |leader| serving::start_timeouts::run(leader).boxed(),
+    |leader| serving::production::run(leader).boxed(),
     |leader| idle::run(leader).boxed(),
     |leader| utilization::run(leader).boxed(),
     |leader| stalls::run(leader).boxed(),

@@ -332,6 +332,7 @@ impl Policy {
             gpu_memory_ceiling_mib: spec
                 .model
                 .as_ref()
+                .filter(|_| !spec.is_replacement())
                 .and_then(|model| self.gpu_memory_cap_mib(model)),
             ..demand
         }

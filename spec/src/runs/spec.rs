@@ -198,6 +198,21 @@ pub struct Serving {
     pub version: u64,
     /// Role of the run.
     pub part: ServingRole,
+    /// Set while the run goes before its tenant's other runs. The coordinator updates it while the run waits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub precedence: Option<Precedence>,
+}
+
+/// Why production needs a run, from least to most urgent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Precedence {
+    /// A first release, or more replicas than production has had.
+    Growth,
+    /// The next version of what is in production.
+    Rollout,
+    /// A replica that production has lost or is about to lose.
+    Recovery,
 }
 
 /// Role of a run in a deployment.
@@ -211,6 +226,27 @@ pub enum ServingRole {
 }
 
 impl WorkloadSpec {
+    pub fn precedence(&self) -> Option<Precedence> {
+        self.serving?.precedence
+    }
+
+    /// Returns the priority within the tenant. Production is above every priority that users can request.
+    pub fn effective_priority(&self) -> i32 {
+        self.precedence().map_or(self.priority, |precedence| {
+            crate::PRIORITY_BOUND + 1 + precedence as i32
+        })
+    }
+
+    /// Whether quota is set aside for this production run, even if preemptible runs are using it.
+    pub fn has_first_call(&self) -> bool {
+        self.precedence().is_some() && !self.preemptible
+    }
+
+    /// Whether the run takes the place of a production replica, which exempts it from rules made since its admission.
+    pub fn is_replacement(&self) -> bool {
+        self.precedence() > Some(Precedence::Growth)
+    }
+
     /// Creates a preemptible single-node spec with no other settings.
     pub fn plain() -> Self {
         Self {

@@ -152,6 +152,7 @@ impl ReleaseSpec {
             serving: Some(Serving {
                 version,
                 part: ServingRole::Validation,
+                precedence: None,
             }),
             ..self.replica()
         }
@@ -179,6 +180,7 @@ impl ReleaseSpec {
             serving: Some(Serving {
                 version,
                 part: ServingRole::Replica,
+                precedence: None,
             }),
             ..template
         }

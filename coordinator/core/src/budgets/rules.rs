@@ -68,13 +68,13 @@ impl State {
     /// Whether an exhausted budget blocks the run from starting (invariant I13 in ARCHITECTURE.md).
     pub fn is_budget_blocked(&self, tenant: &TenantName, spec: &WorkloadSpec) -> bool {
         self.budgets_of(tenant, spec)
-            .any(BudgetAccount::blocks_runs)
+            .any(|account| account.blocks(spec))
     }
 
     pub fn budget_rejection(&self, tenant: &TenantName, spec: &WorkloadSpec) -> Option<Rejection> {
         let account = self
             .budgets_of(tenant, spec)
-            .find(|account| account.blocks_runs())?;
+            .find(|account| account.blocks(spec))?;
         Some(validation::rejection(
             &account.budget,
             &account.meter,
@@ -293,6 +293,7 @@ impl State {
             .filter(|run| {
                 run.phase == RunPhase::Queued && self.is_in_budget_scope(run, &account.budget.scope)
             })
+            .filter(|run| account.budget.stop_production || !run.spec.is_replacement())
             .map(|run| run.id)
             .collect()
     }

@@ -20,6 +20,9 @@ pub struct Budget {
     pub warn_at_percent: u32,
     /// Whether new runs are blocked once the budget is exhausted. Active runs always continue.
     pub stop: bool,
+    /// Whether the replicas of deployments stop too, until the budget has room again. Needs `stop`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stop_production: bool,
     /// Creation time, which is the start of a one-off budget's period.
     pub created_us: u64,
 }
@@ -287,6 +290,15 @@ pub struct BudgetAccount {
 impl BudgetAccount {
     pub fn blocks_runs(&self) -> bool {
         self.budget.stop && self.meter.reached
+    }
+
+    pub fn stops_production(&self) -> bool {
+        self.blocks_runs() && self.budget.stop_production
+    }
+
+    /// Whether the budget keeps a run that it covers from starting.
+    pub fn blocks(&self, spec: &platform_spec::WorkloadSpec) -> bool {
+        self.blocks_runs() && (self.budget.stop_production || !spec.is_replacement())
     }
 
     /// Sets `warned` and `reached` as of `at_us`. Needed for previews, in which no budget event sets these flags.

@@ -1,6 +1,10 @@
 //! Deployments and their releases.
 
 pub(crate) mod commands;
+pub(crate) mod health;
+mod precedence;
+mod replicas;
+pub(crate) mod restarts;
 mod rollout;
 mod rules;
 mod services;
@@ -8,5 +12,7 @@ mod spread;
 pub(crate) mod token_limits;
 mod types;
 
+pub use health::Availability;
+pub use replicas::ReplicaSets;
 pub use rules::*;
 pub use types::*;

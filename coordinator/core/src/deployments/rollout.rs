@@ -1,52 +1,82 @@
 //! Reconciles releases: validates the model, starts replicas, shifts traffic and retires old versions.
 //!
-//! Reconciliation is level-triggered and idempotent. It runs after every entry that affects a deployment or its runs,
-//! so the next entry completes any work that a leader failure interrupted.
+//! Reconciliation is level-triggered and idempotent. After every entry it compares what each deployment has with what it
+//! needs, so it does not depend on why they differ (I15).
 
 use super::rules::changed;
-use super::types::{CANARY_WEIGHTS_PERCENT, Deployment, Release, ReleasePhase};
+use super::types::{CANARY_WEIGHTS_PERCENT, Deployment, FINAL_STEP_PERCENT, Release, ReleasePhase};
 use crate::audit::{self, Record};
-use crate::nodes::NodeCondition;
-use crate::runs::{Cancellation, Rank, RankEnd, Run, RunOutcome, RunPhase, StopReason};
+use crate::runs::{RankEnd, Run, RunOutcome, RunPhase};
 use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::releases::Goal;
-use platform_spec::{ModelName, PROVISIONING_LEVEL, RunId, TenantName, WorkloadSpec, duration};
+use platform_spec::{ModelName, PRODUCTION_LEVEL, PROVISIONING_LEVEL, RunId};
 use std::collections::BTreeSet;
-use std::sync::Arc;
-
-/// A starting release fails after this many consecutive replicas end without becoming ready.
-const MAX_STARTUP_FAILURES: u32 = 3;
-/// Actor that cancels surplus replicas.
-const DEPLOYMENT: &str = "its deployment";
-
-/// A release's replicas, grouped by status.
-struct ReplicaSets {
-    ready: BTreeSet<RunId>,
-    starting: BTreeSet<RunId>,
-    /// Replicas on draining nodes. They serve until their replacements are ready.
-    draining: BTreeSet<RunId>,
-}
 
 impl State {
-    /// Reconciles the deployments affected by `events`, and appends the resulting events.
+    /// Reconciles the deployments until none changes, and appends the resulting events.
     pub(crate) fn reconcile_deployments(&mut self, events: &mut Vec<Event>) {
         if self.deployments.is_empty() {
             return;
         }
+        let mut pending = BTreeSet::new();
+        if self.rules >= PRODUCTION_LEVEL {
+            let unsettled = self
+                .deployments
+                .values()
+                .filter(|deployment| !self.is_settled(deployment));
+            pending.extend(unsettled.map(|deployment| deployment.model.clone()));
+        }
+
         let mut processed = 0;
-        let mut affected = BTreeSet::new();
         loop {
+            let mut affected = BTreeSet::new();
             for event in &events[processed..] {
                 self.collect_affected_models(event, &mut affected);
             }
             processed = events.len();
-            let Some(model) = affected.pop_first() else {
+            // Routes also depend on the readiness of runs, so they can change while the deployment does not.
+            if affected
+                .iter()
+                .any(|model| self.deployments.contains_key(model))
+            {
+                self.routes_index = self.index;
+            }
+
+            pending.append(&mut affected);
+            let Some(model) = pending.pop_first() else {
                 return;
             };
             events.extend(self.reconcile_deployment(&model));
         }
     }
 
+    /// Whether no rollout is in progress, and each release has exactly its replicas, all ready and staying.
+    fn is_settled(&self, deployment: &Deployment) -> bool {
+        let has_its_replicas = |release: &Release| {
+            release.runs.len() == release.replicas as usize
+                && self.replica_sets(release).ready.len() == release.runs.len()
+                && self.stopping_budget(&deployment.tenant, release).is_none()
+        };
+        deployment
+            .releases
+            .values()
+            .all(|release| match release.phase {
+                ReleasePhase::Serving => {
+                    release.established_replicas == Some(release.replicas)
+                        && has_its_replicas(release)
+                }
+                ReleasePhase::Staged => release.goal == Goal::Staging && has_its_replicas(release),
+                ReleasePhase::AwaitingApproval | ReleasePhase::Retired | ReleasePhase::Failed => {
+                    release.runs.is_empty()
+                }
+                ReleasePhase::Validating
+                | ReleasePhase::Starting
+                | ReleasePhase::Promoting
+                | ReleasePhase::Retiring => false,
+            })
+    }
+
+    /// Finds the deployments whose routes an event may have changed.
     fn collect_affected_models(&self, event: &Event, affected: &mut BTreeSet<ModelName>) {
         let model_of = |run: &RunId| {
             let spec = &self.runs.get(run)?.spec;
@@ -56,6 +86,9 @@ impl State {
         match event {
             Event::RunEnded { run } | Event::RunQueued { run, .. } | Event::RunPlaced { run } => {
                 affected.extend(model_of(run));
+            }
+            Event::RunStopping { run } if self.rules >= PRODUCTION_LEVEL => {
+                affected.extend(model_of(run))
             }
             Event::MemberChanged { key, .. } => affected.extend(model_of(&key.run)),
             Event::NodeChanged { node } => {
@@ -86,13 +119,15 @@ impl State {
         for version in versions {
             self.reconcile_release(&mut deployment, version, &mut events);
         }
+        if self.rules >= PRODUCTION_LEVEL {
+            self.track_outage(&mut deployment);
+        }
+
         let has_changed = deployment != before;
         if has_changed {
             self.audit_steps(&before, &deployment);
         }
         self.deployments.insert(model.clone(), deployment);
-        // Mark the routes as changed even if the deployment is unchanged: routes also depend on its runs' readiness.
-        self.routes_index = self.index;
         if has_changed {
             events.push(changed(model));
         }
@@ -147,22 +182,22 @@ impl State {
         };
         if release.phase == ReleasePhase::Validating {
             match release.validation.and_then(|run| self.runs.get(&run)) {
-                None => {
-                    let created =
-                        self.create_release_run(release.spec.validation(), &tenant, release, None);
-                    match created {
-                        Ok((run, event)) => {
-                            release.validation = Some(run);
-                            events.push(event);
-                        }
-                        Err(reason) => release.fail(reason, time_us),
+                None => match self.admit(&tenant, None, release.spec.validation()) {
+                    Ok(admitted) => {
+                        release.validation =
+                            Some(self.queue_release_run(admitted, &tenant, release, None, events))
                     }
-                }
+                    Err(rejection) => release.fail(rejection.message, time_us),
+                },
                 Some(run) => match validation_result(run) {
                     None => {}
                     Some(Ok(()))
                         if release.spec.request.awaits_measure
-                            && release.measured_mib.is_none() => {}
+                            && release.measured_mib.is_none() =>
+                    {
+                        // No run of this release claims the freed quota meanwhile, so production takes it back.
+                        release.rolling_update = None;
+                    }
                     Some(Ok(())) => release.enter(ReleasePhase::Starting, time_us),
                     Some(Err(reason)) => release.fail(reason, time_us),
                 },
@@ -171,10 +206,38 @@ impl State {
         if release.phase == ReleasePhase::Retiring && self.rules >= PROVISIONING_LEVEL {
             self.stop_replicas(Vec::from_iter(release.validation), events);
         }
-        let Some(replica_sets) = self.reconcile_replicas(&tenant, release, events) else {
+
+        if let Some(ready) = self.reconcile_replicas(deployment, version, events) {
+            self.advance(deployment, version, ready);
+        }
+    }
+
+    /// Moves a release towards production as far as its `ready` replicas allow.
+    fn advance(&self, deployment: &mut Deployment, version: u64, ready: u32) {
+        let time_us = self.time_us;
+        let old_ready = deployment
+            .production_release()
+            .map_or(0, |old| self.ready_replicas(old));
+        let Some(release) = deployment.releases.get_mut(&version) else {
             return;
         };
-        let is_ready = replica_sets.ready.len() >= release.replicas as usize;
+
+        let is_complete = ready >= release.replicas;
+        let serving = self.ready_replicas(release);
+        if let Some(update) = &mut release.rolling_update {
+            update.max_percent = (100 * serving)
+                .checked_div(serving + old_ready)
+                .unwrap_or(0);
+        }
+        if release.phase == ReleasePhase::Promoting && release.canary_percent == FINAL_STEP_PERCENT
+        {
+            if !release.is_paused && (is_complete || (ready > 0 && old_ready == 0)) {
+                cut_over(deployment, version, time_us);
+            }
+            return;
+        }
+
+        let is_ready = is_complete || (ready > 0 && release.rolling_update.is_some());
         if release.phase == ReleasePhase::Starting && is_ready {
             release.enter(ReleasePhase::Staged, time_us);
         }
@@ -206,7 +269,7 @@ impl State {
             release.canary_percent = CANARY_WEIGHTS_PERCENT[0];
             release.enter(ReleasePhase::Promoting, time_us);
         } else {
-            cut_over(deployment, version, time_us);
+            finish_rollout(deployment, version, time_us);
         }
     }
 
@@ -258,6 +321,7 @@ impl State {
         let Some(release) = deployment.releases.get_mut(&version).filter(|release| {
             release.phase == ReleasePhase::Promoting
                 && release.canary_percent == canary_percent
+                && canary_percent != FINAL_STEP_PERCENT
                 && !release.is_paused
         }) else {
             return Vec::new();
@@ -277,270 +341,29 @@ impl State {
                 release.canary_percent = percent;
                 release.enter(ReleasePhase::Promoting, time_us);
             }
-            None => cut_over(deployment, version, time_us),
+            None => finish_rollout(deployment, version, time_us),
         }
         vec![changed(model)]
     }
+}
 
-    /// Returns a replica of a service whose command has run for the whole start timeout without becoming ready.
-    pub fn overdue_replica(&self, release: &Release, now_us: u64) -> Option<(RunId, &Rank)> {
-        let timeout_us = release.spec.service()?.effective_start_timeout_ms() * 1000;
-        release.runs.iter().find_map(|id| {
-            let run = self
-                .runs
-                .get(id)
-                .filter(|run| run.stop_reason().is_none())?;
-            let rank = run.live_ranks().find(|rank| rank.ready_us.is_none())?;
-            let deadline_us = run.last_attempt()?.started_us?.saturating_add(timeout_us);
-            (deadline_us <= now_us).then_some((*id, rank))
-        })
-    }
-
-    /// Stops an overdue replica. A release that is still starting fails; any other gets a new replica.
-    pub(super) fn expire_start(&mut self, model: &ModelName, version: u64) -> ApplyResult {
-        let time_us = self.time_us;
-        let overdue = self.deployments.get(model).and_then(|deployment| {
-            let release = deployment.releases.get(&version)?;
-            let (run, rank) = self.overdue_replica(release, time_us)?;
-            let timeout = duration(release.spec.service()?.effective_start_timeout_ms() * 1000);
-            let cause = rank
-                .detail
-                .as_deref()
-                .unwrap_or("the command must listen on $PORT and pass its health check");
-            Some((
-                run,
-                format!("{run} was not ready within its --start-timeout of {timeout}: {cause}"),
-            ))
-        });
-        let Some((run, reason)) = overdue else {
-            return Ok(Vec::new());
-        };
-        let release = self.release_mut(model, version)?;
-        release.last_run = Some(run);
-        match release.phase {
-            ReleasePhase::Starting => release.fail(reason, time_us),
-            _ => release.failure = Some(reason),
+/// Cuts over to `version`, or in a rolling update begins to exchange the remaining replicas.
+fn finish_rollout(deployment: &mut Deployment, version: u64, at_us: u64) {
+    match deployment.releases.get_mut(&version) {
+        Some(release) if release.rolling_update.is_some() => {
+            release.canary_percent = FINAL_STEP_PERCENT;
+            release.enter(ReleasePhase::Promoting, at_us);
         }
-        let mut events = vec![changed(model)];
-        self.stop_replicas(vec![run], &mut events);
-        Ok(events)
-    }
-
-    /// Starts missing replicas and stops surplus replicas. Returns `None` if the release should have no replicas.
-    fn reconcile_replicas(
-        &mut self,
-        tenant: &TenantName,
-        release: &mut Release,
-        events: &mut Vec<Event>,
-    ) -> Option<ReplicaSets> {
-        let time_us = self.time_us;
-        self.remove_ended_replicas(release);
-        if release.phase.needs_replicas() && release.unready_ends >= MAX_STARTUP_FAILURES {
-            let is_new = release.phase == ReleasePhase::Starting;
-            if is_new {
-                let last = release.failure.take().unwrap_or_default();
-                release.fail(
-                    format!("{MAX_STARTUP_FAILURES} replicas in a row ended before they were ready; the last {last}"),
-                    time_us,
-                );
-            }
-        }
-        let replica_sets = self.replica_sets(release);
-        if !release.phase.needs_replicas() {
-            let all: Vec<RunId> = release.runs.iter().copied().collect();
-            self.stop_replicas(all, events);
-            if release.phase == ReleasePhase::Retiring && release.runs.is_empty() {
-                release.enter(ReleasePhase::Retired, time_us);
-            }
-            return None;
-        }
-        let desired = release.replicas as usize;
-        let current = replica_sets.ready.len() + replica_sets.starting.len();
-        for _ in current..desired {
-            // Back off after start-up failures, as for a failed run.
-            let wait_ms = match release.unready_ends {
-                0 => 0,
-                ends => self.policy.retry.wait_ms(ends),
-            };
-            let held_until_us = (wait_ms > 0).then(|| time_us.saturating_add(wait_ms * 1000));
-            match self.create_release_run(release.replica(), tenant, release, held_until_us) {
-                Ok((run, event)) => {
-                    release.runs.insert(run);
-                    events.push(event);
-                }
-                Err(reason) => {
-                    // The new replica was rejected, for example because a budget has run out. Fail the release if it
-                    // is still starting. Otherwise only record the reason.
-                    if release.phase == ReleasePhase::Starting {
-                        release.fail(reason, time_us);
-                        return None;
-                    }
-                    release.failure = Some(reason);
-                    break;
-                }
-            }
-        }
-        if current > desired {
-            // Stop unready replicas first.
-            let starting = replica_sets.starting.iter().rev().copied();
-            let surplus: Vec<RunId> = starting
-                .chain(self.scale_down_order(&replica_sets.ready))
-                .take(current - desired)
-                .collect();
-            self.stop_replicas(surplus, events);
-        }
-        if replica_sets.ready.len() >= desired {
-            self.stop_replicas(replica_sets.draining.iter().copied().collect(), events);
-        }
-        Some(replica_sets)
-    }
-
-    /// Removes ended replicas from a release, and counts start-up failures.
-    fn remove_ended_replicas(&self, release: &mut Release) {
-        let ended: Vec<RunId> = release
-            .runs
-            .iter()
-            .filter(|run| self.runs.get(run).is_none_or(Run::is_ended))
-            .copied()
-            .collect();
-        for id in ended {
-            release.runs.remove(&id);
-            let keeps_cause = release.phase == ReleasePhase::Failed && release.last_run.is_some();
-            if release.spec.service().is_some() && !keeps_cause {
-                release.last_run = Some(id);
-            }
-            let Some(run) = self.runs.get(&id) else {
-                continue;
-            };
-            let members = run.attempts.iter().flat_map(|attempt| &attempt.members);
-            if members.clone().any(|member| member.ready_us.is_some()) {
-                release.unready_ends = 0;
-            } else if run.cancelled.is_none() {
-                release.unready_ends += 1;
-                let last = run.last_attempt().and_then(|attempt| attempt.end.as_ref());
-                release.failure = last
-                    .or(run.prefetch_failure.as_deref())
-                    .map(RankEnd::describe);
-            }
-        }
-        // One ready replica does not show that a service can start: a command with a fixed port starts once per node.
-        let needed = release
-            .spec
-            .service()
-            .map_or(1, |_| release.replicas as usize);
-        if release
-            .runs
-            .iter()
-            .filter(|run| self.is_replica_ready(**run))
-            .count()
-            >= needed
-        {
-            release.unready_ends = 0;
-            if release.phase.needs_replicas() {
-                release.failure = None;
-            }
-        }
-    }
-
-    fn replica_sets(&self, release: &Release) -> ReplicaSets {
-        let mut replica_sets = ReplicaSets {
-            ready: BTreeSet::new(),
-            starting: BTreeSet::new(),
-            draining: BTreeSet::new(),
-        };
-        for id in &release.runs {
-            let Some(run) = self.runs.get(id) else {
-                continue;
-            };
-            let attempt = run.last_attempt().filter(|_| run.phase == RunPhase::Active);
-            let is_cancelled = run.cancelled.is_some();
-            let is_draining = attempt.is_some_and(|attempt| {
-                let mut members = attempt.members.iter();
-                members.any(|member| self.is_on_draining_node(member))
-            });
-            if is_cancelled {
-                continue;
-            }
-            let set = if is_draining {
-                &mut replica_sets.draining
-            } else if self.is_replica_ready(*id) {
-                &mut replica_sets.ready
-            } else {
-                &mut replica_sets.starting
-            };
-            set.insert(*id);
-        }
-        replica_sets
-    }
-
-    pub(super) fn is_on_draining_node(&self, member: &Rank) -> bool {
-        let node = self.nodes.get(&member.node);
-        node.is_some_and(|node| matches!(node.condition, NodeCondition::Draining { .. }))
-    }
-
-    pub fn is_replica_ready(&self, run: RunId) -> bool {
-        let attempt = self
-            .runs
-            .get(&run)
-            .filter(|run| run.phase == RunPhase::Active)
-            .and_then(Run::last_attempt);
-        attempt.is_some_and(|attempt| {
-            attempt.stopping.is_none()
-                && attempt
-                    .members
-                    .iter()
-                    .all(|member| member.endpoint.is_some())
-        })
-    }
-
-    fn create_release_run(
-        &mut self,
-        spec: WorkloadSpec,
-        tenant: &TenantName,
-        release: &Release,
-        held_until_us: Option<u64>,
-    ) -> Result<(RunId, Event), String> {
-        // Repeat admission, because policies and budgets may have changed since the release was requested.
-        let admitted = self
-            .admit(tenant, None, spec)
-            .map_err(|rejection| rejection.message)?;
-        let run = self.new_run(Arc::new(admitted.spec), tenant, &release.by, None);
-        if let Some(run) = self.runs.get_mut(&run) {
-            run.held_until_us = held_until_us;
-            run.home = release.requester_tenant(tenant);
-        }
-        self.queue(run);
-        let event = Event::RunQueued {
-            run,
-            again: false,
-            warnings: admitted.warnings,
-        };
-        Ok((run, event))
-    }
-
-    fn stop_replicas(&mut self, runs: Vec<RunId>, events: &mut Vec<Event>) {
-        for id in runs {
-            let Some(run) = self.runs.get_mut(&id).filter(|run| run.cancelled.is_none()) else {
-                continue;
-            };
-            let cancellation = Cancellation {
-                by: DEPLOYMENT.to_owned(),
-                reason: None,
-            };
-            if run.phase == RunPhase::Active {
-                run.cancelled = Some(cancellation);
-                events.extend(self.stop_attempt(id, StopReason::Cancelled));
-            } else if !run.is_ended() {
-                self.cancel_waiting(id, cancellation);
-                events.push(Event::RunEnded { run: id });
-                events.extend(self.on_run_ended(id));
-            }
-        }
+        _ => cut_over(deployment, version, at_us),
     }
 }
 
 /// Routes all production traffic to `version`, and retires the previous version gracefully.
 fn cut_over(deployment: &mut Deployment, version: u64, at_us: u64) {
+    for release in deployment.releases.values_mut() {
+        release.rolling_update = None;
+    }
+
     let before = deployment.production.replace(version);
     if let Some(before) = before.filter(|before| *before != version) {
         deployment.previous = Some(before);

@@ -133,6 +133,7 @@ impl State {
             release.replicas = release.replicas.max(admitted.spec.replicas);
             release.least_replicas = release.least_replicas.max(admitted.spec.replicas);
             release.spec = Arc::new(admitted.spec);
+            release.admitted_replica = None;
             release.goal = Goal::Production;
             release.shadow_percent = 0;
             supersede_rollouts(deployment, request.version, time_us);
@@ -164,6 +165,10 @@ impl State {
             fallen: None,
             measured_mib: None,
             last_run: None,
+            admitted_replica: None,
+            established_replicas: None,
+            restart_before: None,
+            rolling_update: None,
             spec: Arc::new(admitted.spec),
         };
         let first = if needs_approval {
@@ -516,7 +521,7 @@ pub fn unknown_deployment(model: &str) -> Rejection {
     .hint("see the deployments with: platform deployments list")
 }
 
-fn not_served(model: &ModelName, version: u64, phase: ReleasePhase) -> Rejection {
+pub(super) fn not_served(model: &ModelName, version: u64, phase: ReleasePhase) -> Rejection {
     Rejection::new(
         RejectionKind::Conflict,
         format!("{model} v{version} is not served: it is {}", phase.as_str()),

@@ -1,6 +1,7 @@
 //! Deployments, their releases and rollout phases.
 
 use coordinator_admission::releases::{Goal, ReleaseSpec, ServiceSpec, replica_memory_mib};
+use platform_spec::services::Health;
 use platform_spec::{ModelName, RunId, TenantName, TokenLimits, UserName, WorkloadSpec, tenant_of};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,6 +9,8 @@ use std::sync::Arc;
 
 /// Traffic percentages of the successive canary steps.
 pub const CANARY_WEIGHTS_PERCENT: [u32; 2] = [10, 50];
+/// The step of a rolling update in which the remaining replicas are exchanged. It has no canary analysis.
+pub const FINAL_STEP_PERCENT: u32 = 100;
 
 /// A model or service that is or was served.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -23,6 +26,25 @@ pub struct Deployment {
     pub releases: BTreeMap<u64, Release>,
     #[serde(default, skip_serializing_if = "TokenLimits::is_empty")]
     pub token_limits: TokenLimits,
+    /// Set while production has fewer ready replicas than it should.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<Outage>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outage {
+    pub since_us: u64,
+    /// The worst health of which subscribers were notified.
+    pub notified: Health,
+}
+
+/// A rollout that has no room next to production, and so takes over its replicas' places one after the other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RollingUpdate {
+    /// Replicas that the production version keeps. It gets the others back if the rollout ends early.
+    pub old_replicas: u32,
+    /// The new version's share of the ready replicas, which limits its share of the traffic.
+    pub max_percent: u32,
 }
 
 /// The rollout of one model version.
@@ -68,6 +90,17 @@ pub struct Release {
     /// For a service: the replica that ended last, or the one that made the release fail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_run: Option<RunId>,
+    /// A replica's spec as it last passed admission. Replacements use it, so that later rules do not affect them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub admitted_replica: Option<Arc<WorkloadSpec>>,
+    /// In production: the part of `replicas` that the release has reached. The rest is still subject to admission.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub established_replicas: Option<u32>,
+    /// Replicas with a lower id are being replaced, because a user requested a restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart_before: Option<RunId>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rolling_update: Option<RollingUpdate>,
 }
 
 /// A drop of live accuracy below the expected value.
@@ -164,7 +197,35 @@ impl Deployment {
             previous: None,
             releases: BTreeMap::new(),
             token_limits: TokenLimits::default(),
+            outage: None,
         }
+    }
+
+    pub fn production_release(&self) -> Option<&Release> {
+        self.releases
+            .get(&self.production?)
+            .filter(|release| release.phase == ReleasePhase::Serving)
+    }
+
+    /// Whether `release` is on its way to replace the production version.
+    pub fn is_successor(&self, release: &Release) -> bool {
+        use ReleasePhase::{Promoting, Staged, Starting, Validating};
+        release.goal == Goal::Production
+            && matches!(release.phase, Validating | Starting | Staged | Promoting)
+            && self.production_release().is_some()
+    }
+
+    /// Returns a release's replica count, less those that have made room for a rolling update.
+    pub fn desired_replicas(&self, release: &Release) -> u32 {
+        let updates = self
+            .releases
+            .values()
+            .filter_map(|other| other.rolling_update);
+        updates
+            .filter(|_| release.phase == ReleasePhase::Serving)
+            .fold(release.replicas, |desired, update| {
+                desired.min(update.old_replicas)
+            })
     }
 
     pub fn has_services(&self) -> bool {
@@ -194,7 +255,12 @@ impl Deployment {
     /// Returns the percentage of production traffic that a version receives.
     pub fn weight_percent(&self, version: u64) -> u32 {
         let canary_weight = |release: &Release| match release.phase {
-            ReleasePhase::Promoting => release.canary_percent,
+            ReleasePhase::Promoting => {
+                let max_percent = release
+                    .rolling_update
+                    .map_or(100, |update| update.max_percent);
+                release.canary_percent.min(max_percent)
+            }
             _ => 0,
         };
         if self.production == Some(version) {
@@ -290,6 +356,9 @@ impl Release {
 
     pub fn enter(&mut self, phase: ReleasePhase, at_us: u64) {
         self.phase = phase;
+        if phase.is_ended() {
+            self.rolling_update = None;
+        }
         self.steps.push(ReleaseStep {
             phase,
             at_us,

@@ -55,7 +55,7 @@ impl State {
                 preemption.attempt, victim.id
             ));
         }
-        if self.exempt_until_us(victim) > now_us {
+        if self.exempt_until_us(victim, preemptor) > now_us {
             return Err(format!(
                 "{} has not reached the minimum run time of {} s",
                 victim.id,
@@ -111,7 +111,7 @@ impl State {
             && victim_spec.serving.is_none()
             && !preemptor_spec.never_preempts
             && (preemptor.tenant != victim.tenant
-                || preemptor_spec.priority >= victim_spec.priority)
+                || preemptor_spec.effective_priority() >= victim_spec.effective_priority())
             && preemptor_spec.pool == victim_spec.pool
             && victim_spec.pool.as_ref() == victim.last_pool()
             && preemptor_spec.pool.as_ref().is_some_and(shares_time)
@@ -142,10 +142,19 @@ impl State {
             .any(|other| other.stop_reason().and_then(StopReason::preemptor) == Some(run))
     }
 
-    /// Returns when the run's protection from preemption ends, or 0 if it is not active.
-    pub fn exempt_until_us(&self, run: &Run) -> u64 {
+    /// Returns how long other runs are protected from `preemptor` after they start. Production does not wait.
+    pub fn minimum_run_us(&self, preemptor: &Run) -> u64 {
+        if preemptor.spec.has_first_call() {
+            0
+        } else {
+            self.policy.minimum_run_ms.saturating_mul(1000)
+        }
+    }
+
+    /// Returns when the run's protection from `preemptor` ends, or 0 if it is not active.
+    pub fn exempt_until_us(&self, run: &Run, preemptor: &Run) -> u64 {
         run.held_since_us().map_or(0, |since_us| {
-            since_us.saturating_add(self.policy.minimum_run_ms.saturating_mul(1000))
+            since_us.saturating_add(self.minimum_run_us(preemptor))
         })
     }
 
@@ -179,10 +188,11 @@ impl State {
             if preemptor.spec.never_preempts {
                 return None;
             }
-            if preemptor.spec.priority > victim.spec.priority {
+            if preemptor.spec.effective_priority() > victim.spec.effective_priority() {
                 return Some(StopReason::Preempted { claimant: id });
             }
-            let has_precedence = preemptor.spec.priority == victim.spec.priority
+            let has_precedence = preemptor.spec.effective_priority()
+                == victim.spec.effective_priority()
                 && self.may_time_slice(victim)
                 && self.compare_levels(preemptor, victim, now_us) == Some(Ordering::Less);
             return has_precedence.then_some(StopReason::TimeSlice { claimant: id });

@@ -157,6 +157,9 @@ impl State {
             self.start_charges(placement.run);
         }
         self.derived.active.insert(placement.run);
+        if !spec.preemptible {
+            self.derived.non_preemptible.insert(placement.run);
+        }
         self.index_placement(placement.run);
         Ok(())
     }

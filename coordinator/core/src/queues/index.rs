@@ -8,7 +8,7 @@
 use super::types::QueuePosition;
 use crate::prefetch::with_runtime_variant;
 use crate::runs::Run;
-use platform_spec::{PoolName, RankDemand, RunId, TenantName};
+use platform_spec::{PoolName, Precedence, RankDemand, RunId, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A run's entry in one pool's queue.
@@ -31,6 +31,7 @@ pub struct Shape {
     /// Whether the run never preempts its tenant's other runs. Such runs get their own queue, so that they do not block
     /// runs that can preempt.
     pub never_preempts: bool,
+    pub precedence: Option<Precedence>,
     /// ML model whose GPU memory cap applies to the run.
     pub model: Option<String>,
     /// Time limit, which decides whether the run can be backfilled.
@@ -44,6 +45,7 @@ impl Shape {
             nodes: run.spec.nodes,
             preemptible: run.spec.preemptible,
             never_preempts: run.spec.never_preempts,
+            precedence: run.spec.precedence(),
             model: run.spec.model.clone(),
             time_limit_ms: run.spec.time_limit_ms,
         }

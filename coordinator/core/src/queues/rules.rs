@@ -151,7 +151,7 @@ fn queue_position(
     };
     // Invert the priority, because smaller positions go first.
     QueuePosition::new(
-        i32::MAX.abs_diff(spec.priority),
+        i32::MAX.abs_diff(spec.effective_priority()),
         level,
         rank,
         submitted_us,

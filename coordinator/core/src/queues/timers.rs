@@ -48,6 +48,9 @@ impl State {
         let Some(run) = self.runs.get(&id) else {
             return;
         };
+        if run.spec.has_first_call() {
+            self.derived.first_calls.insert(id);
+        }
         match run.held_until_us.filter(|at_us| *at_us > self.time_us) {
             _ if run.prefetch.is_some() => {
                 self.derived.awaiting_data.insert(id);
@@ -88,6 +91,7 @@ impl State {
         }
         self.derived.queues.remove(run);
         self.derived.preemptors.remove(&id);
+        self.derived.first_calls.remove(&id);
         self.derived.awaiting_data.remove(&id);
     }
 

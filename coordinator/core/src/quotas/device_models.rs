@@ -326,12 +326,25 @@ impl State {
         };
         let dimensions: Vec<QuotaDimension<'_>> = self.dimensions(pool, demand).collect();
         let (owner, requested_milli) = (&preemptor.tenant, preemptor.spec.gpu_milli());
+        let has_first_call = preemptor.spec.has_first_call();
         let committed = |dimension: QuotaDimension<'_>, name: &TenantName| {
+            // The run's quota is already set aside, whatever else its tenant runs.
+            if has_first_call {
+                return 0;
+            }
             self.committed_on(name, dimension, reserved_milli(dimension, name))
         };
         let remaining = |dimension: QuotaDimension<'_>, name: &TenantName| {
             self.remaining_on(name, dimension, freed_milli(dimension, name))
         };
+        let holds_first_call = |by: &QuotaDimension<'_>| {
+            (by.model.is_none() || holds_model)
+                && self.uses_quota_of(borrower, owner, *by, |name| remaining(*by, name))
+        };
+        if has_first_call && dimensions.iter().any(holds_first_call) {
+            return true;
+        }
+
         dimensions.iter().any(|by| {
             (by.model.is_none() || holds_model)
                 && quotas::may_reclaim(

@@ -409,7 +409,7 @@ impl State {
     ) -> Result<u64, String> {
         let suffix = model_suffix(dimension);
         let used = |name: &TenantName| self.used_on(name, dimension);
-        match quotas::quota_status(&self.tenants, dimension, tenant, requested_milli, used) {
+        match self.quota_status(tenant, spec, dimension, used) {
             QuotaStatus::Guaranteed => Ok(0),
             QuotaStatus::OverLimit {
                 tenant,
@@ -420,10 +420,12 @@ impl State {
                 gpus(used_milli),
                 gpus(limit_milli)
             )),
-            QuotaStatus::Borrows { .. } if !spec.preemptible => Err(format!(
-                "the run would borrow GPUs{suffix}, but is not preemptible"
-            )),
+            QuotaStatus::Borrows { .. } if !self.may_exceed_quota(tenant, spec, dimension) => Err(
+                format!("the run would borrow GPUs{suffix}, but is not preemptible"),
+            ),
             QuotaStatus::Borrows { milli, .. } => {
+                // Next to production, it is the tenant's preemptible runs that borrow.
+                let milli = if spec.preemptible { milli } else { 0 };
                 let reserved = quotas::withheld_milli(&self.tenants, dimension, tenant, used);
                 if reserved == 0 {
                     return Ok(milli);

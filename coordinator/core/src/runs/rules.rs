@@ -271,6 +271,7 @@ impl State {
         };
         index_preemptible(&mut self.derived.preemptible, run, false);
         self.derived.active.remove(&id);
+        self.derived.non_preemptible.remove(&id);
         self.derived.stopping.remove(&id);
         match final_outcome {
             Some(outcome) => {

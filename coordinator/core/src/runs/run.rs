@@ -18,7 +18,7 @@ pub const MAX_STOP_WARNING_MS: u64 = 300_000;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Run {
     pub id: RunId,
-    /// Resolved specification; never changes.
+    /// Resolved specification. The precedence of a production run can change, and with it `preemptible`.
     pub spec: Arc<WorkloadSpec>,
     /// Tenant that is charged.
     pub tenant: TenantName,

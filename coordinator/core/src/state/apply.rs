@@ -62,12 +62,17 @@ impl State {
     /// Lets pipelines, deployments and jobs react to a command's events, and to each other's.
     fn with_consequences(&mut self, mut events: Vec<Event>) -> Vec<Event> {
         let mut all = Vec::new();
-        while !events.is_empty() {
+        loop {
             self.reconcile_pipelines(&mut events);
             self.reconcile_deployments(&mut events);
             let next = self.reconcile_jobs(&events);
             all.extend(std::mem::replace(&mut events, next));
+            if events.is_empty() {
+                break;
+            }
         }
+
+        self.assign_precedence();
         all
     }
 

@@ -18,7 +18,7 @@ pub(crate) fn index_preemptible(preemptible: &mut PreemptibleRuns, run: &Run, is
     let Some(pool) = run.last_pool().filter(|_| run.spec.preemptible) else {
         return;
     };
-    let entry = (run.spec.priority, run.id);
+    let entry = (run.spec.effective_priority(), run.id);
     if is_added {
         let tenants = preemptible.entry(pool.clone()).or_default();
         tenants.entry(run.tenant.clone()).or_default().insert(entry);
@@ -53,6 +53,10 @@ pub(crate) struct DerivedIndexes {
     pub active: BTreeSet<RunId>,
     /// Preemptible runs that are not already stopping.
     pub preemptible: PreemptibleRuns,
+    /// Active runs that cannot be preempted.
+    pub non_preemptible: BTreeSet<RunId>,
+    /// Queued production runs for which quota is set aside, including those that are held.
+    pub first_calls: BTreeSet<RunId>,
     /// Active runs that have been asked to stop.
     pub stopping: BTreeSet<RunId>,
     /// Queued runs that have preempted other runs.

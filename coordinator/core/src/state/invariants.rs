@@ -198,6 +198,12 @@ impl State {
             );
             violations.push(violation("I9", detail));
         }
+        if self.derived.non_preemptible != fresh.derived.non_preemptible
+            || self.derived.first_calls != fresh.derived.first_calls
+        {
+            let detail = "non-preemptible runs differ after reindexing".to_owned();
+            violations.push(violation("I9", detail));
+        }
         for (label, counted, summed) in [
             ("used", &self.derived.used_milli, &fresh.derived.used_milli),
             (

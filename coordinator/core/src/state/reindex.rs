@@ -18,6 +18,8 @@ impl State {
         self.derived.awaiting_data.clear();
         self.derived.active.clear();
         self.derived.preemptible.clear();
+        self.derived.non_preemptible.clear();
+        self.derived.first_calls.clear();
         self.derived.stopping.clear();
         self.derived.preemptors.clear();
         self.derived.used_milli.clear();
@@ -46,6 +48,9 @@ impl State {
                 }
                 RunPhase::Active => {
                     self.derived.active.insert(id);
+                    if !run.spec.preemptible {
+                        self.derived.non_preemptible.insert(id);
+                    }
                     if let (Some(attempt), Some(pool)) = (run.last_attempt(), run.last_pool()) {
                         let held = attempt.held_milli();
                         self.count_use(&run.tenant, pool, held, true);

@@ -86,7 +86,7 @@ impl<'a> MoveSearch<'a> {
         if !self.state.may_move_for(self.run, run) || self.is_capped(run) {
             return false;
         }
-        let from_us = self.state.exempt_until_us(run);
+        let from_us = self.state.exempt_until_us(run, self.run);
         if from_us > self.now_us {
             keep_earliest(&mut self.replan_at_us, from_us);
         }

@@ -190,6 +190,22 @@ impl<'a> Pass<'a> {
         moves
     }
 
+    /// Places production runs before those of any tenant, so that a replica gets the devices of the one it replaces.
+    pub fn place_production(&mut self, plan: &mut Plan) {
+        let state = self.state;
+        let is_waiting_here =
+            |run: &&Run| run.spec.pool.as_ref() == Some(self.pool) && !state.is_held(run);
+        let mut runs: Vec<&Run> = state.first_calls().filter(is_waiting_here).collect();
+        runs.sort_by_key(|run| Reverse(run.spec.precedence()));
+
+        // A run that does not fit is tried again in its tenant's queue, where it can reserve and preempt.
+        self.is_placing_preemptors = true;
+        for run in runs {
+            self.try_place(run, Phase::Borrowing, plan);
+        }
+        self.is_placing_preemptors = false;
+    }
+
     /// Places preemptors (runs for which others were preempted) first. While the preempted runs are stopping, for at
     /// most one grace period, no other run may use the nodes set aside for a preemptor.
     pub fn place_preemptors(&mut self, plan: &mut Plan) {
@@ -210,7 +226,12 @@ impl<'a> Pass<'a> {
                 continue;
             }
             let victims = stopping.remove(&run.id).unwrap_or_default();
-            match self.try_place(run, Phase::Borrowing, plan) {
+            let outcome = if self.placed.contains(&run.id) {
+                Outcome::Placed
+            } else {
+                self.try_place(run, Phase::Borrowing, plan)
+            };
+            match outcome {
                 // The preemptor started elsewhere, so its victims' capacity is available to other preemptors.
                 Outcome::Placed => leaving.extend(victims),
                 // Set no nodes aside for this run: it is blocked by a memory cap, not by capacity.
@@ -256,19 +277,15 @@ impl<'a> Pass<'a> {
 
     /// Returns whether quotas will allow this demand once all stopping runs have exited.
     fn will_pass_quotas(&self, run: &Run, demand: &RankDemand) -> bool {
-        let requested = run.spec.gpu_milli();
         self.dimensions(demand)
             .all(|(dimension, planned, planned_milli)| {
                 let stopping = |name: &TenantName| self.state.stopping_on(name, dimension);
                 let used =
                     |name: &TenantName| planned.used_milli(name).saturating_sub(stopping(name));
-                match quotas::quota_status(
-                    planned.tenants(),
-                    dimension,
-                    &run.tenant,
-                    requested,
-                    used,
-                ) {
+                match self
+                    .state
+                    .quota_status(&run.tenant, &run.spec, dimension, used)
+                {
                     QuotaStatus::Guaranteed => true,
                     QuotaStatus::OverLimit { .. } => false,
                     QuotaStatus::Borrows { .. } => {
@@ -283,7 +300,8 @@ impl<'a> Pass<'a> {
                                 .saturating_add(self.freed_milli(dimension));
                             idle.saturating_sub(planned_milli)
                         };
-                        run.spec.preemptible
+                        self.state
+                            .may_exceed_quota(&run.tenant, &run.spec, dimension)
                             && can_borrow(planned.tenants(), dimension, run, granted, idle_milli)
                     }
                 }
@@ -344,6 +362,18 @@ impl<'a> Pass<'a> {
             cursor.heads = std::mem::take(&mut cursor.borrowing).into();
         }
         self.run_phase(&mut cursors, Phase::Borrowing, plan);
+
+        // Victims are sought for the first few blocked runs only.
+        if self.state.first_calls().next().is_some() {
+            let runs = self.state.runs();
+            self.blocked_heads.sort_by_cached_key(|id| {
+                Reverse(
+                    runs.get(id)
+                        .filter(|run| run.spec.has_first_call())
+                        .map(|run| run.spec.precedence()),
+                )
+            });
+        }
     }
 
     /// Places runs that fall back to this pool. Call after their more preferred pools have been scheduled.
@@ -486,14 +516,20 @@ impl<'a> Pass<'a> {
 
     /// Checks whether quotas allow `demand` in this phase. On success, returns whether the run is within quota.
     fn check_quotas(&self, run: &Run, demand: &RankDemand, phase: Phase) -> Result<bool, Outcome> {
-        let requested = run.spec.gpu_milli();
         let mut would_borrow = false;
         for (dimension, planned, planned_milli) in self.dimensions(demand) {
             let used = |name: &TenantName| planned.used_milli(name);
-            match quotas::quota_status(planned.tenants(), dimension, &run.tenant, requested, used) {
+            match self
+                .state
+                .quota_status(&run.tenant, &run.spec, dimension, used)
+            {
                 QuotaStatus::Guaranteed => {}
                 QuotaStatus::OverLimit { .. } => return Err(Outcome::Blocked),
-                QuotaStatus::Borrows { .. } if !run.spec.preemptible => {
+                QuotaStatus::Borrows { .. }
+                    if !self
+                        .state
+                        .may_exceed_quota(&run.tenant, &run.spec, dimension) =>
+                {
                     return Err(Outcome::Blocked);
                 }
                 QuotaStatus::Borrows { .. } => {
@@ -720,12 +756,14 @@ fn planned_sums_mib(state: &State, plan: &Plan) -> BTreeMap<String, u64> {
 }
 
 impl<'a> TenantCursor<'a> {
-    /// Creates a cursor over a tenant's queues. If its budget is exhausted, keeps only CPU-only runs, which are free.
+    /// Creates a cursor over a tenant's queues. If its budget is exhausted, keeps only CPU-only and production runs.
     fn new(tenant: usize, queues: &'a ShapeQueues, is_stopped: bool) -> Self {
         let mut heads = BinaryHeap::new();
         let queues = queues
             .iter()
-            .filter(|(shape, _)| !is_stopped || shape.demand.devices == 0)
+            .filter(|(shape, _)| {
+                !is_stopped || shape.demand.devices == 0 || shape.precedence.is_some()
+            })
             .enumerate()
             .map(|(position, (_, queue))| {
                 let mut places = queue.iter();

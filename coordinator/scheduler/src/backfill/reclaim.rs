@@ -49,7 +49,8 @@ impl Reserver<'_> {
                 right.is_some()
             };
             if other.tenant == run.tenant {
-                return other.spec.priority < run.spec.priority && has_right();
+                return other.spec.effective_priority() < run.spec.effective_priority()
+                    && has_right();
             }
             // Checking the tenant is enough, unless GPU model quotas make only some of its runs reclaimable.
             borrowers.contains(&other.tenant)
@@ -106,7 +107,7 @@ impl Reserver<'_> {
         let mut allocations: Vec<Allocation> = node
             .members
             .iter()
-            .filter_map(|key| self.allocation_until_preempted(node, *key, can_preempt))
+            .filter_map(|key| self.allocation_until_preempted(node, *key, run, can_preempt))
             .collect();
         allocations.extend(self.planned.get(name).into_iter().flatten().cloned());
         let slot = earliest_slot(node, demand, &allocations, self.now_us)?;
@@ -119,12 +120,16 @@ impl Reserver<'_> {
         &self,
         node: &Node,
         key: RankKey,
+        preemptor: &Run,
         can_preempt: &dyn Fn(&Run) -> bool,
     ) -> Option<Allocation> {
         let mut allocation = Allocation::of(self.state, node, key)?;
         let held_by = self.state.runs().get(&key.run)?;
         if can_preempt(held_by) {
-            let from_us = self.state.exempt_until_us(held_by).max(self.now_us);
+            let from_us = self
+                .state
+                .exempt_until_us(held_by, preemptor)
+                .max(self.now_us);
             let ends_us = allocation.end.moment(self.now_us).at_us(self.now_us);
             allocation.end = EndTime::At(ends_us.min(from_us.saturating_add(GRACE_US)));
         }

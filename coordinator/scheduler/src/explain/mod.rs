@@ -5,12 +5,14 @@ mod fallback_pools;
 mod held;
 pub mod missing_nodes;
 mod order;
+mod outage;
 mod provisioned;
 mod reasons;
 mod reserved;
 mod waiting;
 
 pub use data::{planned_prefetch, waiting_for_data};
+pub use outage::{outage_cause, replica_status};
 pub use provisioned::waiting_for_host;
 pub use reasons::{blocking_limit, explain, explain_spec, held, pool_with_room};
 pub use waiting::{WaitKind, WaitReason};

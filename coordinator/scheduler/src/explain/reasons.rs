@@ -138,7 +138,7 @@ fn describe_victims(state: &State, run: &Run) -> Option<String> {
     Some(format!(
         "{}{more} may be preempted for this run after running for {} s",
         named.join(", "),
-        state.policy().minimum_run_ms / 1000
+        state.minimum_run_us(run) / 1_000_000
     ))
 }
 
@@ -180,13 +180,8 @@ fn quota_wait(
 ) -> Option<WaitReason> {
     let requested = spec.gpu_milli();
     let used = |name: &TenantName| state.used_on(name, dimension);
-    let (tier, summary, hint) = match quotas::quota_status(
-        state.tenants(),
-        dimension,
-        tenant,
-        requested,
-        used,
-    ) {
+    let may_exceed = state.may_exceed_quota(tenant, spec, dimension);
+    let (tier, summary, hint) = match state.quota_status(tenant, spec, dimension, used) {
         QuotaStatus::Guaranteed => return None,
         QuotaStatus::OverLimit {
             tenant: ancestor,
@@ -206,11 +201,28 @@ fn quota_wait(
                 dimension.flags()
             ),
         ),
-        QuotaStatus::Borrows { milli, .. } if !spec.preemptible => (
+        QuotaStatus::Borrows { milli, .. } if !may_exceed && spec.serving.is_some() => (
             WaitKind::OverQuota,
             format!(
-                "the run would borrow {} GPUs {dimension}, but non-preemptible runs cannot borrow",
+                "it would exceed the quota of tenant {tenant} {dimension} by {} GPUs",
                 gpus(milli)
+            ),
+            format!(
+                "stop other work of the tenant, or ask for more quota; see its use with: platform quotas show {tenant}"
+            ),
+        ),
+        QuotaStatus::Borrows { milli, .. } if !may_exceed => (
+            WaitKind::OverQuota,
+            format!(
+                "the run would borrow {} GPUs {dimension}, but non-preemptible runs cannot borrow{}",
+                gpus(milli),
+                match state.set_aside_milli(tenant, dimension) {
+                    0 => String::new(),
+                    milli => format!(
+                        "; {} GPUs of the quota are set aside for production",
+                        gpus(milli)
+                    ),
+                }
             ),
             "wait for runs of your tenant to end, or resubmit without --no-preempt".to_owned(),
         ),

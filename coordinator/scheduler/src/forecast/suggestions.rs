@@ -102,6 +102,11 @@ pub fn suggest(mut dry_run: DryRun, run: &Run, reserved: &[Reservation]) -> (Dry
 }
 
 fn candidates(state: &State, run: &Run) -> Vec<Candidate> {
+    // The suggestions are flags of `platform run`, with which nobody can submit a replica again.
+    if run.spec.serving.is_some() {
+        return Vec::new();
+    }
+
     let suggester = Suggester {
         state,
         run,

@@ -5,5 +5,8 @@ pub mod autoscale;
 pub mod canary;
 pub mod engine_demand;
 pub mod idle;
+pub mod liveness;
+pub mod production;
+mod rolling_update;
 pub mod stalls;
 pub mod trials;

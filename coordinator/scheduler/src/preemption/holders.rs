@@ -66,8 +66,12 @@ impl<'a> PreemptionContext<'a> {
     }
 
     /// Returns whether the node is neither taken by an earlier preemptor nor reserved for another run.
+    /// Reservations do not hold against production.
     pub(super) fn is_open_to(&self, run: &Run, node: &NodeName) -> bool {
-        let owner = self.reserved.get(node);
+        let owner = self
+            .reserved
+            .get(node)
+            .filter(|_| !run.spec.has_first_call());
         !self.nodes_taken.contains(node) && owner.is_none_or(|owner| *owner == run.id)
     }
 

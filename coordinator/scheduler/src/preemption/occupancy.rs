@@ -102,7 +102,7 @@ impl Occupancy {
                 occupants.push(Occupant {
                     run: run.id,
                     tenant,
-                    priority: run.spec.priority,
+                    priority: run.spec.effective_priority(),
                     local_milli,
                     held_milli: run.held_milli(),
                     progression,

@@ -89,6 +89,8 @@ pub struct NodeSearch<'a> {
     pub rules: Vec<Option<VictimRule>>,
     /// Milli-GPUs that one rank requests.
     pub needed_milli: u64,
+    /// How long a run is protected from this preemptor after it starts.
+    pub minimum_run_us: u64,
     /// Earliest time at which the result may change without a state change.
     pub replan_at_us: Option<u64>,
 }
@@ -117,7 +119,6 @@ impl NodeSearch<'_> {
         eligible: &mut Vec<&'o Occupant>,
     ) -> Option<ShortlistEntry<'o>> {
         let missing_milli = self.needed_milli.saturating_sub(row.available_milli);
-        let minimum_run_us = self.state.policy().minimum_run_ms.saturating_mul(1000);
         let (mut now_milli, mut later) = (0, FutureVictims::default());
         eligible.clear();
         for occupant in &row.occupants {
@@ -126,7 +127,7 @@ impl NodeSearch<'_> {
                 continue;
             };
             let placed_us = occupant.progression.placed_us();
-            let since_us = since_us.max(placed_us.saturating_add(minimum_run_us));
+            let since_us = since_us.max(placed_us.saturating_add(self.minimum_run_us));
             if since_us <= self.order.now_us {
                 now_milli += occupant.local_milli;
                 eligible.push(occupant);

@@ -195,8 +195,9 @@ impl<'a> VictimSearch<'a> {
             let spare = || state.spare_for(self.run, self.demand, any, freed, promised);
             if may_reclaim && state.can_reclaim_with(self.run, self.demand, any, freed, promised) {
                 // With quotas per GPU model, set no limit here: the amount borrowed under one quota does not limit
-                // what can be reclaimed under another.
-                let known = self.demand.only_model.is_none().then(spare);
+                // what can be reclaimed under another. Production also takes from tenants that share its quota.
+                let known = (self.demand.only_model.is_none() && !self.run.spec.has_first_call())
+                    .then(spare);
                 let borrowed_milli = known.and_then(|spare| spare.borrowed_milli);
                 let borrowed_milli = borrowed_milli.unwrap_or(u64::MAX);
                 rules.insert(*tenant, VictimRule::Reclaim { borrowed_milli });
@@ -220,7 +221,7 @@ impl<'a> VictimSearch<'a> {
             .preemptible_runs(self.pool)?
             .get(&self.run.tenant)?;
         let (lowest, _) = own.first()?;
-        let priority = spec.priority;
+        let priority = spec.effective_priority();
         (!spec.never_preempts && (priority > *lowest || priority == *lowest && level.is_some()))
             .then_some(VictimRule::Own { priority, level })
     }
@@ -236,6 +237,7 @@ impl<'a> VictimSearch<'a> {
         quotas::quota_of(tenants, own, self.pool)
             .is_none_or(|quota| wanted_milli <= quota.quota_milli)
             || tenants.children(Some(own)).next().is_some()
+            || self.run.spec.has_first_call()
     }
 
     /// Returns the candidate nodes, cheapest first.
@@ -247,6 +249,7 @@ impl<'a> VictimSearch<'a> {
             order: self.order,
             rules: vec![None; occupancy.tenant_count()],
             needed_milli: self.demand.gpu_milli(),
+            minimum_run_us: self.state.minimum_run_us(self.run),
             replan_at_us: None,
         };
         for (tenant, rules) in &self.rules {
@@ -337,7 +340,12 @@ impl<'a> VictimSearch<'a> {
         let of_trial = self.exchange.as_ref().and_then(|one| one.tier(run));
         let ordinary = || LevelSchedule::of(run).map_or(0, |live| self.order.tier(&live));
         let loss = Loss {
-            tier: of_trial.unwrap_or_else(ordinary),
+            // A borrowing replica is young, so by lost work alone it would go first.
+            tier: if run.spec.precedence().is_some() {
+                u32::MAX
+            } else {
+                of_trial.unwrap_or_else(ordinary)
+            },
             work: run.unsaved_work(self.order.now_us),
         };
         (loss, run.id)
@@ -355,7 +363,7 @@ impl<'a> VictimSearch<'a> {
         {
             return false;
         }
-        let exempt_until_us = self.state.exempt_until_us(victim);
+        let exempt_until_us = self.state.exempt_until_us(victim, self.run);
         let is_exempt = exempt_until_us > self.order.now_us;
         if is_exempt {
             keep_earliest(&mut self.replan_at_us, exempt_until_us);
@@ -398,7 +406,7 @@ impl<'a> VictimSearch<'a> {
     /// Adds victims, cheapest first, until the run exceeds no tenant limit. Returns whether quotas then allow it.
     fn satisfy_quotas(&mut self, chosen: &mut Vec<Victim>) -> bool {
         let mut others: Option<Vec<Victim>> = None;
-        while let Some((model, tenant)) = self.over_limit() {
+        while let Some((model, tenant)) = self.over_limit(chosen) {
             if others.is_none() {
                 others = Some(self.candidates_below(&tenant, model.as_deref(), chosen));
             }
@@ -417,7 +425,9 @@ impl<'a> VictimSearch<'a> {
                 QuotaStatus::Guaranteed => true,
                 QuotaStatus::OverLimit { .. } => false,
                 QuotaStatus::Borrows { .. } => {
-                    self.run.spec.preemptible && self.can_borrow(chosen, dimension)
+                    self.state
+                        .may_exceed_quota(&self.run.tenant, &self.run.spec, dimension)
+                        && self.can_borrow(chosen, dimension)
                 }
             })
     }
@@ -506,22 +516,27 @@ impl<'a> VictimSearch<'a> {
 
     /// Returns the run's quota status after the planned preemptions.
     fn quota_status(&self, dimension: QuotaDimension<'_>) -> QuotaStatus {
-        quotas::quota_status(
-            self.state.tenants(),
-            dimension,
-            &self.run.tenant,
-            self.run.spec.gpu_milli(),
-            |name| self.used_after(dimension, name),
-        )
+        self.state
+            .quota_status(&self.run.tenant, &self.run.spec, dimension, |name| {
+                self.used_after(dimension, name)
+            })
     }
 
     /// Returns the GPU model and tenant of the first hard GPU limit that the run would exceed despite the preemptions.
-    fn over_limit(&self) -> Option<(Option<String>, TenantName)> {
+    /// For production, the quota is such a limit if other tenants do not lend what its tenant would then borrow.
+    fn over_limit(&self, chosen: &[Victim]) -> Option<(Option<String>, TenantName)> {
         self.state
             .dimensions(self.pool, self.demand)
             .find_map(|dimension| match self.quota_status(dimension) {
                 QuotaStatus::OverLimit { tenant, .. } => {
                     Some((dimension.model.map(str::to_owned), tenant))
+                }
+                QuotaStatus::Borrows { .. }
+                    if self.run.spec.has_first_call() && !self.can_borrow(chosen, dimension) =>
+                {
+                    let (owner, _) =
+                        quotas::nearest_quota(self.state.tenants(), &self.run.tenant, dimension)?;
+                    Some((dimension.model.map(str::to_owned), owner.name.clone()))
                 }
                 _ => None,
             })

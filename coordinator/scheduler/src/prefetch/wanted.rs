@@ -27,7 +27,7 @@ pub fn wanted<'a>(
         .iter()
         .filter_map(|id| state.runs().get(id))
         .collect();
-    waiting.sort_by_key(|run| Reverse(run.spec.priority));
+    waiting.sort_by_key(|run| Reverse(run.spec.effective_priority()));
     let waiting = waiting
         .into_iter()
         .flat_map(|run| run.prefetch_nodes().map(move |node| (run.id, node)));

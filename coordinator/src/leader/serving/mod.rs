@@ -3,6 +3,6 @@
 pub mod alerts;
 pub mod autoscaling;
 pub mod memory;
+pub mod production;
 pub mod rollouts;
-pub mod start_timeouts;
 pub mod traffic;

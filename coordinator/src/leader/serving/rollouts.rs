@@ -2,7 +2,7 @@
 
 use crate::leader::context::{Leader, every};
 use coordinator_core::commands::{self, Command};
-use coordinator_core::deployments::ReleasePhase;
+use coordinator_core::deployments::{FINAL_STEP_PERCENT, ReleasePhase};
 use coordinator_core::state::State;
 use coordinator_scheduler::monitors::canary::{
     CanaryVerdict, RequestStats, evaluate, evaluate_idle, evaluate_llm, evaluate_timeout,
@@ -104,6 +104,7 @@ fn canary_steps(state: &State) -> Vec<CanaryStep> {
         for (version, release) in &deployment.releases {
             if let Some(baseline) = deployment.production
                 && release.phase == ReleasePhase::Promoting
+                && release.canary_percent != FINAL_STEP_PERCENT
                 && !release.is_paused
             {
                 steps.push(CanaryStep {

@@ -3,6 +3,7 @@
 mod approvals;
 mod guardrails;
 mod memory;
+mod production;
 pub(crate) mod rollout;
 mod services;
 mod spread;

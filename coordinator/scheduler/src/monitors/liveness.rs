@@ -1,0 +1,1 @@
+//! Decides when to replace a replica that stays unhealthy.
