@@ -133,7 +133,7 @@ pub enum Command {
     Predict(Predict),
     /// Send true labels to measure a classifier's live accuracy
     Label(Label),
-    /// List drift alerts, accuracy alerts and paused schedules
+    /// List outages, drift, accuracy drops and paused schedules
     Alerts,
     /// Manage chat, e-mail and webhook notifications
     #[command(subcommand)]

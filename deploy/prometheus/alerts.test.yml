@@ -414,3 +414,43 @@ tests:
             exp_annotations:
               summary: "Pool slurm has no working provisioner"
               runbook: docs/monitoring.md#platformprovisionerdown
+
+  # Stopping the deployment ends the alert.
+  - interval: 1m
+    input_series:
+      - series: coordinator_production_replicas_ready{instance="one:7477",tenant="nlp",model="churn"}
+        values: 2x9 0x4 stale
+      - series: coordinator_production_replicas_ready{instance="one:7477",tenant="nlp",model="ranker"}
+        values: 1x20
+    alert_rule_test:
+      - {alertname: PlatformProductionDown, eval_time: 10m, exp_alerts: []}
+      - alertname: PlatformProductionDown
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, tenant: "nlp", model: "churn"}
+            exp_annotations:
+              summary: "Deployment churn of nlp has no ready replica"
+              runbook: docs/monitoring.md#platformproductiondown
+      - {alertname: PlatformProductionDown, eval_time: 15m, exp_alerts: []}
+
+  # Neither a failover nor a minute without replicas resets the timer.
+  - interval: 1m
+    input_series:
+      - series: coordinator_production_replicas_ready{instance="one:7477",tenant="nlp",model="churn"}
+        values: 2x9 1 0 stale
+      - series: coordinator_production_replicas_desired{instance="one:7477",tenant="nlp",model="churn"}
+        values: 2x11 stale
+      - series: coordinator_production_replicas_ready{instance="two:7477",tenant="nlp",model="churn"}
+        values: _x12 1x10 2x5
+      - series: coordinator_production_replicas_desired{instance="two:7477",tenant="nlp",model="churn"}
+        values: _x12 2x16
+    alert_rule_test:
+      - {alertname: PlatformProductionDegraded, eval_time: 19m, exp_alerts: []}
+      - alertname: PlatformProductionDegraded
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, tenant: "nlp", model: "churn"}
+            exp_annotations:
+              summary: "Deployment churn of nlp lacks replicas"
+              runbook: docs/monitoring.md#platformproductiondegraded
+      - {alertname: PlatformProductionDegraded, eval_time: 23m, exp_alerts: []}

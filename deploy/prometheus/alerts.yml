@@ -179,6 +179,27 @@ groups:
           summary: "A run has waited for more than a day in pool {{ $labels.pool }}"
           runbook: docs/monitoring.md#platformlongqueuewait
 
+  - name: platform-production
+    rules:
+      - alert: PlatformProductionDown
+        expr: max by (job, tenant, model) (coordinator_production_replicas_ready) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Deployment {{ $labels.model }} of {{ $labels.tenant }} has no ready replica"
+          runbook: docs/monitoring.md#platformproductiondown
+
+      # Includes zero ready replicas, so that a crash loop does not reset the timer.
+      - alert: PlatformProductionDegraded
+        expr: |
+          max by (job, tenant, model) (coordinator_production_replicas_ready)
+            < max by (job, tenant, model) (coordinator_production_replicas_desired)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Deployment {{ $labels.model }} of {{ $labels.tenant }} lacks replicas"
+          runbook: docs/monitoring.md#platformproductiondegraded
+
   - name: platform-gateways
     rules:
       - alert: PlatformGatewayDisconnected

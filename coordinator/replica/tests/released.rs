@@ -76,6 +76,7 @@ fn settings(world: &mut World) {
             period: BudgetPeriod::Month,
             warn_at_percent: 80,
             stop: true,
+            stop_production: false,
             created_us: 0,
         };
         let budget = Box::new(budget);

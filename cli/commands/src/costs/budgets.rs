@@ -61,13 +61,23 @@ pub struct Set {
     /// Warning threshold, in percent of the amount [default: 80]
     #[arg(long = "warn-at", value_name = "PERCENT")]
     pub warn_at_percent: Option<u32>,
-    /// Block new runs once the budget is spent; current runs continue
+    /// Block new runs once the budget is spent; current runs and deployments continue
     #[arg(long, overrides_with = "no_stop")]
     pub stop: bool,
     /// Only warn when the budget is spent
     #[arg(long)]
     pub no_stop: bool,
-    /// Show the spending and the queued runs that would be blocked, without applying the change
+    /// Also stop the GPU replicas of deployments while the budget is spent; implies --stop
+    #[arg(
+        long,
+        overrides_with = "no_stop_production",
+        conflicts_with = "no_stop"
+    )]
+    pub stop_production: bool,
+    /// Keep deployments running when the budget is spent
+    #[arg(long)]
+    pub no_stop_production: bool,
+    /// Show the spending and the affected runs and deployments, without applying the change
     #[arg(long)]
     pub dry_run: bool,
 }
@@ -174,6 +184,15 @@ fn build_request(existing: Option<&BudgetView>, args: Set) -> Result<BudgetReque
                 .hint("add --amount 5000")
         })?;
     let existing_stop = existing.is_some_and(|existing| existing.stop);
+
+    // Older coordinators reject the field, so send it only when it is needed.
+    let stops_production_now = existing.is_some_and(|existing| existing.stop_production);
+    let stop_production = if args.stop_production {
+        Some(true)
+    } else {
+        (args.no_stop_production && stops_production_now).then_some(false)
+    };
+
     Ok(BudgetRequest {
         tenant,
         tag,
@@ -186,7 +205,8 @@ fn build_request(existing: Option<&BudgetView>, args: Set) -> Result<BudgetReque
             .warn_at_percent
             .or(existing.map(|existing| existing.warn_at_percent))
             .unwrap_or(DEFAULT_WARN_AT_PERCENT),
-        stop: args.stop || (existing_stop && !args.no_stop),
+        stop: args.stop || args.stop_production || (existing_stop && !args.no_stop),
+        stop_production,
         dry_run: args.dry_run,
     })
 }
@@ -214,6 +234,28 @@ mod tests {
             ),
             (existing.tenant, 1, existing.period, 80, true)
         );
+    }
+
+    #[test]
+    fn stop_production_implies_stop_and_is_sent_only_when_needed() {
+        let sent = |is_set, stop_production, no_stop_production| {
+            let existing = BudgetView {
+                stop: is_set,
+                stop_production: is_set,
+                ..fixtures::budget()
+            };
+            let changes = Set {
+                stop_production,
+                no_stop_production,
+                ..Set::default()
+            };
+            let request = build_request(Some(&existing), changes).unwrap();
+            (request.stop, request.stop_production)
+        };
+        assert_eq!(sent(false, true, false), (true, Some(true)));
+        assert_eq!(sent(true, false, true), (true, Some(false)));
+        assert_eq!(sent(true, false, false), (true, None));
+        assert_eq!(sent(false, false, true), (false, None));
     }
 
     #[test]

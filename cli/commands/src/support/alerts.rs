@@ -1,4 +1,4 @@
-//! `platform alerts`: lists models that have drifted or lost accuracy, and schedules that have paused themselves.
+//! `platform alerts`: lists outages, drift and accuracy drops in production, and schedules that have paused themselves.
 
 use cli_client::Client;
 use cli_output::Printer;

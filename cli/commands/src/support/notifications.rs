@@ -95,7 +95,7 @@ Examples:
       --webhook https://ops.example.com/hook --secret-file hook.key \\
       --topics node
 
-Topics: run-ended, budget, approval, drift, node, report, help, buddy.")]
+Topics: run-ended, budget, approval, drift, node, report, help, buddy, outage.")]
 pub struct Add {
     #[command(flatten)]
     channel: ChannelArgs,

@@ -70,6 +70,12 @@ pub fn budgets(budgets: &[BudgetView], zone: &Zone, paint: Paint) -> String {
         "amounts in {}; the forecast assumes that the current runs continue and no others start\n",
         plain(&first.currency)
     ));
+    for budget in budgets.iter().filter(|budget| budget.stop_production) {
+        text.push_str(&format!(
+            "{} stops production while it is spent\n",
+            plain(&budget.name)
+        ));
+    }
     text
 }
 
@@ -115,12 +121,15 @@ pub fn budget(budget: &BudgetView, zone: &Zone) -> String {
         ("warns", format!("at {} %", budget.warn_at_percent)),
         (
             "when spent",
-            if budget.stop {
+            if budget.stop_production {
+                "blocks new runs, and stops the GPU replicas of deployments".to_owned()
+            } else if budget.stop {
                 "blocks new runs; active runs continue".to_owned()
             } else {
                 "warns only; new runs still start".to_owned()
             },
         ),
+        ("stops", plain(&budget.stops_deployments.join(", "))),
         ("state", plain(&budget.state)),
         (
             "blocked runs",

@@ -417,6 +417,7 @@ pub fn budget() -> BudgetView {
         period: "month".to_owned(),
         warn_at_percent: 80,
         stop: true,
+        stop_production: false,
         state: "warned".to_owned(),
         // November 2026.
         period_start_us: 1_793_491_200_000_000,
@@ -426,6 +427,7 @@ pub fn budget() -> BudgetView {
         projected_micro: Some(7_840_000_000),
         reached_us: Some(1_795_600_800_000_000),
         holds_back: Vec::new(),
+        stops_deployments: Vec::new(),
     }
 }
 

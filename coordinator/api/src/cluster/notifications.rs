@@ -117,21 +117,20 @@ fn find_channel(state: &State, key: &ChannelKey) -> Result<Json<ChannelView>, Ap
     )))
 }
 
-fn topics(names: &[String], owner: &ChannelOwner) -> Result<Vec<Topic>, ApiError> {
+fn topics(names: &[String], owner: &ChannelOwner, level: u32) -> Result<Vec<Topic>, ApiError> {
     let known = Topic::ALL.map(Topic::as_str);
     if let Some(unknown) = names.iter().find(|name| !known.contains(&name.as_str())) {
         return Err(
             ApiError::invalid(format!("unknown topic {unknown:?}")).allowed(known.join(", "))
         );
     }
-    let opt_in = match owner {
-        ChannelOwner::User(..) => [Topic::Node, Topic::Report],
-        ChannelOwner::PlatformTeam => [Topic::RunEnded, Topic::Buddy],
-    };
-    let chosen = Topic::ALL.into_iter().filter(|topic| match names {
-        [] => !opt_in.contains(topic),
-        _ => names.iter().any(|name| name == topic.as_str()),
-    });
+    if names.is_empty() {
+        return Ok(owner.default_topics(level.max(platform_spec::PEOPLE_LEVEL)));
+    }
+
+    let chosen = Topic::ALL
+        .into_iter()
+        .filter(|topic| names.iter().any(|name| name == topic.as_str()));
     Ok(chosen.collect())
 }
 
@@ -194,7 +193,10 @@ pub async fn set(
     Json(request): Json<ChannelRequest>,
 ) -> Result<Json<ChannelView>, ApiError> {
     let key = channel_key(&identity, name, &query)?;
-    let (topics, destination) = (topics(&request.topics, &key.owner)?, destination(&request)?);
+    let topics = app
+        .driver
+        .read(|state| topics(&request.topics, &key.owner, state.rules()))?;
+    let destination = destination(&request)?;
     let settings = app
         .driver
         .read(|state| channels::settings(state, &app.cipher));

@@ -64,7 +64,10 @@ pub async fn budget(
     identity.require(Role::PlatformAdmin)?;
     let command = match request.budget {
         Some(budget) => Command::SetBudget(SetBudget {
-            budget: Box::new(budget_from_http(&name, budget)?),
+            budget: Box::new(
+                app.driver
+                    .read(|state| budget_from_http(state, &name, budget))?,
+            ),
         }),
         None => Command::RemoveBudget(RemoveBudget { name: name.clone() }),
     };
@@ -75,7 +78,7 @@ pub async fn budget(
             state
                 .budget(&name)
                 .ok()
-                .map(|account| budgets::view(state, account))
+                .map(|account| budgets::view_with_deployments(state, account))
         };
         let current = view(&copy);
         let (effect, changed) = simulate(copy, command);

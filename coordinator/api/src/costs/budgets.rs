@@ -28,7 +28,16 @@ fn may_see(state: &Replicated, identity: &Identity, account: &BudgetAccount) -> 
 
 pub fn view(state: &Replicated, account: &BudgetAccount) -> BudgetView {
     let now_us = coordinator_driver::now_us().max(state.time_us());
-    budget_view(account, &state.policy().currency, now_us, &[])
+    budget_view(account, &state.policy().currency, now_us)
+}
+
+/// Also names the deployments that the budget stops. They may be any tenant's, so this is for platform administrators.
+pub fn view_with_deployments(state: &Replicated, account: &BudgetAccount) -> BudgetView {
+    let stopped = state.deployments_stopped_by(&account.budget);
+    BudgetView {
+        stops_deployments: stopped.iter().map(ToString::to_string).collect(),
+        ..view(state, account)
+    }
 }
 
 /// Returns the budgets that a run is charged to, limited to those the caller may see.
@@ -81,26 +90,27 @@ pub async fn set(
 ) -> Result<Json<BudgetView>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
     let dry_run = request.dry_run;
-    let budget = budget_from_http(&name, request)?;
+    let budget = app
+        .driver
+        .read(|state| budget_from_http(state, &name, request))?;
     if dry_run {
         return app.driver.read(|state| {
             let account = state
                 .preview_budget(&budget)?
                 .with_thresholds_at(state.time_us());
-            let now_us = coordinator_driver::now_us().max(state.time_us());
-            Ok(Json(budget_view(
-                &account,
-                &state.policy().currency,
-                now_us,
-                &state.runs_blocked_by(&account),
-            )))
+            let blocked = state.runs_blocked_by(&account);
+            Ok(Json(BudgetView {
+                holds_back: blocked.iter().map(ToString::to_string).collect(),
+                ..view_with_deployments(state, &account)
+            }))
         });
     }
     let command = Command::SetBudget(commands::SetBudget {
         budget: Box::new(budget),
     });
     precondition.propose(&app, &identity, &key, command).await?;
-    show(&app, &identity, &name)
+    app.driver
+        .read(|state| Ok(Json(view_with_deployments(state, state.budget(&name)?))))
 }
 
 /// DELETE /v1/budgets/{budget}. Removes a budget and returns it.

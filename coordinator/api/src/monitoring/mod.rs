@@ -5,11 +5,11 @@
 
 mod capacity;
 pub mod gpu_history;
+mod production;
 pub mod requests;
 pub(crate) mod routes;
 
-use crate::server::{ApiError, App};
-use axum::extract::State;
+use crate::server::{ApiError, App, Call};
 use coordinator_replica::{GroupStatus, Role};
 use metrics::gauge;
 use metrics_exporter_prometheus::PrometheusBuilder;
@@ -24,7 +24,7 @@ pub async fn health() -> &'static str {
     "ok"
 }
 
-pub async fn prometheus(State(app): State<App>) -> Result<String, ApiError> {
+pub async fn prometheus(Call { app, identity }: Call) -> Result<String, ApiError> {
     let Some(process) = &app.metrics else {
         return Err(ApiError::not_found("this process records no metrics"));
     };
@@ -34,6 +34,10 @@ pub async fn prometheus(State(app): State<App>) -> Result<String, ApiError> {
     );
     let status = status.ok().and_then(Result::ok);
     record_totals(&app);
+
+    let hidden = app
+        .driver
+        .read(|state| production::hidden_names(state, &identity));
     let scrape = PrometheusBuilder::new().build_recorder();
     metrics::with_local_recorder(&scrape, || {
         gauge!("coordinator_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1);
@@ -52,9 +56,10 @@ pub async fn prometheus(State(app): State<App>) -> Result<String, ApiError> {
         }
         if is_leader {
             capacity::record(&app);
+            app.driver.read(|state| production::record(state, &hidden));
         }
     });
-    Ok(process.render() + &scrape.handle().render())
+    Ok(production::without_hidden(&process.render(), &hidden) + &scrape.handle().render())
 }
 
 /// Returns how long a small query takes, or `None` if it fails.

@@ -85,7 +85,7 @@ pub(crate) fn authenticated_routes() -> Routes {
         change_schedule = POST "/v1/schedules/{schedule}/{action}", Owner => schedules::change;
         /// Remove a schedule
         remove_schedule = DELETE "/v1/schedules/{schedule}", Owner => schedules::remove;
-        /// List alerts: models in production that drift or have lost accuracy, and schedules that have paused themselves
+        /// List alerts: outages, drift and accuracy drops in production, and schedules that have paused themselves
         list_alerts = GET "/v1/alerts", Anyone(Viewer) => schedules::alerts;
 
         Scheduler:

@@ -7,13 +7,15 @@ use crate::server::{ApiError, Call, IdempotencyKey, Identity, Ownership};
 use axum::Json;
 use axum::extract::{Path, Query};
 use coordinator_core::commands::{ChangeSchedule, Command, ScheduleChange, SetSchedule};
-use coordinator_core::schedules::{Schedule, ScheduleEntry, ScheduleKey};
+use coordinator_core::schedules::{Alert, Schedule, ScheduleEntry, ScheduleKey};
 use coordinator_core::state::State;
+use coordinator_scheduler::explain::outage_cause;
 use coordinator_services::cron::CronSchedule;
 use platform_proto::http::{
     AlertList, AlertView, ScheduleChangeRequest, ScheduleEntryView, ScheduleList, ScheduleRequest,
     ScheduleView,
 };
+use platform_spec::services::Health;
 use platform_spec::{LEADER, Role, ScheduleName, TenantName};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -283,11 +285,39 @@ pub async fn remove(
     Ok(removed)
 }
 
-/// GET /v1/alerts. Lists production models that drift or have lost accuracy, and schedules that paused themselves.
+/// Returns an alert for each of the caller's deployments that lacks production replicas. Those that are down come first.
+fn outage_alerts(state: &State, identity: &Identity) -> Vec<Alert> {
+    let mut alerts: Vec<Alert> = state
+        .deployments()
+        .values()
+        .filter(|deployment| identity.may_see(&deployment.tenant))
+        .filter_map(|deployment| {
+            let cause = outage_cause(state, deployment)?;
+            let availability = state.availability(deployment)?;
+            let kind = availability.health().as_str();
+            Some(Alert {
+                kind,
+                tenant: deployment.tenant.clone(),
+                subject: deployment.model.to_string(),
+                owner: deployment.production_release()?.by.clone(),
+                message: format!(
+                    "{} is {kind} ({}/{} ready): {cause}",
+                    deployment.model, availability.ready, availability.desired
+                ),
+            })
+        })
+        .collect();
+    alerts.sort_by_key(|alert| alert.kind != Health::Down.as_str());
+    alerts
+}
+
+/// GET /v1/alerts. Lists outages, drift and accuracy drops in production, and schedules that paused themselves.
 pub async fn alerts(Call { app, identity }: Call) -> Json<AlertList> {
-    let alerts = app
-        .driver
-        .read(|state| state.alerts(&|tenant| identity.may_see(tenant)));
+    let alerts = app.driver.read(|state| {
+        let mut alerts = outage_alerts(state, &identity);
+        alerts.extend(state.alerts(&|tenant| identity.may_see(tenant)));
+        alerts
+    });
     let alerts = alerts.into_iter().map(|alert| AlertView {
         hint: match (alert.kind, alert.tenant == identity.tenant) {
             ("schedule", true) => format!("platform schedule show {}", alert.subject),
@@ -295,6 +325,7 @@ pub async fn alerts(Call { app, identity }: Call) -> Json<AlertList> {
                 "platform schedule show {} --tenant {}",
                 alert.subject, alert.tenant
             ),
+            ("down" | "degraded", _) => format!("platform deployments show {}", alert.subject),
             ("drift", _) => format!("platform deployments drift {}", alert.subject),
             _ => format!("platform models lineage {}", alert.subject),
         },

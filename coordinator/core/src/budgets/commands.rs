@@ -3,6 +3,7 @@
 use super::Budget;
 use crate::audit::Record;
 use crate::state::{ApplyResult, CommandHandler, Event, State};
+use platform_spec::PRODUCTION_LEVEL;
 use serde::{Deserialize, Serialize};
 
 /// Create or replace a budget. `apply` sets `created_us`.
@@ -12,6 +13,14 @@ pub struct SetBudget {
 }
 
 impl CommandHandler for SetBudget {
+    fn feature_level(&self) -> u32 {
+        if self.budget.stop_production {
+            PRODUCTION_LEVEL
+        } else {
+            1
+        }
+    }
+
     fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.set_budget(&self.budget)
     }
@@ -27,6 +36,10 @@ impl CommandHandler for SetBudget {
             .with("period", self.budget.period.as_str())
             .with("warn_at_percent", &self.budget.warn_at_percent)
             .with("stop", &self.budget.stop)
+            .with(
+                "stop_production",
+                &self.budget.stop_production.then_some(true),
+            )
     }
 }
 

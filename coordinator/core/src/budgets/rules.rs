@@ -12,7 +12,7 @@ use crate::runs::{Run, RunPhase};
 use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::quotas::tenant_and_ancestors;
 use coordinator_admission::{Rejection, RejectionKind};
-use platform_spec::{LedgerRow, RankKey, RunId, TenantName, WorkloadSpec};
+use platform_spec::{LedgerRow, ModelName, RankKey, RunId, TenantName, WorkloadSpec};
 use std::collections::BTreeMap;
 
 /// Maximum number of budgets, enough for every team and project of a large company.
@@ -296,6 +296,26 @@ impl State {
             .filter(|run| account.budget.stop_production || !run.spec.is_replacement())
             .map(|run| run.id)
             .collect()
+    }
+
+    /// Returns the deployments whose replicas stop whenever `budget` is spent.
+    pub fn deployments_stopped_by(&self, budget: &Budget) -> Vec<&ModelName> {
+        if !budget.stop_production {
+            return Vec::new();
+        }
+
+        let covered = self.deployments.values().filter(|deployment| {
+            deployment
+                .releases
+                .values()
+                .filter(|release| release.phase.needs_replicas())
+                .filter_map(|release| release.admitted_replica.as_deref())
+                .any(|spec| {
+                    spec.gpu_milli() > 0
+                        && self.scope_covers(&budget.scope, &deployment.tenant, &spec.tags)
+                })
+        });
+        covered.map(|deployment| &deployment.model).collect()
     }
 
     fn is_in_budget_scope(&self, run: &Run, scope: &BudgetScope) -> bool {

@@ -417,6 +417,7 @@ mod tests {
             period,
             warn_at_percent: 80,
             stop: true,
+            stop_production: false,
             created_us: 77,
         }
     }

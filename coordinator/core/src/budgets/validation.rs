@@ -63,6 +63,12 @@ pub fn check(budget: &Budget, tenants: &BTreeMap<TenantName, Tenant>) -> Result<
         ))
         .allowed("1 to 100"));
     }
+    if budget.stop_production && !budget.stop {
+        return Err(
+            Rejection::invalid("a budget that stops production must also block new runs")
+                .hint("set `stop` together with `stop_production`"),
+        );
+    }
     Ok(())
 }
 

@@ -202,6 +202,7 @@ impl State {
             return Vec::new();
         }
         self.start_confirmation_limit(level);
+        self.notifications.add_new_default_topics(self.rules, level);
         self.rules = level;
         // Update every pool's queue, because the time at which a queued run becomes overdue depends on the feature
         // level.

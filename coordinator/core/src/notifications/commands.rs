@@ -50,7 +50,7 @@ pub struct Notify {
 
 impl CommandHandler for Notify {
     fn feature_level(&self) -> u32 {
-        PEOPLE_LEVEL
+        self.topic.feature_level()
     }
 
     fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
@@ -97,10 +97,12 @@ pub struct SetChannel {
 
 impl CommandHandler for SetChannel {
     fn feature_level(&self) -> u32 {
-        match self.target.kind.as_str() {
+        let kind_level = match self.target.kind.as_str() {
             "teams" => OPERATIONS_LEVEL,
             _ => PEOPLE_LEVEL,
-        }
+        };
+        let topic_levels = self.topics.iter().map(|topic| topic.feature_level());
+        topic_levels.fold(kind_level, u32::max)
     }
 
     fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {

@@ -9,6 +9,7 @@ use crate::budgets::{BudgetScope, validation};
 use crate::runs::{Run, RunOutcome, RunPhase};
 use crate::state::{Event, State};
 use coordinator_admission::quotas::tenant_and_ancestors;
+use platform_spec::services::Health;
 use platform_spec::{ArrayId, ModelName, NodeName, Role, TenantName, utc_text};
 use std::collections::BTreeMap;
 
@@ -179,6 +180,7 @@ impl State {
         let status = match (meter.reached, budget.stop) {
             (false, _) => "is near its end",
             (true, false) => "is spent",
+            (true, true) if budget.stop_production => "is spent, and stops new runs and production",
             (true, true) => "is spent, and stops new runs",
         };
         let scope = budget.scope.clone();
@@ -235,6 +237,27 @@ impl State {
         let notice = Notice::new(self.time_us, Topic::Drift, model.as_str(), cause, &text);
         self.queue_notice(&notice, &|state, owner| {
             state.has_role_in(owner, Role::Viewer, &tenant)
+        });
+    }
+
+    /// Sends a notice about the start or end of an outage to the users who may view the deployment.
+    pub(crate) fn notify_of_health(
+        &mut self,
+        model: &ModelName,
+        tenant: &TenantName,
+        health: Health,
+        cause: &str,
+    ) {
+        let title = match health {
+            Health::Healthy => format!("{model} has recovered"),
+            Health::Degraded | Health::Down => format!("{model} is {}", health.as_str()),
+        };
+        let cause = truncate_with_ellipsis(cause, MAX_REASON_BYTES);
+        let text = format!("{cause}\nDetails: platform deployments show {model}");
+
+        let notice = Notice::new(self.time_us, Topic::Outage, model.as_str(), &title, &text);
+        self.queue_notice(&notice, &|state, owner| {
+            state.has_role_in(owner, Role::Viewer, tenant)
         });
     }
 

@@ -5,7 +5,7 @@
 
 use coordinator_admission::{Rejection, RejectionKind};
 pub use platform_spec::{DeliveryFailure, GiveUp, MailSettings};
-use platform_spec::{TenantName, UserName};
+use platform_spec::{PEOPLE_LEVEL, PRODUCTION_LEVEL, TenantName, UserName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -36,10 +36,12 @@ pub enum Topic {
     Help,
     /// A new user needs help from their onboarding buddy.
     Buddy,
+    /// Production is down, degraded or has recovered.
+    Outage,
 }
 
 impl Topic {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::RunEnded,
         Self::Budget,
         Self::Approval,
@@ -48,7 +50,16 @@ impl Topic {
         Self::Report,
         Self::Help,
         Self::Buddy,
+        Self::Outage,
     ];
+
+    /// Returns the feature level from which coordinators can read this topic.
+    pub fn feature_level(self) -> u32 {
+        match self {
+            Self::Outage => PRODUCTION_LEVEL,
+            _ => PEOPLE_LEVEL,
+        }
+    }
 
     pub fn as_str(self) -> &'static str {
         match self {
@@ -60,6 +71,7 @@ impl Topic {
             Self::Report => "report",
             Self::Help => "help",
             Self::Buddy => "buddy",
+            Self::Outage => "outage",
         }
     }
 }
@@ -77,6 +89,20 @@ pub enum Audience {
 pub enum ChannelOwner {
     User(UserName, TenantName),
     PlatformTeam,
+}
+
+impl ChannelOwner {
+    /// Returns the topics of a channel that names none, in a cluster at feature level `level`.
+    pub fn default_topics(&self, level: u32) -> Vec<Topic> {
+        let opt_in = match self {
+            Self::User(..) => [Topic::Node, Topic::Report],
+            Self::PlatformTeam => [Topic::RunEnded, Topic::Buddy],
+        };
+        Topic::ALL
+            .into_iter()
+            .filter(|topic| !opt_in.contains(topic) && topic.feature_level() <= level)
+            .collect()
+    }
 }
 
 impl fmt::Display for ChannelOwner {
@@ -271,6 +297,20 @@ impl Notifications {
 
     pub fn channel(&self, id: u64) -> Option<&Channel> {
         self.channels.iter().find(|channel| channel.id == id)
+    }
+
+    /// Adds the topics that a higher feature level introduces to the channels that have all default topics.
+    /// A channel with a narrower choice keeps it.
+    pub(crate) fn add_new_default_topics(&mut self, old_level: u32, new_level: u32) {
+        for Channel { key, topics, .. } in &mut self.channels {
+            let mut missing = key.owner.default_topics(new_level);
+            missing.retain(|topic| !topics.contains(topic));
+
+            let is_new = |topic: &Topic| topic.feature_level() > old_level.max(PEOPLE_LEVEL);
+            if missing.iter().all(is_new) {
+                topics.extend(missing);
+            }
+        }
     }
 
     /// Moves a user's channels when their SSO groups assign them to another tenant.

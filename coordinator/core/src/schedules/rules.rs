@@ -168,7 +168,7 @@ impl State {
 /// A condition that needs attention. Derived from the state, so it clears when its cause does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Alert {
-    /// `drift`, `accuracy` or `schedule`.
+    /// `down`, `degraded`, `drift`, `accuracy` or `schedule`.
     pub kind: &'static str,
     /// Tenant that owns the model or schedule.
     pub tenant: TenantName,

@@ -652,6 +652,7 @@ fn budget(pick: u8, amount: u16, stop: bool) -> Budget {
         },
         warn_at_percent: 80,
         stop,
+        stop_production: false,
         created_us: 0,
     }
 }

@@ -18,6 +18,7 @@ fn hours(count: u64) -> Budget {
         period: BudgetPeriod::Month,
         warn_at_percent: 50,
         stop: true,
+        stop_production: false,
         created_us: 0,
     }
 }
@@ -336,6 +337,14 @@ fn rejects_invalid_budgets() {
                 ..hours(1)
             },
             "budget name \"Not A Name\" is not valid",
+        ),
+        (
+            Budget {
+                stop: false,
+                stop_production: true,
+                ..hours(1)
+            },
+            "a budget that stops production must also block new runs",
         ),
         (hours(0), "an amount of 0 millionths is out of range"),
         (

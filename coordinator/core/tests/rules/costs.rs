@@ -23,6 +23,7 @@ fn set_monthly_budget(world: &mut World) {
         period: BudgetPeriod::Month,
         warn_at_percent: 80,
         stop: false,
+        stop_production: false,
         created_us: 0,
     });
     world.accept(Command::SetBudget(commands::SetBudget { budget }));

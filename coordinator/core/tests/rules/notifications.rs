@@ -1,20 +1,21 @@
 //! Routing of notifications to channels. The leader's tests cover delivery.
 
 use super::pipelines::{FAILURE, SUCCESS, finish, pipeline_spec, step, submit_step};
-use crate::deployments::rollout::{deploy, model, request, start_replicas, validate};
+use crate::deployments::rollout::{deploy, model, release, request, start_replicas, validate};
 use coordinator_admission::releases::DeployRequest;
 use coordinator_core::access::Token;
 use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope};
 use coordinator_core::commands::{
-    CancelArray, Command, CreateToken, LoseNode, NoteAccuracy, NoteDrift, NoteFaults, Notify,
-    ParentChange, RevokeToken, SetBudget, SetChannel, SetTenant,
+    AdoptRules, CancelArray, Command, CreateToken, LoseNode, NoteAccuracy, NoteDrift, NoteFaults,
+    Notify, ParentChange, RevokeToken, SetBudget, SetChannel, SetTenant,
 };
 use coordinator_core::deployments::AccuracyDrop;
 use coordinator_core::notifications::{
     Audience, ChannelKey, ChannelOwner, ChannelTarget, Notice, Topic,
 };
 use coordinator_fixtures::*;
-use platform_spec::{DAY_US, Fault, HOUR_US, Role, RunId, TenantName, UserName};
+use coordinator_scheduler::monitors::production::{DOWN_NOTICE_US, due_commands};
+use platform_spec::{DAY_US, Fault, HOUR_US, PRODUCTION_LEVEL, Role, RunId, TenantName, UserName};
 
 fn user(name: &str) -> UserName {
     UserName::new(name).unwrap()
@@ -167,6 +168,7 @@ fn users_who_can_see_budget_are_notified_once_per_threshold() {
         period: BudgetPeriod::Month,
         warn_at_percent: 50,
         stop: true,
+        stop_production: false,
         created_us: 0,
     });
     world.accept(Command::SetBudget(SetBudget { budget }));
@@ -204,6 +206,61 @@ fn approval_request_notifies_eligible_approvers() {
     assert_eq!(
         notices(&world)[0].title,
         "ana asks for approval of churn v1"
+    );
+}
+
+fn adopt_production_rules(world: &mut World) {
+    world.accept(Command::AdoptRules(AdoptRules {
+        level: PRODUCTION_LEVEL,
+    }));
+}
+
+#[test]
+fn upgrade_adds_outages_only_to_channels_with_all_default_topics() {
+    let mut world = World::new();
+    let team = ChannelOwner::PlatformTeam;
+    let old_defaults = team.default_topics(PRODUCTION_LEVEL - 1);
+    assert!(!old_defaults.contains(&Topic::Outage));
+    world.accept(set(&team, "defaults", &old_defaults, false));
+    world.accept(set(&team, "narrow", &[Topic::Drift], false));
+    world.accept(set(&team, "all", &Topic::ALL, false));
+
+    adopt_production_rules(&mut world);
+
+    let channels = &world.state.notifications().channels;
+    assert_eq!(channels[0].topics, team.default_topics(PRODUCTION_LEVEL));
+    assert_eq!(channels[1].topics, [Topic::Drift]);
+    assert_eq!(channels[2].topics, Topic::ALL);
+}
+
+#[test]
+fn outage_and_recovery_notify_the_viewers_of_a_deployment_once() {
+    let mut world = world();
+    adopt_production_rules(&mut world);
+    world.accept(deploy(request(1)));
+    validate(&mut world, 1, 0);
+    start_replicas(&mut world);
+
+    for run in release(&world, 1).runs.clone() {
+        finish(&mut world, run, FAILURE);
+    }
+    for _ in 0..2 {
+        world.now_us += DOWN_NOTICE_US;
+        world.accept(Command::Tick);
+        for command in due_commands(&world.state, world.now_us) {
+            world.accept(command);
+        }
+    }
+    start_replicas(&mut world);
+
+    let titles: Vec<_> = notices(&world)
+        .into_iter()
+        .map(|notice| notice.title.as_str())
+        .collect();
+    assert_eq!(titles, ["churn is down", "churn has recovered"]);
+    assert_eq!(
+        recipients(&world, Topic::Outage),
+        "ana@default bob@default head@company root@other team"
     );
 }
 

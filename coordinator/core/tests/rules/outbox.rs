@@ -208,6 +208,7 @@ fn run_is_charged_until_actual_end_not_report_time() {
             period: BudgetPeriod::Once,
             warn_at_percent: 80,
             stop: true,
+            stop_production: false,
             created_us: 0,
         }),
     }));
@@ -273,6 +274,7 @@ fn forward_clock_jump_does_not_overcharge_live_run() {
                 period,
                 warn_at_percent: 80,
                 stop: true,
+                stop_production: false,
                 created_us: 0,
             }),
         }));

@@ -295,6 +295,7 @@ pub fn found(world: &mut World) -> Result<()> {
             period: BudgetPeriod::Month,
             warn_at_percent: 80,
             stop: false,
+            stop_production: false,
             created_us: world.now_us,
         });
         world.apply(ENGINEER, Command::SetBudget(commands::SetBudget { budget }))?;

@@ -546,6 +546,9 @@ fn deploy(
         service: None,
         timeout_ms: None,
         cors_origins: Vec::new(),
+        unhealthy_timeout_ms: None,
+        max_body_bytes: None,
+        access: None,
     });
     world.models.push(NewVersion {
         model: model.name.to_owned(),
@@ -564,6 +567,7 @@ fn deploy(
             tenant,
             user,
             role,
+            token: None,
         }),
     )?;
     Ok(version)

@@ -110,6 +110,7 @@ fn budget_counts_what_ended_runs_have_spent() {
         period: BudgetPeriod::Month,
         warn_at_percent: 80,
         stop: true,
+        stop_production: false,
         created_us: 0,
     };
     let set = Command::SetBudget(SetBudget {

@@ -15,8 +15,8 @@ pub struct ChannelRequest {
     /// With `webhook`: the signing secret, 24 to 64 bytes in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
-    /// Any of `run-ended`, `budget`, `approval`, `drift`, `node`, `report`, `help` and `buddy`. If empty, a user gets
-    /// all except `node` and `report`, and the platform team all except `run-ended` and `buddy`.
+    /// Any of `run-ended`, `budget`, `approval`, `drift`, `node`, `report`, `help`, `buddy` and `outage`. If empty, a
+    /// user gets all except `node` and `report`, and the platform team all except `run-ended` and `buddy`.
     #[serde(default)]
     pub topics: Vec<String>,
     /// Whether to replace an existing channel with this name. Pending notifications are preserved.

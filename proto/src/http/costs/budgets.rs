@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A budget. The request replaces all settings of the budget.
+/// A budget. The request replaces all settings of the budget, except an omitted `stop_production`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BudgetRequest {
@@ -21,6 +21,10 @@ pub struct BudgetRequest {
     pub warn_at_percent: u32,
     /// Whether to block new runs once the budget is spent.
     pub stop: bool,
+    /// Whether to stop the GPU replicas of deployments too while the budget is spent. Requires `stop`. If omitted, the
+    /// budget keeps its setting as long as `stop` is true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_production: Option<bool>,
     /// Return what would happen, without changing anything.
     #[serde(default)]
     pub dry_run: bool,
@@ -58,6 +62,9 @@ pub struct BudgetView {
     pub warn_at_percent: u32,
     /// Whether new runs are blocked once the budget is spent.
     pub stop: bool,
+    /// Whether the GPU replicas of deployments are stopped too while the budget is spent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stop_production: bool,
     /// `within` (below the warning threshold), `warned`, `spent` (runs still start) or `stopped` (no run starts).
     pub state: String,
     /// Start of the current period.
@@ -78,6 +85,9 @@ pub struct BudgetView {
     /// With `dry_run`: queued runs that this budget would block.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holds_back: Vec<String>,
+    /// Deployments that stop whenever this budget is spent. Only in the response to a change, dry run or preview.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stops_deployments: Vec<String>,
 }
 platform_spec::serialize_both_names!(BudgetView: holds_back as "blocked_runs");
 

@@ -88,7 +88,8 @@ pub struct ScheduleList {
 /// A condition that needs attention. The alert clears when its cause is resolved.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AlertView {
-    /// `drift` or `accuracy` for a model in production, or `schedule` for a schedule that has paused itself.
+    /// `down`, `degraded`, `drift` or `accuracy` for a deployment in production, or `schedule` for a schedule that has
+    /// paused itself.
     pub kind: String,
     /// Affected tenant.
     pub tenant: String,

@@ -828,6 +828,7 @@ fn detects_placement_when_budget_is_exhausted() {
             period: BudgetPeriod::Month,
             warn_at_percent: 50,
             stop: true,
+            stop_production: false,
             created_us: 0,
         }),
     }));

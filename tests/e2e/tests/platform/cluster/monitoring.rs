@@ -268,6 +268,7 @@ fn prometheus_gets_every_metric_and_sees_outages() {
         "count(platform_certificate_expiry_timestamp_seconds - time() > 80000 < 86401) == 5",
         "sum(coordinator_tenant_gpus_busy) == 1.5",
         "gateway_coordinator_up == 1",
+        "count(coordinator_production_replicas_ready{model='flowers'} > 0) == 1",
     ] {
         prometheus.wait_for(query);
     }

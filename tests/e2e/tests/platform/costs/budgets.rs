@@ -19,6 +19,32 @@ fn long_run(platform: &Platform, key: &str, tags: &Value) -> String {
 }
 
 #[test]
+fn update_by_an_older_client_keeps_stop_production_until_it_clears_stop() {
+    let platform = Platform::with_devices(&["1xA100-80G"]);
+    platform
+        .cli(&[
+            "budgets",
+            "set",
+            "all",
+            "--tenant=default",
+            "--amount=5",
+            "--stop-production",
+        ])
+        .expect(0);
+
+    for (key, stop, expected) in [("keep", true, json!(true)), ("clear", false, Value::Null)] {
+        let request = json!({
+            "tenant": "default", "amount_micro": 9, "period": "month", "warn_at_percent": 80, "stop": stop,
+        });
+        let response = platform
+            .http()
+            .send_json("PUT", "/v1/budgets/all", key, &request);
+        let budget = response.expect("request failed").expect_ok();
+        assert_eq!(budget["stop_production"], expected);
+    }
+}
+
+#[test]
 fn scheduled_price_applies_only_from_its_start_time() {
     let platform = Platform::with_devices(&["1xA100-80G"]);
     let run = long_run(&platform, "long", &json!({"team": "nlp"}));

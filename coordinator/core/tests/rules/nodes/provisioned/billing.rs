@@ -36,6 +36,7 @@ pub fn set_budget(world: &mut World, team: &str, amount_micro: u64) {
         period: BudgetPeriod::Month,
         warn_at_percent: 80,
         stop: false,
+        stop_production: false,
         created_us: 0,
     });
     world.accept(Command::SetBudget(commands::SetBudget { budget }));
