@@ -779,6 +779,22 @@ pub struct MemberActivity {
     /// Number of polls that found activity.
     #[prost(uint32, tag = "4")]
     pub active_polls: u32,
+    /// Set while a replica is not ready. Older agents never set it.
+    #[prost(message, optional, tag = "5")]
+    pub probe_failure: ::core::option::Option<ProbeFailure>,
+}
+/// What tells a busy replica from a dead one.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProbeFailure {
+    /// Time since the first of the failed probes began.
+    #[prost(uint64, tag = "1")]
+    pub failing_us: u64,
+    /// The part of that time since the replica last sent response data. All of it if load cannot explain the failure.
+    #[prost(uint64, tag = "2")]
+    pub silent_us: u64,
+    /// Whether the replica may be working on a request.
+    #[prost(bool, tag = "3")]
+    pub has_work: bool,
 }
 /// How long an ephemeral agent stays. Sent after each Welcome, before any Report, and when the agent starts to leave.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -157,6 +157,11 @@ pub(crate) fn state(process: Pid) -> char {
     parse_state(&stat)
 }
 
+/// Returns whether a signal such as SIGSTOP has stopped a process.
+pub fn is_stopped(process: &Path) -> bool {
+    fs::read_to_string(process.join("stat")).is_ok_and(|stat| parse_state(&stat) == 'T')
+}
+
 fn parse_state(stat: &str) -> char {
     let state = stat
         .rsplit_once(") ")

@@ -3,11 +3,13 @@
 //! The bridge copies bytes to the command's TCP port or socket. It sees every connection, so the agent can tell when a
 //! replica has drained without asking the gateways.
 
+use super::load::Load;
 use super::tcp::{self, Listener};
 use agent_host::disk::ignore_missing;
 use agent_runtime::attempt::{Attempt, port, socket};
 use platform_transport::connect_unix_socket;
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -21,17 +23,20 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How the response that opens a WebSocket begins.
+const UPGRADE_RESPONSE: &[u8] = b"HTTP/1.1 101 ";
 
 #[derive(Debug)]
 pub(crate) struct Bridge {
     pub(super) attempt: Arc<Attempt>,
     /// The run's root processes.
-    roots: BTreeSet<u32>,
+    pub(super) roots: BTreeSet<u32>,
     /// `$PORT`, unless the command listens on a unix socket.
     port: Option<u16>,
     /// The command's listening socket, cached because finding it scans `/proc`.
     listener: Mutex<Option<Listener>>,
     connections: TaskTracker,
+    pub(super) load: Arc<Load>,
 }
 
 impl Bridge {
@@ -51,6 +56,7 @@ impl Bridge {
             roots,
             listener: Mutex::default(),
             connections: TaskTracker::new(),
+            load: Arc::default(),
         });
         let accepting = Arc::clone(&bridge);
         tokio::spawn(async move {
@@ -76,6 +82,7 @@ impl Bridge {
 
     /// Copies bytes until either side closes. Closing with a request unread tells the gateway that it may retry.
     async fn relay(self: Arc<Self>, mut gateway: UnixStream) {
+        let mut caller = Some(self.load.callers.token());
         let Ok(command) = self.connect().await else {
             return;
         };
@@ -88,16 +95,34 @@ impl Bridge {
             }
         };
         let mut from_gateway = InspectReader::new(from_gateway, |bytes| record(bytes, true));
-        let mut from_command = InspectReader::new(from_command, |bytes| record(bytes, false));
+        let mut from_command = InspectReader::new(from_command, |bytes| {
+            record(bytes, false);
+            if bytes.starts_with(UPGRADE_RESPONSE) {
+                caller = None;
+            }
+            if caller.is_some() && !bytes.is_empty() {
+                self.load.record_response();
+            }
+        });
+
         let requests = async {
             let _ = copy(&mut from_gateway, &mut to_command).await;
             // The command may respond without reading the whole request.
             let _ = copy(&mut from_gateway, &mut sink()).await;
         };
-        tokio::select! {
+        let has_caller_left = tokio::select! {
             biased;
-            _ = copy(&mut from_command, &mut to_gateway) => {}
-            () = requests => return,
+            _ = copy(&mut from_command, &mut to_gateway) => false,
+            () = requests => true,
+        };
+
+        if has_caller_left {
+            let command = from_command.into_inner().unsplit(to_command);
+            let is_abandoned = caller.is_some() && awaits_response.load(Ordering::Relaxed);
+            if is_abandoned && self.attempt.assignment.workload.serves {
+                self.load.watch_abandoned(command);
+            }
+            return;
         }
         // The command may have acted on the start of a request, so leave none of it unread.
         if awaits_response.load(Ordering::Relaxed) {
@@ -117,6 +142,13 @@ impl Bridge {
             .await
             .ok_or(io::ErrorKind::NotFound)?;
         listener.connect().await.map(Either::Right)
+    }
+
+    /// Returns the `/proc` folder of the process that was last found to listen on the port.
+    pub(super) async fn listening_process(&self) -> Option<PathBuf> {
+        let cached = self.listener.lock().await;
+        let listener = cached.as_ref().filter(|listener| listener.is_open())?;
+        Some(listener.process.clone())
     }
 
     async fn find_listener(&self, port: u16) -> Option<Listener> {
@@ -147,12 +179,14 @@ impl Bridge {
         let Some(port) = self.port else {
             return "the command does not listen on its socket yet".to_owned();
         };
+        let has_listened = self.listener.lock().await.is_some();
         let listeners = tcp::listeners(&self.roots, None).await;
         let others = listeners.iter().map(|listener| listener.address.port());
         match others.filter(|other| *other != port).min() {
             Some(other) => format!(
                 "the command listens on port {other}, not on {port} ($PORT): make it use $PORT, or deploy with --port {other}"
             ),
+            None if has_listened => format!("the command no longer listens on port {port} ($PORT)"),
             None => format!("the command does not listen on port {port} ($PORT) yet"),
         }
     }

@@ -1,6 +1,7 @@
 //! The readiness probe of a service or workspace.
 
 use super::bridge::Bridge;
+use super::liveness::{check_not_stopped, status_error, timeout_error};
 use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt as _, Empty};
 use hyper::body::Bytes;
@@ -23,16 +24,15 @@ pub(super) async fn probe(bridge: &Bridge, is_ready: bool) -> io::Result<()> {
     }
     let health = launch.http.as_ref().and_then(|http| http.health.as_deref());
     let path = health.unwrap_or("/");
+    if let Some(process) = bridge.listening_process().await {
+        check_not_stopped(path, &process)?;
+    }
+
     let status = timeout(PROBE_TIMEOUT, get(bridge, path))
         .await
-        .map_err(|_| {
-            io::Error::other(format!(
-                "GET {path} got no response in {} s",
-                PROBE_TIMEOUT.as_secs()
-            ))
-        })??;
+        .map_err(|_| timeout_error(path, PROBE_TIMEOUT))??;
     if !is_healthy(status, health.is_some()) {
-        return Err(io::Error::other(format!("GET {path} returned {status}")));
+        return Err(status_error(path, status));
     }
     Ok(())
 }
@@ -49,9 +49,11 @@ async fn get(bridge: &Bridge, path: &str) -> io::Result<StatusCode> {
         .header(header::USER_AGENT, "platform-probe")
         .body(Empty::<Bytes>::new())
         .map_err(io::Error::other)?;
-    let (mut sender, connection) = handshake(TokioIo::new(bridge.connect().await?))
+    let stream = bridge
+        .connect()
         .await
-        .map_err(failed)?;
+        .map_err(|error| io::Error::new(error.kind(), format!("GET {path} failed: {error}")))?;
+    let (mut sender, connection) = handshake(TokioIo::new(stream)).await.map_err(failed)?;
     let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
     let (head, mut body) = sender
         .send_request(request)

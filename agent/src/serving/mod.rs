@@ -6,19 +6,25 @@
 pub(crate) mod bridge;
 mod health;
 pub(crate) mod listener;
+mod liveness;
+mod load;
 pub(crate) mod tcp;
 
+use crate::critical_task::exit_on_panic;
 use agent_core::Key;
 use agent_runtime::attempt::{Attempt, socket};
 use bridge::Bridge;
 use http_body_util::Full;
+use liveness::Failure;
+use platform_proto::agent::ProbeFailure;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
 /// Readiness endpoint of the Open Inference Protocol.
 const READY_PATH: &str = "/v2/health/ready";
@@ -41,8 +47,48 @@ const READY_FILE: &str = "ready";
 pub(crate) struct EndpointUpdate {
     pub(crate) key: Key,
     pub(crate) endpoint: String,
-    /// Why a service or workspace is not ready. May be empty.
+    /// Why the replica is not ready. May be empty.
     pub(crate) reason: String,
+}
+
+/// The task that probes a replica until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Probe {
+    /// Set while the replica is not ready.
+    failure: watch::Receiver<Option<Failure>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl Probe {
+    pub(crate) fn start<E: From<EndpointUpdate> + Send + 'static>(
+        replica: Replica,
+        events: mpsc::UnboundedSender<E>,
+    ) -> Self {
+        let (sender, failure) = watch::channel(None);
+        let task = tokio::spawn(exit_on_panic(
+            "readiness probe",
+            replica.watch(events, sender),
+        ));
+        Self {
+            failure,
+            _task: AbortOnDropHandle::new(task),
+        }
+    }
+
+    pub(crate) fn failure(&self) -> Option<ProbeFailure> {
+        self.failure.borrow().as_ref().map(Failure::report)
+    }
+
+    /// Returns whether the replica is neither ready nor busy.
+    pub(crate) fn is_dead(&self) -> bool {
+        self.failure().is_some_and(|failure| !failure.has_work)
+    }
+
+    pub(crate) async fn wait_until_dead(&self) {
+        while !self.is_dead() {
+            tokio::time::sleep(PROBE_INTERVAL).await;
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -56,6 +102,9 @@ pub(crate) struct Replica {
     /// Set for services and workspaces.
     bridge: Option<Arc<Bridge>>,
     unready_reason: String,
+    is_engine: bool,
+    /// Set if the latest probe failed.
+    failure: Option<Failure>,
 }
 
 impl Replica {
@@ -82,6 +131,8 @@ impl Replica {
             socket,
             bridge,
             unready_reason: String::new(),
+            is_engine: liveness::is_engine(attempt),
+            failure: None,
             readiness: Readiness {
                 is_ready: attempt.folder.join(READY_FILE).exists(),
                 failures: 0,
@@ -99,24 +150,40 @@ impl Replica {
     }
 
     /// Probes until dropped, and sends an event whenever readiness changes.
-    pub(crate) async fn watch<E: From<EndpointUpdate>>(mut self, events: mpsc::UnboundedSender<E>) {
+    async fn watch<E: From<EndpointUpdate>>(
+        mut self,
+        events: mpsc::UnboundedSender<E>,
+        failures: watch::Sender<Option<Failure>>,
+    ) {
         let mut since = Instant::now();
         let mut diagnosed = since;
         loop {
-            let result = self.probe().await;
+            let started = Instant::now();
+            let error = self.probe().await.err();
             let before = self.readiness;
-            self.readiness = before.after_probe(result.is_ok());
+            self.readiness = before.after_probe(error.is_none());
+            self.track_failure(started, error.as_ref()).await;
+            failures.send_replace(self.failure.clone().filter(|_| !self.readiness.is_ready));
+
             if self.readiness.is_ready != before.is_ready {
                 since = Instant::now();
                 self.unready_reason.clear();
-                self.publish_readiness(result.err(), &events);
-            } else if let Err(error) = result
+                if let Some(error) = &error {
+                    self.diagnose(error).await;
+                }
+                self.publish_readiness(error, &events);
+            } else if let Some(error) = error
                 && !self.readiness.is_ready
+                // A model that is still loading needs no explanation.
+                && (self.bridge.is_some() || !self.unready_reason.is_empty())
                 && diagnosed.elapsed() >= DIAGNOSIS_INTERVAL
             {
                 diagnosed = Instant::now();
-                self.diagnose(error, &events).await;
+                if self.diagnose(&error).await {
+                    self.send_update(&events);
+                }
             }
+
             let is_healthy = self.readiness.is_ready && self.readiness.failures == 0;
             let delay = match self.bridge {
                 Some(_) if is_healthy => SERVICE_PROBE_INTERVAL,
@@ -129,28 +196,43 @@ impl Replica {
     async fn probe(&self) -> io::Result<()> {
         match &self.bridge {
             Some(bridge) => health::probe(bridge, self.readiness.is_ready).await,
-            None => tokio::time::timeout(PROBE_TIMEOUT, predict(&self.socket)).await?,
+            None => tokio::time::timeout(PROBE_TIMEOUT, predict(&self.socket))
+                .await
+                .map_err(|_| liveness::timeout_error(READY_PATH, PROBE_TIMEOUT))?,
         }
     }
 
-    /// Logs and reports why a service is not ready, if the reason has changed.
-    async fn diagnose<E: From<EndpointUpdate>>(
-        &mut self,
-        error: io::Error,
-        events: &mpsc::UnboundedSender<E>,
-    ) {
-        let Some(bridge) = &self.bridge else {
+    async fn track_failure(&mut self, started: Instant, error: Option<&io::Error>) {
+        let Some(error) = error else {
+            self.failure = None;
             return;
         };
-        let reason = match error.kind() {
-            io::ErrorKind::NotFound => bridge.describe_missing_listener().await,
+
+        let load = self.bridge.as_ref().map(|bridge| Arc::clone(&bridge.load));
+        let failure = self
+            .failure
+            .get_or_insert_with(|| Failure::new(started, load, self.is_engine));
+        failure.record(error);
+        if let Some(bridge) = &self.bridge {
+            failure.sample_cpu(&bridge.roots).await;
+        }
+    }
+
+    /// Records why the replica is not ready. Returns whether the reason has changed.
+    async fn diagnose(&mut self, error: &io::Error) -> bool {
+        let reason = match (&self.bridge, error.kind()) {
+            (Some(bridge), io::ErrorKind::NotFound) => bridge.describe_missing_listener().await,
             _ => error.to_string(),
         };
-        if reason != self.unready_reason {
-            bridge.attempt.log_notice(&format!("not ready: {reason}"));
-            self.unready_reason = reason;
-            self.send_update(events);
+        if reason == self.unready_reason {
+            return false;
         }
+
+        if let Some(bridge) = &self.bridge {
+            bridge.attempt.log_notice(&format!("not ready: {reason}"));
+        }
+        self.unready_reason = reason;
+        true
     }
 
     fn publish_readiness<E: From<EndpointUpdate>>(
@@ -216,7 +298,15 @@ impl Readiness {
 }
 
 async fn predict(socket: &Path) -> io::Result<()> {
-    let stream = platform_transport::connect_unix_socket(socket).await?;
+    let stream = platform_transport::connect_unix_socket(socket)
+        .await
+        .map_err(|error| {
+            io::Error::new(error.kind(), format!("GET {READY_PATH} failed: {error}"))
+        })?;
+    if let Some(pid) = stream.peer_cred().ok().and_then(|server| server.pid()) {
+        liveness::check_not_stopped(READY_PATH, Path::new(&format!("/proc/{pid}")))?;
+    }
+
     let request = http::Request::get(READY_PATH)
         .header(http::header::HOST, "localhost")
         .body(Full::default())
@@ -224,9 +314,7 @@ async fn predict(socket: &Path) -> io::Result<()> {
     let response = platform_transport::request_once(stream, request).await;
     match response.map_err(io::Error::other)?.status {
         http::StatusCode::OK => Ok(()),
-        status => Err(io::Error::other(format!(
-            "readiness probe returned {status}"
-        ))),
+        status => Err(liveness::status_error(READY_PATH, status)),
     }
 }
 

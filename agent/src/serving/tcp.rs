@@ -22,7 +22,7 @@ const TCP_LISTEN: &str = "0A";
 pub(crate) struct Listener {
     pub(crate) address: SocketAddr,
     /// The process's folder in `/proc`.
-    process: PathBuf,
+    pub(super) process: PathBuf,
     /// The socket's link in the process's `fd` folder, and the link's target.
     descriptor: (PathBuf, PathBuf),
 }

@@ -7,7 +7,7 @@ use crate::session::convert::key_to_wire;
 use agent_core::Key;
 use agent_host::{beneath, tree};
 use agent_runtime::attempt::{Attempt, logs, state};
-use platform_proto::agent::{Activity, MemberActivity};
+use platform_proto::agent::{Activity, MemberActivity, ProbeFailure};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -75,7 +75,11 @@ pub(super) struct ActivityTracker {
 
 impl ActivityTracker {
     /// Records the current state of each rank's output, and returns the activity report for the coordinator.
-    pub(super) fn record(&mut self, polled: BTreeMap<Key, Fingerprint>) -> Activity {
+    pub(super) fn record(
+        &mut self,
+        polled: BTreeMap<Key, Fingerprint>,
+        probe_failure: impl Fn(Key) -> Option<ProbeFailure>,
+    ) -> Activity {
         let now = Instant::now();
         self.is_polling = false;
         self.ranks.retain(|key, _| polled.contains_key(key));
@@ -100,6 +104,7 @@ impl ActivityTracker {
                 quiet_us: (now - history.changed).as_micros() as u64,
                 longest_pause_us: history.longest_pause.as_micros() as u64,
                 active_polls: history.active_polls,
+                probe_failure: probe_failure(key),
             }
         };
         let members = polled.into_iter().map(report).collect();

@@ -146,7 +146,9 @@ impl Supervisor {
     }
 
     pub(super) fn report_activity(&mut self, polled: BTreeMap<Key, Fingerprint>) {
-        let activity = self.activities.record(polled);
+        let activity = self
+            .activities
+            .record(polled, |key| self.readiness_probes.get(&key)?.failure());
         if let Some(outbound) = &self.outbound {
             outbound.send(Up::Activity(activity));
         }

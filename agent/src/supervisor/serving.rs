@@ -2,9 +2,8 @@
 
 use super::state::Supervisor;
 use super::workspace_stop::terminate_sessions;
-use crate::critical_task::exit_on_panic;
-use crate::serving::Replica;
 use crate::serving::bridge::Bridge;
+use crate::serving::{Probe, Replica};
 use agent_core::{Key, Signal, StopCause};
 use agent_host::clock;
 use agent_runtime::Runtime;
@@ -13,11 +12,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
-use tokio_util::task::AbortOnDropHandle;
 
 /// How long a stopping replica still accepts connections, while gateways fetch the table without it.
 const ROUTE_PROPAGATION: Duration = Duration::from_millis(500);
-/// The part of the grace period that draining leaves for the command to exit.
+/// The part of the grace period that draining leaves for the command to exit. A dead replica gets no more.
 const MIN_EXIT_TIME: Duration = Duration::from_secs(10);
 /// Time from SIGTERM to SIGKILL if draining ends early.
 const MAX_EXIT_TIME: Duration = Duration::from_secs(30);
@@ -46,10 +44,8 @@ impl Supervisor {
         let bridge = self.bridges.get(&key).cloned();
         if let Some(replica) = Replica::from_attempt(&attempt, node, listener, bridge) {
             self.core.set_endpoint(key, replica.endpoint());
-            let probe = replica.watch(self.components.events.clone());
-            let probe = tokio::spawn(exit_on_panic("readiness probe", probe));
-            self.readiness_probes
-                .insert(key, AbortOnDropHandle::new(probe));
+            let probe = Probe::start(replica, self.components.events.clone());
+            self.readiness_probes.insert(key, probe);
         }
     }
 
@@ -97,29 +93,50 @@ impl Supervisor {
         let drains = attempt.assignment.workload.serves
             && signal == Signal::Terminate
             && matches!(cause, StopCause::Desired { .. });
-        let Some(bridge) = self.bridges.get(&key).filter(|_| drains).cloned() else {
+        let Some(probe) = drains.then(|| self.readiness_probes.remove(&key)).flatten() else {
             return runtime.signal(key, signal);
         };
-        self.readiness_probes.remove(&key);
+        let bridge = self.bridges.get(&key).cloned();
+        if bridge.is_none() && !probe.is_dead() {
+            // The model server drains by itself.
+            return runtime.signal(key, signal);
+        }
+
         let max_wait = grace.saturating_sub(MIN_EXIT_TIME);
         let ended = self.exit_tokens.entry(key).or_default().clone();
         tokio::spawn(ended.run_until_cancelled_owned(async move {
-            let drained = async {
-                sleep(ROUTE_PROPAGATION).await;
-                if bridge.open_connections() > 0 {
-                    let seconds = max_wait.as_secs_f64();
-                    attempt.log_notice(&format!(
-                        "stopping: waiting up to {seconds:.0} s for open connections to close"
-                    ));
+            if let Some(bridge) = bridge {
+                tokio::select! {
+                    () = drain(&attempt, &bridge, max_wait) => {}
+                    () = probe.wait_until_dead() => {}
                 }
-                bridge.drain().await;
-            };
-            if timeout(max_wait, drained).await.is_err() && bridge.open_connections() > 0 {
-                attempt.log_notice("stopping although connections are still open");
             }
+            let exit_time = if probe.is_dead() {
+                MIN_EXIT_TIME
+            } else {
+                MAX_EXIT_TIME
+            };
+            drop(probe);
+
             runtime.signal(key, Signal::Terminate);
-            sleep(MAX_EXIT_TIME).await;
+            sleep(exit_time).await;
             runtime.signal(key, Signal::Kill);
         }));
+    }
+}
+
+async fn drain(attempt: &Attempt, bridge: &Bridge, max_wait: Duration) {
+    let drained = async {
+        sleep(ROUTE_PROPAGATION).await;
+        if bridge.open_connections() > 0 {
+            let seconds = max_wait.as_secs_f64();
+            attempt.log_notice(&format!(
+                "stopping: waiting up to {seconds:.0} s for open connections to close"
+            ));
+        }
+        bridge.drain().await;
+    };
+    if timeout(max_wait, drained).await.is_err() && bridge.open_connections() > 0 {
+        attempt.log_notice("stopping although connections are still open");
     }
 }

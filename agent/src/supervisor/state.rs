@@ -9,6 +9,7 @@ use crate::config::AgentConfig;
 use crate::launcher::{WatchdogClient, has_fenced};
 use crate::outputs::RetainedOutputs;
 use crate::relay::RelayCommand;
+use crate::serving::Probe;
 use crate::serving::bridge::Bridge;
 use crate::session::Outbound;
 use crate::session::transfer::TransferClient;
@@ -34,7 +35,6 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::AbortOnDropHandle;
 
 /// File in the data folder that persists faults across agent restarts.
 pub(crate) const FAULTS_FILE: &str = "faults.json";
@@ -69,7 +69,7 @@ pub(crate) struct Supervisor {
     /// Keeps the data sets of live ranks in the cache.
     pub(super) data_pins: HashMap<Key, DataPin>,
     pub(super) data_status: Option<wire::DataStatus>,
-    pub(super) readiness_probes: HashMap<Key, AbortOnDropHandle<()>>,
+    pub(super) readiness_probes: HashMap<Key, Probe>,
     pub(super) bridges: HashMap<Key, Arc<Bridge>>,
     pub(super) ports: HashMap<Key, port::Reservation>,
     pub(super) outbound: Option<Outbound>,

@@ -60,6 +60,7 @@ const TASKS: &[LeaderTask] = &[
     |leader| serving::autoscaling::run(leader).boxed(),
     |leader| serving::traffic::run(leader).boxed(),
     |leader| serving::alerts::run(leader).boxed(),
+    |leader| serving::liveness::run(leader).boxed(),
     |leader| serving::memory::run(leader).boxed(),
     |leader| serving::production::run(leader).boxed(),
     |leader| idle::run(leader).boxed(),

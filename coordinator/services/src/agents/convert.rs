@@ -4,6 +4,7 @@ use coordinator_admission::{DeviceDescription, DeviceTopology, NodeDescription};
 use coordinator_core::commands::RankReport;
 use coordinator_core::runs::{EndKind, RankEnd, Run, StopReason};
 use coordinator_core::state::State;
+use coordinator_scheduler::monitors::liveness;
 use platform_proto::agent as proto;
 use platform_spec::runs::outputs;
 use platform_spec::{
@@ -21,6 +22,8 @@ const MAX_FAULT_MESSAGE_BYTES: usize = 800;
 pub const STOP_GRACE: Duration = Duration::from_secs(30);
 /// Minimum time that a service's stopping replica gets to finish its open streams.
 const MIN_DRAIN: Duration = Duration::from_secs(5 * 60);
+/// Time between the stop signal and SIGKILL for a dead replica, whose replacement may be waiting for its GPU.
+const DEAD_REPLICA_GRACE: Duration = Duration::from_secs(5);
 
 pub fn key_to_proto(key: RankKey) -> proto::MemberKey {
     proto::MemberKey {
@@ -148,13 +151,18 @@ fn environment(state: &State, run: &Run) -> BTreeMap<String, String> {
         let variable = variables.entry("OMP_NUM_THREADS".to_owned());
         variable.or_insert_with(|| threads.to_string());
     }
-    if let Some(release) = state.release_of_replica(run)
-        && release.spec.service().is_some()
-    {
-        variables.insert(
-            "PLATFORM_SERVICE_PREFIX".to_owned(),
-            format!("/{}", release.spec.request.model),
-        );
+    if let Some(release) = state.release_of_replica(run) {
+        let (name, value) = match release.spec.service() {
+            Some(_) => (
+                "PLATFORM_SERVICE_PREFIX",
+                format!("/{}", release.spec.request.model),
+            ),
+            None => (
+                "PLATFORM_REQUEST_TIMEOUT_MS",
+                release.spec.request_timeout_ms().to_string(),
+            ),
+        };
+        variables.insert(name.to_owned(), value);
     }
     let Some(element) = &run.element else {
         return variables;
@@ -192,12 +200,15 @@ fn stop_grace(state: &State, run: &Run) -> Duration {
     let Some(release) = state.release_of_replica(run) else {
         return STOP_GRACE;
     };
-    let timeout = Duration::from_millis(release.spec.request.timeout_ms.unwrap_or(0));
-    STOP_GRACE
-        + release
-            .spec
-            .service()
-            .map_or(timeout, |_| timeout.max(MIN_DRAIN))
+    if liveness::was_declared_dead(run) {
+        return DEAD_REPLICA_GRACE;
+    }
+
+    let drain = match release.spec.service() {
+        Some(_) => Duration::from_millis(release.spec.request_timeout_ms()).max(MIN_DRAIN),
+        None => Duration::from_millis(release.spec.request.timeout_ms.unwrap_or(0)),
+    };
+    STOP_GRACE + drain
 }
 
 /// Returns the container security exceptions granted to the run's tenant.

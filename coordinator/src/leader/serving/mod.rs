@@ -2,6 +2,7 @@
 
 pub mod alerts;
 pub mod autoscaling;
+pub mod liveness;
 pub mod memory;
 pub mod production;
 pub mod rollouts;

@@ -124,6 +124,40 @@ def test_requests_are_not_batched_if_batching_changes_predictions():
     assert sums.calls == [1] * 4
 
 
+def test_readiness_fails_only_while_a_call_exceeds_the_request_timeout(monkeypatch):
+    from engineersofai_platform.server.api.application import application
+    from engineersofai_platform.server.api.service import Service
+
+    monkeypatch.setenv("PLATFORM_REQUEST_TIMEOUT_MS", "3600000")
+    service = Service(concurrency=1, max_body_bytes=1, drift_seconds=0)
+    assert service.request_timeout_seconds == 3600
+    sums = Sums()
+    service.model = model_of(sums.predict, [[1.0, 2.0]])
+    service.batcher = Batcher(service.model, 1)
+
+    async def probe():
+        sent = asyncio.Queue()
+        scope = {"type": "http", "method": "GET", "path": "/v2/health/ready", "headers": []}
+        await application(service)(scope, None, sent.put)
+        return (await sent.get())["status"]
+
+    async def scenario():
+        rows = service.model.input_schema.read([[1.0, 2.0]])
+        call = asyncio.ensure_future(service.batcher.predict(rows, 1, dict))
+        await asyncio.to_thread(sums.started.wait)
+        assert await probe() == 200
+
+        service.request_timeout_seconds = 0
+        assert await probe() == 500
+
+        sums.gate.set()
+        await call
+        while await probe() != 200:
+            await asyncio.sleep(0.01)
+
+    asyncio.run(scenario())
+
+
 def test_stalled_model_rejects_requests_but_busy_model_does_not():
     from engineersofai_platform.server.api.service import STALL_MIN_REQUESTS, Service, Unavailable
 

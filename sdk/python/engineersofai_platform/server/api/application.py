@@ -57,6 +57,9 @@ def application(service: Service) -> ASGIApp:
         return JSONResponse({"live": True})
 
     async def ready(request: Request) -> Response:
+        if service.is_hung():
+            # The agent would take 503 for overload, and wait longer.
+            return JSONResponse({"error": "a call of the model has exceeded the request timeout"}, 500)
         service.ready()
         return JSONResponse({"ready": True})
 

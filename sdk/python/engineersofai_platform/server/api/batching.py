@@ -84,8 +84,18 @@ class Batcher:
         self._changed = threading.Condition()
         # When the model last finished a call or streamed a token. Used to detect stalls.
         self.last_progress = time.monotonic()
+        # For each worker that is in a model call: when the call began, or last generated a token.
+        self._calls: dict[int, float] = {}
         for _ in range(concurrency):
             threading.Thread(target=self._loop, name="model", daemon=True).start()
+
+    def blocked_seconds(self) -> float:
+        """Returns the longest time for which a current model call has produced nothing."""
+        now = time.monotonic()
+        return now - min(self._calls.copy().values(), default=now)
+
+    def _restart_call_timer(self) -> None:
+        self._calls[threading.get_ident()] = time.monotonic()
 
     async def predict(
         self,
@@ -137,11 +147,13 @@ class Batcher:
                 while not self._waiting:
                     self._changed.wait()
                 batch = self._next_batch()
+            self._restart_call_timer()
             if batch[0].sampling is None:
                 self._predict_connected(batch)
                 self._complete(batch)
             else:
                 self._generate(batch, is_open=True)
+            del self._calls[threading.get_ident()]
             # Free the batch now, instead of when the next request arrives.
             del batch
 
@@ -186,6 +198,7 @@ class Batcher:
                 return list(first.part)
 
         def complete_finished() -> None:
+            self._restart_call_timer()
             for request in [request for request in batch if all(text.written for text in request.part)]:
                 batch.remove(request)
                 request.result = request.finish({})
@@ -214,6 +227,7 @@ class Batcher:
             self._predict(connected)
 
     def _predict(self, batch: list[_PendingRequest]) -> None:
+        self._restart_call_timer()
         try:
             predictions = self._model.predict_batch([request.part for request in batch], batch[0].outputs)
             parts = _split(predictions, [request.rows for request in batch])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import time
 
 import anyio
@@ -49,6 +50,8 @@ class Service:
         self.failure: Optional[str] = None
         self.is_draining = False
         self.max_body_bytes = max_body_bytes
+        # The gateway's timeout. Outside a deployment, a call may take any time.
+        self.request_timeout_seconds = float(os.environ.get("PLATFORM_REQUEST_TIMEOUT_MS") or "inf") / 1000
         self.concurrency = concurrency
         self.batcher: Optional[Batcher] = None
         self.in_flight = 0
@@ -93,6 +96,10 @@ class Service:
         if self.in_flight - own >= STALL_MIN_REQUESTS and silent > STALL_SECONDS:
             raise Unavailable(f"{self.in_flight - own} requests are queued, and none has completed for {silent:.0f} s")
         return self.model
+
+    def is_hung(self) -> bool:
+        """Returns whether a model call has produced nothing for longer than any caller waits."""
+        return self.batcher is not None and self.batcher.blocked_seconds() > self.request_timeout_seconds
 
     def ready(self) -> Model:
         """Returns the model, or raises Unavailable if the server is not ready."""

@@ -7,6 +7,7 @@ mod gateways;
 mod imports;
 mod llm;
 mod malicious_models;
+mod production;
 mod services;
 mod templates;
 mod token_usage;
